@@ -3,6 +3,7 @@
 use crate::api::requests::Requests;
 use crate::clients::Clients;
 use crate::config::ShardConfig;
+use crate::coordinator::Coordinators;
 use crate::coordinator::groups::GroupCoordinator;
 use crate::coordinator::shares::ShareCoordinator;
 use crate::coordinator::transactions::TransactionCoordinator;
@@ -76,9 +77,11 @@ impl Shard {
         let mut random = Random::with_seed(boot.seed);
         let mut shard = Self {
             id: boot.shard,
-            coordinator: GroupCoordinator::new(config.groups, random.fork(MEMBER_IDS)),
-            transactions: TransactionCoordinator::new(config.transactions),
-            shares: ShareCoordinator::new(config.shares),
+            coordinators: Coordinators {
+                groups: GroupCoordinator::new(config.groups, random.fork(MEMBER_IDS)),
+                transactions: TransactionCoordinator::new(config.transactions),
+                shares: ShareCoordinator::new(config.shares),
+            },
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, random),
             nodes: ClusterState::new(&config, boot.shard, boot.pool.clone()),

@@ -4,30 +4,27 @@
 //! links also carry Raft messages; its other quorum duties are in `quorum`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
-use thalweg_cluster::{
-    Command, Findings, ListenerAddress, METADATA_VERSION, Metadata, NodeState, QuorumLog, Refusal,
-    Registration,
-};
-use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, Topic};
 use thalweg_journal::Journal;
-use thalweg_replication::{FOLLOWER_RATE, IsrChange, LEADER_RATE, Repairer, Replicator};
+use thalweg_replication::{
+    FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
+};
 use thalweg_runtime::{Actions, BlockPool};
-use thalweg_shares::SHARES_TOPIC;
-use thalweg_txn::TRANSACTIONS_TOPIC;
 
 use super::api::calls::Call;
 use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
-use super::config::cluster::ClusterConfig;
 use super::health::StorageStatus;
 use super::machine::Shard;
-use super::message::{Message, Outcome};
+use super::message::Message;
+use super::metadata::MetadataCopy;
+use super::partitions::Owner;
+use super::partitions::damage::report_repairs;
 use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::peers::awaited::StartupWaitLog;
@@ -45,7 +42,7 @@ pub struct ClusterState {
     pub(super) pending: PendingRequests,
     pub(super) storage: StorageStatus,
     /// Whether the registration was rejected and must be retried.
-    must_register: bool,
+    pub(super) must_register: bool,
     /// The controlled shutdown in progress, during which this node transfers its leaderships.
     pub(super) leaving: Option<ControlledShutdown>,
     /// The time at which this node became the quorum leader.
@@ -125,129 +122,156 @@ impl ClusterState {
         self.peers.lost(node, has_left, now.ticks);
         self.membership_log.link_ended(node, now.ticks);
     }
+
+    /// Returns this incarnation's state in the metadata, or `None` if it is not registered.
+    pub(super) fn local_state(&self, known: Option<&Metadata>) -> Option<NodeState> {
+        let member = known?.member(self.peers.local_node())?;
+        (member.process == self.peers.config().process).then_some(member.state)
+    }
+
+    /// Sends sealed write groups, acknowledges flushed ones, and advances the high watermarks.
+    fn replicate(&mut self, owner: &mut Owner, quorum: Option<&mut QuorumLog>, now: Now) {
+        let reads = std::mem::take(&mut owner.follower_reads);
+        let mut storage = owner.storage();
+        for done in reads {
+            self.replicator.read_ended(done, &mut storage, now);
+        }
+        for node in self.replicator.end_turn(&mut storage, now) {
+            self.peers.disconnect(node);
+        }
+        for (node, frame) in self.replicator.frames() {
+            let message = PeerMessage::Replication(frame);
+            self.peers.send_to(node, message, now.ticks);
+        }
+        if let Some(quorum) = quorum {
+            for (node, message) in quorum.take_messages() {
+                let message = PeerMessage::Raft(message.into());
+                self.peers.send_to(node, message, now.ticks);
+            }
+        }
+        for (set, error) in self.replicator.errors() {
+            if self.follower_errors.allow(now.ticks, Span::seconds(10)) {
+                thalweg_base::error!(
+                    ?set,
+                    ?error,
+                    "this follower cannot store what its leader sent, and stays out of the ISR"
+                );
+            }
+        }
+    }
+
+    /// Advances local repairs and serves other replicas' repair requests, once per turn.
+    pub(super) fn repair(&mut self, owner: &mut Owner, metadata: &MetadataCopy, now: Now) {
+        match metadata.known().filter(|_| metadata.is_current) {
+            Some(metadata) => {
+                let mut context = RepairContext {
+                    journal: &mut owner.journal,
+                    partitions: &mut owner.partitions,
+                    replicator: &mut self.replicator,
+                    metadata,
+                    now,
+                };
+                self.repairer
+                    .advance(&mut owner.follower_reads, &mut context);
+                report_repairs(&self.repairer.take_events(), metadata);
+            }
+            None => self.repairer.decline_requests(),
+        }
+        for (node, pieces) in self.repairer.take_frames() {
+            self.peers
+                .send_to(node, PeerMessage::Repair(pieces), now.ticks);
+        }
+    }
+
+    /// Returns the command that asks the controller for an ISR change.
+    fn isr_command(&self, change: IsrChange) -> Command {
+        match change {
+            IsrChange::Expand { set, version, node } => {
+                // Names the incarnation that caught up. The node may since have restarted with
+                // another disk.
+                let linked = self.peers.contact(node);
+                Command::EnterInSync {
+                    set,
+                    version,
+                    node,
+                    process: linked.map_or(0, |contact| contact.process),
+                }
+            }
+            IsrChange::Shrink {
+                set,
+                version,
+                node,
+                has_lost,
+            } => Command::LeaveInSync {
+                set,
+                version,
+                node,
+                has_lost,
+            },
+            IsrChange::Distrust {
+                set,
+                epoch,
+                is_committed,
+            } => {
+                let by = self.peers.local_node();
+                if is_committed {
+                    thalweg_base::error!(?set, "its leader has lost records that this node has");
+                } else {
+                    thalweg_base::debug!(?set, "this node has a longer log than the leader");
+                }
+                Command::DistrustLeader { set, epoch, by }
+            }
+            IsrChange::Resign { set, epoch, to } => {
+                thalweg_base::error!(
+                    ?set,
+                    "this disk has lost records, so another replica takes over; they are truncated \
+                     if they were never committed, or else repaired once every node runs this \
+                     version"
+                );
+                let by = to;
+                Command::DistrustLeader { set, epoch, by }
+            }
+        }
+    }
 }
 
 impl Shard {
-    /// Proposes topics or partitions, and before them the replica sets that they need.
-    pub(super) fn propose_placed(&mut self, commands: Vec<Command>, call: Call) {
-        let missing = commands
-            .iter()
-            .filter_map(|one| self.view().missing_sets(one));
-        let missing: Vec<Command> = missing.collect();
-        if !missing.is_empty() {
-            self.propose(missing, Call::Detached);
-        }
-        self.propose(commands, call);
-    }
-
     /// Proposes this node's registration, which waits until a quorum is found. Runs on shard 0.
-    pub(super) fn register_in_cluster(&mut self, config: &ClusterConfig) {
+    pub(super) fn register_in_cluster(&mut self) {
         let (node, shards) = (self.config.node, self.config.shards.clone());
-        let commands = vec![
-            Command::RegisterNode { node, shards },
-            self.registration(config),
-        ];
+        let mut commands = vec![Command::RegisterNode { node, shards }];
+        commands.extend(self.view().registration());
         self.propose(commands, Call::Registration);
-    }
-
-    pub(super) fn registration(&self, config: &ClusterConfig) -> Command {
-        let peer = config.peer(self.config.node);
-        let report = self.nodes.as_ref().map(|nodes| nodes.storage.report());
-        let (offline_shards, free_space) = report.unwrap_or_default();
-        let facts = Arc::new(Registration {
-            process: config.process,
-            state: NodeState::Live,
-            listeners: self.registered_listeners(config),
-            peer: peer.map_or_else(String::new, |peer| format!("{}:{}", peer.host, peer.port)),
-            journals: config.journals.clone(),
-            troubled: offline_shards,
-            room: free_space,
-            level: METADATA_VERSION,
-            rack: self.config.rack().map(str::to_owned),
-            relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
-        });
-        Command::EnrollNode {
-            node: self.config.node,
-            facts,
-            found: Findings::default(),
-        }
-    }
-
-    /// Returns the current listeners to register. All but the first can change at runtime.
-    pub(super) fn registered_listeners(&self, config: &ClusterConfig) -> Vec<ListenerAddress> {
-        let peer = config.peer(self.config.node);
-        let host = peer.map_or("", |peer| &peer.host);
-        let first = config.listeners.first();
-        let all = self.clients.listeners.addresses.listeners.iter();
-        let others = all.filter(|it| first.is_none_or(|first| first.name != it.name));
-        let others = others.map(|it| it.registration(host));
-        first.cloned().into_iter().chain(others).collect()
     }
 
     /// Registers this node again if it was fenced while running, after a lost link or a long pause.
     fn rejoin_if_fenced(&mut self) {
-        let (now, node) = (self.turn.now.ticks, self.config.node);
-        let member = self.metadata.known().and_then(|known| known.member(node));
-        let state = member.map(|member| (member.process, member.state));
-        let Some(nodes) = &mut self.nodes else {
-            return;
-        };
-        let config = nodes.peers.config().clone();
-        let is_fenced = state == Some((config.process, NodeState::Gone));
-        if is_fenced
+        let now = self.turn.now.ticks;
+        if let Some(nodes) = &mut self.nodes
+            && nodes.local_state(self.metadata.known()) == Some(NodeState::Gone)
             && nodes.leaving.is_none()
             && now.since(nodes.rejoin_sent_at) >= REJOIN_INTERVAL
         {
             nodes.rejoin_sent_at = now;
-            let command = self.registration(&config);
-            self.propose(vec![command], Call::Detached);
+            self.propose_detached(self.view().registration());
         }
     }
 
     /// Exits if peers keep rejecting this process because another one runs with the same node id.
     fn exit_if_duplicate(&mut self) {
-        let node = self.config.node;
-        let member = self.metadata.known().and_then(|known| known.member(node));
-        let Some(nodes) = &self.nodes else {
-            return;
-        };
-        let process = nodes.peers.config().process;
-        let is_registered = member.is_some_and(|member| member.process == process);
-        let refused = nodes.peers.refused.filter(DuplicateRejection::is_final);
-        if let Some(refused) = refused.filter(|_| !is_registered) {
+        if let Some(nodes) = &self.nodes
+            && let Some(refused) = nodes.peers.refused.filter(DuplicateRejection::is_final)
+            && nodes.local_state(self.metadata.known()).is_none()
+        {
             thalweg_base::error!(
                 by = refused.by.0,
                 "another process runs as node {}, and the cluster keeps that one: this one \
                  exits. Its data directory is a copy of the other's, or both have the same node \
                  id. Nothing is lost by removing a copy",
-                node.0
+                self.config.node.0
             );
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
         }
-    }
-
-    /// Returns whether to retry the registration because the previous incarnation is not fenced
-    /// yet.
-    pub(super) fn must_retry_registration(&mut self, outcomes: &[Outcome]) -> bool {
-        let lives = |outcome: &Outcome| matches!(outcome, Err(Refusal::NodeLives { .. }));
-        let again = outcomes.iter().any(lives);
-        if let Some(nodes) = &mut self.nodes {
-            nodes.must_register = again;
-        }
-        again
-    }
-
-    /// Loads the quorum's metadata on shard 0 after registration. Returns false if the partitions
-    /// cannot be opened.
-    pub(super) fn adopt_metadata(&mut self) -> bool {
-        let controller = self.controller.as_mut();
-        let Some(quorum) = controller.and_then(|it| it.quorum()) else {
-            return true;
-        };
-        self.metadata.known = Some(quorum.metadata().clone());
-        self.metadata.is_current = true;
-        self.load_broker_configs();
-        self.open_partitions().is_ok()
     }
 
     /// Applies leader and replica changes in the metadata to replication and the coordinators.
@@ -258,18 +282,8 @@ impl Shard {
         let mut storage = self.owner.storage();
         let tokens = nodes.replicator.metadata_changed(known, &mut storage);
         self.owner.depose(tokens, &mut self.turn.outbox);
-        let is_led = |place| self.metadata.is_led_here(place);
-        if let Some(topic) = known.topic(OFFSETS_TOPIC) {
-            self.coordinator
-                .follow_leaders(topic, is_led, &mut self.turn);
-        }
-        if let Some(topic) = known.topic(TRANSACTIONS_TOPIC) {
-            self.transactions
-                .follow_leaders(topic, is_led, &mut self.turn);
-        }
-        if let Some(topic) = known.topic(SHARES_TOPIC) {
-            self.shares.follow_leaders(topic, is_led, &mut self.turn);
-        }
+        let is_led = |_: &Topic, place| self.metadata.is_led_here(place);
+        (self.coordinators).follow_leaders(known, is_led, &mut self.turn);
     }
 
     /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.
@@ -298,9 +312,9 @@ impl Shard {
         nodes
             .storage
             .check(self.id, journal, &nodes.replicator, turn);
+
         if std::mem::take(&mut nodes.must_register) {
-            let config = nodes.peers.config().clone();
-            self.register_in_cluster(&config);
+            self.register_in_cluster();
         }
         if self.controller.is_some() {
             self.exit_if_duplicate();
@@ -309,8 +323,7 @@ impl Shard {
             self.rejoin_if_fenced();
             self.update_registration();
             self.publish_quorum_status();
-            self.log_startup_wait();
-            self.log_unlisted_nodes();
+            self.log_missing_nodes();
         }
     }
 
@@ -414,103 +427,16 @@ impl Shard {
         }
     }
 
-    /// Sends sealed write groups, acknowledges flushed ones, and advances the high watermarks.
+    /// Advances replication and Raft, and proposes the resulting ISR changes.
     pub(super) fn replicate(&mut self) {
-        let now = self.turn.now;
         let Some(nodes) = &mut self.nodes else {
             return;
         };
-        let reads = std::mem::take(&mut self.owner.follower_reads);
-        let mut storage = self.owner.storage();
-        for done in reads {
-            nodes.replicator.read_ended(done, &mut storage, now);
-        }
-        for node in nodes.replicator.end_turn(&mut storage, now) {
-            nodes.peers.disconnect(node);
-        }
-        for (node, frame) in nodes.replicator.frames() {
-            let message = PeerMessage::Replication(frame);
-            nodes.peers.send_to(node, message, now.ticks);
-        }
-        if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
-            for (node, message) in quorum.take_messages() {
-                let message = PeerMessage::Raft(message.into());
-                nodes.peers.send_to(node, message, now.ticks);
-            }
-        }
-        for (set, error) in nodes.replicator.errors() {
-            if nodes.follower_errors.allow(now.ticks, Span::seconds(10)) {
-                thalweg_base::error!(
-                    ?set,
-                    ?error,
-                    "this follower cannot store what its leader sent, and stays out of the ISR"
-                );
-            }
-        }
+        let quorum = self.controller.as_mut().and_then(|it| it.quorum());
+        nodes.replicate(&mut self.owner, quorum, self.turn.now);
         for change in nodes.replicator.take_isr_changes() {
-            self.propose_isr_change(change);
-        }
-    }
-
-    fn propose_isr_change(&mut self, change: IsrChange) {
-        let command = match change {
-            IsrChange::Expand { set, version, node } => {
-                // Names the incarnation that caught up. The node may since have restarted with
-                // another disk.
-                let linked = self.nodes.as_ref().and_then(|it| it.peers.contact(node));
-                Command::EnterInSync {
-                    set,
-                    version,
-                    node,
-                    process: linked.map_or(0, |contact| contact.process),
-                }
-            }
-            IsrChange::Shrink {
-                set,
-                version,
-                node,
-                has_lost,
-            } => Command::LeaveInSync {
-                set,
-                version,
-                node,
-                has_lost,
-            },
-            IsrChange::Distrust {
-                set,
-                epoch,
-                is_committed,
-            } => {
-                let by = self.config.node;
-                if is_committed {
-                    thalweg_base::error!(?set, "its leader has lost records that this node has");
-                } else {
-                    thalweg_base::debug!(?set, "this node has a longer log than the leader");
-                }
-                Command::DistrustLeader { set, epoch, by }
-            }
-            IsrChange::Resign { set, epoch, to } => {
-                thalweg_base::error!(
-                    ?set,
-                    "this disk has lost records, so another replica takes over; they are truncated \
-                     if they were never committed, or else repaired once every node runs this \
-                     version"
-                );
-                let by = to;
-                Command::DistrustLeader { set, epoch, by }
-            }
-        };
-        self.propose(vec![command], Call::Replicas(change));
-    }
-
-    /// Notifies the replicator if the controller rejected an ISR change.
-    pub(super) fn on_isr_change_decided(&mut self, change: IsrChange, outcomes: &[Outcome]) {
-        if let Some(nodes) = self
-            .nodes
-            .as_mut()
-            .filter(|_| outcomes.iter().any(Result::is_err))
-        {
-            nodes.replicator.on_isr_change_rejected(change);
+            let (commands, call) = (vec![nodes.isr_command(change)], Call::Replicas(change));
+            self.requests.calls.propose(commands, call, &mut self.turn);
         }
     }
 }

@@ -1,19 +1,14 @@
 //! Storage health. A shard whose journal cannot accept writes reports it, and its leaderships move
-//! to other nodes until it recovers. Shard 0 reports for all shards of its node. A shard that has
-//! lost records repairs them from other replicas.
+//! to other nodes until it recovers. Shard 0 reports for all shards of its node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::calls::Call;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
-use thalweg_cluster::{METADATA_VERSION, NodeState};
 use thalweg_journal::Journal;
-use thalweg_replication::{Health, JournalSample, RepairContext, Replicator};
+use thalweg_replication::{Health, JournalSample, Replicator};
 
 use super::machine::Shard;
 use super::message::Message;
-use super::partitions::damage::report_repairs;
-use super::peer_protocol::codec::PeerMessage;
 use super::turn::Turn;
 
 /// The retry interval for a storage report that has not reached the metadata.
@@ -93,36 +88,20 @@ impl StorageStatus {
         let offline = self.offline.iter().copied().collect();
         (offline, self.shard_space.values().min().copied())
     }
+
+    /// Throttles proposals of the same report to one per `REPORT_RETRY`.
+    fn is_report_due(&mut self, now: Ticks) -> bool {
+        let (report, last) = (self.report(), self.last_report.as_ref());
+        let is_due =
+            last.is_none_or(|(at, what)| *what != report || now.since(*at) >= REPORT_RETRY);
+        if is_due {
+            self.last_report = Some((now, report));
+        }
+        is_due
+    }
 }
 
 impl Shard {
-    /// Advances local repairs and serves other replicas' repair requests, once per turn.
-    pub(super) fn repair(&mut self) {
-        let (now, owner) = (self.turn.now, &mut self.owner);
-        let Some(nodes) = &mut self.nodes else {
-            return;
-        };
-        match self.metadata.known().filter(|_| self.metadata.is_current) {
-            Some(metadata) => {
-                let mut context = RepairContext {
-                    journal: &mut owner.journal,
-                    partitions: &mut owner.partitions,
-                    replicator: &mut nodes.replicator,
-                    metadata,
-                    now,
-                };
-                (nodes.repairer).advance(&mut owner.follower_reads, &mut context);
-                report_repairs(&nodes.repairer.take_events(), metadata);
-            }
-            None => nodes.repairer.decline_requests(),
-        }
-        for (node, pieces) in nodes.repairer.take_frames() {
-            nodes
-                .peers
-                .send_to(node, PeerMessage::Repair(pieces), now.ticks);
-        }
-    }
-
     /// Records on shard 0 that a shard's storage went offline or recovered.
     pub(super) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
         if let Some(nodes) = &mut self.nodes {
@@ -145,42 +124,13 @@ impl Shard {
         }
     }
 
-    /// Re-registers this node until the metadata has its current offline shards, free space,
-    /// listeners and supported metadata version. Runs on shard 0.
+    /// Registers this node again while its registration is outdated. Runs on shard 0.
     pub(super) fn update_registration(&mut self) {
-        let now = self.turn.now.ticks;
-        let Some(nodes) = &self.nodes else {
-            return;
-        };
-        let (report, config) = (nodes.storage.report(), nodes.peers.config().clone());
-        let known = self.metadata.known();
-        let member = known.and_then(|known| known.member(self.config.node));
-        let member = member.map(|member| {
-            // A controller running an older release does not record the metadata version.
-            let is_reported = (&member.troubled, member.room) == (&report.0, report.1)
-                && member.level == METADATA_VERSION;
-            let has_listeners = member.listeners == self.registered_listeners(&config);
-            let has_default =
-                member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
-            (
-                member.process,
-                member.state,
-                is_reported && has_listeners && has_default,
-            )
-        });
-        let Some(nodes) = &mut self.nodes else {
-            return;
-        };
-        // A fenced node reports when it rejoins, and a stopping node leads nothing.
-        if member != Some((config.process, NodeState::Live, false)) {
-            return;
+        if self.view().is_registration_outdated()
+            && let Some(nodes) = &mut self.nodes
+            && nodes.storage.is_report_due(self.turn.now.ticks)
+        {
+            self.propose_detached(self.view().registration());
         }
-        let last_report = nodes.storage.last_report.as_ref();
-        if last_report.is_some_and(|(at, what)| *what == report && now.since(*at) < REPORT_RETRY) {
-            return;
-        }
-        nodes.storage.last_report = Some((now, report));
-        let command = self.registration(&config);
-        self.propose(vec![command], Call::Detached);
     }
 }

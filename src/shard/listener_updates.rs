@@ -10,7 +10,11 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::api::calls::Call;
+use crate::clients::listeners::Listeners;
+use crate::config::ShardConfig;
 use crate::config::address::{Addresses, Listener};
+use crate::metadata::MetadataCopy;
+use crate::view::BrokerView;
 use thalweg_admin::listeners::{dynamic_listeners, listeners_differ};
 use thalweg_admin::{InForce, ListenAt, share_a_port};
 use thalweg_base::ShardId;
@@ -60,6 +64,16 @@ struct ListenerUpdate {
     is_applied: bool,
 }
 
+/// What the shard has to do next for an update.
+pub enum Step {
+    /// Proposes the commands of the current update; `on_decided` gets the outcomes.
+    Propose(Vec<Command>),
+    /// Responds to a shard's proposal.
+    Respond(ShardId, Token, Vec<Outcome>),
+    /// Lets all shards accept connections at startup, on the restored listeners if there are any.
+    Listen(Option<Vec<Listener>>),
+}
+
 impl ListenerUpdates {
     /// Creates an empty queue. The `count` static listeners occupy the first ids.
     pub fn new(count: usize) -> Self {
@@ -68,6 +82,177 @@ impl ListenerUpdates {
             current: None,
             next_id: count as u32,
         }
+    }
+
+    /// Returns the index of the command that changes the listeners. During an update every command
+    /// that alters this broker's configuration counts, because it is checked against the result.
+    pub fn find_update(&self, commands: &[Command], view: &BrokerView<'_>) -> Option<usize> {
+        let (known, local) = (view.metadata.known()?, BrokerScope::Node(view.config.node));
+        let now = view.metadata.broker_config(view.config);
+        let is_busy = self.current.is_some() || !self.queue.is_empty();
+        commands.iter().position(|command| {
+            let after = configs_after(command, local, known);
+            after.is_some_and(|after| is_busy || listeners_differ(now, now.with(local, &after)))
+        })
+    }
+
+    /// Queues a proposal whose command at `index` changes the listeners.
+    pub fn push(&mut self, from: ShardId, token: Token, commands: Vec<Command>, index: usize) {
+        self.queue.push_back(Proposal {
+            from,
+            token,
+            commands,
+            index,
+        });
+    }
+
+    /// Restores the listeners that were configured dynamically before this start. Runs once all
+    /// shards have joined.
+    pub fn restore(&mut self, now: InForce<'_>, listeners: &mut Listeners) -> Option<Step> {
+        if self.current.is_some() {
+            return None;
+        }
+        if !listeners_differ(InForce::fixed(now.fixed), now) {
+            return Some(Step::Listen(None));
+        }
+        match dynamic_listeners(now) {
+            Ok(wanted) => self.bind(ListenerUpdate::new(wanted, listeners), listeners),
+            Err(error) => {
+                let message = error.message;
+                thalweg_base::error!(
+                    "the dynamically configured listeners are invalid; using those of the \
+                     configuration file: {message}"
+                );
+                Some(Step::Listen(None))
+            }
+        }
+    }
+
+    /// Starts the next queued update, unless one is in progress.
+    fn start_next(
+        &mut self,
+        metadata: &MetadataCopy,
+        config: &ShardConfig,
+        listeners: &mut Listeners,
+    ) -> Option<Step> {
+        let known = metadata.known().filter(|_| self.current.is_none())?;
+        let proposal = self.queue.pop_front()?;
+        let local = BrokerScope::Node(config.node);
+        let configs = configs_after(&proposal.commands[proposal.index], local, known);
+        let configs = configs.unwrap_or_else(|| known.broker_overrides(local).clone());
+        // Checked again: updates that were queued before it may have changed the listeners.
+        match dynamic_listeners(metadata.broker_config(config).with(local, &configs)) {
+            Ok(wanted) => {
+                let mut update = ListenerUpdate::new(wanted, listeners);
+                (update.proposal, update.configs) = (Some(proposal), configs);
+                self.bind(update, listeners)
+            }
+            Err(error) => Some(self.reject(proposal, error.message)),
+        }
+    }
+
+    /// Asks the driver to bind the new listeners; `on_bound` continues.
+    fn bind(&mut self, mut update: ListenerUpdate, listeners: &mut Listeners) -> Option<Step> {
+        update.added.clear();
+        for (_, one) in update.wanted.iter().filter(|(id, _)| id.is_none()) {
+            let listener = ListenerId(self.next_id);
+            self.next_id += 1;
+            update.added.push(listener);
+            listeners.bind.push(Bind {
+                listener,
+                host: one.at.host.clone(),
+                port: one.at.port,
+            });
+        }
+        let is_bound = update.added.is_empty();
+        self.current = Some(update);
+        if is_bound {
+            self.on_bound(Ok(Vec::new()), listeners)
+        } else {
+            None
+        }
+    }
+
+    /// Continues the update after the driver has bound all new listeners, or failed and bound none.
+    fn on_bound(&mut self, outcome: Bound, listeners: &mut Listeners) -> Option<Step> {
+        let mut update = self.current.take()?;
+        let outcome = outcome.and_then(|it| update.updated_listeners(&listeners.addresses, &it));
+        let (refusal, proposal) = match (outcome, update.proposal.take()) {
+            (Ok(updated), Some(proposal)) => {
+                update.listeners = updated;
+                return Some(self.propose(update, proposal));
+            }
+            (Ok(updated), None) => return Some(Step::Listen(Some(updated))),
+            (Err(refusal), proposal) => (refusal, proposal),
+        };
+        let name = update.name_of(refusal.listener);
+        listeners.close.append(&mut update.added);
+        if let Some(proposal) = proposal {
+            return Some(self.reject(proposal, format!("listeners: {name}: {}", refusal.words)));
+        }
+        // The others stay reachable, so that the operator can correct the configuration.
+        thalweg_base::error!("listener {name} is not opened: {}", refusal.words);
+        update.wanted.retain(|(_, one)| one.name != name);
+        if update.wanted.is_empty() {
+            thalweg_base::error!(
+                "none of the dynamically configured listeners can be opened; using those of the \
+                 configuration file"
+            );
+            return Some(Step::Listen(None));
+        }
+        self.bind(update, listeners)
+    }
+
+    fn propose(&mut self, mut update: ListenerUpdate, mut proposal: Proposal) -> Step {
+        let commands = std::mem::take(&mut proposal.commands);
+        update.proposal = Some(proposal);
+        self.current = Some(update);
+        Step::Propose(commands)
+    }
+
+    /// Rejects the command that changes the listeners. The proposal's other commands are still
+    /// decided.
+    fn reject(&mut self, mut proposal: Proposal, message: String) -> Step {
+        let refusal = Refusal::NotPossible {
+            why: message.into(),
+        };
+        proposal.commands.remove(proposal.index);
+        if proposal.commands.is_empty() {
+            return Step::Respond(proposal.from, proposal.token, vec![Err(refusal)]);
+        }
+        let update = ListenerUpdate {
+            refused: Some(refusal),
+            is_applied: true,
+            ..ListenerUpdate::default()
+        };
+        self.propose(update, proposal)
+    }
+
+    /// Returns the new listeners if the broker config `now` is the result of the current update.
+    fn on_applied(&mut self, now: InForce<'_>, local: BrokerScope) -> Option<Vec<Listener>> {
+        let update = self.current.as_mut()?;
+        if update.is_applied || listeners_differ(now, now.with(local, &update.configs)) {
+            return None;
+        }
+        update.is_applied = true;
+        Some(std::mem::take(&mut update.listeners))
+    }
+
+    /// Completes the current update.
+    pub fn on_decided(
+        &mut self,
+        mut outcomes: Vec<Outcome>,
+        listeners: &mut Listeners,
+    ) -> Option<Step> {
+        let mut update = self.current.take()?;
+        if !update.is_applied {
+            listeners.close.append(&mut update.added);
+        }
+        let proposal = update.proposal?;
+        if let Some(refusal) = update.refused {
+            outcomes.insert(proposal.index, Err(refusal));
+        }
+        Some(Step::Respond(proposal.from, proposal.token, outcomes))
     }
 }
 
@@ -84,235 +269,45 @@ fn configs_after(command: &Command, local: BrokerScope, known: &Metadata) -> Opt
 }
 
 impl Shard {
-    /// Queues a proposal that changes the listeners, and returns every other one. During an update
-    /// all proposals that alter this broker's configuration are queued, because they are checked
-    /// against the result of the update. Runs on shard 0.
-    pub(super) fn intercept_listener_changes(
-        &mut self,
-        from: ShardId,
-        token: Token,
-        commands: Vec<Command>,
-    ) -> Option<Vec<Command>> {
-        let Some(known) = &self.metadata.known else {
-            return Some(commands);
-        };
-        let (local, now) = (
-            BrokerScope::Node(self.config.node),
-            self.metadata.broker_config(&self.config),
-        );
-        let is_busy =
-            self.listener_updates.current.is_some() || !self.listener_updates.queue.is_empty();
-        let index = commands.iter().position(|command| {
-            let after = configs_after(command, local, known);
-            after.is_some_and(|after| is_busy || listeners_differ(now, now.with(local, &after)))
-        });
-        let Some(index) = index else {
-            return Some(commands);
-        };
-        self.listener_updates.queue.push_back(Proposal {
-            from,
-            token,
-            commands,
-            index,
-        });
-        self.start_next_listener_update();
-        None
-    }
-
-    /// Starts the next queued update, unless one is in progress.
-    fn start_next_listener_update(&mut self) {
-        while self.listener_updates.current.is_none()
-            && let Some(proposal) = self.listener_updates.queue.pop_front()
-            && let Some(known) = &self.metadata.known
-        {
-            let local = BrokerScope::Node(self.config.node);
-            let configs = configs_after(&proposal.commands[proposal.index], local, known);
-            let configs = configs.unwrap_or_else(|| known.broker_overrides(local).clone());
-            // Checked again: updates that were queued before it may have changed the listeners.
-            match dynamic_listeners(
-                self.metadata
-                    .broker_config(&self.config)
-                    .with(local, &configs),
-            ) {
-                Ok(wanted) => self.start_listener_update(Some(proposal), wanted, configs),
-                Err(error) => self.reject_listener_update(proposal, error.message),
-            }
-        }
-    }
-
-    /// Binds the new listeners; `listeners_bound` continues.
-    fn start_listener_update(
-        &mut self,
-        proposal: Option<Proposal>,
-        wanted: Vec<ListenAt>,
-        configs: Overrides,
-    ) {
-        let existing = &self.clients.listeners.addresses.listeners;
-        let wanted = wanted.into_iter().map(|one| {
-            let matches = |it: &&Listener| it.name == one.name && it.at == one.at;
-            (existing.iter().find(matches).map(|it| it.id), one)
-        });
-        let update = ListenerUpdate {
-            proposal,
-            wanted: wanted.collect(),
-            configs,
-            ..ListenerUpdate::default()
-        };
-        self.bind_listeners(update);
-    }
-
-    fn bind_listeners(&mut self, mut update: ListenerUpdate) {
-        update.added.clear();
-        for (number, one) in &update.wanted {
-            if number.is_none() {
-                let listener = ListenerId(self.listener_updates.next_id);
-                self.listener_updates.next_id += 1;
-                update.added.push(listener);
-                self.clients.listeners.bind.push(Bind {
-                    listener,
-                    host: one.at.host.clone(),
-                    port: one.at.port,
-                });
-            }
-        }
-        let is_bound = update.added.is_empty();
-        self.listener_updates.current = Some(update);
-        if is_bound {
-            self.listeners_bound(Ok(Vec::new()));
-        }
-    }
-
-    /// Continues the update after the driver has bound all new listeners, or failed and bound none.
-    pub(super) fn listeners_bound(&mut self, outcome: Bound) {
-        let Some(mut update) = self.listener_updates.current.take() else {
-            return;
-        };
-        let outcome = outcome
-            .and_then(|bound| update.updated_listeners(&self.clients.listeners.addresses, &bound));
-        match (outcome, update.proposal.take()) {
-            (Ok(listeners), Some(proposal)) => {
-                update.listeners = listeners;
-                self.propose_listeners(update, proposal);
-            }
-            (Ok(listeners), None) => {
-                self.broadcast_listeners(listeners);
-                self.all_shards_listen();
-            }
-            (Err(refusal), Some(proposal)) => {
-                let name = update.name_of(refusal.listener);
-                self.clients.listeners.close.append(&mut update.added);
-                let message = format!("listeners: {name}: {}", refusal.words);
-                self.reject_listener_update(proposal, message);
-                self.start_next_listener_update();
-            }
-            (Err(refusal), None) => {
-                // The others stay reachable, so that the operator can correct the configuration.
-                let name = update.name_of(refusal.listener);
-                thalweg_base::error!("listener {name} is not opened: {}", refusal.words);
-                update.wanted.retain(|(_, one)| one.name != name);
-                self.clients.listeners.close.append(&mut update.added);
-                if update.wanted.is_empty() {
-                    thalweg_base::error!(
-                        "none of the dynamically configured listeners can be opened; using those \
-                         of the configuration file"
-                    );
-                    return self.all_shards_listen();
+    /// Performs `first`, and starts queued updates until one has to wait. Runs on shard 0.
+    pub(super) fn run_listener_updates(&mut self, mut first: Option<Step>) {
+        while let Some(step) = first.take().or_else(|| {
+            let listeners = &mut self.clients.listeners;
+            (self.listener_updates).start_next(&self.metadata, &self.config, listeners)
+        }) {
+            match step {
+                Step::Propose(commands) => {
+                    let token = (self.requests.calls).start(Call::ListenerUpdate, &mut self.turn);
+                    if let Some(controller) = &mut self.controller {
+                        controller.propose(&mut self.owner.journal, self.id, token, commands);
+                    }
                 }
-                self.bind_listeners(update);
+                Step::Respond(to, token, outcomes) => {
+                    self.turn.send(to, Message::Proposed { token, outcomes })
+                }
+                Step::Listen(restored) => {
+                    if let Some(listeners) = restored {
+                        self.broadcast_listeners(listeners);
+                    }
+                    self.turn.broadcast(|| Message::Listen);
+                    self.start_listening();
+                }
             }
         }
     }
 
-    fn propose_listeners(&mut self, mut update: ListenerUpdate, mut proposal: Proposal) {
-        let commands = std::mem::take(&mut proposal.commands);
-        update.proposal = Some(proposal);
-        self.listener_updates.current = Some(update);
-        let token = self.turn.next_token();
-        self.requests.calls.open(token, Call::ListenerUpdate);
-        let (id, journal) = (self.id, &mut self.owner.journal);
-        if let Some(controller) = &mut self.controller {
-            controller.propose(journal, id, token, commands);
-        }
-    }
-
-    /// Rejects the command that changes the listeners. The proposal's other commands are still
-    /// decided.
-    fn reject_listener_update(&mut self, mut proposal: Proposal, message: String) {
-        let refusal = Refusal::NotPossible {
-            why: message.into(),
-        };
-        proposal.commands.remove(proposal.index);
-        if proposal.commands.is_empty() {
-            let (from, token) = (proposal.from, proposal.token);
-            let outcomes = vec![Err(refusal)];
-            return self.turn.send(from, Message::Proposed { token, outcomes });
-        }
-        let update = ListenerUpdate {
-            refused: Some(refusal),
-            is_applied: true,
-            ..ListenerUpdate::default()
-        };
-        self.propose_listeners(update, proposal);
+    pub(super) fn listeners_bound(&mut self, outcome: Bound) {
+        let step = (self.listener_updates).on_bound(outcome, &mut self.clients.listeners);
+        self.run_listener_updates(step);
     }
 
     /// Handles a broker config change on shard 0. If it belongs to the current update, sends the
     /// new listeners to all shards ahead of the change.
     pub(super) fn listener_config_applied(&mut self) {
-        let (local, now) = (
-            BrokerScope::Node(self.config.node),
-            self.metadata.broker_config(&self.config),
-        );
-        let update = self.listener_updates.current.as_ref();
-        let matches =
-            |update: &ListenerUpdate| !listeners_differ(now, now.with(local, &update.configs));
-        if !update.is_some_and(|update| !update.is_applied && matches(update)) {
-            return;
-        }
-        if let Some(update) = &mut self.listener_updates.current {
-            update.is_applied = true;
-            let listeners = std::mem::take(&mut update.listeners);
-            self.broadcast_listeners(listeners);
-        }
-    }
-
-    /// Completes the current update and responds to the shard that proposed it.
-    pub(super) fn listener_update_decided(&mut self, mut outcomes: Vec<Outcome>) {
-        let Some(mut update) = self.listener_updates.current.take() else {
-            return;
-        };
-        if !update.is_applied {
-            self.clients.listeners.close.append(&mut update.added);
-        }
-        if let Some(proposal) = update.proposal {
-            if let Some(refusal) = update.refused {
-                outcomes.insert(proposal.index, Err(refusal));
-            }
-            let (from, token) = (proposal.from, proposal.token);
-            self.turn.send(from, Message::Proposed { token, outcomes });
-        }
-        self.start_next_listener_update();
-    }
-
-    /// Restores the listeners that were configured dynamically before this start, and then lets
-    /// every shard listen. Runs on shard 0, once all shards have joined.
-    pub(super) fn restore_listeners(&mut self) {
-        if self.listener_updates.current.is_some() {
-            return;
-        }
         let now = self.metadata.broker_config(&self.config);
-        if !listeners_differ(InForce::fixed(now.fixed), now) {
-            return self.all_shards_listen();
-        }
-        match dynamic_listeners(now) {
-            Ok(wanted) => self.start_listener_update(None, wanted, Overrides::new()),
-            Err(error) => {
-                let message = error.message;
-                thalweg_base::error!(
-                    "the dynamically configured listeners are invalid; using those of the \
-                     configuration file: {message}"
-                );
-                self.all_shards_listen();
-            }
+        let local = BrokerScope::Node(self.config.node);
+        if let Some(listeners) = self.listener_updates.on_applied(now, local) {
+            self.broadcast_listeners(listeners);
         }
     }
 
@@ -331,6 +326,18 @@ impl Shard {
 }
 
 impl ListenerUpdate {
+    fn new(wanted: Vec<ListenAt>, existing: &Listeners) -> Self {
+        let wanted = wanted.into_iter().map(|one| {
+            let mut existing = existing.addresses.listeners.iter();
+            let same = existing.find(|it| it.name == one.name && it.at == one.at);
+            (same.map(|it| it.id), one)
+        });
+        Self {
+            wanted: wanted.collect(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the name of a newly added listener.
     fn name_of(&self, number: ListenerId) -> String {
         let new = self.wanted.iter().filter(|(number, _)| number.is_none());

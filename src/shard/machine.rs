@@ -4,9 +4,7 @@ use crate::api::requests::Requests;
 use crate::clients::Clients;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;
-use crate::coordinator::groups::GroupCoordinator;
-use crate::coordinator::shares::ShareCoordinator;
-use crate::coordinator::transactions::TransactionCoordinator;
+use crate::coordinator::Coordinators;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::partitions::Owner;
@@ -33,12 +31,8 @@ pub struct Shard {
     pub(super) requests: Requests,
     /// The partitions of this shard, and its journal.
     pub(super) owner: Owner,
-    /// Consumer groups whose partition of `__consumer_offsets` this shard owns.
-    pub(super) coordinator: GroupCoordinator,
-    /// Transactional ids whose partition of `__transaction_state` this shard owns.
-    pub(super) transactions: TransactionCoordinator,
-    /// Share groups whose partition of `__share_group_state` this shard owns.
-    pub(super) shares: ShareCoordinator,
+    /// The groups and transactions whose partitions of the internal topics this shard leads.
+    pub(super) coordinators: Coordinators,
     /// The share partitions led by this shard, with their acquired records (KIP-932).
     pub(super) share_partitions: SharePartitionManager,
     pub(super) metadata: MetadataCopy,
@@ -51,7 +45,7 @@ pub struct Shard {
     pub(super) nodes: Option<Box<ClusterState>>,
 }
 
-/// The shard cannot open its partitions, and the process exits.
+/// The shard cannot continue, and the process exits. The reason has been logged.
 #[derive(Debug)]
 pub(crate) struct Exiting;
 
@@ -99,7 +93,7 @@ impl Machine for Shard {
             Event::Dialled { .. } => unreachable!("only a node of a cluster dials"),
             Event::Mesh { from, message } => self.deliver(from, message),
             Event::Clock { is_synchronised } => {
-                self.lifecycle.kernel_clock.is_synced = is_synchronised
+                self.owner.retention.is_kernel_synced = is_synchronised
             }
             Event::Wake => {
                 self.lifecycle.driver_wake_at = None;
@@ -116,7 +110,7 @@ impl Machine for Shard {
         self.deliver_local();
         // By now the groups have the offsets that became durable with the markers.
         for decided in std::mem::take(&mut self.owner.decided) {
-            self.coordinator.on_txn_marker(decided);
+            self.coordinators.groups.on_txn_marker(decided);
         }
         self.continue_stop(actions);
         self.deliver_local();
@@ -136,7 +130,7 @@ impl Machine for Shard {
         actions.errands.append(&mut self.turn.errands);
         actions.chores.append(&mut self.turn.chores);
         self.clients.listeners.end_turn(actions);
-        actions.ask_clock |= std::mem::take(&mut self.lifecycle.kernel_clock.must_query);
+        actions.ask_clock |= std::mem::take(&mut self.owner.retention.must_query_kernel);
         if self.lifecycle.exit_code.is_some() {
             actions.stopped = self.lifecycle.exit_code;
         }
@@ -302,31 +296,21 @@ impl Shard {
     /// turn.
     fn wake(&mut self) {
         while let Some(timer) = self.turn.timers.pop_due(self.turn.now.ticks) {
+            let (owner, known, turn) = (&self.owner, self.metadata.known(), &mut self.turn);
             match timer {
                 Timer::FetchDeadline(token) => self.fetch_deadline(token),
                 Timer::Connection(id) => {
-                    let now = self.turn.now.ticks;
-                    self.clients
-                        .connections
-                        .check_timeouts(id, now, &mut self.turn.timers);
+                    (self.clients.connections).check_timeouts(id, turn.now.ticks, &mut turn.timers)
                 }
-                Timer::ConnectionQuota => self.clients.connection_quota_timer(&mut self.turn),
-                Timer::Memory => self.clients.check_memory(&mut self.turn),
-                Timer::Groups => self.coordinator.wake(&mut self.turn),
-                Timer::GroupLoad => (self.coordinator).load_groups(
-                    &self.owner,
-                    self.metadata.known(),
-                    &mut self.turn,
-                ),
-                Timer::Transactions => self.transactions.wake(&mut self.turn),
-                Timer::TransactionLoad => {
-                    (self.transactions).load(&self.owner, self.metadata.known(), &mut self.turn)
-                }
-                Timer::ShareGroups => self.shares.wake(&mut self.turn),
-                Timer::ShareLoad => {
-                    (self.shares).load(&self.owner, self.metadata.known(), &mut self.turn)
-                }
-                Timer::ShareLocks => self.share_partitions.wake(&self.owner, &mut self.turn),
+                Timer::ConnectionQuota => self.clients.connection_quota_timer(turn),
+                Timer::Memory => self.clients.check_memory(turn),
+                Timer::Groups => self.coordinators.groups.wake(turn),
+                Timer::GroupLoad => self.coordinators.groups.load_groups(owner, known, turn),
+                Timer::Transactions => self.coordinators.transactions.wake(turn),
+                Timer::TransactionLoad => self.coordinators.transactions.load(owner, known, turn),
+                Timer::ShareGroups => self.coordinators.shares.wake(turn),
+                Timer::ShareLoad => self.coordinators.shares.load(owner, known, turn),
+                Timer::ShareLocks => self.share_partitions.wake(owner, turn),
                 Timer::Tick => self.tick(),
                 Timer::Peers => self.peers_timer(),
                 Timer::StopDeadline => self.stop_deadline(),
@@ -356,8 +340,8 @@ impl Shard {
         self.owner
             .continue_compaction(&self.metadata, &self.config, self.turn.now);
         self.settle_metadata();
-        if self.nodes.is_some() {
-            self.repair();
+        if let Some(nodes) = &mut self.nodes {
+            nodes.repair(&mut self.owner, &self.metadata, self.turn.now);
             self.report_flushed();
             self.run_controller_if_needed();
             self.listen_if_registered();

@@ -1,10 +1,11 @@
-//! Logs membership events for operators. The controller logs nodes that leave or rejoin, and each
-//! node logs the peers that it is waiting for.
+//! Applies membership changes, and logs them for operators. The controller logs nodes that leave or
+//! rejoin, and each node logs the peers that it is waiting for.
 
-use thalweg_base::Span;
-use thalweg_cluster::Membership;
+use thalweg_base::{NodeId, Now, Span, Ticks};
+use thalweg_cluster::{Change, Membership, Metadata};
 
 use super::clients::listeners::ListenState;
+use super::cluster::ClusterState;
 use super::config::awaited::Awaited;
 use super::machine::Shard;
 use super::peers::contact::Contact;
@@ -14,17 +15,59 @@ use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 const UNLISTED_WAIT: Span = Span::seconds(60);
 
 impl Shard {
-    /// Logs why a slow startup is still waiting. Runs on each peer tick of shard 0.
-    pub(super) fn log_startup_wait(&mut self) {
-        if self.clients.listeners.state != ListenState::Starting {
-            return;
-        }
-        let is_new = self.controller.as_ref().is_some_and(|it| it.is_undecided());
-        let Some(nodes) = &mut self.nodes else {
+    /// Logs the nodes that this one waits for, or that `--peers` omits. Runs on each peer tick of
+    /// shard 0.
+    pub(super) fn log_missing_nodes(&mut self) {
+        let (Some(nodes), Some(controller)) = (&mut self.nodes, &self.controller) else {
             return;
         };
-        let missing = nodes.peers.awaited(self.turn.now);
-        if !nodes.wait_log.should_log(&missing, self.turn.now.ticks) {
+        if self.clients.listeners.state == ListenState::Starting {
+            nodes.log_startup_wait(controller.is_undecided(), self.turn.now);
+        }
+        if let Some(known) = self.metadata.known() {
+            nodes.log_unlisted_nodes(known, self.turn.now.ticks);
+        }
+    }
+
+    /// Applies a membership change to the metadata, prepares client failover, and logs the change
+    /// if this node leads the quorum.
+    pub(super) fn apply_membership(&mut self, change: &Change, membership: &Membership) {
+        let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
+        let (leads, now) = (quorum.is_some_and(|it| it.leads()), self.turn.now.ticks);
+        if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known())
+            && let Some((node, event)) = MembershipEvent::of(known, membership)
+        {
+            if event == MembershipEvent::Rejoined {
+                nodes.peers.on_rejoined(node, now);
+            }
+            nodes.membership_log.on_event(node, event);
+            let contact = nodes.peers.contact(node);
+            if leads {
+                event.log(node, contact, (known, membership), now);
+            }
+            let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
+            if is_lost && contact.is_some_and(Contact::failed_silently) {
+                self.schedule_disconnects(node);
+            }
+        }
+        self.metadata.copy_change(change);
+        if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) {
+            for (NodeId(number), partitions) in nodes.membership_log.caught_up(known) {
+                if leads && partitions > 0 {
+                    thalweg_base::info!(
+                        "node {number} is in sync: it has all of its {partitions} partitions"
+                    );
+                }
+            }
+        }
+    }
+}
+
+impl ClusterState {
+    /// Logs why a slow startup is still waiting. `is_new` is true if this node has no quorum yet.
+    fn log_startup_wait(&mut self, is_new: bool, now: Now) {
+        let missing = self.peers.awaited(now);
+        if !self.wait_log.should_log(&missing, now.ticks) {
             return;
         }
         let what = match (missing.is_empty(), is_new) {
@@ -46,18 +89,15 @@ impl Shard {
         }
     }
 
-    /// Logs an error if `--peers` omits a cluster member. Runs on each peer tick of shard 0.
-    pub(super) fn log_unlisted_nodes(&mut self) {
-        let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
-            return;
-        };
+    /// Logs an error if `--peers` omits a cluster member.
+    fn log_unlisted_nodes(&mut self, known: &Metadata, now: Ticks) {
         let is_listed =
-            |node| node == nodes.peers.local_node() || nodes.peers.contact(node).is_some();
+            |node| node == self.peers.local_node() || self.peers.contact(node).is_some();
         let Some((node, _)) = known.nodes().find(|(node, _)| !is_listed(*node)) else {
             return;
         };
         let address = known.member(node).map_or("", |member| &member.peer);
-        if nodes.unlisted.allow(self.turn.now.ticks, UNLISTED_WAIT) {
+        if self.unlisted.allow(now, UNLISTED_WAIT) {
             thalweg_base::error!(
                 "--peers leaves out node {} at {address}, which is one of the cluster: there is no \
                  link to it, and what it leads is not copied here; name the same nodes on all",
@@ -65,86 +105,31 @@ impl Shard {
             );
         }
     }
+}
 
-    /// Prepares client failover for a membership change that is about to be applied.
-    pub(super) fn prepare_client_failover(&mut self, change: &Membership) {
-        let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
-            return;
-        };
-        let Some((node, event)) = MembershipEvent::of(known, change) else {
-            return;
-        };
-        if event == MembershipEvent::Rejoined {
-            nodes.peers.on_rejoined(node, self.turn.now.ticks);
-        }
-        let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
-        if is_lost
-            && nodes
-                .peers
-                .contact(node)
-                .is_some_and(Contact::failed_silently)
-        {
-            self.schedule_disconnects(node);
-        }
-    }
-
-    /// Logs a membership change that is about to be applied. Runs on shard 0.
-    pub(super) fn log_membership_event(&mut self, change: &Membership) {
-        let leads = self.is_quorum_leader();
-        let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
-            return;
-        };
-        let Some((node, event)) = MembershipEvent::of(known, change) else {
-            return;
-        };
-        match event {
-            MembershipEvent::Fenced | MembershipEvent::ShuttingDown => {
-                nodes.membership_log.behind.remove(&node)
-            }
-            MembershipEvent::Rejoined | MembershipEvent::Joined => {
-                nodes.membership_log.behind.insert(node)
-            }
-        };
-        if !leads {
-            return;
-        }
+impl MembershipEvent {
+    /// Logs the event for `change`, which has not yet been applied to `known`.
+    fn log(
+        self,
+        node: NodeId,
+        contact: Option<&Contact>,
+        (known, change): (&Metadata, &Membership),
+        now: Ticks,
+    ) {
         let (number, moved) = (node.0, LeaderChanges::of(known, change));
-        match event {
-            MembershipEvent::Fenced if known.is_leaving(node) => {
+        match self {
+            Self::Fenced if known.is_leaving(node) => {
                 thalweg_base::info!("node {number} has stopped: {moved}");
             }
-            MembershipEvent::Fenced => {
-                let why = fence_reason(nodes.peers.contact(node), change, self.turn.now.ticks);
+            Self::Fenced => {
+                let why = fence_reason(contact, change, now);
                 thalweg_base::warn!("node {number} is gone: {why}; {moved}");
             }
-            MembershipEvent::ShuttingDown => {
-                thalweg_base::info!("node {number} is about to stop: {moved}")
-            }
-            MembershipEvent::Rejoined => {
+            Self::ShuttingDown => thalweg_base::info!("node {number} is about to stop: {moved}"),
+            Self::Rejoined => {
                 thalweg_base::info!("node {number} is back: its replicas are catching up");
             }
-            MembershipEvent::Joined => thalweg_base::info!("node {number} is new in the cluster"),
+            Self::Joined => thalweg_base::info!("node {number} is new in the cluster"),
         }
-    }
-
-    /// Logs the nodes that have caught up after a metadata change. Runs on shard 0.
-    pub(super) fn log_caught_up(&mut self) {
-        let leads = self.is_quorum_leader();
-        let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) else {
-            return;
-        };
-        for (node, partitions) in nodes.membership_log.caught_up(known) {
-            if leads && partitions > 0 {
-                let number = node.0;
-                thalweg_base::info!(
-                    "node {number} is in sync: it has all of its {partitions} partitions"
-                );
-            }
-        }
-    }
-
-    fn is_quorum_leader(&self) -> bool {
-        let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
-        quorum.is_some_and(|quorum| quorum.leads())
     }
 }

@@ -121,7 +121,10 @@ impl Shard {
         whole(&MIGRATED, self.clients.routing.migrated);
         whole(&PARTITIONS, self.owner.partitions.count() as u64);
         whole(&FAILED, u64::from(self.owner.has_failed()));
-        let oldest = self.transactions.oldest_age(self.turn.now.wall);
+        let oldest = self
+            .coordinators
+            .transactions
+            .oldest_age(self.turn.now.wall);
         out.push(Reading::seconds(&OLDEST_TRANSACTION, oldest));
         self.owner.journal.readings(out);
         self.cluster_readings(out);

@@ -35,11 +35,11 @@ impl Shard {
             Message::Proposed { token, outcomes } => self.on_proposal_decided(token, outcomes),
             Message::Changes { changes } => self.changes_received(changes),
             Message::Applied { version } => self.applied(from, version),
-            Message::Failed => self.other_journal_failed(from),
+            Message::Failed => self.on_journal_failed(from),
             Message::Room(free_space) => self.on_free_space(from, free_space),
             Message::Troubled { is_so: is_offline } => self.on_storage_offline(from, is_offline),
             Message::Quorum(seen) => self.on_quorum_status(*seen),
-            Message::Drained => self.lifecycle.shard_drained(from),
+            Message::Drained => _ = self.lifecycle.drained.insert(from),
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
             Message::KnownClient(client) => self.clients.learn(client, turn),
@@ -110,7 +110,8 @@ impl Shard {
                 request,
             } => {
                 let (origin, known) = ((from, token, place), self.metadata.known());
-                self.shares
+                self.coordinators
+                    .shares
                     .on_request(origin, partition, *request, known, turn);
             }
             ShareMessage::Response {

@@ -12,13 +12,8 @@ use crate::partitions::damage::{
 };
 use crate::view::BrokerView;
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::{
-    Change, Command, FlushMark, Metadata, Placement, QuorumLog, REPAIR_VERSION, Refusal,
-};
-use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_cluster::{Change, Command, Metadata, Placement, QuorumLog, Refusal};
 use thalweg_log::{LeaderEpoch, LogError};
-use thalweg_shares::SHARES_TOPIC;
-use thalweg_txn::TRANSACTIONS_TOPIC;
 
 use super::machine::{Exiting, Shard};
 use super::message::{Message, Outcome};
@@ -37,12 +32,12 @@ impl Shard {
     /// Handles the first event. Shard 0 registers the node; the others request the metadata from
     /// it.
     pub(super) fn started(&mut self) {
-        if let Some(config) = self.config.cluster.clone() {
+        if self.nodes.is_some() {
             self.clients.listeners.accepts_peers = true;
             self.metadata.log_reports.started = StartPosition::open(&mut self.owner.journal);
             self.peers_tick();
             if self.controller.is_some() {
-                return self.register_in_cluster(&config);
+                return self.register_in_cluster();
             }
         }
         if self.controller.is_none() {
@@ -79,14 +74,20 @@ impl Shard {
         if self.have_all_joined() {
             report_lost_changes();
             // Must precede any other change, which would hide the loss from the next start.
-            self.propose(vec![Command::SkipProducerIds], Call::Detached);
+            self.propose_detached([Command::SkipProducerIds]);
             self.register();
         }
     }
 
     /// Handles the registration outcome. On success, lets the other shards fetch the metadata.
     pub(super) fn registered(&mut self, outcomes: &[Outcome]) {
-        if self.must_retry_registration(outcomes) {
+        // The registration is retried until the previous incarnation is fenced.
+        let must_retry = |outcome: &Outcome| matches!(outcome, Err(Refusal::NodeLives { .. }));
+        let must_retry = outcomes.iter().any(must_retry);
+        if let Some(nodes) = &mut self.nodes {
+            nodes.must_register = must_retry;
+        }
+        if must_retry {
             return;
         }
         let harmless =
@@ -100,7 +101,9 @@ impl Shard {
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return;
         }
-        if self.nodes.is_some() && !self.adopt_metadata() {
+        if let Some(quorum) = self.controller.as_ref().and_then(Controller::quorum_ref)
+            && let Err(Exiting) = self.adopt_metadata(quorum.metadata().clone())
+        {
             return;
         }
         if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
@@ -129,7 +132,7 @@ impl Shard {
         else {
             return;
         };
-        if controller.join(shard, metadata.version()) {
+        if controller.join(shard, metadata.version()).is_ok() {
             let metadata = Box::new(metadata.clone());
             self.turn.send(shard, Message::Snapshot { metadata });
         }
@@ -145,16 +148,21 @@ impl Shard {
             // Supersedes acknowledgements of older changes that may still be on their way.
             self.turn.send(ShardId::ZERO, Message::Applied { version });
         } else {
-            self.metadata.known = Some(metadata);
-            self.metadata.is_current = true;
-            self.load_broker_configs();
-            if self.open_partitions().is_err() {
+            if self.adopt_metadata(metadata).is_err() {
                 return;
             }
             self.metadata_ready();
         }
         let epoch = self.owner.partitions.latest_epoch();
         self.turn.send(ShardId::ZERO, Message::Joined { epoch });
+    }
+
+    /// Takes the first metadata that includes this node's registration, and opens the partitions.
+    fn adopt_metadata(&mut self, metadata: Metadata) -> Result<(), Exiting> {
+        self.metadata.known = Some(metadata);
+        self.metadata.is_current = true;
+        self.load_broker_configs();
+        self.open_partitions()
     }
 
     /// Records on shard 0 that another shard has opened its partitions.
@@ -226,14 +234,10 @@ impl Shard {
         }
         self.clients.listeners.held_since = None;
         if self.lifecycle.stopping.is_none() {
-            self.restore_listeners();
+            let broker = self.metadata.broker_config(&self.config);
+            let step = (self.listener_updates).restore(broker, &mut self.clients.listeners);
+            self.run_listener_updates(step);
         }
-    }
-
-    /// Instructs all shards to accept connections. Runs on shard 0.
-    pub(super) fn all_shards_listen(&mut self) {
-        self.turn.broadcast(|| Message::Listen);
-        self.start_listening();
     }
 
     /// Accepts connections from the end of this turn on.
@@ -282,47 +286,28 @@ impl Shard {
     }
 
     fn metadata_ready(&mut self) {
-        self.start_retention_clock();
-        let topic = |name| self.metadata.known().and_then(|known| known.topic(name));
-        if let Some(topic) = topic(OFFSETS_TOPIC) {
-            self.coordinator.open(topic, 0, &mut self.turn);
+        let Some(known) = self.metadata.known() else {
+            return;
+        };
+        (self.owner).start_retention(known, &self.config, self.turn.now);
+        // Persist before any produce: if the wall clock jumps before the first periodic save, the
+        // next start must not trust it. This also advances the clock of a process that never runs
+        // for a minute.
+        if let Some(save) = self.owner.retention.save(&self.turn) {
+            (self.requests.calls).propose(vec![save], Call::Detached, &mut self.turn);
         }
-        if let Some(topic) = topic(TRANSACTIONS_TOPIC) {
-            self.transactions.open(topic, 0, &mut self.turn);
-        }
-        if let Some(topic) = topic(SHARES_TOPIC) {
-            self.shares.open(topic, 0, &mut self.turn);
-        }
+        self.coordinators.open_all(known, &mut self.turn);
         // Unloads the groups of partitions that other nodes lead.
         self.replicas_changed();
-        self.log_rollback();
-        self.report_logs();
-        self.turn.set_tick();
-    }
-
-    /// Returns the flushed position of this shard's journal, or `None` on a standalone node.
-    fn flush_mark(&self) -> Option<FlushMark> {
-        let cluster = self.config.cluster.as_ref()?;
-        let started = &self.metadata.log_reports.started;
-        Some(FlushMark {
-            node: self.config.node,
-            shard: self.id,
-            process: cluster.process,
-            journal: *cluster.journals.get(usize::from(self.id.0))?,
-            group: started.reportable(&self.owner.journal).0,
-        })
-    }
-
-    fn log_rollback(&self) {
-        let started = self.metadata.log_reports.started.group.0;
-        let mark = self.flush_mark().zip(self.metadata.known());
-        if mark.is_some_and(|(mark, known)| known.is_rolled_back(&mark, started)) {
+        if (self.metadata).is_rolled_back(&self.config, self.id, &self.owner.journal) {
             thalweg_base::error!(
                 "shard {} has less on disk than it had flushed: the disk was rolled back, or \
                  ignores flushes; its replicas lead only where no complete one is left",
                 self.id
             );
         }
+        self.report_logs();
+        self.turn.set_tick();
     }
 
     /// Reports how far the journal is flushed, if that cannot wait. Runs once per turn.
@@ -335,35 +320,9 @@ impl Shard {
 
     /// Proposes any log reports that are due after a metadata change.
     pub(super) fn report_logs(&mut self) {
-        let (Some(mark), Some(known)) = (self.flush_mark(), &self.metadata.known) else {
-            return;
-        };
-        let is_settled = self.metadata.is_current && self.metadata.changes.resume_at.is_none();
-        if !is_settled || known.metadata_version() < REPAIR_VERSION {
-            return;
-        }
-        let state = &mut self.metadata.log_reports;
-        if known.has_report_of(&mark) {
-            state.started.on_reported();
-        }
-        let logs = (&self.owner.partitions, self.owner.journal.flushed());
-        let due = state.due((mark.node, mark.shard), known, logs, self.turn.now.ticks);
-        if let Some(reports) = due {
-            let command = Command::ReportLogs {
-                mark,
-                started: state.started.group.0,
-                reports,
-            };
-            self.propose(vec![command], Call::Detached);
-        }
-    }
-
-    /// Proposes commands to the controller. `proposed` gets the outcomes, for `call`.
-    pub(super) fn propose(&mut self, commands: Vec<Command>, call: Call) {
-        let token = self.turn.next_token();
-        self.requests.calls.open(token, call);
-        self.turn
-            .send(ShardId::ZERO, Message::Propose { token, commands });
+        let logs = (&self.owner.partitions, &self.owner.journal);
+        let report = self.metadata.due_log_report(&self.config, logs, &self.turn);
+        self.propose_detached(report);
     }
 
     /// Handles another shard's proposal on shard 0.
@@ -371,11 +330,12 @@ impl Shard {
         &mut self,
         from: ShardId,
         token: Token,
-        commands: Vec<Command>,
+        mut commands: Vec<Command>,
     ) {
-        let Some(mut commands) = self.intercept_listener_changes(from, token, commands) else {
-            return;
-        };
+        if let Some(index) = self.listener_updates.find_update(&commands, &self.view()) {
+            self.listener_updates.push(from, token, commands, index);
+            return self.run_listener_updates(None);
+        }
         if !self.metadata.failed.is_empty() {
             skip_failed_shards(&self.metadata, &self.config, &mut commands);
         }
@@ -458,27 +418,23 @@ impl Shard {
              check the disk (dmesg, smartctl)",
             self.id
         );
-        self.metadata.failed.insert(self.id);
+
         self.turn.broadcast(|| Message::Failed);
         let version = self.metadata.latest_version();
         if let Some(controller) = &mut self.controller {
             controller.abandon(version, &mut self.turn.outbox);
         }
-        self.stop_if_unusable();
+        self.on_journal_failed(self.id);
     }
 
-    /// Shuts down if shard 0's journal, which holds the metadata, or all journals have failed.
-    fn stop_if_unusable(&mut self) {
-        let all = self.metadata.failed.len() == self.config.shards.len();
-        if all || self.metadata.failed.contains(&ShardId::ZERO) {
+    /// Records the failure of any shard's journal. Shuts down if shard 0's journal, which holds the
+    /// metadata, or all journals have failed.
+    pub(super) fn on_journal_failed(&mut self, shard: ShardId) {
+        let failed = &mut self.metadata.failed;
+        failed.insert(shard);
+        if failed.len() == self.config.shards.len() || failed.contains(&ShardId::ZERO) {
             self.stop();
         }
-    }
-
-    /// Handles the failure of another shard's journal.
-    pub(super) fn other_journal_failed(&mut self, shard: ShardId) {
-        self.metadata.failed.insert(shard);
-        self.stop_if_unusable();
     }
 }
 

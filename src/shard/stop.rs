@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::calls::Call;
 use crate::clients::listeners::ListenState;
 use crate::clients::migration::RoutingCounts;
 use crate::partitions::Owner;
@@ -18,7 +17,6 @@ use thalweg_runtime::Actions;
 
 use super::machine::Shard;
 use super::message::Message;
-use super::tick::KernelClock;
 use super::timers::Timer;
 
 /// The exit code after a storage failure (EX_IOERR of sysexits.h).
@@ -72,33 +70,24 @@ pub struct Lifecycle {
     pub exit_code: Option<u8>,
     /// The wake-up that the driver has pending.
     pub driver_wake_at: Option<Ticks>,
-    /// How often `Timer::Tick` has fired.
-    pub ticks: u64,
-    pub kernel_clock: KernelClock,
 }
 
 impl Shard {
     /// Starts a controlled shutdown. Stops without one if it is already in progress, no peer is
     /// connected, or this node is not registered as live.
     pub(super) fn on_stop_signal(&mut self) {
-        let (now, node) = (self.turn.now.ticks, self.config.node);
-        let member = self.metadata.known().and_then(|known| known.member(node));
-        let member = member.map(|member| (member.process, member.state));
         let Some(nodes) = self.nodes.as_mut().filter(|it| it.leaving.is_none()) else {
             return self.stop();
         };
-        let process = nodes.peers.config().process;
         let is_linked = nodes.peers.contacts().any(|(_, it)| it.link.is_some());
-        if !is_linked || member != Some((process, NodeState::Live)) {
+        if !is_linked || nodes.local_state(self.metadata.known()) != Some(NodeState::Live) {
             return self.stop();
         }
-        let done_at = None;
-        nodes.leaving = Some(ControlledShutdown {
-            since: now,
-            done_at,
-        });
+        let (since, done_at) = (self.turn.now.ticks, None);
+        nodes.leaving = Some(ControlledShutdown { since, done_at });
         if self.controller.is_some() {
-            self.propose(vec![Command::DrainNode { node, process }], Call::Detached);
+            let (node, process) = (self.config.node, nodes.peers.config().process);
+            self.propose_detached([Command::DrainNode { node, process }]);
         }
     }
 
@@ -153,7 +142,7 @@ impl Shard {
             .set(self.turn.now.ticks + STOP_WAIT, Timer::StopDeadline);
         self.clients.stop();
         self.end_waiting_fetches();
-        self.coordinator.end_waits(&mut self.turn);
+        self.coordinators.groups.end_waits(&mut self.turn);
         self.clients.connections.touch_all();
     }
 
@@ -163,7 +152,6 @@ impl Shard {
             thalweg_base::warn!(
                 "shutting down with outstanding replies; clients will retry their requests"
             );
-            self.lifecycle.stopping = Some(Stopping::Sealing);
             self.seal();
         }
     }
@@ -177,41 +165,30 @@ impl Shard {
             self.clients.listeners.state = ListenState::Stopped;
             actions.stop_listening = true;
         }
-        match stopping {
-            Stopping::Draining => {
-                if !self.is_drained() {
-                    return;
-                }
-                if self.lifecycle.drained.insert(self.id) {
-                    for shard in &self.turn.others {
-                        self.turn.mesh_outbox.push((*shard, Message::Drained));
-                    }
-                }
-                // Until then other shards may need this one's partitions for their replies.
-                if self.lifecycle.drained.len() == self.config.shards.len() {
-                    self.lifecycle.stopping = Some(Stopping::Sealing);
-                    self.seal();
-                }
-            }
-            Stopping::Sealing => {}
+        if stopping == Stopping::Sealing {
+            return;
         }
-    }
-
-    fn is_drained(&self) -> bool {
-        let decided = self.controller.as_ref().is_none_or(|it| it.is_idle());
-        self.clients.connections.all_idle() && self.owner.is_idle() && decided
+        let is_decided = self.controller.as_ref().is_none_or(|it| it.is_idle());
+        if !(self.clients.connections.all_idle() && self.owner.is_idle() && is_decided) {
+            return;
+        }
+        if self.lifecycle.drained.insert(self.id) {
+            for shard in &self.turn.others {
+                self.turn.mesh_outbox.push((*shard, Message::Drained));
+            }
+        }
+        // Until then other shards may need this one's partitions for their replies.
+        if self.lifecycle.drained.len() == self.config.shards.len() {
+            self.seal();
+        }
     }
 
     fn seal(&mut self) {
+        self.lifecycle.stopping = Some(Stopping::Sealing);
         for id in self.clients.connections.ids() {
             self.clients.connections.close(id, self.turn.now.ticks);
         }
-        if let Some(known) = self
-            .metadata
-            .known
-            .as_ref()
-            .filter(|_| self.nodes.is_some())
-        {
+        if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
             let node = self.config.node;
             let all = known.topics().flat_map(|topic| topic.partitions());
             let local = all.filter(|place| place.shard == self.id && place.set.is_some());
@@ -224,11 +201,6 @@ impl Shard {
 }
 
 impl Lifecycle {
-    /// Records that another shard has no outstanding replies.
-    pub(super) fn shard_drained(&mut self, shard: ShardId) {
-        self.drained.insert(shard);
-    }
-
     /// Sets the exit code once the journal is sealed. Called after the journal's `end_turn`.
     pub(super) fn finish_stop(&mut self, owner: &Owner) {
         if self.stopping != Some(Stopping::Sealing) || self.exit_code.is_some() {

@@ -1,16 +1,16 @@
 //! Periodic work of a shard, every `TICK_WAIT`: retention and its clock, compaction, journal
 //! cleaning, the scrub, expiry of offsets.
 
-use crate::api::calls::Call;
 use crate::config::ShardConfig;
 use crate::metadata::MetadataCopy;
 use crate::partitions::Owner;
+use crate::partitions::retention::ClockReading;
 use crate::turn::Turn;
 use thalweg_base::limits::TICK_WAIT;
-use thalweg_base::{ByteCount, Now, Span, WallMs};
-use thalweg_cluster::{Command, Metadata, SetId};
+use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs};
+use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::ScrubSettings;
-use thalweg_log::{ClockEvent, ClockEvidence, RetentionClock, RetentionTime};
+use thalweg_log::{ClockEvent, RetentionClock};
 
 use super::machine::Shard;
 use super::partitions::damage::report_scrub;
@@ -21,18 +21,6 @@ const PER_TICK_MIN: usize = 64;
 /// The maximum number of partitions that one tick checks, or a sixtieth of all if that is more. It
 /// applies however short the check interval is, because the check blocks clients.
 const PER_TICK_MAX: usize = 4_096;
-/// The number of ticks (one minute) between saves of the retention clock, and between kernel
-/// queries about a suspect wall clock.
-const CLOCK_SAVE_TICKS: u64 = 12;
-
-/// The state of shard 0's kernel query on whether a suspect wall clock is synchronized.
-#[derive(Debug, Default)]
-pub struct KernelClock {
-    /// Whether to send the query to the driver at the end of this turn.
-    pub must_query: bool,
-    /// Whether the kernel has reported the clock as synchronized since the last tick.
-    pub is_synced: bool,
-}
 
 /// Returns how many partitions a tick must check to cover all within `round`.
 fn checked_per_tick(partitions: usize, round: Span) -> usize {
@@ -47,12 +35,15 @@ impl Shard {
             return;
         }
         self.turn.set_tick();
-        self.lifecycle.ticks += 1;
+
         self.owner
             .scrub(&self.metadata, &self.config, self.turn.now);
-        let Some(time) = self.check_clock() else {
+        let Some(ClockReading { time, event, saves }) = self.owner.retention.tick(&self.turn)
+        else {
             return;
         };
+        log_clock_event(event, &self.turn);
+        self.propose_detached(saves);
         let owner = &mut self.owner;
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(owner.partitions.count(), round);
@@ -64,95 +55,8 @@ impl Shard {
         }
         self.owner.check_compaction(time);
         self.owner.journal.survey();
-        self.coordinator.tick(time.at, &mut self.turn);
-        self.transactions.tick(time.at, &mut self.turn);
-    }
-
-    /// Starts the retention clock from its persisted value, once the metadata is loaded.
-    pub(super) fn start_retention_clock(&mut self) {
-        let persisted = self.metadata.known().and_then(Metadata::retention_clock);
-        let clock = RetentionClock::started(persisted, self.config.clock_accepted, self.turn.now);
-        // The first clients may come before the first tick.
-        self.owner.clock_check = clock.sampler();
-        let round = self.config.partitions.retention_check;
-        let round_ms = i64::try_from(round.0 / 1_000_000).unwrap_or(i64::MAX);
-        let now = clock.read(self.turn.now).at;
-        let known = self.metadata.known();
-        if let Some(epoch) = known.and_then(|known| known.old_epoch(now, round_ms)) {
-            self.owner.partitions.found_old(epoch);
-        }
-        self.owner.retention = Some(clock);
-        // Persist before any produce: if the wall clock jumps before the first periodic save, the
-        // next start must not trust it. This also advances the clock of a process that never runs
-        // for a minute.
-        self.save_retention_clock();
-    }
-
-    /// Persists the retention clock. Only shard 0 does so, on behalf of all shards.
-    fn save_retention_clock(&mut self) {
-        if let Some(clock) = self.owner.retention.filter(|_| self.controller.is_some()) {
-            self.propose_clock(clock.reached(self.turn.now.ticks));
-        }
-    }
-
-    fn propose_clock(&mut self, at: WallMs) {
-        self.propose(vec![Command::NoteRetentionClock { at }], Call::Detached);
-    }
-
-    /// Validates the wall clock against the evidence since the last tick, and reads the retention
-    /// clock.
-    fn check_clock(&mut self) -> Option<RetentionTime> {
-        let clock = self.owner.retention.as_mut()?;
-        let observed = self.owner.clock_check.map(|it| it.heard);
-        let witnesses = ClockEvidence {
-            kernel: std::mem::take(&mut self.lifecycle.kernel_clock.is_synced),
-            producers: observed.unwrap_or_default(),
-            peers: false,
-        };
-        let event = clock.check(self.turn.now, &witnesses);
-        let time = clock.read(self.turn.now);
-        self.owner.clock_check = clock.sampler();
-        if let Some(ClockEvent::Believed { .. }) = event {
-            // The other shards get the new time through the metadata.
-            self.propose_clock(self.turn.now.wall);
-        }
-        self.log_clock_event(event);
-        if self.lifecycle.ticks.is_multiple_of(CLOCK_SAVE_TICKS) {
-            self.save_retention_clock();
-            let in_doubt = self.owner.clock_check.is_some();
-            self.lifecycle.kernel_clock.must_query = in_doubt && self.controller.is_some();
-        }
-        Some(time)
-    }
-
-    /// Applies a retention clock value from the metadata.
-    pub(super) fn retention_clock_noted(&mut self, at: WallMs) {
-        if let Some(clock) = &mut self.owner.retention {
-            let event = clock.noted(at, self.turn.now);
-            if event.is_some() {
-                self.owner.clock_check = None;
-            }
-            self.log_clock_event(event);
-        }
-    }
-
-    /// Logs a wall clock jump. Only shard 0 logs, since all shards share the clock.
-    fn log_clock_event(&self, event: Option<ClockEvent>) {
-        match event.filter(|_| self.controller.is_some()) {
-            Some(ClockEvent::Believed { ahead_ms, because }) => thalweg_base::info!(
-                ahead_ms,
-                because,
-                "the system clock jumped, and the new time is accepted for retention"
-            ),
-            Some(ClockEvent::Jumped { ahead_ms }) => thalweg_base::warn!(
-                ahead_ms,
-                "the system clock jumped forward, and the new time is unconfirmed: retention \
-                 ignores the jump until the kernel calls the clock synchronised (see \
-                 `timedatectl`) or producers write with times near it; if the time is right, stop \
-                 the broker and run `thalweg doctor --accept-clock`"
-            ),
-            None => {}
-        }
+        self.coordinators.groups.tick(time.at, &mut self.turn);
+        self.coordinators.transactions.tick(time.at, &mut self.turn);
     }
 }
 
@@ -163,6 +67,29 @@ impl Turn {
 }
 
 impl Owner {
+    /// Starts the retention clock from its persisted value, once the metadata is loaded.
+    pub(super) fn start_retention(&mut self, known: &Metadata, config: &ShardConfig, now: Now) {
+        let clock = RetentionClock::started(known.retention_clock(), config.clock_accepted, now);
+        let round = config.partitions.retention_check;
+        let round_ms = i64::try_from(round.0 / 1_000_000).unwrap_or(i64::MAX);
+        if let Some(epoch) = known.old_epoch(clock.read(now).at, round_ms) {
+            self.partitions.found_old(epoch);
+        }
+        // The first clients may come before the first tick.
+        self.retention.sampler = clock.sampler();
+        self.retention.clock = Some(clock);
+    }
+
+    /// Applies a retention clock value from the metadata.
+    pub(super) fn on_clock_persisted(&mut self, at: WallMs, turn: &Turn) {
+        let clock = self.retention.clock.as_mut();
+        let event = clock.and_then(|it| it.noted(at, turn.now));
+        if event.is_some() {
+            self.retention.sampler = None;
+        }
+        log_clock_event(event, turn);
+    }
+
     /// Gives the scrub its budget, and logs the damage that it has found and no repair deals with.
     fn scrub(&mut self, metadata: &MetadataCopy, config: &ShardConfig, now: Now) {
         let broker = metadata.broker_config(config);
@@ -191,7 +118,7 @@ impl Owner {
         }
         let known = metadata.known();
         self.report_compaction(known, now.ticks);
-        if let Some(clock) = self.retention {
+        if let Some(clock) = self.retention.clock {
             let has_all = |set: SetId| {
                 let set = known.and_then(|known| known.set(set));
                 set.is_some_and(|set| set.has_full_isr())
@@ -203,6 +130,25 @@ impl Owner {
             let memory = ByteCount(memory / config.shards.len().max(1) as u64);
             self.start_compaction(time, &has_all, memory);
         }
+    }
+}
+
+/// Logs a wall clock jump. Only shard 0 logs, since all shards share the clock.
+fn log_clock_event(event: Option<ClockEvent>, turn: &Turn) {
+    match event.filter(|_| turn.shard_id == ShardId::ZERO) {
+        Some(ClockEvent::Believed { ahead_ms, because }) => thalweg_base::info!(
+            ahead_ms,
+            because,
+            "the system clock jumped, and the new time is accepted for retention"
+        ),
+        Some(ClockEvent::Jumped { ahead_ms }) => thalweg_base::warn!(
+            ahead_ms,
+            "the system clock jumped forward, and the new time is unconfirmed: retention \
+             ignores the jump until the kernel calls the clock synchronised (see \
+             `timedatectl`) or producers write with times near it; if the time is right, stop \
+             the broker and run `thalweg doctor --accept-clock`"
+        ),
+        None => {}
     }
 }
 

@@ -30,6 +30,13 @@ pub struct Turn {
     last_token: u64,
 }
 
+/// The state of work that is done in slices, one per turn.
+#[derive(PartialEq, Eq)]
+pub enum Progress {
+    Partial,
+    Complete,
+}
+
 /// Derives the first token from the wall clock. Tokens also identify peer requests, and a peer may
 /// respond to a previous incarnation over the new link. Each millisecond has 2^20 tokens, and the
 /// result is below 2^47 because tokens must stay below 2^48.

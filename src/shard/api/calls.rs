@@ -19,10 +19,12 @@ use crate::api::transactions::TransactionCall;
 use crate::api::transactions::markers::MarkersCall;
 use crate::api::update_features;
 use crate::machine::Shard;
-use crate::message::{Outcome, RequestContext};
+use crate::message::{Message, Outcome, RequestContext};
 use crate::timers::Token;
-use thalweg_base::IdMap;
+use crate::turn::Turn;
 use thalweg_base::limits::MESH_CALLS_MAX;
+use thalweg_base::{IdMap, ShardId};
+use thalweg_cluster::Command;
 use thalweg_replication::IsrChange;
 
 use super::produce::call::ProduceCall;
@@ -125,6 +127,19 @@ impl Calls {
         self.open.insert(token, call);
     }
 
+    /// Opens a call under a new token.
+    pub fn start(&mut self, call: Call, turn: &mut Turn) -> Token {
+        let token = turn.next_token();
+        self.open(token, call);
+        token
+    }
+
+    /// Proposes commands to the controller. `Shard::on_proposal_decided` gets the outcomes.
+    pub fn propose(&mut self, commands: Vec<Command>, call: Call, turn: &mut Turn) {
+        let token = self.start(call, turn);
+        turn.send(ShardId::ZERO, Message::Propose { token, commands });
+    }
+
     pub fn get_mut(&mut self, token: Token) -> Option<&mut Call> {
         self.open.get_mut(&token)
     }
@@ -169,6 +184,28 @@ impl Calls {
 }
 
 impl Shard {
+    pub(crate) fn propose(&mut self, commands: Vec<Command>, call: Call) {
+        self.requests.calls.propose(commands, call, &mut self.turn);
+    }
+
+    /// Proposes each command on its own, and ignores the outcomes.
+    pub(crate) fn propose_detached(&mut self, commands: impl IntoIterator<Item = Command>) {
+        for command in commands {
+            self.propose(vec![command], Call::Detached);
+        }
+    }
+
+    /// Proposes topics or partitions, and before them the replica sets that they need.
+    pub(super) fn propose_placed(&mut self, commands: Vec<Command>, call: Call) {
+        let view = self.view();
+        let missing = commands.iter().filter_map(|one| view.missing_sets(one));
+        let missing: Vec<Command> = missing.collect();
+        if !missing.is_empty() {
+            self.propose(missing, Call::Detached);
+        }
+        self.propose(commands, call);
+    }
+
     /// Completes the call whose metadata proposal shard 0 has decided.
     pub(crate) fn on_proposal_decided(&mut self, token: Token, outcomes: Vec<Outcome>) {
         match self.requests.calls.close(token) {
@@ -192,8 +229,18 @@ impl Shard {
                 self.respond(*context, &update_features::decided(&outcomes))
             }
             Some(Call::ProducerIdBlock) => self.on_producer_id_block(&outcomes),
-            Some(Call::ListenerUpdate) => self.listener_update_decided(outcomes),
-            Some(Call::Replicas(change)) => self.on_isr_change_decided(change, &outcomes),
+            Some(Call::ListenerUpdate) => {
+                let step =
+                    (self.listener_updates).on_decided(outcomes, &mut self.clients.listeners);
+                self.run_listener_updates(step);
+            }
+            Some(Call::Replicas(change)) => {
+                if let Some(nodes) = &mut self.nodes
+                    && outcomes.iter().any(Result::is_err)
+                {
+                    nodes.replicator.on_isr_change_rejected(change);
+                }
+            }
             Some(Call::Detached) | None => {}
             Some(
                 call @ (Call::Produce(_)

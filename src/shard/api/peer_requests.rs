@@ -132,7 +132,9 @@ impl Shard {
         }
         match response {
             PeerResponse::MarkerWritten { is_done } => {
-                self.transactions.on_marker_result(token, is_done, turn);
+                self.coordinators
+                    .transactions
+                    .on_marker_result(token, is_done, turn);
             }
             PeerResponse::Verified(code) => {
                 let result = VerificationError::decode(code);

@@ -22,17 +22,15 @@ use crate::message::Message;
 use crate::metadata::MetadataCopy;
 use crate::metadata::topic_configs::TopicConfigs;
 use crate::partitions::Owner;
+use crate::turn::Progress;
 use thalweg_admin::group_config::GroupValues;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{
     Change, ChangeKind, Metadata, PartitionLocation, ReplicaSet, Topic, TopicChange,
 };
-use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
-use thalweg_shares::SHARES_TOPIC;
-use thalweg_txn::TRANSACTIONS_TOPIC;
 
 impl Shard {
     /// Queues, applies and acknowledges metadata changes from shard 0.
@@ -57,7 +55,7 @@ impl Shard {
         let mut applied = None;
         while partitions > 0
             && let Some(change) = self.metadata.changes.queue.front().cloned()
-            && self.apply_slice(&change, &mut partitions)
+            && self.apply_slice(&change, &mut partitions) == Progress::Complete
         {
             applied = Some(change.version);
             self.metadata.changes.queue.pop_front();
@@ -71,11 +69,11 @@ impl Shard {
         }
     }
 
-    /// Applies a change within the `partitions` budget. Returns true if the change is complete.
-    fn apply_slice(&mut self, change: &Change, partitions: &mut usize) -> bool {
+    /// Applies a change within the `partitions` budget.
+    fn apply_slice(&mut self, change: &Change, partitions: &mut usize) -> Progress {
         let ChangeKind::Topic { topic, what } = &change.kind else {
             self.apply_whole(change);
-            return true;
+            return Progress::Complete;
         };
         // A topic is visible only while all of its partitions exist.
         let is_deletion = *what == TopicChange::Deleted;
@@ -102,7 +100,7 @@ impl Shard {
         let end = topic.partition_count();
         if until < end {
             self.metadata.changes.resume_at = Some(until);
-            return false;
+            return Progress::Partial;
         }
         *partitions -= (end - from) as usize;
         self.metadata.changes.resume_at = None;
@@ -110,24 +108,17 @@ impl Shard {
             self.metadata.copy_change(change);
         }
         self.owner.note_in_history(self.id, topic, *what, first);
-        self.notify_coordinators(topic, *what, first);
-        true
+        let (known, turn) = (self.metadata.known(), &mut self.turn);
+        (self.coordinators).on_topic_change((topic, *what), &self.owner, known, turn);
+        Progress::Complete
     }
 
     /// Applies a change other than a topic's, which needs no slices.
     fn apply_whole(&mut self, change: &Change) {
-        if let ChangeKind::Membership(nodes) = &change.kind {
-            self.prepare_client_failover(nodes);
+        if let ChangeKind::Membership(membership) = &change.kind {
+            return self.apply_membership(change, membership);
         }
-        let nodes = match &change.kind {
-            ChangeKind::Membership(nodes) if self.controller.is_some() => Some(nodes),
-            _ => None,
-        };
-        nodes
-            .into_iter()
-            .for_each(|nodes| self.log_membership_event(nodes));
         self.metadata.copy_change(change);
-        nodes.into_iter().for_each(|_| self.log_caught_up());
         match &change.kind {
             ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
             ChangeKind::BrokerConfig { .. } => {
@@ -147,31 +138,7 @@ impl Shard {
             ChangeKind::ProducerIds { first, count } => {
                 (self.owner.topic_history).producer_ids_allocated(*first, *count);
             }
-            ChangeKind::RetentionClock { at } => self.retention_clock_noted(*at),
-        }
-    }
-
-    /// Notifies the coordinators of a topic change.
-    fn notify_coordinators(&mut self, topic: &Topic, what: TopicChange, first: u32) {
-        match what {
-            TopicChange::Created | TopicChange::Grown { .. } => {
-                self.coordinator.topic_changed(topic);
-                if *topic.name == *OFFSETS_TOPIC {
-                    self.coordinator.open(topic, first, &mut self.turn);
-                } else if *topic.name == *TRANSACTIONS_TOPIC {
-                    self.transactions.open(topic, first, &mut self.turn);
-                } else if *topic.name == *SHARES_TOPIC {
-                    self.shares.open(topic, first, &mut self.turn);
-                    // The new topic is empty, so load it now rather than make members wait.
-                    (self.shares).load(&self.owner, self.metadata.known(), &mut self.turn);
-                }
-            }
-            TopicChange::Deleted => {
-                let turn = &mut self.turn;
-                self.coordinator.delete_offsets_of(&topic.name, turn);
-                self.shares.forget_topic(topic.id, turn);
-            }
-            TopicChange::Configured | TopicChange::Replicated => {}
+            ChangeKind::RetentionClock { at } => self.owner.on_clock_persisted(*at, &self.turn),
         }
     }
 
@@ -202,8 +169,12 @@ impl Shard {
             .map(|config| ((config.consumer, config.streams), config.share))
             .unzip();
         let rules = share.as_ref().map(|config| config.rules);
-        self.coordinator.state.groups.configure(group, members);
-        self.shares.state.configure(group, rules);
+        self.coordinators
+            .groups
+            .state
+            .groups
+            .configure(group, members);
+        self.coordinators.shares.state.configure(group, rules);
         self.share_partitions
             .configure(group, share, &mut self.turn);
     }

@@ -6,9 +6,6 @@
 
 use crate::machine::{Exiting, Shard};
 use thalweg_cluster::{Metadata, PartitionLocation, Topic, TopicChange};
-use thalweg_groups::OFFSETS_TOPIC;
-use thalweg_shares::SHARES_TOPIC;
-use thalweg_txn::TRANSACTIONS_TOPIC;
 
 impl Shard {
     /// Replaces the metadata of a shard that is serving.
@@ -23,8 +20,7 @@ impl Shard {
         self.create_partitions_of(&after);
         // Configures, moves and deletes partitions.
         self.open_partitions()?;
-        self.unload_superseded_coordinators(&before, &after);
-        self.notify_of_topics(&before, &after);
+        self.update_coordinators(&before, &after);
         self.replicas_changed();
         self.report_logs();
         Ok(())
@@ -50,7 +46,7 @@ impl Shard {
         }
         let clock = after.retention_clock();
         if let Some(at) = clock.filter(|_| clock != before.retention_clock()) {
-            self.retention_clock_noted(at);
+            self.owner.on_clock_persisted(at, &self.turn);
         }
     }
 
@@ -67,43 +63,39 @@ impl Shard {
         }
     }
 
-    /// Unloads the partitions of internal topics whose leader epoch has changed. This node may lead
-    /// them before and after, while another coordinated in between. `replicas_changed` loads them
-    /// again.
-    fn unload_superseded_coordinators(&mut self, before: &Metadata, after: &Metadata) {
+    /// Unloads the partitions of internal topics whose leader epoch has changed, and reports topic
+    /// changes. This node may lead a partition before and after, while another coordinated in
+    /// between. `replicas_changed` loads it again.
+    fn update_coordinators(&mut self, before: &Metadata, after: &Metadata) {
         let is_kept = |topic: &Topic, place: PartitionLocation| {
             let old = before.partition(&topic.name, place.partition);
             self.metadata.is_led_here(place)
                 && old.and_then(|old| before.leader_of(old)) == after.leader_of(place)
         };
-        let turn = &mut self.turn;
-        if let Some(topic) = after.topic(OFFSETS_TOPIC) {
-            (self.coordinator).follow_leaders(topic, |place| is_kept(topic, place), turn);
-        }
-        if let Some(topic) = after.topic(TRANSACTIONS_TOPIC) {
-            (self.transactions).follow_leaders(topic, |place| is_kept(topic, place), turn);
-        }
-        if let Some(topic) = after.topic(SHARES_TOPIC) {
-            (self.shares).follow_leaders(topic, |place| is_kept(topic, place), turn);
+        let (coordinators, turn) = (&mut self.coordinators, &mut self.turn);
+        coordinators.follow_leaders(after, is_kept, turn);
+        for change in topic_changes(before, after) {
+            coordinators.on_topic_change(change, &self.owner, Some(after), turn);
         }
     }
+}
 
-    /// Tells the coordinators of deleted, new and grown topics. Topics are compared by id, and
-    /// deletions come first: a topic may have been created again under its name.
-    fn notify_of_topics(&mut self, before: &Metadata, after: &Metadata) {
-        for topic in before.topics() {
-            if after.topic_by_id(topic.id).is_none() {
-                self.notify_coordinators(topic, TopicChange::Deleted, 0);
-            }
-        }
-        for topic in after.topics() {
-            match before.topic_by_id(topic.id).map(|it| it.partition_count()) {
-                None => self.notify_coordinators(topic, TopicChange::Created, 0),
-                Some(from) if from < topic.partition_count() => {
-                    self.notify_coordinators(topic, TopicChange::Grown { from }, from);
-                }
-                Some(_) => {}
-            }
-        }
-    }
+/// Returns the deleted, new and grown topics. Topics are compared by id, and deletions come first:
+/// a topic may have been created again under its name.
+fn topic_changes<'a>(
+    before: &'a Metadata,
+    after: &'a Metadata,
+) -> impl Iterator<Item = (&'a Topic, TopicChange)> {
+    let deleted = before
+        .topics()
+        .filter(|it| after.topic_by_id(it.id).is_none());
+    let added = after.topics().filter_map(|topic| {
+        let what = match before.topic_by_id(topic.id).map(|it| it.partition_count()) {
+            None => TopicChange::Created,
+            Some(from) if from < topic.partition_count() => TopicChange::Grown { from },
+            Some(_) => return None,
+        };
+        Some((&**topic, what))
+    });
+    deleted.map(|it| (&**it, TopicChange::Deleted)).chain(added)
 }

@@ -53,9 +53,7 @@ impl Listeners {
             listen_sent: false,
         }
     }
-}
 
-impl Listeners {
     /// Logs the listeners that `after` adds and removes.
     pub fn log_changes(&self, after: &[Listener]) {
         let before = &self.addresses.listeners;

@@ -6,7 +6,7 @@
 //! May use: `partitions`, `message`, `turn`, `timers`.
 //!
 //! The state machines are in `groups`, `txn` and `shares`; this module performs their I/O. Start
-//! reading at `runtime`. The file of each coordinator implements its `StateMachine` trait.
+//! reading at `Coordinators`, then `runtime`, whose `StateMachine` each coordinator implements.
 
 pub mod alarm;
 pub mod groups;
@@ -15,6 +15,77 @@ pub mod transactions;
 
 mod loader;
 mod runtime;
+
+use crate::partitions::Owner;
+use crate::turn::Turn;
+use thalweg_cluster::{Metadata, PartitionLocation, Topic, TopicChange};
+use thalweg_groups::OFFSETS_TOPIC;
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
+
+/// The coordinators of one shard.
+pub struct Coordinators {
+    pub groups: groups::GroupCoordinator,
+    pub transactions: transactions::TransactionCoordinator,
+    pub shares: shares::ShareCoordinator,
+}
+
+impl Coordinators {
+    /// Starts loading this shard's partitions of the internal topics that exist.
+    pub fn open_all(&mut self, known: &Metadata, turn: &mut Turn) {
+        let names = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARES_TOPIC];
+        for topic in names.into_iter().filter_map(|name| known.topic(name)) {
+            self.open(topic, 0, turn);
+        }
+    }
+
+    /// Starts loading the partitions from index `first` on, if the topic is a coordinator's.
+    fn open(&mut self, topic: &Topic, first: u32, turn: &mut Turn) {
+        match &*topic.name {
+            OFFSETS_TOPIC => self.groups.open(topic, first, turn),
+            TRANSACTIONS_TOPIC => self.transactions.open(topic, first, turn),
+            SHARES_TOPIC => self.shares.open(topic, first, turn),
+            _ => {}
+        }
+    }
+
+    /// Loads and unloads partitions after leadership changes in the internal topics.
+    pub fn follow_leaders(
+        &mut self,
+        known: &Metadata,
+        is_led: impl Fn(&Topic, PartitionLocation) -> bool,
+        turn: &mut Turn,
+    ) {
+        self.groups.follow_leaders(known, &is_led, turn);
+        self.transactions.follow_leaders(known, &is_led, turn);
+        self.shares.follow_leaders(known, &is_led, turn);
+    }
+
+    /// Handles a topic change that has been applied to `known`.
+    pub fn on_topic_change(
+        &mut self,
+        (topic, what): (&Topic, TopicChange),
+        owner: &Owner,
+        known: Option<&Metadata>,
+        turn: &mut Turn,
+    ) {
+        let first = match what {
+            TopicChange::Created => 0,
+            TopicChange::Grown { from } => from,
+            TopicChange::Deleted => {
+                self.groups.delete_offsets_of(&topic.name, turn);
+                return self.shares.forget_topic(topic.id, turn);
+            }
+            TopicChange::Configured | TopicChange::Replicated => return,
+        };
+        self.groups.topic_changed(topic);
+        self.open(topic, first, turn);
+        if *topic.name == *SHARES_TOPIC {
+            // The new topic is empty, so load it now rather than make members wait.
+            self.shares.load(owner, known, turn);
+        }
+    }
+}
 
 /// Logs a coordinator event at info level.
 fn log_event(line: impl std::fmt::Display) {

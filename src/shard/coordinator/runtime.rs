@@ -151,11 +151,16 @@ impl<M: StateMachine> Coordinator<M> {
     /// Loads and unloads partitions after leadership changes in the internal topic.
     pub fn follow_leaders(
         &mut self,
-        topic: &Topic,
-        is_led: impl Fn(PartitionLocation) -> bool,
+        known: &Metadata,
+        is_led: impl Fn(&Topic, PartitionLocation) -> bool,
         turn: &mut Turn,
     ) {
-        let moved = self.log.follow_leaders(topic, is_led, turn);
+        let Some(topic) = known.topic(M::TOPIC) else {
+            return;
+        };
+        let moved = self
+            .log
+            .follow_leaders(topic, |place| is_led(topic, place), turn);
         self.run(turn, |state, now, out| {
             for partition in moved.gained {
                 state.open(partition);

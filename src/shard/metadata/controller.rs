@@ -15,6 +15,9 @@ use thalweg_cluster::{
 use thalweg_journal::{Journal, JournalError};
 use thalweg_log::LeaderEpoch;
 
+/// The node is not registered yet. `Controller::ready` returns the shard that has to wait.
+pub struct NotReady;
+
 /// The log that commits metadata commands.
 enum Backend {
     /// The local log of a standalone node.
@@ -306,15 +309,14 @@ impl Controller {
         self.publish(version, &[], out);
     }
 
-    /// Handles a shard's request for the metadata. Returns false if the shard must wait for
-    /// `ready`.
-    pub fn join(&mut self, shard: ShardId, version: u64) -> bool {
+    /// Handles a shard's request for the metadata.
+    pub fn join(&mut self, shard: ShardId, version: u64) -> Result<(), NotReady> {
         if !self.ready {
             self.waiting_to_join.push(shard);
-            return false;
+            return Err(NotReady);
         }
         self.applied.insert(shard, version);
-        true
+        Ok(())
     }
 
     pub fn is_ready(&self) -> bool {

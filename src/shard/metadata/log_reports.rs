@@ -4,9 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use super::MetadataCopy;
 use super::start_position::StartPosition;
+use crate::config::ShardConfig;
+use crate::turn::Turn;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
-use thalweg_cluster::{LogEnd, LogReport, Metadata, ReplicaSet, SetId};
+use thalweg_cluster::{
+    Command, FlushMark, LogEnd, LogReport, Metadata, REPAIR_VERSION, ReplicaSet, SetId,
+};
 use thalweg_journal::{Journal, Sequence};
 use thalweg_log::Partitions;
 
@@ -34,6 +39,41 @@ pub struct LogReports {
     truncation: Option<Sequence>,
 }
 
+impl MetadataCopy {
+    /// Returns the command with this shard's log reports, if one is due.
+    pub fn due_log_report(
+        &mut self,
+        config: &ShardConfig,
+        (partitions, journal): (&Partitions, &Journal),
+        turn: &Turn,
+    ) -> Option<Command> {
+        let (state, known) = (&mut self.log_reports, self.known.as_ref()?);
+        let mark = state.flush_mark(config, turn.shard_id, journal)?;
+        let is_settled = self.is_current && self.changes.resume_at.is_none();
+        if !is_settled || known.metadata_version() < REPAIR_VERSION {
+            return None;
+        }
+        if known.has_report_of(&mark) {
+            state.started.on_reported();
+        }
+        let logs = (partitions, journal.flushed());
+        let reports = state.due((mark.node, mark.shard), known, logs, turn.now.ticks)?;
+        let started = state.started.group.0;
+        Some(Command::ReportLogs {
+            mark,
+            started,
+            reports,
+        })
+    }
+
+    /// Returns whether the journal started before a position that it had reported as flushed.
+    pub fn is_rolled_back(&self, config: &ShardConfig, shard: ShardId, journal: &Journal) -> bool {
+        let started = self.log_reports.started.group.0;
+        let mark = self.log_reports.flush_mark(config, shard, journal);
+        (mark.zip(self.known())).is_some_and(|(mark, known)| known.is_rolled_back(&mark, started))
+    }
+}
+
 impl LogReports {
     /// Returns true, and makes a report due, once the start position is cleared or a truncation has
     /// been flushed. A rollback to before a truncation must be recognised by the flushed position:
@@ -51,9 +91,26 @@ impl LogReports {
         is_due
     }
 
+    /// Returns the flushed position of the shard's journal, or `None` on a standalone node.
+    fn flush_mark(
+        &self,
+        config: &ShardConfig,
+        shard: ShardId,
+        journal: &Journal,
+    ) -> Option<FlushMark> {
+        let cluster = config.cluster.as_ref()?;
+        Some(FlushMark {
+            node: config.node,
+            shard,
+            process: cluster.process,
+            journal: *cluster.journals.get(usize::from(shard.0))?,
+            group: self.started.reportable(journal).0,
+        })
+    }
+
     /// Returns the possibly empty log reports to propose with the position `flushed`, or `None` if
     /// no proposal is due.
-    pub fn due(
+    fn due(
         &mut self,
         (node, shard): (NodeId, ShardId),
         known: &Metadata,

@@ -19,6 +19,7 @@ mod produce;
 mod query;
 mod reads;
 mod refusals;
+pub mod retention;
 mod topic_history;
 pub mod unverified;
 
@@ -30,8 +31,8 @@ use crate::turn::Turn;
 use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
 use thalweg_journal::{Journal, JournalError, ReadDone, StreamId};
 use thalweg_log::{
-    AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions,
-    RetentionClock, Round, Settled, TimestampSampler, WatchToken,
+    AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions, Round,
+    Settled, WatchToken,
 };
 use thalweg_replication::ShardStorage;
 use thalweg_replication::replicator::FIRST_READ;
@@ -42,6 +43,7 @@ use budget::Budget;
 use damage::ReportedDamage;
 use reads::Reads;
 use refusals::Refusals;
+use retention::Retention;
 use topic_history::TopicHistory;
 use unverified::Unverified;
 
@@ -86,8 +88,6 @@ pub struct Owner {
     has_more_to_answer: bool,
     /// The remaining work budget of this turn.
     budget: Budget,
-    /// A check of a suspect wall clock against the timestamps of newly produced batches.
-    pub clock_check: Option<TimestampSampler>,
     /// Whether the journal has failed and all requests that waited for it got the error.
     failed: bool,
     /// Whether the last append failed because the disk is full.
@@ -100,8 +100,7 @@ pub struct Owner {
     pub was_current: bool,
     /// The time until which leadership counts as possibly stale after a process pause.
     stale_until: Ticks,
-    /// The clock that retention uses; `None` until the metadata is loaded.
-    pub retention: Option<RetentionClock>,
+    pub retention: Retention,
     /// Damaged records that were logged already.
     pub reported_damage: ReportedDamage,
     /// Completed journal reads for follower catch-up.
@@ -134,14 +133,13 @@ impl Owner {
             long_searches: VecDeque::new(),
             has_more_to_answer: false,
             budget: Budget::default(),
-            clock_check: None,
             failed: false,
             full: false,
             is_isolated: false,
             may_be_stale: false,
             was_current: false,
             stale_until: Ticks(0),
-            retention: None,
+            retention: Retention::default(),
             reported_damage: ReportedDamage::default(),
             follower_reads: Vec::new(),
             compactor: Compactor::default(),

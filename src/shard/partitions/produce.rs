@@ -224,7 +224,7 @@ impl Owner {
     ) {
         if pending.origin.1.is_none() {
             self.void_verifications_if_marker(part);
-        } else if let Some(check) = &mut self.clock_check
+        } else if let Some(check) = &mut self.retention.sampler
             && !appended.duplicate
         {
             check.observe(appended.record_time, now.wall);

@@ -15,7 +15,7 @@ const LINK_WAIT: Span = Span::seconds(10);
 pub struct MembershipLog {
     is_quiet: bool,
     /// The nodes that have rejoined but have not caught up.
-    pub behind: BTreeSet<NodeId>,
+    behind: BTreeSet<NodeId>,
     /// Per peer, the throttle for link-down lines, and whether a link-up line is pending.
     links: BTreeMap<NodeId, (LogThrottle, bool)>,
 }
@@ -115,6 +115,15 @@ impl MembershipLog {
     fn should_log_up(&mut self, node: NodeId) -> bool {
         let link = self.links.get_mut(&node);
         link.is_some_and(|(_, is_pending)| std::mem::take(is_pending))
+    }
+
+    /// Starts or stops watching a node's replicas catch up.
+    pub fn on_event(&mut self, node: NodeId, event: MembershipEvent) {
+        match event {
+            _ if self.is_quiet => return,
+            MembershipEvent::Fenced | MembershipEvent::ShuttingDown => self.behind.remove(&node),
+            MembershipEvent::Rejoined | MembershipEvent::Joined => self.behind.insert(node),
+        };
     }
 
     /// Removes and returns the rejoined nodes that are back in all their ISRs, with their partition

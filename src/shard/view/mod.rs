@@ -7,6 +7,7 @@
 //! Start reading at `BrokerView`, then `nodes`.
 
 mod nodes;
+mod registration;
 
 use crate::clients::Clients;
 use crate::cluster::ClusterState;

@@ -256,12 +256,14 @@ impl Shard {
         if waits {
             turn.send(from, Message::Unwatch { token });
         }
-        if self.transactions.awaits(token) {
-            self.transactions.on_slice_read(token, parts, turn);
-        } else if self.shares.awaits(token) {
-            self.shares.on_slice_read(token, parts, turn);
+        if self.coordinators.transactions.awaits(token) {
+            self.coordinators
+                .transactions
+                .on_slice_read(token, parts, turn);
+        } else if self.coordinators.shares.awaits(token) {
+            self.coordinators.shares.on_slice_read(token, parts, turn);
         } else {
-            self.coordinator.on_slice_read(token, parts, turn);
+            self.coordinators.groups.on_slice_read(token, parts, turn);
         }
     }
 

@@ -206,7 +206,7 @@ impl Shard {
             .iter()
             .all(|id| self.metadata.find_topic("", *id).is_ok())
         {
-            return (self.coordinator).on_request(
+            return (self.coordinators.groups).on_request(
                 (from, token, place),
                 partition,
                 request,

@@ -25,7 +25,8 @@ impl Shard {
         let found = u32::try_from(index).ok();
         let Some(found) = found.and_then(|index| known.partition(topic, index)) else {
             // The topic was deleted, since `on_txn_request` admits only known partitions.
-            self.transactions
+            self.coordinators
+                .transactions
                 .on_marker_result(token, true, &mut self.turn);
             return;
         };
@@ -78,12 +79,14 @@ impl Shard {
         let outcome = first.map_or(Err(LogError::UnknownPartition), |(_, it)| it);
         let result = outcome.map(|_| ());
         let turn = &mut self.turn;
-        if self.coordinator.awaits(token) {
-            self.coordinator.on_appended(token, result, turn);
-        } else if self.transactions.awaits(token) {
-            self.transactions.on_appended(token, result, turn);
-        } else if self.shares.awaits(token) {
-            self.shares.on_appended(token, result, turn);
+        if self.coordinators.groups.awaits(token) {
+            self.coordinators.groups.on_appended(token, result, turn);
+        } else if self.coordinators.transactions.awaits(token) {
+            self.coordinators
+                .transactions
+                .on_appended(token, result, turn);
+        } else if self.coordinators.shares.awaits(token) {
+            self.coordinators.shares.on_appended(token, result, turn);
         } else if let Some(response) = self.requests.dead_letters.on_appended(token, result) {
             self.on_share_response(token, PartIndex(0), response);
         } else {

@@ -244,7 +244,7 @@ impl Shard {
             let known = self.metadata.known();
             let home = known.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
             let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
-            return (self.transactions).on_request(
+            return (self.coordinators.transactions).on_request(
                 origin,
                 (partition, is_replicated),
                 routed,

@@ -297,7 +297,7 @@ fn is_key_back_after_repair(compacts_value: bool) -> bool {
     let state = (owner.partitions).compaction_state(&owner.journal, stream, &[]);
     assert_eq!(state.until.0, i64::from(compacts_value));
     // Without its clock the shard compacts nothing.
-    owner.retention = None;
+    owner.retention.clock = None;
     cluster.advance(Span::seconds(1));
     cluster.write_one("a key", None);
     for round in 0..3 {

@@ -1,0 +1,65 @@
+//! What this node registers about itself in the cluster's metadata.
+
+use std::sync::Arc;
+
+use crate::config::cluster::ClusterConfig;
+use crate::view::BrokerView;
+use thalweg_cluster::{
+    Command, Findings, ListenerAddress, METADATA_VERSION, NodeState, Registration,
+};
+
+impl BrokerView<'_> {
+    /// Returns the command that registers this incarnation, or `None` on a standalone node.
+    pub fn registration(&self) -> Option<Command> {
+        let nodes = self.nodes?;
+        let config = nodes.peers.config();
+        let peer = config.peer(self.config.node);
+        let (offline_shards, free_space) = nodes.storage.report();
+        let facts = Arc::new(Registration {
+            process: config.process,
+            state: NodeState::Live,
+            listeners: self.registered_listeners(config),
+            peer: peer.map_or_else(String::new, |peer| format!("{}:{}", peer.host, peer.port)),
+            journals: config.journals.clone(),
+            troubled: offline_shards,
+            room: free_space,
+            level: METADATA_VERSION,
+            rack: self.config.rack().map(str::to_owned),
+            relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
+        });
+        Some(Command::EnrollNode {
+            node: self.config.node,
+            facts,
+            found: Findings::default(),
+        })
+    }
+
+    /// Returns whether this incarnation is live, and the metadata lacks its current offline shards,
+    /// free space, listeners or supported metadata version.
+    pub fn is_registration_outdated(&self) -> bool {
+        let known = self.metadata.known();
+        let member = known.and_then(|known| known.member(self.config.node));
+        let (Some(nodes), Some(member)) = (self.nodes, member) else {
+            return false;
+        };
+        let (offline_shards, free_space) = nodes.storage.report();
+        // A controller running an older release does not record the metadata version.
+        let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
+            && member.level == METADATA_VERSION
+            && member.listeners == self.registered_listeners(nodes.peers.config())
+            && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
+        // A fenced node reports when it rejoins, and a stopping node leads nothing.
+        !is_current && nodes.local_state(known) == Some(NodeState::Live)
+    }
+
+    /// Returns the current listeners to register. All but the first can change at runtime.
+    fn registered_listeners(&self, config: &ClusterConfig) -> Vec<ListenerAddress> {
+        let peer = config.peer(self.config.node);
+        let host = peer.map_or("", |peer| &peer.host);
+        let first = config.listeners.first();
+        let all = self.clients.listeners.addresses.listeners.iter();
+        let others = all.filter(|it| first.is_none_or(|first| first.name != it.name));
+        let others = others.map(|it| it.registration(host));
+        first.cloned().into_iter().chain(others).collect()
+    }
+}
