@@ -45,7 +45,7 @@ pub struct Shard {
     pub(super) nodes: Option<Box<ClusterState>>,
 }
 
-/// The shard cannot continue, and the process exits. The reason has been logged.
+/// The shard cannot open its partitions, and the process exits.
 #[derive(Debug)]
 pub(crate) struct Exiting;
 
@@ -150,10 +150,12 @@ impl Machine for Shard {
 impl Shard {
     pub(crate) fn view(&self) -> BrokerView<'_> {
         BrokerView {
+            shard: self.id,
             config: &self.config,
             metadata: &self.metadata,
             clients: &self.clients,
             nodes: self.nodes.as_deref(),
+            may_be_deposed: self.owner.may_be_deposed(self.turn.now.ticks),
             now: self.turn.now,
         }
     }

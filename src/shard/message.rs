@@ -318,6 +318,17 @@ pub enum AcquireError {
 }
 
 impl Message {
+    /// Creates an `internal_produce` message with one batch.
+    pub fn internal_batch(token: Token, stream: StreamId, batch: CheckedBatch) -> Self {
+        let part = ProducePart {
+            place: PartIndex(0),
+            stream,
+            batch,
+            unverified: None,
+        };
+        Self::internal_produce(token, vec![part])
+    }
+
     /// Creates a `Produce` message for the broker's internal writes, with acks=all and no deadline.
     pub fn internal_produce(token: Token, parts: Vec<ProducePart>) -> Self {
         Self::Produce {

@@ -216,7 +216,9 @@ impl Shard {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))
             }
             Some(Call::DeleteTopics(call)) => self.respond(call.context, &call.finish(&outcomes)),
-            Some(Call::FindCoordinator(call)) => self.coordinators_topic_created(*call, &outcomes),
+            Some(Call::FindCoordinator(call)) => {
+                self.respond(call.context, &call.finish(&self.view(), &outcomes))
+            }
             Some(Call::CreatePartitions(call)) => {
                 self.respond(call.context, &call.finish(&outcomes))
             }

@@ -18,7 +18,7 @@ use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::calls::Call;
 use super::error::ApiError;
-use super::transactions::ReplyKind;
+use super::transactions::{ReplyKind, end_txn_reply};
 
 /// The producer ids that this shard can assign, and the requests that wait for the next block.
 #[derive(Debug, Default)]
@@ -42,13 +42,10 @@ impl Shard {
         client_id: Option<StrBytes>,
     ) {
         let id = request.transactional_id;
-        if id.as_ref().is_some_and(|id| id.is_empty()) {
-            return self.refuse_producer_id(context, ErrorCode::InvalidRequest);
-        }
         // Producer id and epoch must both be given, or neither.
         let named = (request.producer_id.0 != -1, request.producer_epoch != -1);
-        if named.0 != named.1 {
-            return self.refuse_producer_id(context, ErrorCode::InvalidRequest);
+        if named.0 != named.1 || id.as_ref().is_some_and(|id| id.is_empty()) {
+            return self.respond(context, &refusal(ErrorCode::InvalidRequest));
         }
         let routed = id.map(|id| {
             let known = Producer {
@@ -66,28 +63,22 @@ impl Shard {
                     client_id.as_deref(),
                 ),
             });
-            Box::new((ReplyKind::InitProducerId, routed))
+            (ReplyKind::InitProducerId, routed)
         });
         // An idempotent producer that asks for a new epoch gets a new id, as in Kafka.
-        self.wait_for_producer_id(Waiting { context, routed });
+        self.wait_for_producer_id(context, routed);
     }
 
-    /// Allocates an unused producer id, then routes the request to its transaction coordinator.
-    pub(super) fn route_with_new_producer_id(
+    /// Allocates an unused producer id. Then responds with it, or passes it in `routed` to the
+    /// transaction coordinator.
+    pub(super) fn wait_for_producer_id(
         &mut self,
         context: RequestContext,
-        kind: ReplyKind,
-        routed: TxnRequest,
+        routed: Option<(ReplyKind, TxnRequest)>,
     ) {
-        let routed = Some(Box::new((kind, routed)));
-        self.wait_for_producer_id(Waiting { context, routed });
-    }
-
-    fn wait_for_producer_id(&mut self, waiting: Waiting) {
-        self.requests.producer_ids.waiting.push_back(waiting);
-        if self.requests.producer_ids.waiting.len() == 1
-            || !self.requests.producer_ids.block.is_empty()
-        {
+        let (ids, routed) = (&mut self.requests.producer_ids, routed.map(Box::new));
+        ids.waiting.push_back(Waiting { context, routed });
+        if ids.waiting.len() == 1 || !ids.block.is_empty() {
             self.assign_producer_ids();
         }
     }
@@ -101,14 +92,18 @@ impl Shard {
                 }
                 self.assign_producer_ids();
             }
-            Some(Err(refusal)) => {
-                let code = ApiError::from(refusal).code;
+            Some(Err(error)) => {
+                let code = ApiError::from(error).code;
                 for waiting in std::mem::take(&mut self.requests.producer_ids.waiting) {
                     match waiting.routed {
                         Some(routed) if matches!(routed.1, TxnRequest::End { .. }) => {
-                            self.refuse_end_txn(waiting.context);
+                            // Fails with a retriable error.
+                            self.send_frame(
+                                waiting.context,
+                                end_txn_reply(waiting.context.to, None),
+                            );
                         }
-                        _ => self.refuse_producer_id(waiting.context, code),
+                        _ => self.respond(waiting.context, &refusal(code)),
                     }
                 }
             }
@@ -137,14 +132,13 @@ impl Shard {
             }
         }
     }
+}
 
-    fn refuse_producer_id(&mut self, context: RequestContext, code: ErrorCode) {
-        let response = InitProducerIdResponse::default()
-            .with_error_code(code.code())
-            .with_producer_id((-1).into())
-            .with_producer_epoch(-1);
-        self.respond(context, &response);
-    }
+pub(super) fn refusal(code: ErrorCode) -> InitProducerIdResponse {
+    InitProducerIdResponse::default()
+        .with_error_code(code.code())
+        .with_producer_id((-1).into())
+        .with_producer_epoch(-1)
 }
 
 /// Formats the client id and address for operators.

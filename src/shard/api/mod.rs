@@ -47,6 +47,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
+use crate::api::shares::request::SessionRequest;
 use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::RequestContext;
@@ -171,13 +172,21 @@ impl Shard {
         request: Request,
         client_id: Option<StrBytes>,
     ) {
+        let lock = |group: &str| self.share_partitions.lock_duration(group);
+        let now = self.turn.now.ticks;
         match request {
             Request::ShareGroupHeartbeat(request) => {
                 self.share_group_heartbeat(context, request, client_id);
             }
             Request::ShareGroupDescribe(request) => self.share_group_describe(context, request),
-            Request::ShareFetch(request) => self.share_fetch(context, request),
-            Request::ShareAcknowledge(request) => self.share_acknowledge(context, request),
+            Request::ShareFetch(request) => {
+                let request = SessionRequest::of_fetch(request, lock, now);
+                self.share_fetch(context, request);
+            }
+            Request::ShareAcknowledge(request) => {
+                let request = SessionRequest::of_acknowledge(request, lock, now);
+                self.share_fetch(context, request);
+            }
             Request::DescribeShareGroupOffsets(request) => {
                 self.describe_share_group_offsets(context, request);
             }
@@ -231,7 +240,7 @@ impl Shard {
                 return (self.clients.connections).refuse(context.connection, &why, true);
             }
         };
-        self.send_reply(context, frame.map(|frame| vec![frame]));
+        self.send_frame(context, frame);
     }
 
     fn request_context(
@@ -301,7 +310,11 @@ impl Shard {
 
     /// Encodes a response and queues it.
     pub(super) fn respond(&mut self, context: RequestContext, response: &impl reply::Encodable) {
-        let frame = reply::encode(context.to, response);
+        self.send_frame(context, reply::encode(context.to, response));
+    }
+
+    /// Queues a reply that is encoded in one buffer.
+    fn send_frame(&mut self, context: RequestContext, frame: Result<Bytes, WireError>) {
         self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 

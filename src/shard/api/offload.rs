@@ -7,21 +7,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use crate::api::queries::QueryCall;
 use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{Message, OffloadResult, Offloaded, RequestContext};
-use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_runtime::Errand;
 use thalweg_wire::{Request, RequestHeader, StrBytes, WireError, request};
 
 use super::{DECODER_PANICKED, has_large_response};
-
-/// Estimated memory per partition of a query: its result, typed response and encoded bytes.
-const PARTITION_BYTES: usize = 256;
-
-/// A function that encodes a query's response as a list of buffers.
-pub(super) type QueryEncoder = fn(QueryCall) -> Result<Vec<Bytes>, WireError>;
 
 impl Shard {
     /// Decodes a request on another thread. The connection pauses meanwhile, to keep the order.
@@ -39,16 +31,6 @@ impl Shard {
                 client_id: header.client_id,
             }
         });
-    }
-
-    /// Encodes a completed query's response, on another thread if it is large, and sends it.
-    pub(super) fn reply_to_query(&mut self, call: QueryCall, encode: QueryEncoder) {
-        let (context, partitions) = (call.context, call.parts.len());
-        if partitions <= ELEMENTS_PER_TURN_MAX as usize {
-            return self.send_reply(context, encode(call));
-        }
-        let held = partitions * PARTITION_BYTES;
-        self.offload(context, held, move || OffloadResult::Reply(encode(call)));
     }
 
     pub(super) fn offload(

@@ -82,7 +82,7 @@ impl Shard {
             }
             PeerRequest::Verify { request, newest } => {
                 let key = request.id().map_or("", |id| id);
-                if let Ok(coordinator) = self.local_coordinator(TRANSACTIONS_TOPIC, key) {
+                if let Ok(coordinator) = self.view().local_coordinator(TRANSACTIONS_TOPIC, key) {
                     return self.send_to_txn_coordinator(id, coordinator, request, newest);
                 }
             }

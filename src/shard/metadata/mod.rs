@@ -20,6 +20,7 @@ use thalweg_admin::InForce;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
+use thalweg_groups::partition_of;
 use thalweg_log::LeaderEpoch;
 
 use log_reports::LogReports;
@@ -141,6 +142,13 @@ impl MetadataCopy {
     /// Returns whether the shard's journal has failed: its partitions have no leader.
     pub fn is_leaderless(&self, shard: ShardId) -> bool {
         self.failed.contains(&shard)
+    }
+
+    /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
+    /// yet.
+    pub fn coordinator_partition(&self, topic: &str, key: &str) -> Option<PartitionLocation> {
+        let topic = self.known()?.topic(topic)?;
+        topic.partition(partition_of(key, topic.partition_count()))
     }
 
     /// Returns the broker's effective config, given the static part in `config`.

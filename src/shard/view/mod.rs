@@ -1,11 +1,12 @@
 //! The read-only state from which responses about the cluster are built.
 //!
 //! Knows: the metadata, the configuration, listeners, the last contact with each peer.
-//! Must not know: partitions' records, coordinators, requests in flight.
+//! Must not know: partitions' records, the state of coordinators, requests in flight.
 //! May use: `config`, `clients`, `metadata`, `cluster`. Used by: `api`, `workarounds`.
 //!
 //! Start reading at `BrokerView`, then `nodes`.
 
+mod coordinators;
 mod nodes;
 mod registration;
 
@@ -17,18 +18,22 @@ use crate::config::awaited::Awaited;
 use crate::config::layout::Ids;
 use crate::metadata::MetadataCopy;
 use thalweg_admin::replicas::PlacementContext;
-use thalweg_base::Now;
-use thalweg_cluster::{Command, Metadata, Placement};
+use thalweg_base::{Now, ShardId};
+use thalweg_cluster::{Command, Metadata, Placement, Uuid};
+use thalweg_log::Overrides;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::StrBytes;
 
 /// What a shard knows of the cluster and its clients.
 pub struct BrokerView<'a> {
+    pub shard: ShardId,
     pub config: &'a ShardConfig,
     pub metadata: &'a MetadataCopy,
     pub clients: &'a Clients,
     /// The cluster state, or `None` on a standalone node.
     pub nodes: Option<&'a ClusterState>,
+    /// Whether other nodes may have replaced this one as leader unnoticed.
+    pub may_be_deposed: bool,
     pub now: Now,
 }
 
@@ -67,6 +72,22 @@ impl<'a> BrokerView<'a> {
             .map_or(Placement::Spread, |context| {
                 context.default_placement(is_internal)
             })
+    }
+
+    /// Builds the command that creates a topic with the default partition count and placement.
+    pub fn default_topic_creation(
+        &self,
+        name: &str,
+        id: Uuid,
+        configs: &[(&str, &str)],
+    ) -> Command {
+        Command::CreateTopic {
+            name: name.to_owned(),
+            id,
+            partitions: self.config.defaults.partitions,
+            placement: self.default_placement(false),
+            configs: overrides(configs),
+        }
     }
 
     /// Returns the command that creates the replica sets for `command`, if any are missing.
@@ -115,4 +136,9 @@ impl<'a> BrokerView<'a> {
         let connection = self.clients.connections.get(id);
         connection.is_some_and(|connection| connection.view.sees_shards())
     }
+}
+
+fn overrides(configs: &[(&str, &str)]) -> Overrides {
+    let owned = |&(key, value): &(&str, &str)| (key.to_owned(), value.to_owned());
+    configs.iter().map(owned).collect()
 }

@@ -80,23 +80,6 @@ impl Shard {
         }
     }
 
-    /// Returns whether a Metadata request that arrived at `received_at` must still wait.
-    pub(crate) fn must_metadata_wait(&self, id: ConnectionId, received_at: Ticks) -> bool {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
-            return false;
-        };
-        if self.turn.now.ticks >= received_at + METADATA_WAIT_MAX {
-            return false;
-        }
-        // The client was told that there is no leader, and would be told the same again.
-        let is_early = self.requests.disconnects.is_scheduled(id) && self.view().hides_leaders();
-        let leads = |node: NodeId| known.sets().any(|set| set.leader == Some(node));
-        let mut contacts = nodes.peers.contacts();
-        is_early
-            || contacts
-                .any(|(node, it)| it.link.is_some() && it.alive_at < received_at && leads(node))
-    }
-
     /// Notes a Metadata response, which makes a scheduled disconnect unnecessary. `is_producer`:
     /// the client needs one if the response lacks a leader because a node has just died.
     pub(crate) fn note_metadata_response(
@@ -119,6 +102,24 @@ impl Shard {
 }
 
 impl BrokerView<'_> {
+    /// Returns whether a Metadata request that arrived at `received_at` must still wait.
+    /// `is_scheduled` is true if its connection is scheduled for a disconnect.
+    pub(crate) fn must_metadata_wait(&self, received_at: Ticks, is_scheduled: bool) -> bool {
+        let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
+            return false;
+        };
+        if self.now.ticks >= received_at + METADATA_WAIT_MAX {
+            return false;
+        }
+        // The client was told that there is no leader, and would be told the same again.
+        let is_early = is_scheduled && self.hides_leaders();
+        let leads = |node: NodeId| known.sets().any(|set| set.leader == Some(node));
+        let mut contacts = nodes.peers.contacts();
+        is_early
+            || contacts
+                .any(|(node, it)| it.link.is_some() && it.alive_at < received_at && leads(node))
+    }
+
     /// Returns whether `hides_leader_of` holds for some partitions.
     pub(crate) fn hides_leaders(&self) -> bool {
         let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());

@@ -42,7 +42,7 @@ impl Shard {
             states: strings(&request.states_filter),
             types: strings(&request.types_filter),
         };
-        let homes = self.coordinator_shards(OFFSETS_TOPIC).into_iter();
+        let homes = self.view().coordinator_shards(OFFSETS_TOPIC).into_iter();
         let requests = homes.map(|target| (request.clone(), Ok(target))).collect();
         self.send_group_requests(context, ReplyKind::List(shares), requests);
     }

@@ -9,11 +9,10 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
-use thalweg_base::NodeId;
-use thalweg_cluster::{Command, Refusal};
+use crate::view::BrokerView;
+use thalweg_cluster::Refusal;
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_runtime::ConnectionId;
-use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 use thalweg_wire::messages::find_coordinator_response::Coordinator;
 use thalweg_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
@@ -30,7 +29,7 @@ const NO_ERROR: &str = "NONE";
 /// A FindCoordinator that may wait for a coordinator's topic to be created.
 #[derive(Debug)]
 pub struct FindCoordinatorCall {
-    context: RequestContext,
+    pub context: RequestContext,
     topic: &'static str,
     keys: Vec<StrBytes>,
 }
@@ -61,116 +60,47 @@ impl Shard {
             keys,
         };
         let found = self.metadata.known().and_then(|known| known.topic(topic));
-        let found = found.cloned();
+
         // If this node is isolated, send the client to another broker.
-        let is_cut_off = match &found {
+        let is_cut_off = match found {
             Some(topic) => (topic.partitions()).any(|place| self.metadata.is_cut_off(place)),
             // The topic cannot be created without the controller.
             None => self.metadata.quorum.is_cut_off(),
         };
         let refused = refused.or_else(|| is_cut_off.then(not_available));
         if refused.is_some() || found.is_some() {
-            return self.finish_find_coordinator(call, refused);
+            return self.respond(context, &call.response(&self.view(), refused));
         }
-        let command = self.internal_topic_creation(topic);
+        let id = self.turn.new_topic_id();
+        let command = self.view().internal_topic_creation(topic, id);
         self.propose_placed(vec![command], Call::FindCoordinator(Box::new(call)));
     }
+}
 
-    /// Completes FindCoordinator after the creation of the internal topic succeeded or failed.
-    pub(crate) fn coordinators_topic_created(
-        &mut self,
-        call: FindCoordinatorCall,
-        outcomes: &[Outcome],
-    ) {
-        let error = match outcomes.first() {
+impl FindCoordinatorCall {
+    /// Builds the response after the creation of the internal topic succeeded or failed.
+    pub fn finish(self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> FindCoordinatorResponse {
+        let reason = match outcomes.first() {
             Some(Ok(_) | Err(Refusal::TopicExists { .. })) => None,
-            Some(Err(refusal)) => Some(not_created(call.topic, ApiError::from(refusal))),
-            None => {
-                let unknown = ApiError::code_only(ErrorCode::None);
-                Some(not_created(call.topic, unknown))
-            }
+            Some(Err(refusal)) => Some(ApiError::from(refusal)),
+            None => Some(ApiError::code_only(ErrorCode::None)),
         };
-        self.finish_find_coordinator(call, error);
+        let error = reason.map(|reason| not_created(self.topic, reason));
+        self.response(view, error)
     }
 
-    /// Builds the command that creates a coordinator's internal topic, with Kafka's configs.
-    pub(in crate::api) fn internal_topic_creation(&mut self, topic: &str) -> Command {
-        let (compression, partitions) = match topic {
-            TRANSACTIONS_TOPIC => ("uncompressed", self.config.transactions.partitions),
-            SHARES_TOPIC => ("producer", self.config.shares.partitions),
-            _ => ("producer", self.config.groups.offsets_partitions),
-        };
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("compression.type", compression),
-            ("segment.bytes", "104857600"),
-        ];
-        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        Command::CreateTopic {
-            name: topic.to_owned(),
-            id: self.turn.new_topic_id(),
-            partitions,
-            placement: self.view().default_placement(true),
-            configs: configs.into_iter().map(owned).collect(),
-        }
-    }
-
-    /// Returns a key's coordinator on the client's listener, or `None` if that node lacks it.
-    fn coordinator_at(&self, id: ConnectionId, topic: &str, key: &str) -> Option<Coordinator> {
-        let (broker, host, port) = if let Some(node) = self.coordinating_node(topic, key) {
-            let remote = self.view().endpoint_of(id, node)?;
-            (node.broker_id(), remote.host, i32::from(remote.port))
-        } else {
-            let endpoint = self.view().endpoint(id);
-            let (broker, port) = self.coordinator_here(id, endpoint.port, topic, key);
-            (broker, endpoint.host, port)
-        };
-        let coordinator = Coordinator::default().with_node_id(broker.into());
-        Some(coordinator.with_host(host).with_port(port))
-    }
-
-    /// Returns the leader of the key's partition in a multi-node cluster.
-    fn coordinating_node(&self, topic: &str, key: &str) -> Option<NodeId> {
-        let known = self.metadata.known().filter(|_| self.nodes.is_some())?;
-        let place = self.metadata.coordinator_partition(topic, key)?;
-        known.leader_of(place).map(|(node, _)| node)
-    }
-
-    fn coordinator_here(
-        &self,
-        id: ConnectionId,
-        first_port: u16,
-        topic: &str,
-        key: &str,
-    ) -> (i32, i32) {
-        let shard = self.local_coordinator(topic, key).map(|(shard, _)| shard);
-        // If that shard has failed, the client's next request reports it.
-        let shard = shard.unwrap_or(self.id);
-        let layout = self.config.layout;
-        if layout.migrates() || !self.view().sees_shards(id) {
-            // Use the node id, which is in every Metadata response. librdkafka consumers drop a
-            // coordinator that is missing from a later response, and look it up again.
-            (self.config.node.broker_id(), i32::from(first_port))
-        } else {
-            (
-                self.view().ids().of(shard, true),
-                layout.port(first_port, shard),
-            )
-        }
-    }
-
-    fn finish_find_coordinator(&mut self, call: FindCoordinatorCall, error: Option<ApiError>) {
-        let context = call.context;
+    fn response(self, view: &BrokerView<'_>, error: Option<ApiError>) -> FindCoordinatorResponse {
+        let context = self.context;
         let find = |key: &str| {
-            let found = self.coordinator_at(context.connection, call.topic, key);
+            let found = coordinator_of(view, context.connection, self.topic, key);
             match (&error, found) {
                 (Some(error), _) => no_coordinator(error.clone()),
                 (None, None) => no_coordinator(not_available()),
                 (None, Some(found)) => found.with_error_message(None),
             }
         };
-        let response = if context.to.version < KEYS_SINCE {
-            let found = find(call.keys.first().map_or("", |key| key));
+        if context.to.version < KEYS_SINCE {
+            let found = find(self.keys.first().map_or("", |key| key));
             FindCoordinatorResponse::default()
                 .with_error_code(found.error_code)
                 .with_error_message(found.error_message.or(Some(NO_ERROR.into())))
@@ -178,15 +108,44 @@ impl Shard {
                 .with_host(found.host)
                 .with_port(found.port)
         } else {
-            let coordinators = call.keys.into_iter().map(|key| {
+            let coordinators = self.keys.into_iter().map(|key| {
                 let mut found = find(&key).with_key(key);
                 found.error_message.get_or_insert_default();
                 found
             });
             FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
-        };
-        self.respond(context, &response);
+        }
     }
+}
+
+/// Returns a key's coordinator on the client's listener, or `None` if that node lacks it.
+fn coordinator_of(
+    view: &BrokerView<'_>,
+    id: ConnectionId,
+    topic: &str,
+    key: &str,
+) -> Option<Coordinator> {
+    let leader = view
+        .cluster()
+        .and_then(|known| known.leader_of(view.metadata.coordinator_partition(topic, key)?));
+    let node = leader.map_or(view.config.node, |(node, _)| node);
+    let endpoint = view.endpoint_of(id, node)?;
+    let layout = view.config.layout;
+    let (broker, port) = if leader.is_some() || layout.migrates() || !view.sees_shards(id) {
+        // Use the node id, which is in every Metadata response. librdkafka consumers drop a
+        // coordinator that is missing from a later response, and look it up again.
+        (node.broker_id(), i32::from(endpoint.port))
+    } else {
+        // If that shard has failed, the client's next request reports it.
+        let home = view.local_coordinator(topic, key);
+        let shard = home.map_or(view.shard, |(shard, _)| shard);
+        (
+            view.ids().of(shard, true),
+            layout.port(endpoint.port, shard),
+        )
+    };
+    let coordinator = Coordinator::default().with_node_id(broker.into());
+    Some(coordinator.with_host(endpoint.host).with_port(port))
 }
 
 fn not_available() -> ApiError {

@@ -40,7 +40,7 @@ impl Shard {
         if context.to.version >= NAMED_PROTOCOL_SINCE && unnamed {
             let refused = GroupResponse::Synced(Synced::refused(GroupError::InconsistentProtocol));
             let frame = sync_reply(context.to, std::iter::once(refused));
-            return self.send_reply(context, frame.map(|frame| vec![frame]));
+            return self.send_frame(context, frame);
         }
         let assignments = request.assignments.iter();
         let routed = SyncRequest {

@@ -13,7 +13,7 @@ mod offset_fetch;
 mod offsets;
 mod streams_groups;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,9 +25,9 @@ use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
-use thalweg_base::{ShardId, is_planted};
-use thalweg_cluster::{PartitionLocation, Uuid};
-use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC, partition_of};
+use thalweg_base::ShardId;
+use thalweg_cluster::Uuid;
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::list_groups_response::ListedGroup;
 use thalweg_wire::{ErrorCode, Request, StrBytes, WireError};
@@ -91,19 +91,6 @@ impl GroupCall {
     }
 }
 
-impl MetadataCopy {
-    /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
-    /// yet.
-    pub(crate) fn coordinator_partition(
-        &self,
-        topic: &str,
-        key: &str,
-    ) -> Option<PartitionLocation> {
-        let topic = self.known()?.topic(topic)?;
-        topic.partition(partition_of(key, topic.partition_count()))
-    }
-}
-
 impl Shard {
     /// Converts and routes the group requests that need no other step, and passes on the rest.
     pub(super) fn handle_group_request(
@@ -150,7 +137,7 @@ impl Shard {
         let targets = requests.iter().map(|request| {
             let group = request.group().map_or("", |group| group);
             // Report validation errors even if there is no coordinator yet.
-            let target = self.local_coordinator(OFFSETS_TOPIC, group);
+            let target = self.view().local_coordinator(OFFSETS_TOPIC, group);
             target.or_else(|error| self.config.groups.check(request).and(Err(error)))
         });
         let targets: Vec<_> = targets.collect();
@@ -165,22 +152,13 @@ impl Shard {
         kind: ReplyKind,
         requests: Vec<(GroupRequest, Target)>,
     ) {
-        let mut call = GroupCall::new(context, kind, requests.len());
-        let mut routable = Vec::new();
-        for (index, (request, target)) in requests.into_iter().enumerate() {
-            match target {
-                Ok((shard, partition)) => {
-                    routable.push((shard, PartIndex(index as u32), partition, request));
-                }
-                Err(error) => call.record(PartIndex(index as u32), request.refused(error)),
-            }
-        }
+        let (call, routable) = GroupCall::routed(context, kind, requests, GroupRequest::refused);
         if call.is_complete() {
             return self.finish_group_call(call);
         }
-        let token = self.turn.next_token();
-        self.requests.calls.open(token, Call::Group(Box::new(call)));
-        for (shard, place, partition, request) in routable {
+        let call = Call::Group(Box::new(call));
+        let token = self.requests.calls.start(call, &mut self.turn);
+        for (place, (shard, partition), request) in routable {
             let message = Message::Group {
                 token,
                 place,
@@ -219,35 +197,6 @@ impl Shard {
             answer: Box::new(request.refused(GroupError::Loading)),
         };
         self.turn.send(from, message);
-    }
-
-    /// Returns the shard and partition of an internal topic for `key`, if this node is its leader.
-    pub(crate) fn local_coordinator(&self, topic: &str, key: &str) -> Target {
-        let place = self.metadata.coordinator_partition(topic, key);
-        let place = place.ok_or(GroupError::NotCoordinator)?;
-        if self.metadata.is_leaderless(place.shard) {
-            return Err(GroupError::NotAvailable);
-        }
-        let is_in_doubt = self.owner.may_be_deposed(self.turn.now.ticks);
-        let is_sole =
-            self.metadata.is_led_here(place) && !(is_in_doubt && self.metadata.is_shared(place));
-        if !is_sole && !is_planted("two coordinators") {
-            return Err(GroupError::NotCoordinator);
-        }
-        Ok((place.shard, place.partition))
-    }
-
-    /// Returns each local shard that has partitions of an internal topic, with one of its
-    /// partitions.
-    pub(in crate::api) fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
-        let topic = self.metadata.known().and_then(|known| known.topic(topic));
-        let places = topic.into_iter().flat_map(|topic| topic.partitions());
-        // Another node may have more shards.
-        let places = places.filter(|place| self.config.shards.contains(&place.shard));
-        let places = places.filter(|place| !self.metadata.is_leaderless(place.shard));
-        let homes: BTreeMap<ShardId, u32> =
-            places.map(|place| (place.shard, place.partition)).collect();
-        homes.into_iter().collect()
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.
@@ -307,7 +256,7 @@ impl Shard {
             }
             ReplyKind::DeleteOffsets(places) => offsets::delete_reply(to, places, responses),
         };
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        self.send_frame(call.context, frame);
     }
 }
 

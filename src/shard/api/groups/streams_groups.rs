@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::api::fields::GROUP_OPERATIONS;
+use crate::api::topics::create_topics::create_topic_command;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_base::Quoted;
@@ -42,7 +43,7 @@ impl Shard {
             Err(error) => {
                 let refused = GroupResponse::StreamsBeaten(Err(error));
                 let frame = heartbeat_reply(context.to, std::iter::once(refused));
-                return self.send_reply(context, frame.map(|frame| vec![frame]));
+                return self.send_frame(context, frame);
             }
         };
         let (active, standby) = (&request.active_tasks, &request.standby_tasks);
@@ -97,7 +98,8 @@ impl Shard {
         };
         let (mut commands, mut failures) = (Vec::new(), Vec::new());
         for topic in std::mem::take(&mut result.missing) {
-            match self.create_topic_command(&creatable(&topic)) {
+            let id = self.turn.new_topic_id();
+            match create_topic_command(&self.view(), &creatable(&topic), id) {
                 Ok((command, _)) => commands.push(command),
                 Err(error) => {
                     let reason = error.message.as_deref().unwrap_or_default();

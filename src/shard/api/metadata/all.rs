@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::turn::Progress;
 use crate::view::BrokerView;
 use thalweg_base::limits::METADATA_ENTRIES_PER_TURN_MAX;
 use thalweg_cluster::{Metadata, Topic};
@@ -138,8 +139,8 @@ impl Shard {
 
     fn continue_reply(&mut self, mut pending: FullReply, left: &mut usize) {
         match pending.add_slice(&self.view(), left) {
-            Ok(false) => self.requests.long.full_replies.0.push_back(pending),
-            Ok(true) => {
+            Ok(Progress::Partial) => self.requests.long.full_replies.0.push_back(pending),
+            Ok(Progress::Complete) => {
                 let pieces = pending.reply.finish();
                 // If the metadata changed meanwhile, the reply may have parts of both states: it is
                 // not cached.
@@ -172,15 +173,19 @@ impl Shard {
 }
 
 impl FullReply {
-    /// Encodes `left` topics and partitions at most. True when the reply is complete.
-    fn add_slice(&mut self, view: &BrokerView<'_>, left: &mut usize) -> Result<bool, WireError> {
+    /// Encodes `left` topics and partitions at most.
+    fn add_slice(
+        &mut self,
+        view: &BrokerView<'_>,
+        left: &mut usize,
+    ) -> Result<Progress, WireError> {
         loop {
             if *left == 0 {
-                return Ok(false);
+                return Ok(Progress::Partial);
             }
             let Some((topic, first)) = self.at.take() else {
                 let (head, topic) = match self.topics.next() {
-                    None => return Ok(true),
+                    None => return Ok(Progress::Complete),
                     Some(Entry::Topic(topic)) => (topic_head(&topic, self.options), Some(topic)),
                     Some(Entry::Unknown(response)) => (*response, None),
                 };

@@ -40,7 +40,8 @@ impl Shard {
     /// Answers the requests that need not wait any longer. Runs once per turn.
     pub(crate) fn complete_held_metadata(&mut self) {
         for held in std::mem::take(&mut self.requests.held_metadata) {
-            if self.must_metadata_wait(held.context.connection, held.received_at) {
+            let is_scheduled = (self.requests.disconnects).is_scheduled(held.context.connection);
+            if (self.view()).must_metadata_wait(held.received_at, is_scheduled) {
                 self.requests.held_metadata.push(held);
             } else {
                 self.respond_with_topics(

@@ -24,9 +24,8 @@ use crate::metadata::MetadataCopy;
 use crate::view::BrokerView;
 use thalweg_base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
 use thalweg_cluster::{
-    Command, INTERNAL_TOPICS, Metadata, PartitionLocation, Refusal, Topic, Uuid, check_topic_name,
+    INTERNAL_TOPICS, Metadata, PartitionLocation, Refusal, Topic, Uuid, check_topic_name,
 };
-use thalweg_log::Overrides;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 use thalweg_wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -120,7 +119,15 @@ impl Shard {
                 self.respond_with_topics(context, &topics, &CreationErrors::new(), options)
             };
         }
-        let commands = created.iter().map(|name| self.auto_create(name)).collect();
+        let commands = created.iter().map(|name| {
+            let id = self.turn.new_topic_id();
+            if INTERNAL_TOPICS.contains(&name.as_str()) {
+                self.view().internal_topic_creation(name, id)
+            } else {
+                self.view().default_topic_creation(name, id, &[])
+            }
+        });
+        let commands = commands.collect();
         let call = MetadataCall {
             context,
             topics,
@@ -171,19 +178,6 @@ impl Shard {
         let response = metadata_response(&self.view(), context, topics.collect(), options);
         self.note_metadata_response(context.connection, &response, options.is_rdkafka_producer);
         self.respond(context, &response);
-    }
-
-    fn auto_create(&mut self, name: &StrBytes) -> Command {
-        if INTERNAL_TOPICS.contains(&name.as_str()) {
-            return self.internal_topic_creation(name);
-        }
-        Command::CreateTopic {
-            name: name.to_string(),
-            id: self.turn.new_topic_id(),
-            partitions: self.config.defaults.partitions,
-            placement: self.view().default_placement(false),
-            configs: Overrides::new(),
-        }
     }
 }
 

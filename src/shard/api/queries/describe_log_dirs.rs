@@ -74,62 +74,64 @@ impl Shard {
             }
         }
     }
+}
 
-    /// Responds with each log directory and its partitions. As in Kafka, unknown ones are omitted.
-    pub(super) fn reply_to_describe_log_dirs(&mut self, call: QueryCall) {
-        let version = call.context.to.version;
-        let mut dirs = self.log_dirs(&call.topics);
-        for part in call.parts {
-            let (topic, index, owner) = (part.topic, part.index, part.owner);
-            let Ok(QueryResult::Facts(facts, space)) = part.into_outcome() else {
-                continue;
-            };
-            let Some(dir) = dirs.iter_mut().find(|dir| dir.has(owner)) else {
-                continue;
-            };
-            let mut partition = DescribeLogDirsPartition::default()
-                .with_partition_index(index)
-                .with_partition_size(facts.bytes.0 as i64);
-            if version >= TAGS_SINCE
-                && is_leaderless_replica(&self.view(), &call.topics[topic], index)
-            {
-                let end = facts.end.0.to_be_bytes().to_vec();
-                let tags = &mut partition.unknown_tagged_fields;
-                tags.insert(LOG_END_OFFSET, end.into());
-            }
-            dir.topics[topic].partitions.push(partition);
-            dir.space = dir.space.or(space);
+/// Lists each log directory and its partitions. As in Kafka, unknown ones are omitted. `space` is
+/// that of this shard's disk.
+pub(super) fn response(
+    view: &BrokerView<'_>,
+    space: Option<DiskSpace>,
+    call: QueryCall,
+) -> DescribeLogDirsResponse {
+    let version = call.context.to.version;
+    let mut dirs = log_dirs(view, space, &call.topics);
+    for part in call.parts {
+        let (topic, index, owner) = (part.topic, part.index, part.owner);
+        let Ok(QueryResult::Facts(facts, space)) = part.into_outcome() else {
+            continue;
+        };
+        let Some(dir) = dirs.iter_mut().find(|dir| dir.has(owner)) else {
+            continue;
+        };
+        let mut partition = DescribeLogDirsPartition::default()
+            .with_partition_index(index)
+            .with_partition_size(facts.bytes.0 as i64);
+        if version >= TAGS_SINCE && is_leaderless_replica(view, &call.topics[topic], index) {
+            let end = facts.end.0.to_be_bytes().to_vec();
+            let tags = &mut partition.unknown_tagged_fields;
+            tags.insert(LOG_END_OFFSET, end.into());
         }
-        let results = dirs.into_iter().map(|dir| dir.into_result(version));
-        let response = DescribeLogDirsResponse::default().with_results(results.collect());
-        self.respond(call.context, &response);
+        dir.topics[topic].partitions.push(partition);
+        dir.space = dir.space.or(space);
     }
+    let results = dirs.into_iter().map(|dir| dir.into_result(version));
+    DescribeLogDirsResponse::default().with_results(results.collect())
+}
 
-    /// Returns the node's log directories, ordered by the first shard in each.
-    fn log_dirs(&self, topics: &[TopicName]) -> Vec<LogDir> {
-        let named = |name: &TopicName| DescribeLogDirsTopic::default().with_name(name.clone());
-        let mut dirs: Vec<LogDir> = Vec::new();
-        for (shard, name) in self.config.shards.iter().zip(&self.config.log_dirs) {
-            let place = dirs.iter().position(|dir| dir.name == *name);
-            let place = place.unwrap_or_else(|| {
-                dirs.push(LogDir {
-                    name: name.clone(),
-                    shards: Vec::new(),
-                    has_failed: true,
-                    space: None,
-                    topics: topics.iter().map(named).collect(),
-                });
-                dirs.len() - 1
+/// Returns the node's log directories, ordered by the first shard in each.
+fn log_dirs(view: &BrokerView<'_>, space: Option<DiskSpace>, topics: &[TopicName]) -> Vec<LogDir> {
+    let named = |name: &TopicName| DescribeLogDirsTopic::default().with_name(name.clone());
+    let mut dirs: Vec<LogDir> = Vec::new();
+    for (shard, name) in view.config.shards.iter().zip(&view.config.log_dirs) {
+        let place = dirs.iter().position(|dir| dir.name == *name);
+        let place = place.unwrap_or_else(|| {
+            dirs.push(LogDir {
+                name: name.clone(),
+                shards: Vec::new(),
+                has_failed: true,
+                space: None,
+                topics: topics.iter().map(named).collect(),
             });
-            let dir = &mut dirs[place];
-            dir.shards.push(*shard);
-            dir.has_failed &= self.metadata.failed.contains(shard);
-            if *shard == self.id {
-                dir.space = self.owner.journal.disk_space();
-            }
+            dirs.len() - 1
+        });
+        let dir = &mut dirs[place];
+        dir.shards.push(*shard);
+        dir.has_failed &= view.metadata.failed.contains(shard);
+        if *shard == view.shard {
+            dir.space = space;
         }
-        dirs
     }
+    dirs
 }
 
 /// Finds a partition of a cluster that has a replica on this node, whichever node leads it.

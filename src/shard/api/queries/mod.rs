@@ -16,10 +16,12 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{
-    Message, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext, ShardQuery,
+    Message, OffloadResult, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext,
+    ShardQuery,
 };
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
+use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_base::{ShardId, Ticks};
 use thalweg_log::LogError;
 use thalweg_wire::messages::TopicName;
@@ -32,6 +34,9 @@ const PART_BYTES: usize = size_of::<Part>() + size_of::<QueryPart>();
 
 /// The memory of a partition in a decoded request.
 const DECODED_BYTES: usize = 64;
+
+/// Estimated memory per partition during encoding: its result, typed response and encoded bytes.
+const ENCODING_BYTES: usize = 256;
 
 /// The API of a query, which determines how the reply is encoded.
 #[derive(Clone, Copy, Debug)]
@@ -221,17 +226,28 @@ impl Shard {
         }
     }
 
+    /// Encodes a completed query's response, on another thread if it is large, and sends it.
     fn complete_query(&mut self, call: QueryCall) {
+        let (context, partitions) = (call.context, call.parts.len());
         if call.pauses_connection {
-            self.clients.resume_decoding(call.context.connection);
+            self.clients.resume_decoding(context.connection);
         }
-        match call.kind {
-            QueryKind::Offsets => self.reply_to_query(call, list_offsets::encode),
-            QueryKind::DeleteRecords => self.reply_to_query(call, delete_records::encode),
-            QueryKind::EpochEnds => self.reply_to_query(call, offset_for_leader_epoch::encode),
-            QueryKind::Producers => self.reply_to_query(call, describe_producers::encode),
-            QueryKind::LogDirs => self.reply_to_describe_log_dirs(call),
+        let encode = match call.kind {
+            QueryKind::Offsets => list_offsets::encode,
+            QueryKind::DeleteRecords => delete_records::encode,
+            QueryKind::EpochEnds => offset_for_leader_epoch::encode,
+            QueryKind::Producers => describe_producers::encode,
+            QueryKind::LogDirs => {
+                let space = self.owner.journal.disk_space();
+                let response = describe_log_dirs::response(&self.view(), space, call);
+                return self.respond(context, &response);
+            }
+        };
+        if partitions <= ELEMENTS_PER_TURN_MAX as usize {
+            return self.send_reply(context, encode(call));
         }
+        let held = partitions * ENCODING_BYTES;
+        self.offload(context, held, move || OffloadResult::Reply(encode(call)));
     }
 }
 

@@ -93,7 +93,12 @@ impl Shard {
                     );
                     call.part(index, found);
                 }
-                None => return self.on_query_resolved(long),
+                None => {
+                    self.clients.connections.request_memory.release(long.held);
+                    call.pauses_connection = long.held > 0;
+                    self.note_routed(call.context.connection, call.owners());
+                    return self.query(long.call);
+                }
             }
         }
         if long.held == 0 {
@@ -102,13 +107,5 @@ impl Shard {
             self.clients.hold_decoding(long.call.context.connection);
         }
         self.requests.long.queries.0.push_back(long);
-    }
-
-    fn on_query_resolved(&mut self, long: LongQuery) {
-        let LongQuery { mut call, held, .. } = long;
-        self.clients.connections.request_memory.release(held);
-        call.pauses_connection = held > 0;
-        self.note_routed(call.context.connection, call.owners());
-        self.query(call);
     }
 }

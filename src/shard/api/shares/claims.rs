@@ -3,6 +3,8 @@
 //!
 //! Older versions allowed a consumer group and a share group with the same id. Both keep working.
 
+use bytes::Bytes;
+
 use crate::api::calls::Call;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext};
@@ -11,21 +13,22 @@ use thalweg_base::Quoted;
 use thalweg_groups::{self as groups, GroupError, OFFSETS_TOPIC};
 use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, StrBytes, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
 use super::groups::{Claim, ReplyKind, ShareGroupCall};
 
 impl Shard {
-    /// Returns true if the internal topic exists. Otherwise starts creating it, and the client
+    /// Starts creating the internal topic if it is missing, and then fails so that the client
     /// retries.
-    pub(super) fn ensure_internal_topic(&mut self, topic: &str) -> bool {
+    pub(super) fn ensure_internal_topic(&mut self, topic: &str) -> Result<(), ShareError> {
         let known = self.metadata.known();
-        let exists = known.is_none_or(|known| known.topic(topic).is_some());
-        if !exists {
-            let command = self.internal_topic_creation(topic);
-            self.propose_placed(vec![command], Call::Detached);
+        if known.is_none_or(|known| known.topic(topic).is_some()) {
+            return Ok(());
         }
-        exists
+        let id = self.turn.new_topic_id();
+        let command = self.view().internal_topic_creation(topic, id);
+        self.propose_placed(vec![command], Call::Detached);
+        Err(ShareError::NotAvailable)
     }
 
     /// Claims the group id, then routes a request that may create the share group.
@@ -38,11 +41,10 @@ impl Shard {
         let Some(group) = request.group().filter(|group| !group.is_empty()).cloned() else {
             return self.route_share_requests(context, kind, vec![request]);
         };
-        let exist = [OFFSETS_TOPIC, SHARES_TOPIC].map(|topic| self.ensure_internal_topic(topic));
-        if exist.contains(&false) {
-            return self.refuse_claim(context, kind, &request, ShareError::NotAvailable);
-        }
-        match self.local_coordinator(OFFSETS_TOPIC, &group) {
+        let offsets = self.ensure_internal_topic(OFFSETS_TOPIC);
+        let exist = offsets.and(self.ensure_internal_topic(SHARES_TOPIC));
+        let home = self.view().local_coordinator(OFFSETS_TOPIC, &group);
+        match exist.and(home.map_err(share_error)) {
             Ok((shard, partition)) => {
                 let kind = ReplyKind::Claim(Box::new(Claim { kind, request }));
                 let token = self.open_share_call(context, kind, 1);
@@ -55,7 +57,7 @@ impl Shard {
                 };
                 self.turn.send(shard, message);
             }
-            Err(error) => self.refuse_claim(context, kind, &request, share_error(error)),
+            Err(error) => self.refuse_claim(context, kind, &request, error),
         }
     }
 
@@ -104,29 +106,10 @@ impl Shard {
             }
             Some(ShareResponse::Described(Err(ShareError::GroupNotFound))) => {
                 let group = request.group().map_or("", |group| group);
-                self.refuse_other_kind(context, &kind, group);
+                self.send_frame(context, other_kind_reply(context.to, &kind, group));
             }
             _ => self.refuse_claim(context, kind, &request, ShareError::NotAvailable),
         }
-    }
-
-    fn refuse_other_kind(&mut self, context: RequestContext, kind: &ReplyKind, group: &str) {
-        let code = ErrorCode::GroupIdNotFound.code();
-        let message = format!("Group {} is not a share group.", Quoted(group));
-        let message = Some(StrBytes::from_string(message));
-        let frame = match kind {
-            ReplyKind::Heartbeat(_) => {
-                let response = ShareGroupHeartbeatResponse::default();
-                let response = response.with_error_code(code).with_error_message(message);
-                reply::encode(context.to, &response)
-            }
-            _ => {
-                let response = AlterShareGroupOffsetsResponse::default();
-                let response = response.with_error_code(code).with_error_message(message);
-                reply::encode(context.to, &response)
-            }
-        };
-        self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
     fn refuse_claim(
@@ -149,5 +132,24 @@ fn share_error(error: GroupError) -> ShareError {
         GroupError::Loading => ShareError::Loading,
         GroupError::GroupFull => ShareError::GroupIsFull,
         _ => ShareError::NotAvailable,
+    }
+}
+
+/// Encodes the response to a request whose group id belongs to another group type.
+fn other_kind_reply(to: ReplyTo, kind: &ReplyKind, group: &str) -> Result<Bytes, WireError> {
+    let code = ErrorCode::GroupIdNotFound.code();
+    let message = format!("Group {} is not a share group.", Quoted(group));
+    let message = Some(StrBytes::from_string(message));
+    match kind {
+        ReplyKind::Heartbeat(_) => {
+            let response = ShareGroupHeartbeatResponse::default();
+            let response = response.with_error_code(code).with_error_message(message);
+            reply::encode(to, &response)
+        }
+        _ => {
+            let response = AlterShareGroupOffsetsResponse::default();
+            let response = response.with_error_code(code).with_error_message(message);
+            reply::encode(to, &response)
+        }
     }
 }

@@ -11,11 +11,12 @@ use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::machine::Shard;
-use crate::message::{DeadLetterBatch, Message, PartIndex, ProducePart};
+use crate::message::{DeadLetterBatch, Message, PartIndex};
 use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
+use crate::view::BrokerView;
 use thalweg_base::{LogThrottle, Quoted, Span, Ticks};
-use thalweg_cluster::{Command, PartitionLocation, Topic, Uuid, check_topic_name};
+use thalweg_cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
 use thalweg_shares::{Cause, ShareError, ShareResponse};
@@ -25,6 +26,11 @@ use thalweg_wire::batch::{BatchBuilder, CheckedBatch, NewRecord};
 const DLQ_ENABLE: &str = "errors.deadletterqueue.group.enable";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// The configs of an auto-created dead-letter topic.
+const CONFIGS: &[(&str, &str)] = &[
+    (DLQ_ENABLE, "true"),
+    ("message.timestamp.type", "CreateTime"),
+];
 
 /// The minimum interval between warnings about one group's dropped dead letters.
 const WARNING_INTERVAL: Span = Span::seconds(60);
@@ -47,6 +53,8 @@ struct DlqTarget {
 
 /// The reason that dead letters cannot be written.
 enum DlqError {
+    /// The topic is missing and may be created. The write is retried.
+    TopicToCreate,
     /// A transient condition, so the write is retried.
     Retriable,
     /// A configuration error, so the dead letters are dropped.
@@ -56,10 +64,18 @@ enum DlqError {
 impl Shard {
     /// Writes dead letters and reports the result to the share partition manager.
     pub(crate) fn write_dead_letters(&mut self, token: Token, letters: &DeadLetterBatch) {
-        let result = match self.dlq_target(letters) {
+        let result = match dlq_target(&self.view(), letters) {
             Ok(target) => {
-                let batch = self.dlq_batch(letters, target.bytes_max);
+                let batch = dlq_batch(&self.view(), letters, target.bytes_max);
                 return self.send_dlq_batch(token, &target, batch);
+            }
+            Err(DlqError::TopicToCreate) => {
+                let id = self.turn.new_topic_id();
+                let command = self
+                    .view()
+                    .default_topic_creation(&letters.topic, id, CONFIGS);
+                self.propose_placed(vec![command], Call::Detached);
+                Err(ShareError::NotAvailable)
             }
             Err(DlqError::Retriable) => Err(ShareError::NotAvailable),
             Err(DlqError::Permanent(reason)) => {
@@ -69,76 +85,6 @@ impl Shard {
             }
         };
         self.on_share_response(token, PartIndex(0), ShareResponse::Done(result));
-    }
-
-    fn dlq_target(&mut self, letters: &DeadLetterBatch) -> Result<DlqTarget, DlqError> {
-        let name = &letters.topic;
-        let broker = self.metadata.broker_config(&self.config);
-        let prefix = broker.value_of(PREFIX).unwrap_or("");
-        if !name.starts_with(prefix) {
-            let reason = format!("the name of {name} does not begin with {prefix} ({PREFIX})");
-            return Err(DlqError::Permanent(reason));
-        }
-        if let Err(bad) = check_topic_name(name) {
-            return Err(DlqError::Permanent(bad.to_string()));
-        }
-        let creates = broker.number(CREATES) == Some(1);
-        let known = self.metadata.known().ok_or(DlqError::Retriable)?;
-        let Some(topic) = known.topic(name) else {
-            if creates {
-                self.create_dlq_topic(name);
-                return Err(DlqError::Retriable);
-            }
-            let reason = format!("there is no topic {name}, and {CREATES} is not set");
-            return Err(DlqError::Permanent(reason));
-        };
-        let is_enabled = |topic: &Topic| {
-            let set = topic.overrides.get(DLQ_ENABLE);
-            set.is_some_and(|set| set.trim().eq_ignore_ascii_case("true"))
-        };
-        if !is_enabled(topic) {
-            let reason = format!("{DLQ_ENABLE} is not set for topic {name}");
-            return Err(DlqError::Permanent(reason));
-        }
-        let index = letters.from.1.unsigned_abs() % topic.partition_count().max(1);
-        let place = topic.partition(index).ok_or(DlqError::Retriable)?;
-        let config = self.metadata.topic_configs.of(topic);
-        Ok(DlqTarget {
-            topic: topic.id,
-            place,
-            bytes_max: config.batch_bytes_max() as usize,
-        })
-    }
-
-    fn create_dlq_topic(&mut self, name: &str) {
-        let configs = [
-            (DLQ_ENABLE, "true"),
-            ("message.timestamp.type", "CreateTime"),
-        ];
-        let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        let command = Command::CreateTopic {
-            name: name.to_owned(),
-            id: self.turn.new_topic_id(),
-            partitions: self.config.defaults.partitions,
-            placement: self.view().default_placement(false),
-            configs: configs.into_iter().map(owned).collect(),
-        };
-        self.propose_placed(vec![command], Call::Detached);
-    }
-
-    /// Builds the dead-letter batch, omitting the original keys and values if it would be too
-    /// large.
-    fn dlq_batch(&self, letters: &DeadLetterBatch, bytes_max: usize) -> Bytes {
-        let known = self.metadata.known();
-        let source = known.and_then(|known| known.topic_by_id(letters.from.0));
-        let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
-        let now = self.turn.now.wall.0;
-        let whole = batch_of(letters, source, now, true);
-        if whole.len() > bytes_max {
-            batch_of(letters, source, now, false)
-        } else {
-            whole
-        }
     }
 
     /// Sends the batch to the leader of the dead-letter partition, on this node or another.
@@ -164,14 +110,8 @@ impl Shard {
             let refused = ShareResponse::Done(Err(ShareError::NotAvailable));
             return self.on_share_response(token, PartIndex(0), refused);
         };
-        let part = ProducePart {
-            place: PartIndex(0),
-            stream: place.stream,
-            batch,
-            unverified: None,
-        };
         self.requests.dead_letters.appending.insert(token);
-        let message = Message::internal_produce(token, vec![part]);
+        let message = Message::internal_batch(token, place.stream, batch);
         self.turn.send(place.shard, message);
     }
 }
@@ -200,6 +140,59 @@ impl DeadLetterWrites {
             let group = Quoted(group);
             thalweg_base::warn!("dead letters of share group {group} are dropped: {reason}");
         }
+    }
+}
+
+fn dlq_target(view: &BrokerView<'_>, letters: &DeadLetterBatch) -> Result<DlqTarget, DlqError> {
+    let name = &letters.topic;
+    let broker = view.metadata.broker_config(view.config);
+    let prefix = broker.value_of(PREFIX).unwrap_or("");
+    if !name.starts_with(prefix) {
+        let reason = format!("the name of {name} does not begin with {prefix} ({PREFIX})");
+        return Err(DlqError::Permanent(reason));
+    }
+    if let Err(bad) = check_topic_name(name) {
+        return Err(DlqError::Permanent(bad.to_string()));
+    }
+    let creates = broker.number(CREATES) == Some(1);
+    let known = view.metadata.known().ok_or(DlqError::Retriable)?;
+    let Some(topic) = known.topic(name) else {
+        if creates {
+            return Err(DlqError::TopicToCreate);
+        }
+        let reason = format!("there is no topic {name}, and {CREATES} is not set");
+        return Err(DlqError::Permanent(reason));
+    };
+    let is_enabled = |topic: &Topic| {
+        let set = topic.overrides.get(DLQ_ENABLE);
+        set.is_some_and(|set| set.trim().eq_ignore_ascii_case("true"))
+    };
+    if !is_enabled(topic) {
+        let reason = format!("{DLQ_ENABLE} is not set for topic {name}");
+        return Err(DlqError::Permanent(reason));
+    }
+    let index = letters.from.1.unsigned_abs() % topic.partition_count().max(1);
+    let place = topic.partition(index).ok_or(DlqError::Retriable)?;
+    let config = view.metadata.topic_configs.of(topic);
+    Ok(DlqTarget {
+        topic: topic.id,
+        place,
+        bytes_max: config.batch_bytes_max() as usize,
+    })
+}
+
+/// Builds the dead-letter batch, omitting the original keys and values if it would be too
+/// large.
+fn dlq_batch(view: &BrokerView<'_>, letters: &DeadLetterBatch, bytes_max: usize) -> Bytes {
+    let known = view.metadata.known();
+    let source = known.and_then(|known| known.topic_by_id(letters.from.0));
+    let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
+    let now = view.now.wall.0;
+    let whole = batch_of(letters, source, now, true);
+    if whole.len() > bytes_max {
+        batch_of(letters, source, now, false)
+    } else {
+        whole
     }
 }
 

@@ -12,7 +12,9 @@ use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
-use crate::connection::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession};
+use crate::connection::share_sessions::{
+    FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession, ShareSessions,
+};
 use crate::machine::Shard;
 use crate::message::{
     AcquirePart, AcquireRequest, AcquiredPart, Message, PartIndex, RequestContext, ShareMessage,
@@ -20,19 +22,16 @@ use crate::message::{
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use crate::turn::Turn;
-use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_base::{ByteCount, ShardId, Ticks};
 use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_log::LeaderEpoch;
 use thalweg_runtime::ConnectionId;
 use thalweg_shares::Ack;
-use thalweg_wire::shares::{
-    NamedTopic, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
-    ShareFetchResponse,
-};
-use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::shares::{ShareAcknowledgeResponse, ShareFetchResponse};
+use thalweg_wire::{ApiKey, ReplyTo, WireError, reply};
 
-use super::acks::acks_of;
+use super::request::{Limits, SessionRequest};
 
 /// A ShareFetch or ShareAcknowledge that is waiting for owner shards or for records.
 #[derive(Debug)]
@@ -49,16 +48,6 @@ pub struct ShareCall {
     in_flight: BTreeSet<ShardId>,
     /// Owner shards that will send `Woken` when records become available.
     waiting: BTreeSet<ShardId>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Limits {
-    /// The maximum number of records, or 0 if the request only acknowledges.
-    records: usize,
-    /// Whether `records` is a strict limit rather than rounded up to whole batches.
-    is_exact: bool,
-    batch: usize,
-    bytes: usize,
 }
 
 impl ShareCall {
@@ -138,43 +127,6 @@ impl ShareCall {
     }
 }
 
-impl Limits {
-    const NONE: Self = Self {
-        records: 0,
-        is_exact: false,
-        batch: 1,
-        bytes: 0,
-    };
-
-    fn of(request: &ShareFetchRequest) -> Result<Self, ApiError> {
-        let limits = [
-            request.max_wait_ms,
-            request.min_bytes,
-            request.max_bytes,
-            request.max_records,
-        ];
-        if request.is_renew_ack {
-            let message = "a fetch that renews locks must not request or wait for records";
-            return if limits.iter().all(|limit| *limit == 0) {
-                Ok(Self::NONE)
-            } else {
-                Err(ApiError::new(ErrorCode::InvalidRequest, message))
-            };
-        }
-        if request.share_session_epoch == FINAL_EPOCH {
-            return Ok(Self::NONE);
-        }
-        let positive = |count: i32| usize::try_from(count).unwrap_or(0);
-        Ok(Self {
-            // Older clients do not set a limit.
-            records: positive(request.max_records).max(1),
-            is_exact: request.share_acquire_mode == RECORD_LIMIT_MODE,
-            batch: positive(request.batch_size).max(1),
-            bytes: positive(request.max_bytes),
-        })
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) id: (Uuid, i32),
@@ -188,188 +140,100 @@ pub(super) struct Part {
     pub(super) fetched: AcquiredPart,
 }
 
-/// The `ShareAcquireMode` that makes the record limit strict.
-const RECORD_LIMIT_MODE: i8 = 1;
-
-type Acks = BTreeMap<(Uuid, i32), Result<Vec<Ack>, ApiError>>;
-
-impl Shard {
-    pub(in crate::api) fn share_fetch(
+impl SessionRequest {
+    /// Opens or looks up the share session, validates its epoch, and returns the partitions to
+    /// read. `sessions` is `None` if the connection has closed.
+    fn advance_session(
         &mut self,
-        context: RequestContext,
-        request: ShareFetchRequest,
-    ) {
-        let limits = Limits::of(&request);
-        let member = match member_of(request.group_id, request.member_id) {
-            Ok(member) => member,
-            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
-        };
-        let limits = match limits {
-            Ok(limits) => limits,
-            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
-        };
-        let partitions = request.topics.iter().flat_map(NamedTopic::places);
-        let named: Vec<(Uuid, i32)> = partitions.collect();
-        let mut acks = self.acks_of(&member.0, request.topics, request.is_renew_ack);
-        acks.retain(|_, acks| acks.as_ref().map_or(true, |acks| !acks.is_empty()));
-        let forgotten = request.forgotten_topics_data.iter();
-        let forgotten = forgotten.flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|index| (topic.topic_id, *index))
-        });
-        let forgotten: Vec<(Uuid, i32)> = forgotten.collect();
-        let epoch = request.share_session_epoch;
-        let session = self.share_session(context.connection, &member, epoch, !acks.is_empty());
-        let partitions = match session {
-            Ok(session) if epoch != FINAL_EPOCH => {
-                named.into_iter().for_each(|place| session.add(place));
-                (forgotten.into_iter()).for_each(|place| session.remove(place));
-                session.next_round()
-            }
-            Ok(_) => Vec::new(),
-            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
-        };
-        let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
-        let deadline = self.turn.now.ticks + Span::millis(wait);
-        self.start_share_fetch(context, (member, epoch), partitions, acks, limits, deadline);
-    }
-
-    pub(in crate::api) fn share_acknowledge(
-        &mut self,
-        context: RequestContext,
-        request: ShareAcknowledgeRequest,
-    ) {
-        let member = match member_of(request.group_id, request.member_id) {
-            Ok(member) => member,
-            Err(error) => return self.send_reply(context, error_reply(context.to, error)),
-        };
-        let acks = self.acks_of(&member.0, request.topics, request.is_renew_ack);
-        let epoch = request.share_session_epoch;
-        let session = match epoch {
-            // A new session has no acquired records to acknowledge.
-            INITIAL_EPOCH => Err(SessionError::InvalidEpoch.into()),
-            _ => self.share_session(context.connection, &member, epoch, true),
-        };
-        if let Err(error) = session {
-            return self.send_reply(context, error_reply(context.to, error));
+        sessions: Option<&mut ShareSessions>,
+        metadata: &MetadataCopy,
+        turn: &mut Turn,
+    ) -> Result<Vec<(Uuid, i32)>, SessionError> {
+        let sessions = sessions.ok_or(SessionError::NotFound)?;
+        let is_new = self.epoch == INITIAL_EPOCH;
+        if is_new && let Some(before) = sessions.begin(self.group.clone(), self.member.clone())? {
+            before.release(metadata, turn);
         }
-        let deadline = self.turn.now.ticks;
-        let partitions = Vec::new();
-        self.start_share_fetch(
-            context,
-            (member, epoch),
-            partitions,
-            acks,
-            Limits::NONE,
-            deadline,
-        );
-    }
-
-    /// Parses a request's acknowledgements, by partition.
-    fn acks_of(&self, group: &str, topics: Vec<NamedTopic>, renews: bool) -> Acks {
-        let renewed =
-            renews.then(|| self.turn.now.ticks + self.share_partitions.lock_duration(group));
-        let mut acks = Acks::new();
-        for topic in topics {
-            for part in topic.partitions {
-                let parsed = acks_of(part.acknowledgement_batches, renewed);
-                acks.insert((topic.topic_id, part.partition_index), parsed);
-            }
-        }
-        acks
-    }
-
-    /// Opens or looks up the request's share session, and validates its epoch.
-    fn share_session(
-        &mut self,
-        client: ConnectionId,
-        (group, member): &(Arc<str>, Arc<str>),
-        epoch: i32,
-        has_acks: bool,
-    ) -> Result<&mut ShareSession, ApiError> {
-        if epoch == INITIAL_EPOCH {
-            if has_acks {
-                let message = "a session cannot start with acknowledgements";
-                return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-            }
-            let connection = self.clients.connections.get_mut(client);
-            let connection = connection.ok_or(SessionError::NotFound)?;
-            let before = (connection.shares).begin(group.clone(), member.clone())?;
-            if let Some(before) = before {
-                self.end_share_session(&before);
-            }
-        }
-        let connection = self.clients.connections.get_mut(client);
-        let connection = connection.ok_or(SessionError::NotFound)?;
-        let epoch = if epoch == INITIAL_EPOCH {
-            FINAL_EPOCH
-        } else {
-            epoch
+        // `FINAL_EPOCH` finds the session without advancing it.
+        let epoch = if is_new { FINAL_EPOCH } else { self.epoch };
+        let session = sessions.advance((&self.group, &self.member), epoch)?;
+        let Some(changes) = self.changes.take().filter(|_| self.epoch != FINAL_EPOCH) else {
+            return Ok(Vec::new());
         };
-        Ok(connection.shares.advance((group, member), epoch)?)
+        changes.added.into_iter().for_each(|it| session.add(it));
+        (changes.forgotten.into_iter()).for_each(|it| session.remove(it));
+        Ok(session.next_round())
     }
 
-    /// Sends the fetch and its acknowledgements to the shards that own the partitions.
-    fn start_share_fetch(
-        &mut self,
+    fn into_call(
+        mut self,
         context: RequestContext,
-        ((group, member), epoch): ((Arc<str>, Arc<str>), i32),
         partitions: Vec<(Uuid, i32)>,
-        mut acks: Acks,
-        limits: Limits,
-        deadline: Ticks,
-    ) {
-        let mut parts = Vec::with_capacity(partitions.len() + acks.len());
+        metadata: &MetadataCopy,
+    ) -> ShareCall {
+        let mut parts = Vec::with_capacity(partitions.len() + self.acks.len());
         for id in partitions {
-            let acks = acks.remove(&id);
-            parts.push(Part::new(&self.metadata, id, acks, limits.records > 0));
+            let acks = self.acks.remove(&id);
+            parts.push(Part::new(metadata, id, acks, self.limits.records > 0));
         }
-        for (id, acks) in acks {
-            parts.push(Part::new(&self.metadata, id, Some(acks), false));
+        for (id, acks) in self.acks {
+            parts.push(Part::new(metadata, id, Some(acks), false));
         }
         let owners = parts.iter().filter_map(|part| part.home);
         let owners: BTreeSet<ShardId> = owners.map(|(shard, ..)| shard).collect();
-        let may_wait = self.may_wait_for_shares(context.connection, owners.iter().copied());
-        let now = self.turn.now.ticks;
-        let mut call = ShareCall {
+        ShareCall {
             context,
-            group: group.clone(),
-            member: member.clone(),
+            group: self.group,
+            member: self.member,
             parts,
-            limits,
-            deadline: if may_wait { deadline } else { now },
+            limits: self.limits,
+            deadline: self.deadline,
             queued: owners.into_iter().collect(),
             in_flight: BTreeSet::new(),
             waiting: BTreeSet::new(),
+        }
+    }
+}
+
+impl Shard {
+    /// Sends a fetch and its acknowledgements to the shards that own the partitions.
+    pub(in crate::api) fn share_fetch(
+        &mut self,
+        context: RequestContext,
+        request: Result<SessionRequest, ApiError>,
+    ) {
+        let (id, now) = (context.connection, self.turn.now.ticks);
+        let started = request.and_then(|mut request| {
+            let client = self.clients.connections.get_mut(id);
+            let sessions = client.map(|it| &mut it.shares);
+            let partitions = request.advance_session(sessions, &self.metadata, &mut self.turn)?;
+            let ends = request.epoch == FINAL_EPOCH;
+            Ok((request.into_call(context, partitions, &self.metadata), ends))
+        });
+        let (mut call, ends_session) = match started {
+            Ok(started) => started,
+            Err(error) => return self.send_frame(context, error_reply(context.to, error)),
         };
+        self.note_routed(id, call.queued.iter().copied());
         let token = self.turn.next_token();
-        if call.deadline > now {
-            if let Some(client) = self.clients.connections.get_mut(context.connection) {
+        let client = self.clients.connections.get_mut(id);
+        let client = client.filter(|it| !it.eof && !it.draining && it.migrate_to.is_none());
+        match client.filter(|_| self.lifecycle.stopping.is_none() && call.deadline > now) {
+            Some(client) => {
                 client.waiting_fetches.push(token);
+                self.turn.set_fetch_timer(token, call.deadline);
             }
-            self.turn.set_fetch_timer(token, call.deadline);
+            None => call.deadline = now,
         }
         call.query_owners(token, &mut self.turn);
-        self.requests.calls.open(token, Call::Share(Box::new(call)));
-        if epoch == FINAL_EPOCH {
-            let connection = self.clients.connections.get_mut(context.connection);
-            let ended = connection.and_then(|it| it.shares.end(&group, &member));
-            if let Some(session) = ended {
-                self.end_share_session(&session);
-            }
+        if ends_session
+            && let Some(client) = self.clients.connections.get_mut(id)
+            && let Some(session) = client.shares.end(&call.group, &call.member)
+        {
+            session.release(&self.metadata, &mut self.turn);
         }
+        self.requests.calls.open(token, Call::Share(Box::new(call)));
         self.try_complete_share_call(token);
-    }
-
-    fn may_wait_for_shares(
-        &mut self,
-        client: ConnectionId,
-        owners: impl Iterator<Item = ShardId>,
-    ) -> bool {
-        self.note_routed(client, owners);
-        let client = self.clients.connections.get(client);
-        let stays = client.is_some_and(|it| !it.eof && !it.draining && it.migrate_to.is_none());
-        stays && self.lifecycle.stopping.is_none()
     }
 
     /// Handles an owner's response with acquired records and acknowledgement results.
@@ -439,7 +303,8 @@ impl Shard {
         if self.clients.connections.get(client).is_none() {
             // The client disconnected, so release the records just acquired.
             let partitions = call.parts.iter().map(|part| part.id);
-            return self.release_acquired_records(&call.group, &call.member, partitions.collect());
+            let member = (&call.group, &call.member);
+            return release_records(member, partitions, &self.metadata, &mut self.turn);
         }
         let lock = self.share_partitions.lock_duration(&call.group);
         self.send_reply(call.context, call.into_reply(lock));
@@ -451,49 +316,52 @@ impl Shard {
         let client = self.clients.connections.get_mut(client);
         let sessions = client.map(|client| client.shares.take());
         for session in sessions.unwrap_or_default() {
-            self.end_share_session(&session);
+            session.release(&self.metadata, &mut self.turn);
         }
     }
+}
 
-    fn end_share_session(&mut self, session: &ShareSession) {
-        self.release_acquired_records(&session.group, &session.member, session.all().collect());
+impl ShareSession {
+    /// Releases the records that the member of an ended session has acquired.
+    fn release(&self, metadata: &MetadataCopy, turn: &mut Turn) {
+        release_records((&self.group, &self.member), self.all(), metadata, turn);
     }
+}
 
-    /// Releases all records that a member has acquired in these partitions.
-    fn release_acquired_records(
-        &mut self,
-        group: &Arc<str>,
-        member: &Arc<str>,
-        partitions: Vec<(Uuid, i32)>,
-    ) {
-        let mut owners: BTreeMap<ShardId, Vec<AcquirePart>> = BTreeMap::new();
-        for id in partitions {
-            if let Some((shard, stream, epoch)) = Part::new(&self.metadata, id, None, true).home {
-                owners.entry(shard).or_default().push(AcquirePart {
-                    place: PartIndex(0),
-                    stream,
-                    id,
-                    epoch,
-                    acks: Vec::new(),
-                });
-            }
-        }
-        for (owner, parts) in owners {
-            let token = self.turn.next_token();
-            let request = Box::new(AcquireRequest {
-                group: group.clone(),
-                member: member.clone(),
-                parts,
-                records_max: 0,
-                is_exact: false,
-                batch_size: 1,
-                bytes_max: ByteCount(0),
-                waits: false,
-                ends: true,
+/// Releases all records that a member has acquired in these partitions.
+fn release_records(
+    (group, member): (&Arc<str>, &Arc<str>),
+    partitions: impl Iterator<Item = (Uuid, i32)>,
+    metadata: &MetadataCopy,
+    turn: &mut Turn,
+) {
+    let mut owners: BTreeMap<ShardId, Vec<AcquirePart>> = BTreeMap::new();
+    for id in partitions {
+        if let Some((shard, stream, epoch)) = Part::new(metadata, id, None, true).home {
+            owners.entry(shard).or_default().push(AcquirePart {
+                place: PartIndex(0),
+                stream,
+                id,
+                epoch,
+                acks: Vec::new(),
             });
-            let message = ShareMessage::Acquire { token, request };
-            self.turn.send(owner, Message::Share(message));
         }
+    }
+    for (owner, parts) in owners {
+        let token = turn.next_token();
+        let request = Box::new(AcquireRequest {
+            group: group.clone(),
+            member: member.clone(),
+            parts,
+            records_max: 0,
+            is_exact: false,
+            batch_size: 1,
+            bytes_max: ByteCount(0),
+            waits: false,
+            ends: true,
+        });
+        let message = ShareMessage::Acquire { token, request };
+        turn.send(owner, Message::Share(message));
     }
 }
 
@@ -536,24 +404,10 @@ impl Part {
     }
 }
 
-fn member_of(
-    group: Option<StrBytes>,
-    member: Option<StrBytes>,
-) -> Result<(Arc<str>, Arc<str>), ApiError> {
-    let group: Arc<str> = group.unwrap_or_default().as_str().into();
-    let member: Arc<str> = member.unwrap_or_default().as_str().into();
-    if group.is_empty() || member.is_empty() {
-        let message = "a share group's id and a member's id must not be empty";
-        Err(ApiError::new(ErrorCode::InvalidRequest, message))
-    } else {
-        Ok((group, member))
-    }
-}
-
 /// Encodes the response to a ShareFetch or ShareAcknowledge that failed as a whole.
-fn error_reply(to: ReplyTo, error: ApiError) -> Result<Vec<Bytes>, WireError> {
+fn error_reply(to: ReplyTo, error: ApiError) -> Result<Bytes, WireError> {
     let (error_code, error_message) = (error.code.code(), error.message);
-    let frame = if to.api == ApiKey::ShareFetch {
+    if to.api == ApiKey::ShareFetch {
         let response = ShareFetchResponse {
             error_code,
             error_message,
@@ -567,6 +421,5 @@ fn error_reply(to: ReplyTo, error: ApiError) -> Result<Vec<Bytes>, WireError> {
             ..Default::default()
         };
         reply::encode(to, &response)
-    };
-    Ok(vec![frame?])
+    }
 }

@@ -27,7 +27,7 @@ use thalweg_wire::messages::*;
 use thalweg_wire::shares::{DescribeShareGroupOffsetsResponse, GroupToDescribe};
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-use super::text;
+use super::{listing, offsets, text};
 
 /// The assignor's name, as Kafka has it.
 const ASSIGNOR: &str = "simple";
@@ -94,8 +94,7 @@ impl Shard {
             let response = ShareGroupHeartbeatResponse::default()
                 .with_error_code(ErrorCode::InvalidRequest.code())
                 .with_error_message(Some(StrBytes::from_static_str(reason)));
-            let frame = reply::encode(context.to, &response);
-            return self.send_reply(context, frame.map(|frame| vec![frame]));
+            return self.respond(context, &response);
         }
         let topics = request.subscribed_topic_names;
         let joins = request.member_epoch == JOIN_EPOCH;
@@ -111,7 +110,8 @@ impl Shard {
         if joins {
             self.claim_share_group_id(context, kind, routed)
         } else {
-            self.ensure_internal_topic(SHARES_TOPIC);
+            // Routing refuses the heartbeat while the topic is missing.
+            let _ = self.ensure_internal_topic(SHARES_TOPIC);
             self.route_share_requests(context, kind, vec![routed]);
         }
     }
@@ -232,35 +232,35 @@ impl Shard {
         let frame = match call.kind {
             ReplyKind::Heartbeat(member) => heartbeat_reply(to, member, responses.next()),
             ReplyKind::Describe(groups, operations) => {
-                let groups = groups.into_iter().zip(responses);
-                let groups = groups.map(|(group, response)| {
-                    described_share_group(&self.metadata, group, response)
-                });
-                let operations = if operations {
-                    GROUP_OPERATIONS
-                } else {
-                    i32::MIN
-                };
-                let groups = groups.map(|group| match group.error_code {
-                    0 => group.with_authorized_operations(operations),
-                    _ => group.with_authorized_operations(i32::MIN),
+                let groups = groups.into_iter().zip(responses).map(|(id, response)| {
+                    let group = described_share_group(&self.metadata, id, response);
+                    let is_shown = operations && group.error_code == 0;
+                    let operations = if is_shown { GROUP_OPERATIONS } else { i32::MIN };
+                    group.with_authorized_operations(operations)
                 });
                 let response = ShareGroupDescribeResponse::default();
                 reply::encode(to, &response.with_groups(groups.collect()))
             }
             ReplyKind::Offsets(wanted) => {
-                return self.on_share_offsets(call.context, wanted, responses);
+                let (response, lags) = offsets::start_offsets(&self.metadata, wanted, responses);
+                return self.query_lags(call.context, response, lags);
             }
-            ReplyKind::Ends(response, pending) => {
-                return self.on_share_end_offsets(call.context, response, pending, responses);
+            ReplyKind::Ends(mut response, pending) => {
+                offsets::add_lags(&mut response, pending, responses);
+                reply::encode(to, &response)
             }
             ReplyKind::Alter(topics) => altered_reply(to, topics, responses.next()),
             ReplyKind::Delete(topics) => deleted_reply(to, topics, responses.next()),
-            ReplyKind::List(request) => {
-                return self.share_groups_listed(call.context, request, responses);
-            }
-            ReplyKind::DeleteGroups(request) => {
-                return self.share_groups_deleted(call.context, request, responses);
+            ReplyKind::List(request) => match listing::listed(&request, responses) {
+                Ok(listed) => return self.list_groups(call.context, request, listed),
+                Err(error) => {
+                    let code = ApiError::from(error).code.code();
+                    reply::encode(to, &ListGroupsResponse::default().with_error_code(code))
+                }
+            },
+            ReplyKind::DeleteGroups(mut request) => {
+                let deleted = listing::deleted(&mut request, responses);
+                return self.delete_groups(call.context, request, deleted);
             }
             ReplyKind::Conflict(claim) => {
                 return self.on_share_id_conflict(call.context, *claim, responses.next());
@@ -268,7 +268,7 @@ impl Shard {
             // Handled by `on_share_id_claimed`.
             ReplyKind::Claim(_) => return,
         };
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        self.send_frame(call.context, frame);
     }
 }
 

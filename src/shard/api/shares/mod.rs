@@ -1,10 +1,11 @@
-//! Share group APIs (KIP-932). `fetch`, `acks` and `responses` handle ShareFetch and
+//! Share group APIs (KIP-932). `request`, `acks`, `fetch` and `responses` handle ShareFetch and
 //! ShareAcknowledge. `groups`, `offsets` and `listing` handle membership and administration,
 //! `dead_letters` writes the dead-letter topic, and `links` routes to remote coordinators.
 
 pub mod dead_letters;
 pub mod fetch;
 pub mod groups;
+pub mod request;
 
 mod acks;
 mod claims;

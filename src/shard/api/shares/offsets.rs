@@ -46,50 +46,18 @@ impl Shard {
         self.route_share_requests(context, ReplyKind::Offsets(request.groups), requests);
     }
 
-    /// Builds the response from the coordinators' start offsets, then queries the lags.
-    pub(super) fn on_share_offsets(
-        &mut self,
-        context: RequestContext,
-        wanted: Vec<GroupToDescribe>,
-        responses: impl Iterator<Item = ShareResponse>,
-    ) {
-        let mut response = DescribeShareGroupOffsetsResponse::default();
-        let mut lags = Vec::new();
-        for (group, outcome) in wanted.into_iter().zip(responses) {
-            let mut entry = GroupOffsets {
-                group_id: group.group_id,
-                ..Default::default()
-            };
-            let found = match outcome {
-                ShareResponse::Offsets(found) => found,
-                _ => Err(ShareError::NotAvailable),
-            };
-            match found {
-                Ok(found) => {
-                    let known = found.into_iter().map(|progress| (progress.0, progress));
-                    let known = known.collect();
-                    entry.topics = offsets_of(&self.metadata, group.topics, &known);
-                    lags.extend(pending_lags(response.groups.len(), &entry.topics, &known));
-                }
-                Err(error) => entry.error_code = ApiError::from(error).code.code(),
-            }
-            response.groups.push(entry);
-        }
-        if context.to.version < LAGS_SINCE {
-            lags.clear();
-        }
-        self.query_lags(context, response, lags);
-    }
-
     /// Requests the end offsets, with one request per leader and shard.
-    fn query_lags(
+    pub(super) fn query_lags(
         &mut self,
         context: RequestContext,
         response: DescribeShareGroupOffsetsResponse,
         lags: Vec<PendingLag>,
     ) {
         let mut homes: BTreeMap<Location, Vec<PendingLag>> = BTreeMap::new();
-        for one in lags {
+        for one in lags
+            .into_iter()
+            .filter(|_| context.to.version >= LAGS_SINCE)
+        {
             if let Some(home) = partition_home(&self.metadata, one.reached.0) {
                 homes.entry(home).or_default().push(one);
             }
@@ -101,50 +69,17 @@ impl Shard {
         });
         let queries: Vec<_> = queries.collect();
         let token = self.open_share_call(context, ReplyKind::Ends(response, pending), homes.len());
+        let version = self.metadata.known().map(|it| it.metadata_version());
         for (index, ((leader, _), places)) in homes.into_iter().zip(queries).enumerate() {
             let at = (token, PartIndex(index as u32));
             match leader {
-                Some(leader) => self.query_remote_end_offsets(at, leader, &places),
+                Some(leader) if version >= Some(END_OFFSETS_VERSION) => {
+                    self.send_to_peer(leader, at, PeerRequest::EndOffsets(places))
+                }
+                Some(_) => self.on_share_response(at.0, at.1, ShareResponse::Ends(Vec::new())),
                 None => self.query_local_end_offsets(at, &places),
             }
         }
-    }
-
-    /// Fills in the lags and replies. `pending` and `responses` are in request order.
-    pub(super) fn on_share_end_offsets(
-        &mut self,
-        context: RequestContext,
-        mut response: DescribeShareGroupOffsetsResponse,
-        pending: Vec<Vec<PendingLag>>,
-        responses: impl Iterator<Item = ShareResponse>,
-    ) {
-        for (parts, outcome) in pending.into_iter().zip(responses) {
-            let ShareResponse::Ends(ends) = outcome else {
-                continue;
-            };
-            for (one, end) in parts.iter().zip(ends) {
-                let [group, topic, index] = one.at;
-                let part = &mut response.groups[group].topics[topic].partitions[index];
-                part.lag = Lag(end.and_then(|end| one.reached.lag(end)).unwrap_or(-1));
-            }
-        }
-        self.respond(context, &response);
-    }
-
-    /// Requests the end offsets of partitions led by one shard of another node.
-    fn query_remote_end_offsets(
-        &mut self,
-        at: (Token, PartIndex),
-        leader: NodeId,
-        places: &[request::TopicIdPartition],
-    ) {
-        let known = self.metadata.known();
-        let is_supported =
-            known.is_some_and(|known| known.metadata_version() >= END_OFFSETS_VERSION);
-        if !is_supported {
-            return self.on_share_response(at.0, at.1, ShareResponse::Ends(Vec::new()));
-        }
-        self.send_to_peer(leader, at, PeerRequest::EndOffsets(places.to_vec()));
     }
 
     /// Requests end offsets from a local shard. The result goes to `on_share_response`.
@@ -169,6 +104,55 @@ impl Shard {
             streams: streams.collect(),
         };
         self.turn.send(shard, Message::Share(message));
+    }
+}
+
+/// Builds the response from the coordinators' start offsets, and lists the lags to query.
+pub(super) fn start_offsets(
+    metadata: &MetadataCopy,
+    wanted: Vec<GroupToDescribe>,
+    responses: impl Iterator<Item = ShareResponse>,
+) -> (DescribeShareGroupOffsetsResponse, Vec<PendingLag>) {
+    let mut response = DescribeShareGroupOffsetsResponse::default();
+    let mut lags = Vec::new();
+    for (group, outcome) in wanted.into_iter().zip(responses) {
+        let mut entry = GroupOffsets {
+            group_id: group.group_id,
+            ..Default::default()
+        };
+        let found = match outcome {
+            ShareResponse::Offsets(found) => found,
+            _ => Err(ShareError::NotAvailable),
+        };
+        match found {
+            Ok(found) => {
+                let known = found.into_iter().map(|progress| (progress.0, progress));
+                let known = known.collect();
+                entry.topics = offsets_of(metadata, group.topics, &known);
+                lags.extend(pending_lags(response.groups.len(), &entry.topics, &known));
+            }
+            Err(error) => entry.error_code = ApiError::from(error).code.code(),
+        }
+        response.groups.push(entry);
+    }
+    (response, lags)
+}
+
+/// Fills in the lags. `pending` and `responses` are in request order.
+pub(super) fn add_lags(
+    response: &mut DescribeShareGroupOffsetsResponse,
+    pending: Vec<Vec<PendingLag>>,
+    responses: impl Iterator<Item = ShareResponse>,
+) {
+    for (parts, outcome) in pending.into_iter().zip(responses) {
+        let ShareResponse::Ends(ends) = outcome else {
+            continue;
+        };
+        for (one, end) in parts.iter().zip(ends) {
+            let [group, topic, index] = one.at;
+            let part = &mut response.groups[group].topics[topic].partitions[index];
+            part.lag = Lag(end.and_then(|end| one.reached.lag(end)).unwrap_or(-1));
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use thalweg_admin::creation::creation;
 use thalweg_admin::description::describe_topic;
 use thalweg_base::Quoted;
 use thalweg_base::limits::CREATED_TOPICS_MAX;
+use thalweg_cluster::Uuid;
 use thalweg_cluster::{Change, ChangeKind, Command, Metadata, Refusal};
 use thalweg_wire::messages::create_topics_request::CreatableTopic;
 use thalweg_wire::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -51,7 +52,8 @@ impl Shard {
                     (topic, Err(error))
                 }
                 Named::Once(topic) => {
-                    let decided = self.create_topic_command(&topic);
+                    let id = self.turn.new_topic_id();
+                    let decided = create_topic_command(&self.view(), &topic, id);
                     (topic, decided)
                 }
                 Named::Repeatedly(topic) => {
@@ -79,29 +81,24 @@ impl Shard {
         }
         self.propose_placed(commands, Call::CreateTopics(Box::new(call)));
     }
+}
 
-    /// Builds the command that creates the topic, and predicts its outcome from this shard's
-    /// metadata. The controller has the final decision.
-    pub(in crate::api) fn create_topic_command(
-        &mut self,
-        topic: &CreatableTopic,
-    ) -> Result<(Command, ChangeKind), ApiError> {
-        let id = self.turn.new_topic_id();
-        let metadata = self.metadata.loaded()?;
-        // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
-        let named = metadata.check_new_name(&topic.name);
-        named.map_err(|refusal| ApiError::from(&refusal))?;
-        let command = creation(
-            topic,
-            id,
-            self.config.site(),
-            self.view().placement_context(),
-        );
-        let command = command.map_err(|error| ApiError::from(&error))?;
-        let change = dry_run(&self.view(), metadata, &command);
-        let change = change.map_err(|refusal| explain_refusal(&self.view(), &refusal))?;
-        Ok((command, change.kind))
-    }
+/// Builds the command that creates the topic, and predicts its outcome from this shard's
+/// metadata. The controller has the final decision.
+pub(in crate::api) fn create_topic_command(
+    view: &BrokerView<'_>,
+    topic: &CreatableTopic,
+    id: Uuid,
+) -> Result<(Command, ChangeKind), ApiError> {
+    let metadata = view.metadata.loaded()?;
+    // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
+    let named = metadata.check_new_name(&topic.name);
+    named.map_err(|refusal| ApiError::from(&refusal))?;
+    let command = creation(topic, id, view.config.site(), view.placement_context());
+    let command = command.map_err(|error| ApiError::from(&error))?;
+    let change = dry_run(view, metadata, &command);
+    let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
+    Ok((command, change.kind))
 }
 
 /// Predicts a command's outcome, assuming that the replica sets it needs are created first.

@@ -12,7 +12,7 @@ use thalweg_txn::{TRANSACTIONS_TOPIC, TxnError, TxnMarker, TxnRequest, TxnRespon
 use thalweg_wire::batch::Marker;
 
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, ProducePart};
+use crate::message::{Message, PartIndex};
 use crate::timers::Token;
 
 impl Shard {
@@ -56,17 +56,10 @@ impl Shard {
         place: PartitionLocation,
         marker: Marker,
     ) {
-        let Ok(batch) = marker.batch(self.turn.now.wall.0) else {
-            return;
-        };
-        let parts = vec![ProducePart {
-            place: PartIndex(0),
-            stream: place.stream,
-            batch,
-            unverified: None,
-        }];
-        self.turn
-            .send(place.shard, Message::internal_produce(token, parts));
+        if let Ok(batch) = marker.batch(self.turn.now.wall.0) {
+            let message = Message::internal_batch(token, place.stream, batch);
+            self.turn.send(place.shard, message);
+        }
     }
 
     /// Dispatches the append result of a broker-generated batch to the component that wrote it.
@@ -144,21 +137,16 @@ impl Shard {
         let last = self.owner.partitions.coordinator_epoch(stream, producer.id);
         last.is_some_and(|last| last > self.metadata.epoch_of(home))
     }
+}
 
-    /// Passes a verification result to the local partition or the peer that requested it.
-    pub(crate) fn on_txn_verified(&mut self, token: Token, response: TxnResponse) {
-        let result = match response {
-            TxnResponse::Done(Ok(())) => Ok(()),
-            TxnResponse::Done(Err(TxnError::Fenced)) => Err(VerificationError::Fenced),
-            TxnResponse::Done(Err(TxnError::InvalidState)) => {
-                Err(VerificationError::NotInTransaction)
-            }
-            TxnResponse::Done(Err(TxnError::InvalidMapping)) => {
-                Err(VerificationError::InvalidMapping)
-            }
-            _ => Err(VerificationError::Unavailable),
-        };
-        let response = PeerResponse::Verified(VerificationError::encode(result));
-        self.complete_request((token, PartIndex(0)), response);
-    }
+/// Converts a coordinator's response for the partition that asked for the verification.
+pub(super) fn verified(response: TxnResponse) -> PeerResponse {
+    let result = match response {
+        TxnResponse::Done(Ok(())) => Ok(()),
+        TxnResponse::Done(Err(TxnError::Fenced)) => Err(VerificationError::Fenced),
+        TxnResponse::Done(Err(TxnError::InvalidState)) => Err(VerificationError::NotInTransaction),
+        TxnResponse::Done(Err(TxnError::InvalidMapping)) => Err(VerificationError::InvalidMapping),
+        _ => Err(VerificationError::Unavailable),
+    };
+    PeerResponse::Verified(VerificationError::encode(result))
 }

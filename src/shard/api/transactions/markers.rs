@@ -10,7 +10,7 @@ use crate::machine::Shard;
 use crate::message::{Message, PartIndex, ProducePart, RequestContext};
 use crate::timers::Token;
 use thalweg_base::ShardId;
-use thalweg_cluster::{PartitionLocation, Uuid};
+use thalweg_cluster::Uuid;
 use thalweg_log::{Appended, LogError};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::Marker;
@@ -18,7 +18,7 @@ use thalweg_wire::messages::write_txn_markers_request::WritableTxnMarker;
 use thalweg_wire::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use thalweg_wire::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use thalweg_wire::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// A request that waits until its markers are durable.
 #[derive(Debug)]
@@ -49,8 +49,10 @@ impl Shard {
             for topic in &one.topics {
                 for index in &topic.partition_indexes {
                     let place = PartIndex(codes.len() as u32);
-                    let part = self.marker_part(&topic.name, *index, place, marker);
-                    let (owner, part) = match part {
+                    let found = self.metadata.find_topic(&topic.name, Uuid::nil());
+                    let found = found.and_then(|it| self.metadata.led_partition(it, *index));
+                    let batch = found.and_then(|it| Ok((it, marker.batch(self.turn.now.wall.0)?)));
+                    let (found, batch) = match batch {
                         Ok(found) => found,
                         Err(error) => {
                             codes.push(error.code);
@@ -58,7 +60,12 @@ impl Shard {
                         }
                     };
                     codes.push(ErrorCode::None);
-                    by_shard.entry(owner).or_default().push(part);
+                    by_shard.entry(found.shard).or_default().push(ProducePart {
+                        place,
+                        stream: found.stream,
+                        batch,
+                        unverified: None,
+                    });
                 }
             }
         }
@@ -69,34 +76,14 @@ impl Shard {
             missing: by_shard.len(),
         };
         if by_shard.is_empty() {
-            return self.finish_write_txn_markers(call);
+            return self.respond(context, &call.finish());
         }
-        let token = self.turn.next_token();
-        self.requests
-            .calls
-            .open(token, Call::Markers(Box::new(call)));
+        let call = Call::Markers(Box::new(call));
+        let token = self.requests.calls.start(call, &mut self.turn);
         for (owner, parts) in by_shard {
             self.turn
                 .send(owner, Message::internal_produce(token, parts));
         }
-    }
-
-    fn marker_part(
-        &self,
-        topic: &TopicName,
-        index: i32,
-        place: PartIndex,
-        marker: Marker,
-    ) -> Result<(ShardId, ProducePart), ApiError> {
-        let topic = self.metadata.find_topic(topic, Uuid::nil())?;
-        let found: PartitionLocation = self.metadata.led_partition(topic, index)?;
-        let part = ProducePart {
-            place,
-            stream: found.stream,
-            batch: marker.batch(self.turn.now.wall.0)?,
-            unverified: None,
-        };
-        Ok((found.shard, part))
     }
 
     /// Records one shard's append results, and replies once all shards have responded.
@@ -117,14 +104,16 @@ impl Shard {
         if call.missing == 0
             && let Some(Call::Markers(call)) = self.requests.calls.close(token)
         {
-            self.finish_write_txn_markers(*call);
+            self.respond(call.context, &call.finish());
             self.after_brief_call();
         }
     }
+}
 
-    fn finish_write_txn_markers(&mut self, call: MarkersCall) {
-        let mut codes = call.codes.into_iter();
-        let markers = call.markers.into_iter().map(|one| {
+impl MarkersCall {
+    fn finish(self) -> WriteTxnMarkersResponse {
+        let mut codes = self.codes.into_iter();
+        let markers = self.markers.into_iter().map(|one| {
             let topics = one.topics.into_iter().map(|topic| {
                 let results = topic.partition_indexes.into_iter().map(|index| {
                     let code = codes.next().unwrap_or(ErrorCode::UnknownServerError);
@@ -140,7 +129,6 @@ impl Shard {
                 .with_producer_id(one.producer_id)
                 .with_topics(topics.collect())
         });
-        let response = WriteTxnMarkersResponse::default().with_markers(markers.collect());
-        self.respond(call.context, &response);
+        WriteTxnMarkersResponse::default().with_markers(markers.collect())
     }
 }

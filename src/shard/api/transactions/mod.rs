@@ -70,8 +70,7 @@ impl Shard {
             // The client's FindCoordinator for the group creates the topic.
             let code = ErrorCode::CoordinatorNotAvailable.code();
             let response = AddOffsetsToTxnResponse::default().with_error_code(code);
-            let frame = reply::encode(context.to, &response);
-            return self.send_reply(context, frame.map(|frame| vec![frame]));
+            return self.respond(context, &response);
         };
         let routed = TxnRequest::Add {
             id: owned(&request.transactional_id),
@@ -101,16 +100,10 @@ impl Shard {
             },
         };
         if bumps_epoch && producer.is_epoch_exhausted() {
-            self.route_with_new_producer_id(context, ReplyKind::End, routed)
+            self.wait_for_producer_id(context, Some((ReplyKind::End, routed)))
         } else {
             self.route_txn_requests(context, ReplyKind::End, vec![routed])
         }
-    }
-
-    /// Fails EndTxn with a retriable error because no new producer id is available.
-    pub(in crate::api) fn refuse_end_txn(&mut self, context: RequestContext) {
-        let frame = end_txn_reply(context.to, None);
-        self.send_reply(context, frame.map(|frame| vec![frame]));
     }
 
     pub(in crate::api) fn describe_transactions(
@@ -143,8 +136,7 @@ impl Shard {
         let Some(regex) = re2::compile(&pattern, Alphabet::Unicode) else {
             let code = ErrorCode::InvalidRegularExpression.code();
             let response = ListTransactionsResponse::default().with_error_code(code);
-            let frame = reply::encode(context.to, &response);
-            return self.send_reply(context, frame.map(|frame| vec![frame]));
+            return self.respond(context, &response);
         };
         let pattern = (!pattern.is_empty()).then_some(regex);
         let routed = TxnRequest::List(Filter {
@@ -156,7 +148,7 @@ impl Shard {
         let homes = if is_none {
             Vec::new()
         } else {
-            self.coordinator_shards(TRANSACTIONS_TOPIC)
+            self.view().coordinator_shards(TRANSACTIONS_TOPIC)
         };
         let homes = homes.into_iter();
         let requests = homes.map(|target| (routed.clone(), Ok(target))).collect();
@@ -172,7 +164,7 @@ impl Shard {
     ) {
         let target = |routed: &TxnRequest| {
             let id = routed.id().map_or("", |id| id);
-            let home = self.local_coordinator(TRANSACTIONS_TOPIC, id);
+            let home = self.view().local_coordinator(TRANSACTIONS_TOPIC, id);
             home.map_err(|error| match error {
                 _ if id.is_empty() => TxnError::NoId,
                 GroupError::NotAvailable => TxnError::NotAvailable,
@@ -191,21 +183,13 @@ impl Shard {
         kind: ReplyKind,
         requests: Vec<(TxnRequest, Target)>,
     ) {
-        let mut call = TransactionCall::new(context, kind, requests.len());
-        let mut routable = Vec::new();
-        for (index, (routed, target)) in requests.into_iter().enumerate() {
-            match target {
-                Ok(target) => routable.push((PartIndex(index as u32), target, routed)),
-                Err(error) => call.record(PartIndex(index as u32), routed.refused(error)),
-            }
-        }
+        let (call, routable) =
+            TransactionCall::routed(context, kind, requests, TxnRequest::refused);
         if call.is_complete() {
             return self.finish_txn_call(call);
         }
-        let token = self.turn.next_token();
-        self.requests
-            .calls
-            .open(token, Call::Transaction(Box::new(call)));
+        let call = Call::Transaction(Box::new(call));
+        let token = self.requests.calls.start(call, &mut self.turn);
         for (place, coordinator, routed) in routable {
             self.send_to_txn_coordinator((token, place), coordinator, routed, None);
         }
@@ -262,7 +246,7 @@ impl Shard {
     /// Handles a coordinator's response, and replies to the client once all have arrived.
     pub(crate) fn on_txn_response(&mut self, token: Token, place: PartIndex, outcome: TxnResponse) {
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
-            return self.on_txn_verified(token, outcome);
+            return self.complete_request((token, PartIndex(0)), links::verified(outcome));
         };
         call.record(place, outcome);
         if call.is_complete()
@@ -292,7 +276,7 @@ impl Shard {
                 list_reply(to, unknown, pattern.as_ref(), responses)
             }
         };
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        self.send_frame(call.context, frame);
     }
 }
 
@@ -337,15 +321,14 @@ fn init_producer_id_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<B
         Some(TxnResponse::Begun(Ok(producer))) => InitProducerIdResponse::default()
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch),
-        outcome => InitProducerIdResponse::default()
-            .with_error_code(code_of(outcome, to.version >= INIT_FENCED_SINCE).code())
-            .with_producer_id((-1).into())
-            .with_producer_epoch(-1),
+        outcome => {
+            super::init_producer_id::refusal(code_of(outcome, to.version >= INIT_FENCED_SINCE))
+        }
     };
     reply::encode(to, &response)
 }
 
-fn end_txn_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<Bytes, WireError> {
+pub(super) fn end_txn_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<Bytes, WireError> {
     let producer = match outcome {
         Some(TxnResponse::Ended(Ok(producer))) if to.version >= EPOCH_BUMP_SINCE => producer,
         _ => Producer { id: -1, epoch: -1 },

@@ -1,0 +1,62 @@
+//! The location of the coordinators, and the internal topics that store their state.
+
+use std::collections::BTreeMap;
+
+use crate::view::BrokerView;
+use thalweg_base::{ShardId, is_planted};
+use thalweg_cluster::{Command, Uuid};
+use thalweg_groups::GroupError;
+use thalweg_shares::SHARES_TOPIC;
+use thalweg_txn::TRANSACTIONS_TOPIC;
+
+impl BrokerView<'_> {
+    /// Returns the shard and partition of an internal topic for `key`, if this node is its leader.
+    pub fn local_coordinator(&self, topic: &str, key: &str) -> Result<(ShardId, u32), GroupError> {
+        let place = self.metadata.coordinator_partition(topic, key);
+        let place = place.ok_or(GroupError::NotCoordinator)?;
+        if self.metadata.is_leaderless(place.shard) {
+            return Err(GroupError::NotAvailable);
+        }
+
+        let is_sole = self.metadata.is_led_here(place)
+            && !(self.may_be_deposed && self.metadata.is_shared(place));
+        if !is_sole && !is_planted("two coordinators") {
+            return Err(GroupError::NotCoordinator);
+        }
+        Ok((place.shard, place.partition))
+    }
+
+    /// Returns each local shard that has partitions of an internal topic, with one of its
+    /// partitions.
+    pub fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
+        let topic = self.metadata.known().and_then(|known| known.topic(topic));
+        let places = topic.into_iter().flat_map(|topic| topic.partitions());
+        // Another node may have more shards.
+        let places = places.filter(|place| self.config.shards.contains(&place.shard));
+        let places = places.filter(|place| !self.metadata.is_leaderless(place.shard));
+        let homes: BTreeMap<ShardId, u32> =
+            places.map(|place| (place.shard, place.partition)).collect();
+        homes.into_iter().collect()
+    }
+
+    /// Builds the command that creates a coordinator's internal topic, with Kafka's configs.
+    pub fn internal_topic_creation(&self, topic: &str, id: Uuid) -> Command {
+        let (compression, partitions) = match topic {
+            TRANSACTIONS_TOPIC => ("uncompressed", self.config.transactions.partitions),
+            SHARES_TOPIC => ("producer", self.config.shares.partitions),
+            _ => ("producer", self.config.groups.offsets_partitions),
+        };
+        let configs = [
+            ("cleanup.policy", "compact"),
+            ("compression.type", compression),
+            ("segment.bytes", "104857600"),
+        ];
+        Command::CreateTopic {
+            name: topic.to_owned(),
+            id,
+            partitions,
+            placement: self.default_placement(true),
+            configs: super::overrides(&configs),
+        }
+    }
+}
