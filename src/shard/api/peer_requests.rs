@@ -82,7 +82,7 @@ impl Shard {
             }
             PeerRequest::Verify { request, newest } => {
                 let key = request.id().map_or("", |id| id);
-                if let Ok(coordinator) = self.local_coordinator(TRANSACTIONS_TOPIC, key) {
+                if let Ok(coordinator) = self.view().local_coordinator(TRANSACTIONS_TOPIC, key) {
                     return self.send_to_txn_coordinator(id, coordinator, request, newest);
                 }
             }
@@ -132,7 +132,9 @@ impl Shard {
         }
         match response {
             PeerResponse::MarkerWritten { is_done } => {
-                self.transactions.on_marker_result(token, is_done, turn);
+                self.coordinators
+                    .transactions
+                    .on_marker_result(token, is_done, turn);
             }
             PeerResponse::Verified(code) => {
                 let result = VerificationError::decode(code);
