@@ -191,6 +191,10 @@ pub enum Command {
     /// Moves a topic to relaxed sets or away from them, as its configs say.
     ApplyDurability {
         id: Uuid,
+        /// The relaxed set that the topic is to leave, and its version. The set's leader has seen
+        /// the ISR flush all committed records. The controller's own commands name no set.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        flushed: Option<(SetId, u32)>,
     },
     /// Deletes those of these replica sets that have no partitions.
     DeleteSets {

@@ -123,7 +123,7 @@ impl Metadata {
             | Command::ElectReported { .. }
             | Command::ElectUnclean { .. } => self.decide_election(command),
             Command::ApplyMinimum { id, configured } => self.apply_min_isr(*id, *configured),
-            Command::ApplyDurability { id } => self.apply_durability(*id),
+            Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
         };
         let kind = self.with_storage_failover(kind?);

@@ -2,10 +2,15 @@
 //! in a restart. These sets have other election rules (`election`), which must not affect flushed
 //! topics.
 //!
-//! A new topic is placed on the right sets immediately. The controller moves a topic whose configs
-//! have changed, or that predates `RELAXED_VERSION`. Until then its records are flushed: an early
+//! A new topic is placed on the right sets immediately. A topic whose configs have changed, or that
+//! predates `RELAXED_VERSION`, is moved. Until then its records are flushed: an early
 //! acknowledgement needs both the topic's configs and a relaxed set.
+//!
+//! The controller moves topics to relaxed sets by itself. A flushed set may elect any replica of
+//! its ISR after a power cut, so a topic leaves a relaxed set at the request of that set's leader,
+//! once the ISR has flushed all committed records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -17,10 +22,9 @@ use super::decide::Refusal;
 use super::metadata::Metadata;
 use super::min_isr::TOPICS_MOVED_MAX;
 use super::reassignment::moved;
-use super::replicas::ReplicaSet;
+use super::replicas::{ReplicaSet, SetId};
 use super::replicate::RELAXED_VERSION;
 use super::topic::Topic;
-use thalweg_base::is_planted;
 use thalweg_log::{Overrides, TopicConfig};
 
 impl Metadata {
@@ -55,39 +59,81 @@ impl Metadata {
         }
     }
 
-    /// Returns commands for the topics that are in sets of the wrong durability.
+    /// Returns commands for the topics that the controller moves without a leader's request.
     pub fn durability_changes(&self) -> Vec<Command> {
-        let has_relaxed_sets = self.sets().any(|set| set.is_relaxed);
+        let is_downgraded =
+            self.metadata_version() < RELAXED_VERSION && self.sets().any(|set| set.is_relaxed);
         let must_move = |topic: &&Arc<Topic>| {
             let is_relaxed = self.is_topic_relaxed(topic);
-            let differs = |id| self.set(id).is_some_and(|set| set.is_relaxed != is_relaxed);
-            let mut sets = topic.runs.iter().flat_map(|run| run.set_counts());
-            (is_relaxed || has_relaxed_sets) && sets.any(|(id, count)| count > 0 && differs(id))
+            (is_relaxed || is_downgraded)
+                && self.sets_of(topic).any(|set| set.is_relaxed != is_relaxed)
         };
         let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
-        topics
-            .map(|it| Command::ApplyDurability { id: it.id })
-            .collect()
+        let command = |topic: &Arc<Topic>| Command::ApplyDurability {
+            id: topic.id,
+            flushed: None,
+        };
+        topics.map(command).collect()
     }
 
-    pub(super) fn apply_durability(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+    /// Returns, for each relaxed set that has flushed topics, the one whose move its leader is to
+    /// request next.
+    pub fn flushed_topics_in_relaxed_sets(&self) -> BTreeMap<SetId, Uuid> {
+        let mut found = BTreeMap::new();
+        if self.metadata_version() < RELAXED_VERSION {
+            return found;
+        }
+        for topic in self.topics().filter(|it| !self.is_topic_relaxed(it)) {
+            let relaxed = self.sets_of(topic).filter(|set| set.is_relaxed);
+            found.extend(relaxed.map(|set| (set.id, topic.id)));
+        }
+        found
+    }
+
+    fn sets_of<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a Arc<ReplicaSet>> {
+        let counts = topic.runs.iter().flat_map(|run| run.set_counts());
+        counts.filter_map(|(id, count)| self.set(id).filter(|_| count > 0))
+    }
+
+    /// Moves those partitions of a topic that are in sets of the wrong durability and may leave
+    /// them. `flushed` is as in `Command::ApplyDurability`.
+    pub(super) fn apply_durability(
+        &self,
+        id: Uuid,
+        flushed: Option<(SetId, u32)>,
+    ) -> Result<ChangeKind, Refusal> {
+        let source = flushed.map(|(set, version)| self.set_at(set, version));
+        let source = source.transpose()?;
         let mut topic = Topic::clone(self.require_topic(id)?);
         let is_relaxed = self.is_topic_relaxed(&topic);
-        let sets = self.move_partitions(&mut topic, |before| {
-            let moves = before.is_relaxed != is_relaxed
-                && before.leader.is_some()
-                && (is_relaxed || may_become_flushed(before));
+        let may_leave = |set: &ReplicaSet| match &source {
+            Some(source) => set.id == source.id && set.is_relaxed,
+            None if set.is_relaxed => self.may_leave_without_request(set),
+            None => true,
+        };
+        let mut sets = self.move_partitions(&mut topic, |before| {
+            let moves =
+                before.is_relaxed != is_relaxed && before.leader.is_some() && may_leave(before);
             moves.then(|| ReplicaSet {
                 is_relaxed,
                 ..before.clone()
             })
         });
+        if let Some(mut source) = source.filter(|_| !sets.is_empty()) {
+            // The leader commits before the flush again, so a repeated request must be refused.
+            source.version += 1;
+            sets.push(source);
+        }
         moved(topic, sets)
+    }
+
+    /// Returns true after a downgrade, as an older leader requests no move. The ELR must be empty,
+    /// because its members may have lost their tails.
+    fn may_leave_without_request(&self, set: &ReplicaSet) -> bool {
+        self.metadata_version() < RELAXED_VERSION && set.eligible.is_empty()
     }
 }
 
-/// Returns true if a relaxed set's ELR is empty. An ELR member may have lost its tail, and a
-/// flushed set would elect it.
-fn may_become_flushed(set: &ReplicaSet) -> bool {
-    set.eligible.is_empty() || is_planted("eligible replicas move")
-}
+#[cfg(test)]
+#[path = "durability_tests.rs"]
+mod tests;

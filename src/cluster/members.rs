@@ -354,7 +354,7 @@ impl Metadata {
         Ok(facts)
     }
 
-    fn set_at(&self, id: SetId, version: u32) -> Result<ReplicaSet, Refusal> {
+    pub(super) fn set_at(&self, id: SetId, version: u32) -> Result<ReplicaSet, Refusal> {
         let set = self.set(id).ok_or(Refusal::Outdated)?;
         if set.version == version {
             Ok(ReplicaSet::clone(set))

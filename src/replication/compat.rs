@@ -36,15 +36,17 @@ pub mod replicator {
         #[doc(hidden)]
         #[deprecated = "replaced by `take_isr_changes`"]
         pub fn wishes(&mut self) -> Vec<Wish> {
-            let convert = |change| match change {
+            let convert = |change| Some(match change {
                 IsrChange::Expand { set, version, node } => Wish::Enter { set, version, node },
                 IsrChange::Shrink { set, version, node, has_lost } => {
                     Wish::Leave { set, version, node, has_lost }
                 }
                 IsrChange::Distrust { set, epoch, .. } => Wish::Distrust { set, epoch },
                 IsrChange::Resign { set, epoch, to } => Wish::Resign { set, epoch, to },
-            };
-            self.take_isr_changes().into_iter().map(convert).collect()
+                // Only `start_topic_moves`, which is newer than this function, leads to these.
+                IsrChange::MoveTopic { .. } => return None,
+            });
+            self.take_isr_changes().into_iter().filter_map(convert).collect()
         }
 
         #[doc(hidden)]

@@ -71,6 +71,7 @@ impl Replicator {
                 continue;
             }
             state.update_high_watermark(flushed, &self.links, storage);
+            self.proposals.extend(state.maybe_propose_move());
             if !state.set.has_full_isr() {
                 let change = state.maybe_expand_isr(&self.links, &self.leaving);
                 self.proposals.extend(change);
@@ -84,7 +85,8 @@ impl Replicator {
         let (IsrChange::Expand { set, .. }
         | IsrChange::Shrink { set, .. }
         | IsrChange::Distrust { set, .. }
-        | IsrChange::Resign { set, .. }) = change;
+        | IsrChange::Resign { set, .. }
+        | IsrChange::MoveTopic { set, .. }) = change;
         let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
@@ -97,6 +99,9 @@ impl Replicator {
                 state.is_refused = true
             }
             IsrChange::Resign { epoch, .. } if epoch == state.set.epoch => state.is_refused = true,
+            IsrChange::MoveTopic { version, .. } if version == state.set.version => {
+                state.topic_move = None
+            }
             _ => {}
         }
     }

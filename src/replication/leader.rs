@@ -7,6 +7,7 @@ use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
 use super::throttle::Window;
+use super::topic_move::TopicMove;
 use thalweg_base::liveness::FOLLOWER_TIMEOUT;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{ReplicaSet, SetId};
@@ -24,6 +25,8 @@ pub struct LeaderState {
     pub high_watermark: Sequence,
     /// In a relaxed set, the write buffer position up to which the whole ISR has the entries.
     pub committed_copy: CopyNumber,
+    /// The move of a topic to a flushed set. `committed_copy` does not advance during it.
+    pub topic_move: Option<TopicMove>,
     /// The high watermark that was last sent to each follower.
     pub sent_watermarks: BTreeMap<NodeId, Sequence>,
     /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
@@ -54,6 +57,7 @@ impl LeaderState {
             reached: BTreeMap::new(),
             high_watermark: Sequence(0),
             committed_copy: CopyNumber(0),
+            topic_move: None,
             sent_watermarks: BTreeMap::new(),
             pending_isr: BTreeSet::new(),
             rejoining: BTreeMap::new(),
@@ -69,6 +73,7 @@ impl LeaderState {
             assert_leader_is_in_sync(set);
             assert_eq!(set.epoch, self.set.epoch, "a new epoch needs a new state");
             self.pending_isr.clear();
+            self.topic_move = None;
             self.proposed_version = None;
             self.is_refused = false;
             self.set = set.clone();

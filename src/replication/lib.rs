@@ -18,7 +18,8 @@
 //!
 //! Start reading at `replicator`, then `reconciliation`, `sending`, `follower` and `isr`. `frame`
 //! has the messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged
-//! records. `relaxed` commits the records of relaxed topics before they are flushed.
+//! records. `relaxed` commits the records of relaxed topics before they are flushed, and
+//! `topic_move` ends that for a topic that has become flushed.
 
 pub mod frame;
 pub mod replicator;
@@ -36,6 +37,7 @@ mod relaxed;
 mod repair;
 mod sending;
 mod throttle;
+mod topic_move;
 
 #[doc(hidden)]
 pub mod compat;

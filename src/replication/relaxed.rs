@@ -77,7 +77,8 @@ impl LeaderState {
     /// Advances a relaxed set's high watermark to the write buffer position `buffered`, which all
     /// awaited replicas have. Returns true if it has advanced.
     pub fn commit_copies(&mut self, buffered: CopyNumber) -> bool {
-        let advances = self.set.has_min_isr() && buffered > self.committed_copy;
+        let may_commit = self.set.has_min_isr() && self.topic_move.is_none();
+        let advances = may_commit && buffered > self.committed_copy;
         if advances {
             self.committed_copy = buffered;
         }

@@ -9,7 +9,7 @@ use super::leader::{LeaderState, Phase, Sending};
 use super::offline::OfflineReplicas;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
-use thalweg_cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId};
+use thalweg_cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId, Uuid};
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions};
 
@@ -68,6 +68,13 @@ pub enum IsrChange {
         epoch: LeaderEpoch,
         to: NodeId,
     },
+    /// Moves a topic from this relaxed set to a flushed one. The ISR has flushed all committed
+    /// records.
+    MoveTopic {
+        set: SetId,
+        version: u32,
+        topic: Uuid,
+    },
 }
 
 /// This shard's role in a set.
@@ -123,6 +130,8 @@ pub struct Replicator {
     pub(super) shard: ShardId,
     /// The `Metadata::version` that was last applied.
     pub(super) version: u64,
+    /// The last `version` in which no topic had to leave a relaxed set that this shard leads.
+    pub(super) version_without_moves: u64,
     /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
     pub(super) roles: BTreeMap<SetId, Role>,
@@ -158,6 +167,7 @@ impl Replicator {
             local_node,
             shard,
             version: 0,
+            version_without_moves: 0,
             has_new_frames: false,
             roles: BTreeMap::new(),
             next_set: SetId(0),

@@ -295,6 +295,9 @@ impl Shard {
         self.owner.expire_requests(now, &mut self.turn.outbox);
         nodes.replicator.tick(self.turn.now);
         let (journal, turn) = (&self.owner.journal, &mut self.turn);
+        if let Some(known) = known {
+            nodes.replicator.start_topic_moves(known, journal);
+        }
         nodes
             .storage
             .check(self.id, journal, &nodes.replicator, turn);
@@ -489,6 +492,14 @@ impl Shard {
                 }
                 Command::DistrustLeader { set, epoch, by }
             }
+            IsrChange::MoveTopic {
+                set,
+                version,
+                topic,
+            } => Command::ApplyDurability {
+                id: topic,
+                flushed: Some((set, version)),
+            },
             IsrChange::Resign { set, epoch, to } => {
                 thalweg_base::error!(
                     ?set,

@@ -362,6 +362,7 @@ impl Cluster {
                 let by = self.nodes[index].id;
                 Command::DistrustLeader { set, epoch, by }
             }
+            IsrChange::MoveTopic { .. } => unreachable!("these tests start no moves"),
             IsrChange::Resign { set, epoch, to } => Command::DistrustLeader { set, epoch, by: to },
         };
         if self.decide(&command).is_err() {

@@ -13,12 +13,14 @@ use thalweg_base::scale::scale_down;
 use thalweg_base::{ShardId, Span};
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_runtime::sim::DiskFaults;
+use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 use thalweg_wire::messages::{BrokerId, DescribeTopicPartitionsRequest};
+
+const CONFIGS: [(&str, &str); 2] = [(MIN_ISR, "2"), ("flush.messages", "1000000")];
 
 /// Starts a cluster whose two relaxed partitions each have the flushed record "old".
 fn start(seed: u64) -> Cluster {
-    let configs = [(MIN_ISR, "2"), ("flush.messages", "1000000")];
-    let mut cluster = with_configs(seed, 1, &[&[2, 3, 4], &[2, 3, 4]], &configs);
+    let mut cluster = with_configs(seed, 1, &[&[2, 3, 4], &[2, 3, 4]], &CONFIGS);
     (0..2).for_each(|partition| write(&mut cluster, partition, "old"));
     cluster.advance(Span::millis(200));
     cluster
@@ -86,7 +88,8 @@ fn a_change_of_the_config_moves_the_topic_between_relaxed_and_flushed_sets() {
     assert!(!is_acknowledged(&mut cluster, -1));
 }
 
-fn require_flushes_while_an_eligible_replica_is_away() {
+#[test]
+fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
     let mut cluster = start(6);
     let is_relaxed = |it: &mut Cluster| set_of(it, 0).is_some_and(|set| set.is_relaxed);
     [4, 3]
@@ -110,12 +113,25 @@ fn require_flushes_while_an_eligible_replica_is_away() {
 }
 
 #[test]
-fn a_topic_stays_in_its_relaxed_set_while_an_eligible_replica_is_away() {
-    require_flushes_while_an_eligible_replica_is_away();
+fn a_relaxed_topic_is_acknowledged_early_again_after_another_one_has_left_its_set() {
+    let mut cluster = start(8);
+    let mut request = create_topic_request("other", -1, &CONFIGS);
+    let brokers = [2000, 3000, 4000].map(BrokerId).to_vec();
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(brokers);
+    request.topics[0].assignments = vec![assignment];
+    request.topics[0].replication_factor = -1;
+    cluster.create(&request).expect("it is created");
+    cluster.until_healthy();
+    let shared = cluster.place("t", 0).set;
+    assert_eq!(cluster.place("other", 0).set, shared);
 
-    let _planted = plant("eligible replicas move");
-    let failure = panic_message(require_flushes_while_an_eligible_replica_is_away);
-    assert!(failure.is_some_and(|it| it.contains("moved too early")));
+    let edit = edit_of(TOPIC, "other", &[("flush.messages", SET, Some("1"))]);
+    cluster.call(0, &edit, 1);
+    cluster.until("it has moved", |it| it.place("other", 0).set != shared);
+    cluster.advance(Span::millis(200));
+    (2..5).for_each(|node| stall_disk(&mut cluster, node));
+
+    assert!(is_acknowledged(&mut cluster, -1));
 }
 
 #[test]
@@ -179,6 +195,42 @@ fn a_replica_that_has_lost_its_tail_is_not_elected_over_one_that_has_not() {
     assert!(
         panic_message(lose_the_leaders_tail).is_some_and(|it| it.contains("elected too early"))
     );
+}
+
+/// Runs a scenario in which the topic becomes flushed while the replica `victim` has not flushed an
+/// acknowledged record. It then loses power, and returns long before the other ELR member.
+fn lose_a_tail_after_the_topic_became_flushed(victim: usize) {
+    let mut cluster = start(7);
+    kill_and_wait(&mut cluster, 4);
+    let disk = cluster.net.world(victim).disk(ShardId::ZERO);
+    let mut flushed = disk.copy_with_crash_seed(3);
+    flushed.cut_power();
+    stall_disk(&mut cluster, victim);
+    assert!(is_acknowledged(&mut cluster, -1));
+    let edit = edit_of(TOPIC, "t", &[("flush.messages", SET, Some("1"))]);
+    assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+    cluster.advance(Span::millis(500));
+
+    (2..4).for_each(|node| cluster.kill(node));
+    *cluster.net.world(victim).disk(ShardId::ZERO) = flushed;
+    [victim, 4].into_iter().for_each(|node| cluster.boot(node));
+    cluster.advance(Span::seconds(30));
+    cluster.boot(if victim == 2 { 3 } else { 2 });
+    cluster.until_healthy();
+    cluster.until("it has moved", |it| {
+        set_of(it, 0).is_some_and(|set| !set.is_relaxed)
+    });
+
+    check(&mut cluster, 0, &["old", "new"]);
+}
+
+#[test]
+fn a_topic_that_becomes_flushed_keeps_its_relaxed_records_in_a_power_cut() {
+    (2..4).for_each(lose_a_tail_after_the_topic_became_flushed);
+
+    let _planted = plant("topics move before the flush");
+    let failure = panic_message(|| lose_a_tail_after_the_topic_became_flushed(3));
+    assert!(failure.is_some_and(|it| it.contains("partition 0 on")));
 }
 
 #[test]
