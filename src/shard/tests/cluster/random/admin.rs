@@ -92,9 +92,14 @@ fn draw_minimum(sim: &mut Sim, max: usize) -> String {
 /// Sometimes returns a change of a topic's durability, in a run with relaxed topics.
 fn draw_durability(sim: &mut Sim) -> Option<(&'static str, Operation)> {
     let value = sim.draw_flush_messages().filter(|_| sim.random.one_in(8))?;
-    let topic = &sim.ledger.partitions[&pick(&mut sim.random, &sim.ledger.live())].topic;
+    let id = pick(&mut sim.random, &sim.ledger.live());
+    Some(durability_change(sim, id, value))
+}
+
+fn durability_change(sim: &Sim, id: PartitionId, value: &str) -> (&'static str, Operation) {
+    let topic = &sim.ledger.partitions[&id].topic;
     let edit = edit_of(TOPIC, topic, &[(FLUSH_MESSAGES, SET, Some(value))]);
-    Some(("admin: durability changed", Operation::Config(edit)))
+    ("admin: durability changed", Operation::Config(edit))
 }
 
 impl Admin {
@@ -115,6 +120,12 @@ impl Admin {
     pub fn abandon(&mut self, sim: &mut Sim) {
         self.client.disconnect(&mut sim.cluster);
         self.operation = None;
+    }
+
+    /// Replaces the current request by one that sets `flush.messages` of the partition's topic.
+    pub fn set_flush_messages(&mut self, sim: &mut Sim, id: PartitionId, value: &str) {
+        self.abandon(sim);
+        self.operation = Some(durability_change(sim, id, value));
     }
 
     pub fn step(&mut self, sim: &mut Sim, may_start: bool) {

@@ -8,8 +8,13 @@ use std::collections::BTreeSet;
 use super::ledger::{PartitionId, RecordId, VALUE_PREFIX, record_in};
 use super::sim::Sim;
 use thalweg_base::ShardId;
+use thalweg_cluster::ReplicaSet;
 
 pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
+pub const MOVED_UNFLUSHED: &str = "an unflushed replica counts as complete";
+
+/// The number of a partition's newest records that are checked when it moves to a flushed set.
+const MOVED_RECORDS_CHECKED: usize = 20;
 
 fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
     // Most of a write is padding, which `contains` passes a word at a time.
@@ -46,6 +51,12 @@ impl Sim {
             // The power may have failed since the replica has confirmed the record.
             return kept.contains(&record) || relaxed.loses_power == Some(node);
         }
+        self.is_flushed(node, shard, record)
+    }
+
+    fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
+        let disk = self.cluster.net.world(node).disk(shard);
+        let found = self.flushed.entry((node, shard)).or_default();
         if !found.contains(&record) {
             // It may have become durable by a separate flush.
             let mut copy = disk.copy_with_crash_seed(7);
@@ -53,6 +64,25 @@ impl Sim {
             copy.images().for_each(|image| collect(&image, found));
         }
         found.contains(&record)
+    }
+
+    /// Checks that the whole ISR has flushed the newest records that were acknowledged or read.
+    pub fn check_newest_flushed(&mut self, id: PartitionId, set: &ReplicaSet) {
+        let partition = &self.ledger.partitions[&id];
+        if partition.is_compacted {
+            return;
+        }
+        let newest = partition.records.range(partition.deletion_requested..);
+        let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
+        for record in Vec::from_iter(newest.map(|(_, record)| *record)) {
+            for node in set.in_sync.iter().map(|it| usize::from(it.0)) {
+                if !self.suspects.contains(&node) && !self.is_flushed(node, set.shard, record) {
+                    let name = self.ledger.name(id);
+                    let detail = format!("record {record} of {name} on node {node}, {set:?}");
+                    return self.violate(MOVED_UNFLUSHED, detail);
+                }
+            }
+        }
     }
 
     pub fn check_flushed(&mut self, id: PartitionId, offset: i64, record: RecordId) {

@@ -12,11 +12,12 @@
 //! clients sent and received. The clients are in `producer`, `transactions`, `consumer`, `groups`,
 //! `deleted_offsets`, `tombstones`, `admin` and `unclean`. Faults are injected by `faults`,
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
-//! `checks` and `tolerated` end each run.
+//! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 
 mod admin;
 mod checks;
 mod consumer;
+mod coverage;
 mod damaged_compaction;
 mod deleted_offsets;
 mod faults;
@@ -54,81 +55,7 @@ const REGRESSION_SEEDS: &[u64] = &[
     37183, 38281, 38381, 38453, 38563, 39415, 39750, 39802, 50298, 52381, 100050, 100721, 1000004,
     1000006, 1000010, 1000016, 1000041, 1000079, 1500006, 1500240, 1500246, 1500265, 1500511,
     1500584, 1600000, 1700000, 1700001, 1700002, 1700003, 1700004, 1700005, 1700006, 1700007,
-    1700008, 1700009, 1700010, 1700011, 5004070,
-];
-/// A run of this many seeds fails if one of `EVENTS` never occurred.
-const SEEDS_FOR_ALL_EVENTS: u64 = 500;
-
-/// Every kind of fault and event that the runs are meant to reach.
-const EVENTS: &[&str] = &[
-    "admin: cluster minimum changed",
-    "admin: cluster retention changed",
-    "admin: durability changed",
-    "admin: partitions added",
-    "admin: preferred leaders elected",
-    "admin: records deleted",
-    "admin: replicas added",
-    "admin: topic created",
-    "admin: topic created again",
-    "admin: topic deleted",
-    "admin: topic minimum changed",
-    "admin: unclean election",
-    "check: acknowledged record is flushed",
-    "check: acknowledged record is only buffered",
-    "check: keys of a compacted replica",
-    "check: last commit damaged",
-    "check: links reset",
-    "check: links saturated",
-    "check: offset of a deleted topic",
-    "check: offset of a transaction",
-    "check: placement",
-    "check: status against writes",
-    "cluster: 1 node",
-    "cluster: 7 nodes",
-    "cluster: 8 shards",
-    "cluster: grown from one node",
-    "cluster: joined with fewer shards",
-    "cluster: small limits",
-    "cluster: unequal shards",
-    "event: record compacted away",
-    "event: records lost by an unclean election",
-    "event: records truncated",
-    "event: snapshot on a running node",
-    "event: tombstones compacted",
-    "fault: bit flipped anywhere",
-    "fault: bit flipped in a compacted partition",
-    "fault: bit flipped in a record",
-    "fault: disk emptied",
-    "fault: disk full",
-    "fault: disk hangs",
-    "fault: disk rolled back",
-    "fault: kill",
-    "fault: kill during compaction",
-    "fault: link cut",
-    "fault: link cut one way",
-    "fault: link reset",
-    "fault: link slow",
-    "fault: node returns with fewer shards",
-    "fault: nodes stop in turn",
-    "fault: pause",
-    "fault: planned stop",
-    "fault: power cut",
-    "fault: power cut of all nodes",
-    "fault: power cut with relaxed topics",
-    "fault: restarts without a controller",
-    "group: classic member synced",
-    "group: share record accepted",
-    "group: streams heartbeat",
-    "producer: batch above 16 MiB",
-    "producer: five requests in flight",
-    "producer: old retry confirmed",
-    "producer: requests in flight to two leaders",
-    "producer: retriable error",
-    "transaction: aborted",
-    "transaction: aborted with a batch in flight",
-    "transaction: committed, protocol 1",
-    "transaction: committed, protocol 2",
-    "transaction: producer replaced",
+    1700008, 1700009, 1700010, 1700011, 1700028, 1700033, 1700034, 5004070,
 ];
 
 #[test]
@@ -166,11 +93,9 @@ fn random_clusters_keep_their_promises() {
 
     println!("{} seeds\n{tally}", seeds.len());
     assert!(failed.is_empty(), "THALWEG_SIM_SEED = one of {failed:?}");
-    let missed: Vec<_> = EVENTS.iter().filter(|it| tally.count(it) == 0).collect();
-    assert!(
-        count < SEEDS_FOR_ALL_EVENTS || missed.is_empty(),
-        "never occurred: {missed:?}"
-    );
+    let mut missed = coverage::expected_events(&seeds);
+    missed.retain(|event| tally.count(event) == 0);
+    assert!(missed.is_empty(), "never occurred: {missed:?}");
 }
 
 #[test]
@@ -181,6 +106,11 @@ fn the_checks_notice_planted_bugs_within_a_few_seeds() {
             "sent copies count",
             flushed::NOT_FLUSHED,
             1_700_000..1_700_020,
+        ),
+        (
+            "topics move before the flush",
+            flushed::MOVED_UNFLUSHED,
+            1_700_028..1_700_050,
         ),
         (
             "open transactions are read",

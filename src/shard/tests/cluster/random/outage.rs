@@ -8,6 +8,14 @@ use super::scenario::{DiskLoss, pick};
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Metadata;
 
+/// How the nodes stop in an outage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stop {
+    PowerCut,
+    /// Either a power cut, or kills in turn.
+    Drawn,
+}
+
 impl Run {
     /// Cuts the power of all nodes, or kills several in turn. Some lose their disks meanwhile, and
     /// they return in random order.
@@ -22,7 +30,7 @@ impl Run {
             self.back_up_all();
         }
         self.advance_under_load(Span::millis(300));
-        self.stop_and_restart();
+        self.stop_and_restart(Stop::Drawn);
         Some(())
     }
 
@@ -32,11 +40,11 @@ impl Run {
         }
     }
 
-    fn stop_and_restart(&mut self) {
+    pub fn stop_and_restart(&mut self, stop: Stop) {
         let mut nodes = self.shuffled((0..self.sim.cluster.nodes).collect());
         // What a controller has proposed may still be committed after it has stopped.
         let mut proposed = Vec::new();
-        if self.sim.random.one_in(2) {
+        if stop == Stop::PowerCut || self.sim.random.one_in(2) {
             self.sim.event("fault: power cut of all nodes", "");
             nodes.iter().for_each(|it| self.sim.cut_power(*it));
         } else {

@@ -4,25 +4,44 @@
 
 use std::ops::Range;
 
+use super::super::chance::HANGS;
+use super::flushed::MOVED_UNFLUSHED;
+use super::outage::Stop;
+use super::run::Run;
 use super::scenario::{DiskLoss, Relaxed, Scenario, pick};
 use super::sim::Sim;
 use thalweg_base::random::Random;
+use thalweg_base::{NodeId, Span};
 use thalweg_cluster::Metadata;
 
 /// The seeds that always have relaxed topics. One in three of the higher seeds has them too.
 const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;
+/// The seeds that may have `Relaxed::has_cut_after_change`. The others keep their scenarios.
+const CUT_AFTER_CHANGE_SEEDS: [Range<u64>; 2] = [1_700_020..2_000_000, 6_000_000..u64::MAX];
 
 impl Relaxed {
-    pub fn of(seed: u64, scenario: &Scenario) -> Option<Self> {
+    /// Returns true if the seed has relaxed topics.
+    pub fn is_drawn(seed: u64) -> bool {
+        Self::stream_of(seed).is_some()
+    }
+
+    /// Returns the random stream for the parameters, or `None` if the seed has no relaxed topics.
+    fn stream_of(seed: u64) -> Option<Random> {
         let mut random = Random::with_seed(seed).fork(23);
         let is_drawn = seed >= RELAXED_SEEDS.end && random.one_in(3);
+        (is_drawn || RELAXED_SEEDS.contains(&seed)).then_some(random)
+    }
+
+    pub fn of(seed: u64, scenario: &Scenario) -> Option<Self> {
+        let mut random = Self::stream_of(seed)?;
         let has_second_copy = scenario.nodes() >= 3
             && scenario.disk_loss == DiskLoss::None
             && scenario.focus.is_none()
             && !scenario.is_grown;
         let node = random.below(scenario.nodes() as u64) as usize;
-        (is_drawn || RELAXED_SEEDS.contains(&seed)).then(|| Self {
+        Some(Self {
             loses_power: (has_second_copy && !random.one_in(4)).then_some(node),
+            has_cut_after_change: CUT_AFTER_CHANGE_SEEDS.iter().any(|it| it.contains(&seed)),
         })
     }
 }
@@ -41,27 +60,27 @@ impl Sim {
         Some(pick(&mut self.random, &["1", "20", "1000000", "1000000"]))
     }
 
-    /// Checks that no ELR member of a relaxed replica set moves into the ELR of a flushed set,
-    /// which would treat its log as complete.
+    /// Checks the partitions that have moved from a relaxed replica set to a flushed one, which
+    /// treats the logs of its ISR and ELR as complete after a power cut.
     pub fn check_moves_from_relaxed_sets(&mut self, earlier: &Metadata) {
-        if self.scenario.relaxed.is_none() || earlier.version() + 1 != self.metadata.version() {
+        if self.scenario.relaxed.is_none() {
             return;
         }
+        let is_next = earlier.version() + 1 == self.metadata.version();
         for id in self.ledger.live() {
             let place = earlier
                 .topic_by_id(id.topic)
                 .and_then(|it| it.partition(id.index as u32));
             let before = place.and_then(|it| earlier.set(it.set?));
-            if before.is_some_and(|set| set.is_relaxed)
-                && self
-                    .set(id)
-                    .is_some_and(|set| !set.is_relaxed && !set.eligible.is_empty())
-            {
-                self.violate(
-                    "an unflushed replica counts as complete",
-                    self.ledger.name(id),
-                );
+            let was_relaxed = before.is_some_and(|set| set.is_relaxed);
+            let Some(set) = self.set(id).filter(|set| was_relaxed && !set.is_relaxed) else {
+                continue;
+            };
+            self.tally.hit("check: move to a flushed set");
+            if is_next && !set.eligible.is_empty() {
+                self.violate(MOVED_UNFLUSHED, self.ledger.name(id));
             }
+            self.check_newest_flushed(id, &set);
         }
     }
 
@@ -78,5 +97,42 @@ impl Sim {
             self.cluster.isolate(node);
             self.cluster.kill(node);
         }
+    }
+}
+
+impl Run {
+    /// Makes a topic flushed while a replica's disk hangs with its last relaxed records. Then cuts
+    /// the power of all nodes.
+    pub fn cut_power_after_change(&mut self) -> Option<()> {
+        let relaxed = self.sim.scenario.relaxed;
+        let relaxed = relaxed.filter(|it| it.has_cut_after_change);
+        let Some(node) = relaxed.and_then(|it| it.loses_power) else {
+            return Some(());
+        };
+        self.heal()?;
+        let sim = &mut self.sim;
+        let sets = sim.ledger.live().into_iter();
+        let sets = sets.filter_map(|id| Some((id, sim.set(id)?)));
+        let sets = Vec::from_iter(sets.filter(|(_, set)| set.is_in_sync(NodeId(node as u16))));
+        if sets.is_empty() {
+            return Some(());
+        }
+        let (id, set) = pick(&mut sim.random, &sets);
+        let was_admin_active = std::mem::take(&mut self.is_admin_active);
+        self.admin.set_flush_messages(&mut self.sim, id, "1000000");
+        self.advance_under_load(Span::millis(500));
+        // The hang ends before the node or its leader would report it.
+        self.sim.cluster.set_faults(node, set.shard.0, HANGS);
+        self.advance_under_load(Span::millis(100));
+        self.admin.set_flush_messages(&mut self.sim, id, "1");
+        let wait = pick(&mut self.sim.random, &[100, 300, 600]);
+        self.advance_under_load(Span::millis(wait));
+        self.sim.cluster.clear_disk_faults(node);
+        let name = self.sim.ledger.name(id);
+        self.sim
+            .event("fault: power cut after a topic became flushed", name);
+        self.stop_and_restart(Stop::PowerCut);
+        self.is_admin_active = was_admin_active;
+        Some(())
     }
 }

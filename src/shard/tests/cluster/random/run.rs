@@ -168,6 +168,7 @@ impl Run {
                 self.heal()?;
             }
         }
+        self.cut_power_after_change()?;
         self.inject_faults(Span(duration.0 / 2));
         self.is_admin_active = false;
         // A rollback can go unnoticed if the only other eligible replica stays away for seconds.

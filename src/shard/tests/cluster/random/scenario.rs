@@ -39,6 +39,8 @@ pub enum DiskLoss {
 pub struct Relaxed {
     /// The node whose power can fail. Any other is only killed.
     pub loses_power: Option<usize>,
+    /// Whether that power also fails just after a topic has become flushed.
+    pub has_cut_after_change: bool,
 }
 
 #[derive(Clone, Debug)]
