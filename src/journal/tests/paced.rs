@@ -25,6 +25,9 @@ enum Device {
     Spaced,
     /// A device that pauses for 10 ms in every 100 ms, whatever its load.
     Pausing,
+    /// A virtual disk under a CPU quota: every 100 ms it pauses for 50 us for each operation of the
+    /// last period beyond 150.
+    Emulated,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +51,8 @@ struct Model {
     random: Random,
     /// The time of the next free slot among the 3,000 operations per second.
     next_slot: u64,
+    /// For each period, the number of operations in the one before it.
+    operations: BTreeMap<u64, u64>,
     in_flight: BTreeMap<Ticks, Vec<(usize, DiskDone)>>,
 }
 
@@ -78,6 +83,7 @@ impl Model {
             now: Now::default(),
             random: Random::with_seed(1),
             next_slot: 0,
+            operations: BTreeMap::new(),
             in_flight: BTreeMap::new(),
         };
         model.run(load, Span::seconds(3));
@@ -167,6 +173,9 @@ impl Model {
     fn admit(&mut self) -> Ticks {
         let (now, slot_span) = (self.now.ticks.0, PERIOD.div_ceil(300));
         let period_began = |time: u64| time - time % PERIOD;
+        *self.operations.entry(now / PERIOD + 1).or_default() += 1;
+        let last_period = self.operations.get(&(now / PERIOD)).unwrap_or(&0);
+        let debt = last_period.saturating_sub(150) * Span::micros(50).0;
         let mut take_slot = |earliest: u64| {
             self.next_slot = self.next_slot.max(earliest) + slot_span;
             self.next_slot - slot_span
@@ -176,6 +185,7 @@ impl Model {
             Device::Budgeted => period_began(take_slot(period_began(now))),
             Device::Spaced => take_slot(now),
             Device::Pausing => period_began(now) + PERIOD / 10,
+            Device::Emulated => period_began(now) + debt,
         }))
     }
 
@@ -219,6 +229,15 @@ fn without_pacing_that_device_has_a_p99_above_30_ms() {
     let mut model = Model::warmed(2, Device::Budgeted, Load::Open);
 
     assert!(model.p99(Span::seconds(1)) > Span::millis(30));
+}
+
+#[test]
+fn the_limit_falls_until_the_stalls_of_an_emulated_disk_end() {
+    let mut model = Model::warmed(2, Device::Emulated, Load::Open);
+
+    let p99 = model.p99(Span::seconds(2));
+
+    assert!(p99 <= Span::millis(4), "{:?}: {p99:?}", model.limits());
 }
 
 #[test]

@@ -6,8 +6,12 @@
 //! disk see the same stalls and decide at the same times, so their shares add up to the device's
 //! rate without any messages.
 //!
+//! A virtual disk whose emulation counts against its machine's CPU quota stalls too, but its stalls
+//! only get shorter as the rate falls. So the limit falls further while they go on.
+//!
 //! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
-//! So a new limit is on trial: it is dropped if the stalls go on, or if fewer entries get through.
+//! So a new limit is on trial: it is dropped if even the lowest step does not end the stalls, or if
+//! fewer entries get through.
 
 use thalweg_base::{Span, Ticks};
 
@@ -20,13 +24,12 @@ const STALL_MIN: Span = Span::millis(3);
 /// Writes that end within this time of each other have waited for the same stall.
 const SAME_STALL: Span = Span::millis(1);
 /// A window with this many stalls is throttled.
-const STALLS_MIN: u64 = 4;
+const STALLS_MIN: u64 = 3;
 /// No limit is lower, in groups per second: a group waits for 5 ms at most.
 const RATE_MIN: u64 = 200;
-/// The limit, in percent of the rate that a throttled window has reached.
-const LIMIT_PERCENT: u64 = 80;
-/// A limit is dropped after this many throttled windows in a row.
-const THROTTLED_MAX: u32 = 3;
+/// The limit after each of several throttled windows in a row, in percent of the rate that the
+/// window has reached. One more drops the limit.
+const LIMIT_PERCENTS: [u64; 3] = [80, 60, 60];
 /// A new limit is dropped if less than this percentage of the entries gets through.
 const ENTRIES_PERCENT_MIN: u64 = 90;
 /// How long a limit stays as it is, and how long none is tried after one was dropped.
@@ -50,7 +53,7 @@ struct Limit {
     /// The last throttled window.
     throttled: Window,
     /// Throttled windows in a row. The limit is on trial while this is not zero.
-    in_a_row: u32,
+    in_a_row: usize,
 }
 
 #[derive(Debug, Default)]
@@ -127,12 +130,12 @@ impl Pacer {
             let entries = window.entries + 3 * window.entries.isqrt();
             in_a_row > 0 && 100 * entries < ENTRIES_PERCENT_MIN * limit.throttled.entries
         });
-        if has_slowed || window.is_throttled() && in_a_row + 1 >= THROTTLED_MAX {
+        if has_slowed || window.is_throttled() && in_a_row == LIMIT_PERCENTS.len() {
             (self.limit, self.holds_until) = (None, now + HOLD);
         } else if window.is_throttled() && (self.limit.is_some() || !is_held) {
             self.holds_until = now + HOLD;
             self.limit = Some(Limit {
-                rate: (window.rate() * LIMIT_PERCENT / 100).max(RATE_MIN),
+                rate: (window.rate() * LIMIT_PERCENTS[in_a_row] / 100).max(RATE_MIN),
                 throttled: window,
                 in_a_row: in_a_row + 1,
             });
