@@ -80,7 +80,7 @@ pub enum IsrChange {
 /// This shard's role in a set.
 #[derive(Debug)]
 pub enum Role {
-    Leads(LeaderState),
+    Leads(Box<LeaderState>),
     Follows {
         leader: Option<NodeId>,
         epoch: LeaderEpoch,
@@ -314,7 +314,7 @@ impl Replicator {
         }
         let role = if leads {
             self.leader_changes += 1;
-            Role::Leads(LeaderState::new(set.clone()))
+            Role::Leads(Box::new(LeaderState::new(set.clone())))
         } else {
             Role::Follows {
                 leader: set.leader,

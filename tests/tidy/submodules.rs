@@ -56,7 +56,7 @@ const LAYERED: &[Layered] = &[
             ),
             (
                 "changes",
-                "config message clients partitions metadata machine",
+                "config message turn clients partitions metadata machine",
             ),
             (
                 "api",
