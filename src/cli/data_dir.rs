@@ -225,7 +225,8 @@ fn check_existing(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Res
         return Err(Failure::data_dir(format!(
             "{} belongs to node {stored}, and node.id is {}; the machine that has this data must \
              be node {stored}: start it with --node-id {stored}, and in a cluster {}, the same \
-             on all nodes",
+             on all nodes; if this is a new disk that was first started with another id, empty the \
+             directory instead",
             path.display(),
             node.0,
             super::peers::node_id_hint(manifest.node)

@@ -242,7 +242,7 @@ impl PeerList {
             }
             let mut failure = bind::unavailable(&error, "--peers");
             // Without --node-id, the node id comes from the data directory.
-            if error.error.kind() == ErrorKind::AddrNotAvailable {
+            if let ErrorKind::AddrNotAvailable | ErrorKind::AddrInUse = error.error.kind() {
                 failure.message += &format!(
                     "; by --node-id or by its data this machine is node {}: {}",
                     self.local.node.0,

@@ -197,9 +197,9 @@ impl Node {
         let since = self.missing_since.map(Timestamp::from_millisecond);
         match (self.is_up, since) {
             _ if self.is_empty => "back with an empty disk".to_owned(),
-            (true, _) if self.is_storage_offline => "there, its disk takes nothing".to_owned(),
-            (true, _) if self.is_observer => "there, without a vote".to_owned(),
-            (true, _) => "there".to_owned(),
+            (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
+            (true, _) if self.is_observer => "up, without a vote".to_owned(),
+            (true, _) => "up".to_owned(),
             // Second precision is enough to find the event in a log.
             (false, Some(Ok(since))) => format!("missing since {since:.0}"),
             (false, _) => "missing".to_owned(),
@@ -425,6 +425,7 @@ impl std::fmt::Display for Status {
         let (partitions, lacking, below) =
             (self.partitions, self.under_replicated, self.under_min_isr);
         match (lacking, below) {
+            (0, 0) if partitions == 0 => writeln!(f, "There are no partitions yet.")?,
             (0, 0) => writeln!(f, "All replicas of {partitions} partitions are in sync.")?,
             _ => writeln!(
                 f,

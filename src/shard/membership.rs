@@ -72,8 +72,8 @@ impl ClusterState {
         }
         let what = match (missing.is_empty(), is_new) {
             (true, _) => {
-                "all nodes are connected, and this one is waiting to be admitted; if a majority \
-                 has lost its data, run 'thalweg cluster status' on a node that still has it"
+                "all nodes are connected, and this one is waiting to be admitted, which is normal \
+                 for a few seconds; if it lasts, 'thalweg cluster status' on another node says why"
             }
             (false, true) => "a first start needs all nodes",
             (false, false) => "most nodes are needed",

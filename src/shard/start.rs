@@ -384,7 +384,9 @@ impl Shard {
     /// Installs a quorum snapshot on all shards, after this node fell too far behind for
     /// incremental changes.
     fn metadata_replaced(&mut self) {
-        thalweg_base::info!("the metadata was replaced by a snapshot, as this node was far behind");
+        thalweg_base::info!(
+            "the metadata was replaced by a snapshot: this node is new or was behind"
+        );
         let quorum = self.controller.as_mut().and_then(Controller::quorum);
         let snapshot = quorum.map(|quorum| quorum.metadata().clone());
         if snapshot.is_none_or(|snapshot| self.install_snapshot(snapshot).is_err()) {

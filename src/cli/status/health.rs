@@ -74,7 +74,7 @@ impl Status {
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.has_no_controller {
-            problems.push("no node leads the metadata".to_owned());
+            problems.push("there is no controller".to_owned());
         }
         // Voters are added two at a time, so with an even number of nodes one stays an observer.
         let without_vote = self.nodes.values().filter(|node| node.is_observer);

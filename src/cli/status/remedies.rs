@@ -21,6 +21,13 @@ impl Status {
                  will, 'thalweg cluster elect' shows what an unclean election would lose."
             )?;
         }
+        if self.under_replicated > 0 && self.nodes.values().all(|node| node.is_up) {
+            writeln!(
+                f,
+                "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' with \
+                 each node's --peers and --node-id: the lists may differ."
+            )?;
+        }
         let is_empty = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_empty);
         let empty = self.voters.iter().filter(is_empty).count();
         if self.has_lost_majority() && empty * 2 >= self.voters.len() {
@@ -85,6 +92,26 @@ mod tests {
 
         assert!(!healthy.contains("cluster elect"), "{healthy}");
         assert!(status.to_string().contains("cluster elect"), "{status}");
+    }
+
+    #[test]
+    fn the_doctor_is_advised_if_replicas_are_out_of_sync_although_all_nodes_are_up() {
+        let is_advised = |under_replicated, is_up| {
+            let node = |id| Node {
+                is_up: is_up || id == 1,
+                ..Node::default()
+            };
+            let status = Status {
+                nodes: (1..=3).map(|id| (id, node(id))).collect(),
+                under_replicated,
+                ..Status::default()
+            };
+            status.to_string().contains("thalweg doctor")
+        };
+
+        assert!(is_advised(5, true));
+        assert!(!is_advised(0, true));
+        assert!(!is_advised(5, false));
     }
 
     #[test]

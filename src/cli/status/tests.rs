@@ -112,7 +112,7 @@ fn a_node_with_offline_storage_is_shown_as_up_with_a_disk_problem() {
     let status = Status::of(&brokers, [].into_iter()).to_string();
 
     assert_eq!(
-        status.matches("its disk takes nothing").count(),
+        status.matches("its storage is offline").count(),
         1,
         "{status}"
     );
@@ -130,7 +130,7 @@ fn the_only_voter_is_named_and_must_not_stop() {
 
     let text = status.to_string();
 
-    assert_eq!(text.matches("there, without a vote").count(), 2, "{text}");
+    assert_eq!(text.matches("up, without a vote").count(), 2, "{text}");
     assert!(text.contains("Only node 1 votes"), "{text}");
     assert_eq!(status.may_stop(), [2, 3]);
 }
@@ -168,7 +168,7 @@ fn a_cluster_is_healthy_only_with_a_controller_all_nodes_and_all_replicas_in_syn
     assert_eq!(problems(3, 1, &[1]), ["node 3 is missing", below, lacking]);
     let mut no_controller = Status::of(&brokers(0), [].into_iter());
     no_controller.apply_quorum(&Quorum::default().with_leader_id((-1).into()));
-    assert_eq!(no_controller.problems(), ["no node leads the metadata"]);
+    assert_eq!(no_controller.problems(), ["there is no controller"]);
 }
 
 #[test]

@@ -148,11 +148,17 @@ impl Peers {
 
     fn check(&self, remote: &Hello) -> Result<(), HandshakeError> {
         if remote.to != self.local_node || !self.contacts.contains_key(&remote.from) {
-            return Err("it is not in the list of nodes, or expects another node at this address");
+            return Err(
+                "it is not in the list of nodes, or expects another node at this address: all \
+                 nodes need the same --peers",
+            );
         }
         let is_foreign = !remote.cluster.is_empty() && remote.cluster != self.cluster;
         if is_foreign && !self.cluster.is_empty() {
-            return Err("it belongs to another cluster");
+            return Err(
+                "it belongs to another cluster: a node with a new disk must start with --peers on \
+                 an empty directory",
+            );
         }
         Ok(())
     }
