@@ -267,6 +267,20 @@ fn no_limit_stays_where_it_does_not_help() {
 }
 
 #[test]
+fn a_limit_outlasts_a_pause_but_does_not_stay_for_producers_that_wait_for_each_response() {
+    for in_flight in [1, 64] {
+        let mut model = Model::warmed(1, Device::Emulated, Load::Open);
+        model.run(Load::Closed(0), Span::seconds(1));
+        model.run(Load::Open, Span::seconds(1));
+        assert_eq!(model.limits().len(), 1);
+
+        model.run(Load::Closed(in_flight), Span::seconds(3));
+
+        assert_eq!(model.limits(), [0; 0], "{in_flight} in flight");
+    }
+}
+
+#[test]
 fn an_entry_after_a_pause_is_flushed_at_once_in_spite_of_a_limit() {
     let mut model = Model::warmed(1, Device::Budgeted, Load::Open);
     model.run(Load::Closed(0), Span::millis(10));

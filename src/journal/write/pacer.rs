@@ -11,7 +11,8 @@
 //!
 //! Stalls have other causes too, and producers that wait for each response gain nothing by a pause.
 //! So a new limit is on trial: it is dropped if even the lowest step does not end the stalls, or if
-//! fewer entries get through.
+//! fewer entries get through. That trial holds only for its load, so a limit that starts to delay a
+//! very different load is dropped too, and learnt again if the stalls return.
 
 use thalweg_base::{Span, Ticks};
 
@@ -32,6 +33,10 @@ const RATE_MIN: u64 = 200;
 const LIMIT_PERCENTS: [u64; 3] = [80, 60, 60];
 /// A new limit is dropped if less than this percentage of the entries gets through.
 const ENTRIES_PERCENT_MIN: u64 = 90;
+/// A limit delays the load if the journal reaches this percentage of it.
+const REACHED_PERCENT: u64 = 80;
+/// A load is a different one if its entries are more or fewer by this factor.
+const LOAD_FACTOR_MAX: u64 = 2;
 /// How long a limit stays as it is, and how long none is tried after one was dropped.
 const HOLD: Span = Span::seconds(20);
 /// After `HOLD`, the limit rises by this percentage per window, to probe for more capacity.
@@ -85,6 +90,15 @@ impl Window {
     }
 }
 
+impl Limit {
+    /// Returns whether the limit has delayed a load that is unlike the one it was tried with.
+    fn delays_another_load(self, window: Window) -> bool {
+        let tried = self.throttled.entries;
+        let similar = tried / LOAD_FACTOR_MAX..=tried * LOAD_FACTOR_MAX;
+        100 * window.rate() >= REACHED_PERCENT * self.rate && !similar.contains(&window.entries)
+    }
+}
+
 impl Pacer {
     /// Returns the limit in groups per second, if there is one.
     pub fn rate(&self) -> Option<u64> {
@@ -113,7 +127,8 @@ impl Pacer {
     pub fn on_written(&mut self, began: Ticks, now: Ticks) {
         if now >= began + STALL_MIN && now >= self.stall_ended + SAME_STALL {
             self.stall_ended = now;
-            self.window.stalls += 1;
+            // A write of the last window says nothing about the limit that was set since.
+            self.window.stalls += u64::from(began + WINDOW >= self.window_ends);
             self.stalls += 1;
         }
     }
@@ -132,6 +147,8 @@ impl Pacer {
         });
         if has_slowed || window.is_throttled() && in_a_row == LIMIT_PERCENTS.len() {
             (self.limit, self.holds_until) = (None, now + HOLD);
+        } else if self.limit.is_some_and(|it| it.delays_another_load(window)) {
+            (self.limit, self.holds_until) = (None, now);
         } else if window.is_throttled() && (self.limit.is_some() || !is_held) {
             self.holds_until = now + HOLD;
             self.limit = Some(Limit {
