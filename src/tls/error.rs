@@ -1,0 +1,122 @@
+//! Errors in the settings, and the causes of failed handshakes, in words for the operator.
+
+use std::fmt;
+
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
+
+pub(crate) const VERSION_1_REMEDY: &str = "Sign it again with an extension, which makes it \
+    version 3: openssl x509 -req -in CSR -CA CA_CERT -CAkey CA_KEY -days 365 -out CERT -extfile \
+    <(echo subjectAltName=DNS:HOST)";
+
+/// A setting that cannot be used. The text names the key or file, the cause and the remedy, and
+/// never contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsError(String);
+
+impl TlsError {
+    pub(crate) fn new(setting: impl fmt::Display, cause: impl fmt::Display) -> Self {
+        Self(format!("{setting}: {cause}"))
+    }
+}
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for TlsError {}
+
+/// Describes why a handshake failed, with the remedy if one is known. The text suits both a client
+/// and a server.
+pub fn explain(error: &Error) -> String {
+    let text = match error {
+        Error::InvalidCertificate(error) => return explain_certificate(error),
+        Error::AlertReceived(alert) => return explain_alert(*alert),
+        Error::NoCertificatesPresented => {
+            "the client sent no certificate, but ssl.client.auth is required. Set the client's \
+             ssl.keystore.location (librdkafka: ssl.certificate.location and ssl.key.location) \
+             to a certificate from a CA in the broker's trust store"
+        }
+        Error::PeerIncompatible(
+            PeerIncompatible::NoCipherSuitesInCommon | PeerIncompatible::NoKxGroupsInCommon,
+        ) => {
+            "the two sides have no cipher suite in common. Allow ECDHE with AES-GCM or ChaCha20 \
+             in ssl.cipher.suites"
+        }
+        Error::PeerIncompatible(reason) => {
+            return format!(
+                "the two sides have no TLS version or algorithm in common ({reason:?}). Allow \
+                 TLSv1.2 or TLSv1.3 in ssl.enabled.protocols on both"
+            );
+        }
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            "the other side does not speak TLS. Check security.protocol and the port"
+        }
+        other => return other.to_string(),
+    };
+    text.to_owned()
+}
+
+pub(crate) fn explain_certificate(error: &CertificateError) -> String {
+    let text = match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "the certificate is from an unknown CA. Add its CA to ssl.truststore.location, or \
+             complete its chain"
+        }
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            "the certificate or one of its chain has expired. Renew it"
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "the certificate is not valid yet. Check the clocks of both machines"
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            return format!(
+                "{error}. Connect by a name that it has, or issue it again with this name"
+            );
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "the extended key usage of the certificate does not allow this use. Issue it again \
+             with serverAuth for a broker, or clientAuth for a client"
+        }
+        // rustls has no variants for these errors of webpki, which it does not export.
+        CertificateError::Other(other) => match format!("{other:?}") {
+            name if name.contains("UnsupportedCertVersion") => {
+                return format!("the certificate is of X.509 version 1. {VERSION_1_REMEDY}");
+            }
+            name if name.contains("CaUsedAsEndEntity") => {
+                "the certificate is that of an unknown CA. Add it to ssl.truststore.location, or \
+                 use a certificate that a trusted CA has issued"
+            }
+            _ => return format!("the certificate is invalid: {other}"),
+        },
+        other => return format!("the certificate is invalid: {other}"),
+    };
+    text.to_owned()
+}
+
+fn explain_alert(alert: AlertDescription) -> String {
+    let cause = match alert {
+        AlertDescription::UnknownCA
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::DecryptError => {
+            "the other side does not trust our certificate. Add our CA to its \
+             ssl.truststore.location (librdkafka: ssl.ca.location), and check that the \
+             certificate is current and has the host name in use"
+        }
+        AlertDescription::CertificateExpired => {
+            "the other side says that our certificate has expired. Renew it, or check the clocks"
+        }
+        AlertDescription::CertificateRequired => {
+            "the broker requires a client certificate. Set ssl.keystore.location"
+        }
+        AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => {
+            "the other side refused the handshake. Compare ssl.enabled.protocols and \
+             ssl.cipher.suites, and check whether it requires a client certificate"
+        }
+        _ => "the other side ended the handshake",
+    };
+    format!("{cause} (alert {alert:?})")
+}

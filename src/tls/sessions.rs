@@ -1,0 +1,149 @@
+//! Builds the rustls configurations of listeners and clients from their settings.
+
+use std::sync::Arc;
+
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::server::{NoServerSessionStorage, ProducesTickets};
+use rustls::{ClientConfig, ServerConfig};
+use thalweg_base::WallMs;
+
+use crate::certificate::CertificateInfo;
+use crate::error::TlsError;
+use crate::identity::Identity;
+use crate::settings::{TlsSettings, provider};
+use crate::trust::{ClientVerifier, ServerVerifier, Trust, chain_problem};
+
+const TICKET_PERIOD_MS: i64 = 3_600_000;
+/// Longer than any handshake, so that one that resumes cannot end in the next period.
+const TICKET_MARGIN_MS: i64 = 120_000;
+
+/// The values of `ssl.client.auth`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClientAuth {
+    #[default]
+    None,
+    Requested,
+    Required,
+}
+
+/// The TLS configuration of a listener. All cores share it, and with it the key of the tickets.
+#[derive(Clone, Debug)]
+pub struct ServerTls {
+    pub config: Arc<ServerConfig>,
+    pub certificate: CertificateInfo,
+}
+
+/// Session tickets that all end at the full hour.
+///
+/// A ticket holds the client's certificate, which is not verified again, and each resumption gives
+/// a new ticket. Without a fixed end, a client could use an expired certificate for ever.
+#[derive(Debug)]
+pub(crate) struct HourlyTickets {
+    pub inner: Arc<dyn ProducesTickets>,
+    pub clock: fn() -> WallMs,
+}
+
+impl TlsSettings {
+    /// Reads the stores, and builds the configuration of a listener.
+    ///
+    /// # Errors
+    /// If a store is missing or unreadable, or the key does not match its certificate.
+    pub fn server(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
+        let Some(key) = &self.key else {
+            let cause = "a TLS listener needs a key and a certificate. Set this to a PEM, PKCS12 \
+                         or JKS file, or create them with: thalweg secure init";
+            return Err(TlsError::new("ssl.keystore.location", cause));
+        };
+        let identity = Identity::load(key, self.chain.as_ref())?;
+        let trust = self.trust.as_ref().map(Trust::load).transpose()?;
+        let chain_problem = chain_problem(&identity.chain, trust.as_ref());
+        let builder = ServerConfig::builder_with_provider(self.provider());
+        let builder = builder.with_protocol_versions(&self.versions)?;
+        let builder = match (client_auth, trust) {
+            (ClientAuth::None, _) => builder.with_no_client_auth(),
+            (_, Some(trust)) => {
+                let verifier = ClientVerifier::new(trust, client_auth == ClientAuth::Required);
+                builder.with_client_cert_verifier(Arc::new(verifier))
+            }
+            // Kafka falls back to the public CAs, whose certificates anybody can get.
+            (_, None) => {
+                let cause =
+                    "ssl.client.auth needs a trust store. Set this to the CA of the clients";
+                return Err(TlsError::new("ssl.truststore.location", cause));
+            }
+        };
+        let mut config = builder.with_cert_resolver(identity.resolver());
+        config.ignore_client_order = true;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.ticketer = ring::Ticketer::new()?;
+        if client_auth != ClientAuth::None {
+            config.ticketer = Arc::new(HourlyTickets {
+                inner: config.ticketer,
+                clock: crate::wall_time,
+            });
+        }
+        Ok(ServerTls {
+            config: Arc::new(config),
+            certificate: CertificateInfo::new(identity.chain, chain_problem),
+        })
+    }
+
+    /// Reads the stores, and builds the configuration of a client. Without a trust store, it trusts
+    /// the system's CAs.
+    ///
+    /// # Errors
+    /// If a store is unreadable, or the key does not match its certificate.
+    pub fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        let trust = self.trust.as_ref().map(Trust::load).transpose()?;
+        let verifier = ServerVerifier {
+            trust: trust.unwrap_or_else(Trust::of_system),
+            verifies_host: self.verifies_host,
+        };
+        let builder = ClientConfig::builder_with_provider(self.provider())
+            .with_protocol_versions(&self.versions)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        Ok(Arc::new(match &self.key {
+            Some(key) => {
+                let identity = Identity::load(key, self.chain.as_ref())?;
+                builder.with_client_cert_resolver(identity.resolver())
+            }
+            None => builder.with_no_client_auth(),
+        }))
+    }
+
+    fn provider(&self) -> Arc<CryptoProvider> {
+        Arc::new(CryptoProvider {
+            cipher_suites: self.suites.clone(),
+            ..provider()
+        })
+    }
+}
+
+impl From<rustls::Error> for TlsError {
+    fn from(error: rustls::Error) -> Self {
+        Self::new("TLS", error)
+    }
+}
+
+impl ProducesTickets for HourlyTickets {
+    fn enabled(&self) -> bool {
+        true
+    }
+
+    fn lifetime(&self) -> u32 {
+        (TICKET_PERIOD_MS / 1000) as u32
+    }
+
+    fn encrypt(&self, session: &[u8]) -> Option<Vec<u8>> {
+        let period = (self.clock)().0 / TICKET_PERIOD_MS;
+        let stamped = [&period.to_be_bytes(), session].concat();
+        self.inner.encrypt(&stamped)
+    }
+
+    fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
+        let period = ((self.clock)().0 + TICKET_MARGIN_MS) / TICKET_PERIOD_MS;
+        let stamped = self.inner.decrypt(ticket)?;
+        Some(stamped.strip_prefix(&period.to_be_bytes())?.to_vec())
+    }
+}
