@@ -30,6 +30,8 @@ pub use thalweg_load as load;
 pub use thalweg_wire as wire;
 
 #[doc(hidden)]
+pub use thalweg_access as access;
+#[doc(hidden)]
 pub use thalweg_admin::compat as admin;
 #[doc(hidden)]
 pub use thalweg_cli::compat as cli;
@@ -53,5 +55,7 @@ pub use thalweg_runtime::compat as runtime;
 pub use thalweg_shard::compat as shard;
 #[doc(hidden)]
 pub use thalweg_shares::compat as shares;
+#[doc(hidden)]
+pub use thalweg_tls as tls;
 #[doc(hidden)]
 pub use thalweg_txn::compat as txn;

@@ -27,10 +27,12 @@ const EVENT_LOOP_LINES_MAX: usize = 99;
 const MODULES: &[(&str, &str)] = &[
     ("base", ""),
     ("wire", "base"),
+    ("access", "base"),
+    ("tls", "base"),
     ("runtime", "base"),
     ("journal", "base runtime"),
     ("log", "base wire runtime journal"),
-    ("cluster", "base wire runtime journal log"),
+    ("cluster", "base wire access runtime journal log"),
     ("replication", "base runtime journal log cluster"),
     ("groups", "base"),
     ("txn", "base"),
@@ -38,14 +40,14 @@ const MODULES: &[(&str, &str)] = &[
     ("admin", "base wire log cluster"),
     (
         "shard",
-        "base wire runtime journal log cluster replication groups txn shares admin",
+        "base wire access runtime journal log cluster replication groups txn shares admin",
     ),
-    ("client", "base wire"),
+    ("client", "base wire access tls"),
     ("load", "base wire client"),
     ("console", "base runtime"),
     (
         "cli",
-        "base wire runtime journal log cluster groups admin shard client load console",
+        "base wire access tls runtime journal log cluster groups admin shard client load console",
     ),
 ];
 
@@ -65,7 +67,7 @@ const STD_WORDS: &[&str] = &[
     "SystemTime",
     "Instant::now",
 ];
-const STD_MODULES: &[&str] = &["runtime", "client", "load", "console", "cli"];
+const STD_MODULES: &[&str] = &["runtime", "tls", "client", "load", "console", "cli"];
 
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 

@@ -110,6 +110,8 @@ fn encoded(request: &Request, version: i16) -> BytesMut {
         AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit WriteTxnMarkers
         ConsumerGroupDescribe ShareGroupDescribe ShareFetch ShareAcknowledge
         StreamsGroupHeartbeat StreamsGroupDescribe
+        AlterClientQuotas AlterUserScramCredentials CreateDelegationToken
+        RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         DescribeShareGroupOffsets AlterShareGroupOffsets DeleteShareGroupOffsets
     )
 }

@@ -6,6 +6,7 @@ use super::command::BrokerScope;
 use super::members::Membership;
 use super::replicas::ReplicaSet;
 use super::topic::Topic;
+use thalweg_access::AccessChange;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
 
@@ -69,6 +70,8 @@ pub enum ChangeKind {
     QuorumMoved,
     /// A node's registration has changed, or the leader or ISR of some replica sets.
     Membership(Arc<Membership>),
+    /// Users, ACLs or client quotas have changed.
+    Access(Arc<AccessChange>),
 }
 
 /// The kind of change to a topic.

@@ -9,6 +9,7 @@ use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
 use super::members::{Findings, Registration, Replicas};
 use super::replicas::{SetId, SetKind};
+use thalweg_access::AccessCommand;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
 
@@ -200,6 +201,8 @@ pub enum Command {
     DeleteSets {
         sets: Vec<SetId>,
     },
+    /// Changes users, ACLs or client quotas.
+    Access(AccessCommand),
 }
 
 /// The brokers to which a dynamic config applies.

@@ -10,8 +10,9 @@ use super::edit::edited;
 use super::metadata::Metadata;
 use super::name::{BadTopicName, check_topic_name};
 use super::replicas::MIN_ISR_KEY;
-use super::replicate::GROUP_CONFIG_VERSION;
+use super::replicate::{ACCESS_VERSION, GROUP_CONFIG_VERSION};
 use super::topic::{Run, Topic};
+use thalweg_access::{AccessCommand, AccessRefusal};
 use thalweg_base::limits::{
     GROUPS_CONFIGURED_MAX, PARTITIONS_PER_NODE_MAX, PARTITIONS_PER_TOPIC_MAX,
 };
@@ -125,11 +126,22 @@ impl Metadata {
             Command::ApplyMinimum { id, configured } => self.apply_min_isr(*id, *configured),
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
+            Command::Access(command) => self.decide_access(command),
         };
         let kind = self.with_storage_failover(kind?);
         self.assert_invariants(&kind);
         let version = self.version() + 1;
         Ok(Change { version, kind })
+    }
+
+    /// Handles the commands that change users, ACLs or client quotas.
+    fn decide_access(&self, command: &AccessCommand) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(ACCESS_VERSION)?;
+        match self.access.decide(command) {
+            Ok(change) => Ok(ChangeKind::Access(Arc::new(change))),
+            Err(AccessRefusal::Unchanged) => Err(Refusal::Unchanged),
+            Err(AccessRefusal::TooLarge(why)) => Err(Refusal::NotPossible { why: why.into() }),
+        }
     }
 
     /// Handles the commands for leader elections with an empty ISR.

@@ -16,6 +16,7 @@ use super::members::Membership;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{Run, Topic};
+use thalweg_access::AccessChange;
 use thalweg_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::StreamId;
@@ -82,6 +83,7 @@ enum KindRecord {
     },
     Membership(Membership),
     QuorumMoved,
+    Access(Arc<AccessChange>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -214,6 +216,7 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
         KindRecord::RetentionClock { at_ms } => ChangeKind::RetentionClock { at: WallMs(at_ms) },
         KindRecord::Membership(membership) => ChangeKind::Membership(Arc::new(membership)),
         KindRecord::QuorumMoved => ChangeKind::QuorumMoved,
+        KindRecord::Access(change) => ChangeKind::Access(change),
     };
     let version = record.version;
     Ok(Change { version, kind })
@@ -265,6 +268,7 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
         ChangeKind::RetentionClock { at } => KindRecord::RetentionClock { at_ms: at.0 },
         ChangeKind::Membership(membership) => KindRecord::Membership(Membership::clone(membership)),
         ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
+        ChangeKind::Access(change) => KindRecord::Access(change.clone()),
     }
 }
 

@@ -1,9 +1,9 @@
 //! The cluster metadata: its state machine, and the log that makes it durable.
 //!
 //! Knows: nodes, topics and their ids, partitions, shards, replica sets with their leader and ISR,
-//! leader epochs, configs, producer id blocks; the order of commands.
+//! leader epochs, configs, producer id blocks, users, ACLs and quotas; the order of commands.
 //! Must not know: clients, API versions, sockets, records.
-//! May use: `base`, `wire`, `runtime` (data types), `journal`, `log` (topic configurations).
+//! May use: `base`, `wire`, `access`, `runtime` (data types), `journal`, `log` (topic configs).
 //!
 //! Shard 0 owns the log. `MetadataLog::propose` validates a command against all earlier ones and
 //! stages the resulting `Change`. Once that is flushed, every shard applies it to its copy of the
@@ -63,7 +63,7 @@ pub use ownership::MetadataOwner;
 pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-pub use replicate::RELAXED_VERSION;
+pub use replicate::{ACCESS_VERSION, RELAXED_VERSION};
 pub use replicate::{
     END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, METADATA_VERSION,
     REASSIGNMENT_VERSION, REPAIR_VERSION,

@@ -11,6 +11,7 @@ use super::members::{Members, Membership, NodeState, Registration};
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
+use thalweg_access::AccessState;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::StreamId;
 use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
@@ -54,6 +55,7 @@ pub struct Metadata {
     pub(super) next_stream: u64,
     pub(super) next_producer_id: i64,
     pub(super) retention_clock: Option<WallMs>,
+    pub(super) access: AccessState,
 }
 
 impl Default for Metadata {
@@ -79,6 +81,7 @@ impl Default for Metadata {
             next_stream: StreamId::FIRST_FREE,
             next_producer_id: 0,
             retention_clock: None,
+            access: AccessState::default(),
         }
     }
 }
@@ -120,6 +123,7 @@ impl Metadata {
                 self.next_producer_id = first.saturating_add(i64::from(*count));
             }
             ChangeKind::RetentionClock { at } => self.retention_clock = Some(*at),
+            ChangeKind::Access(change) => self.access.apply(change),
             ChangeKind::QuorumMoved => {}
         }
     }
@@ -219,6 +223,11 @@ impl Metadata {
     /// Returns the number of applied changes, like KRaft's metadata offset. Usable as a cache key.
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    /// Returns the users, ACLs and client quotas.
+    pub fn access(&self) -> &AccessState {
+        &self.access
     }
 
     /// Returns the cluster id, which is empty before the first start.

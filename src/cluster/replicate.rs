@@ -27,7 +27,8 @@ use thalweg_base::ShardId;
 /// 7. Tracking of lost unreplicated partitions.
 /// 8. See `REPAIR_VERSION`.
 /// 9. Relaxed replica sets.
-pub const METADATA_VERSION: u16 = RELAXED_VERSION;
+/// 10. Users, ACLs and client quotas.
+pub const METADATA_VERSION: u16 = ACCESS_VERSION;
 const REPLICATION_VERSION: u16 = 1;
 pub const EPOCH_BUMP_VERSION: u16 = 2;
 pub(super) const GROUP_CONFIG_VERSION: u16 = 3;
@@ -40,6 +41,8 @@ pub(super) const LOST_DISK_VERSION: u16 = 7;
 pub const REPAIR_VERSION: u16 = 8;
 /// The metadata version that adds relaxed replica sets, which commit records before the flush.
 pub const RELAXED_VERSION: u16 = 9;
+/// The metadata version that adds users, ACLs and client quotas.
+pub const ACCESS_VERSION: u16 = 10;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,

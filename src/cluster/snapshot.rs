@@ -15,6 +15,7 @@ use super::encode::{
 use super::members::Membership;
 use super::metadata::Metadata;
 use super::topic::Topic;
+use thalweg_access::AccessChange;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::Index;
 use thalweg_log::{LeaderEpoch, Overrides};
@@ -31,6 +32,9 @@ struct PartRecord {
     /// The groups that have config overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     groups: Vec<GroupConfigRecord>,
+    /// Some of the users, ACLs or client quotas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    access: Option<AccessChange>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -74,6 +78,8 @@ pub(super) struct Writer {
     head: HeadRecord,
     topics: Vec<Arc<Topic>>,
     groups: Vec<(Arc<str>, Arc<Overrides>)>,
+    /// The users, ACLs and client quotas, with one change for each part.
+    access: Vec<AccessChange>,
     part: u32,
     complete: bool,
 }
@@ -115,6 +121,7 @@ impl Writer {
             groups: (metadata.group_configs.iter())
                 .map(|(group, configs)| (group.clone(), configs.clone()))
                 .collect(),
+            access: metadata.access.to_changes(),
             part: 0,
             complete: false,
         }
@@ -128,7 +135,8 @@ impl Writer {
     /// Encodes the current part, and returns whether it is the last. Repeatable until `advance`.
     pub fn part(&self) -> (Vec<u8>, bool) {
         let from = self.part as usize * TOPICS_PER_PART;
-        let last = from + TOPICS_PER_PART >= self.topics.len().max(self.groups.len());
+        let last = from + TOPICS_PER_PART >= self.topics.len().max(self.groups.len())
+            && self.part as usize + 1 >= self.access.len();
         let topics = self.topics.iter().skip(from).take(TOPICS_PER_PART);
         let groups = self.groups.iter().skip(from).take(TOPICS_PER_PART);
         let groups = groups.cloned();
@@ -138,6 +146,7 @@ impl Writer {
             groups: groups
                 .map(|(group, configs)| GroupConfigRecord { group, configs })
                 .collect(),
+            access: self.access.get(self.part as usize).cloned(),
         };
         let mut out = vec![KIND_SNAPSHOT, FORMAT];
         out.extend_from_slice(&self.part.to_le_bytes());
@@ -243,6 +252,9 @@ impl<'a> Part<'a> {
         let groups = record.groups.into_iter();
         let groups = groups.map(|record| (record.group, record.configs));
         metadata.group_configs.extend(groups);
+        if let Some(change) = &record.access {
+            metadata.access.apply(change);
+        }
         Ok(())
     }
 }

@@ -138,6 +138,9 @@ pub struct ConsumerHeartbeat {
     pub topics: Option<BTreeSet<Arc<str>>>,
     /// The subscribed topic regex. An empty string clears it.
     pub pattern: Option<Arc<str>>,
+    /// The topics that the group's regexes may match. As in Kafka, the member whose heartbeat makes
+    /// the group resolve them decides.
+    pub visible: crate::topics::TopicFilter,
     pub assignor: Option<Arc<str>>,
     /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,

@@ -15,6 +15,40 @@ pub struct TopicFacts {
     pub partitions: u32,
 }
 
+/// The topics that a member may see. The default has all.
+#[derive(Clone, Default)]
+pub struct TopicFilter(Option<Arc<Predicate>>);
+
+type Predicate = dyn Fn(&str) -> bool + Send + Sync;
+
+impl TopicFilter {
+    pub fn new(allows: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(allows)))
+    }
+
+    pub fn allows(&self, topic: &str) -> bool {
+        self.0.as_ref().is_none_or(|allows| allows(topic))
+    }
+}
+
+impl std::fmt::Debug for TopicFilter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.0.as_ref().map_or("AllTopics", |_| "SomeTopics"))
+    }
+}
+
+/// Functions cannot be compared, so a filter equals only its own clones.
+impl PartialEq for TopicFilter {
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
+            (one, other) => one.is_none() && other.is_none(),
+        }
+    }
+}
+
+impl Eq for TopicFilter {}
+
 /// The metadata of all topics, which the shard keeps up to date.
 #[derive(Debug, Default)]
 pub struct Topics {
@@ -44,6 +78,11 @@ impl Topics {
             self.names.remove(&removed.id);
             self.version += 1;
         }
+    }
+
+    /// Makes all groups resolve their regular expressions again, after the ACLs have changed.
+    pub fn invalidate(&mut self) {
+        self.version += 1;
     }
 
     pub fn find(&self, name: &str) -> Option<TopicFacts> {

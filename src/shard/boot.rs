@@ -1,5 +1,6 @@
 //! Opens a shard: recovers its journal and partitions before the first event.
 
+use crate::access::AccessControl;
 use crate::api::requests::Requests;
 use crate::clients::Clients;
 use crate::config::ShardConfig;
@@ -12,6 +13,7 @@ use crate::metadata::controller::Controller;
 use crate::partitions::Owner;
 use crate::partitions::committed::read_committed;
 use crate::share_partitions::SharePartitionManager;
+use thalweg_access::SecureRandom;
 use thalweg_base::plant::is_planted;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId};
@@ -75,15 +77,17 @@ impl Shard {
         let opened = open_controller(&mut boot, &mut journal, &mut partitions, &config)?;
         let (controller, metadata) = opened.unzip();
         let mut random = Random::with_seed(boot.seed);
+        let mut secrets = SecureRandom::new(boot.secret_seed);
         let mut shard = Self {
             id: boot.shard,
+            access: AccessControl::new(&config.security, &mut secrets),
             coordinators: Coordinators {
                 groups: GroupCoordinator::new(config.groups, random.fork(MEMBER_IDS)),
                 transactions: TransactionCoordinator::new(config.transactions),
                 shares: ShareCoordinator::new(config.shares),
             },
             share_partitions: SharePartitionManager::new(config.shares),
-            turn: Turn::new(boot.shard, &config.shards, boot.now, random),
+            turn: Turn::new(boot.shard, &config.shards, boot.now, (random, secrets)),
             nodes: ClusterState::new(&config, boot.shard, boot.pool.clone()),
             clients: Clients::new(&config, boot.pool),
             requests: Requests::new(config.defaults.fetch_sessions),

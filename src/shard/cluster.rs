@@ -74,6 +74,7 @@ pub struct ClusterState {
 impl ClusterState {
     pub fn new(config: &ShardConfig, shard: ShardId, pool: BlockPool) -> Option<Box<Self>> {
         let cluster = config.cluster.clone()?;
+        let tls = config.security.peer_tls.clone();
         let mut replicator = Replicator::new(config.node, shard);
         let rates = [LEADER_RATE, FOLLOWER_RATE].map(|key| config.broker.number(key));
         replicator.set_static_rates(rates);
@@ -83,7 +84,7 @@ impl ClusterState {
             unlisted: LogThrottle::default(),
             follower_errors: LogThrottle::default(),
             membership_log: MembershipLog::of(shard),
-            peers: Peers::new(config.node, shard, cluster, pool),
+            peers: Peers::new(config.node, shard, cluster, tls, pool),
             replicator,
             repairer: Repairer::default(),
             pending: PendingRequests::default(),

@@ -15,8 +15,8 @@
 //! A request passes through:
 //!
 //! 1. `clients`: frames, reply order, back-pressure, timeouts.
-//! 2. `api`, one file per API: decodes the request and sends a `message` to each shard that owns
-//!    one of its partitions, including this one.
+//! 2. `api`, one file per API: decodes and authorizes the request, and sends a `message` to each
+//!    shard that owns one of its partitions, including this one.
 //! 3. `partitions`: appends to and reads from this shard's partitions.
 //! 4. `api` again: encodes the reply. `api::error` maps internal errors to Kafka's.
 //!
@@ -29,6 +29,7 @@ pub mod machine;
 
 mod route;
 
+mod client_message;
 mod message;
 mod timers;
 mod turn;
@@ -55,6 +56,7 @@ mod view;
 
 mod api;
 
+mod access;
 mod boot;
 mod changes;
 mod cluster;
@@ -82,6 +84,7 @@ pub use config::awaited::{AWAITED_TAG, Awaited};
 pub use config::cluster::{ClusterConfig, Peer};
 pub use config::layout::Layout;
 pub use config::manifest::{Manifest, ShardPlace};
+pub use config::security::{ListenerSecurity, PeerTls, SecurityConfig};
 pub use machine::Shard;
 pub use message::Message;
 pub use partitions::committed::{Committed, read_committed};

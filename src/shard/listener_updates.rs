@@ -313,7 +313,7 @@ impl Shard {
 
     /// Applies new listeners on every shard. Runs on shard 0.
     fn broadcast_listeners(&mut self, listeners: Vec<Listener>) {
-        self.clients.listeners.log_changes(&listeners);
+        (self.clients.listeners).log_changes(&listeners, &self.config.security);
         let message = || Message::Listeners(listeners.clone());
         self.turn.broadcast(message);
         self.apply_listeners(listeners);

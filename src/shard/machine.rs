@@ -1,5 +1,6 @@
 //! The state of a shard, and its event loop: events in, actions out.
 
+use crate::access::AccessControl;
 use crate::api::requests::Requests;
 use crate::clients::Clients;
 use crate::clients::listeners::ListenState;
@@ -28,6 +29,7 @@ pub struct Shard {
     pub(super) config: ShardConfig,
     pub(super) turn: Turn,
     pub(super) clients: Clients,
+    pub(super) access: AccessControl,
     pub(super) requests: Requests,
     /// The partitions of this shard, and its journal.
     pub(super) owner: Owner,
@@ -88,6 +90,10 @@ impl Machine for Shard {
                 self.clients.detached(connection, socket, block, turn);
             }
             Event::Attached { connection } => self.attached(connection),
+            Event::Secured {
+                connection,
+                outcome,
+            } => self.secured(connection, outcome),
             Event::Disk(done) => self.owner.completed(now, done),
             Event::Bound(outcome) => self.listeners_bound(outcome),
             Event::Dialled { .. } => unreachable!("only a node of a cluster dials"),
@@ -129,6 +135,7 @@ impl Machine for Shard {
         actions.mesh.append(&mut self.turn.mesh_outbox);
         actions.errands.append(&mut self.turn.errands);
         actions.chores.append(&mut self.turn.chores);
+        actions.logins.append(&mut self.turn.logins);
         self.clients.listeners.end_turn(actions);
         actions.ask_clock |= std::mem::take(&mut self.owner.retention.must_query_kernel);
         if self.lifecycle.exit_code.is_some() {
@@ -172,6 +179,7 @@ impl Shard {
             Event::Dialled { .. } => true,
             Event::Received { connection, .. }
             | Event::Sent { connection }
+            | Event::Secured { connection, .. }
             | Event::Detached { connection, .. }
             | Event::Closed { connection, .. } => {
                 nodes.peers.has(*connection) || nodes.early_clients.has(*connection)
@@ -225,6 +233,10 @@ impl Shard {
                 nodes.peers.received(connection, block, count, turn);
             }
             Event::Sent { connection } => nodes.peers.sent(connection, now),
+            Event::Secured {
+                connection,
+                outcome,
+            } => nodes.peers.secured(connection, outcome, &mut self.turn),
             Event::Detached {
                 connection, socket, ..
             } => nodes.peers.detached(connection, socket, &mut self.turn),
@@ -254,12 +266,16 @@ impl Shard {
         let nodes = self.nodes.as_mut();
         if !nodes.is_some_and(|nodes| nodes.peers.attached(id, &mut self.turn)) {
             self.clients.attached(id, &mut self.turn);
+            // Its user may have been removed, or its throttle time may have ended, on the way.
+            self.close_if_user_removed(id);
+            self.end_throttle(id);
         }
     }
 
     fn closed(&mut self, connection: ConnectionId, _reason: CloseReason) {
         self.end_fetches_of(connection);
         self.end_share_sessions_of(connection);
+        self.requests.forget_amendments(connection);
         self.clients.closed(connection, &mut self.turn);
     }
 
@@ -304,6 +320,9 @@ impl Shard {
                 Timer::Connection(id) => {
                     (self.clients.connections).check_timeouts(id, turn.now.ticks, &mut turn.timers)
                 }
+                Timer::FailedLogin(token) => self.end_failed_login(token),
+                Timer::Throttle(id) => self.end_throttle(id),
+                Timer::QuotaUsage => self.report_usage(),
                 Timer::ConnectionQuota => self.clients.connection_quota_timer(turn),
                 Timer::Memory => self.clients.check_memory(turn),
                 Timer::Groups => self.coordinators.groups.wake(turn),

@@ -5,18 +5,17 @@
 //! batches of one connection are appended to a partition in the order in which they were received.
 
 use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::config::address::Listener;
-use crate::connection::client_library::Library;
 use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use thalweg_access::sasl::SlowResult;
 use thalweg_base::{ByteCount, NodeId, ShardId, Ticks};
 use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid};
 use thalweg_groups::{GroupRequest, GroupResponse};
@@ -30,6 +29,7 @@ use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
 
+pub use super::client_message::{ClientIdentity, ClientUpdate, Observation, QuotaUsage};
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
@@ -105,6 +105,10 @@ pub enum Message {
     ConnectionQuota(QuotaMessage),
     /// Shares an observation about a client, to identify its connections that skip ApiVersions.
     KnownClient(ClientUpdate),
+    /// What clients have used of their quotas. Shard 0 passes it on to the other shards.
+    QuotaUsage(Arc<[QuotaUsage]>),
+    /// The result of a password or token check on the login thread.
+    LoginChecked(Box<LoginMessage>),
 
     /// The result of request work that this shard offloaded to another thread.
     Offloaded(Box<Offloaded>),
@@ -551,38 +555,36 @@ pub struct MigratingPeer {
     pub greeting: Bytes,
 }
 
-/// The key that identifies a client on a connection without ApiVersions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClientIdentity {
-    pub address: IpAddr,
-    /// A hash of the client id, which can be 32 KB long.
-    pub client_id: u64,
+/// The result of a login's check, and where its response goes.
+#[derive(Debug)]
+pub struct LoginMessage {
+    pub reply: LoginReply,
+    pub result: SlowResult,
 }
 
-impl ClientIdentity {
-    pub fn new(address: IpAddr, client_id: &str) -> Self {
-        let mut hasher = DefaultHasher::new();
-        client_id.hash(&mut hasher);
-        Self {
-            address,
-            client_id: hasher.finish(),
+/// How the broker's next SASL message is sent.
+#[derive(Clone, Copy, Debug)]
+pub enum LoginReply {
+    /// In a SaslAuthenticate response.
+    Response(RequestContext),
+    /// As a bare frame, after SaslHandshake version 0.
+    Raw(ConnectionId, Slot),
+}
+
+impl LoginReply {
+    pub fn connection(self) -> ConnectionId {
+        match self {
+            Self::Response(context) => context.connection,
+            Self::Raw(connection, _) => connection,
         }
     }
-}
 
-/// An observation about a client, shared with all shards.
-#[derive(Clone, Copy, Debug)]
-pub struct ClientUpdate {
-    pub client: ClientIdentity,
-    pub library: Library,
-    pub what: Observation,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Observation {
-    Identified,
-    SeesShards,
-    QueriesAllBrokers,
+    pub fn slot(self) -> Option<Slot> {
+        match self {
+            Self::Response(context) => context.slot,
+            Self::Raw(_, slot) => Some(slot),
+        }
+    }
 }
 
 /// Messages to be sent, each with the shard that it goes to.

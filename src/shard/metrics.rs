@@ -26,6 +26,22 @@ static MIGRATED: Metric = Metric::counter(
     "thalweg_connections_moved_total",
     "Connections that came from another shard.",
 );
+static LOGINS: Metric = Metric::counter(
+    "thalweg_logins_total",
+    "SASL logins, re-authentications and accepted client certificates.",
+);
+static FAILED_LOGINS: Metric = Metric::counter(
+    "thalweg_failed_logins_total",
+    "TLS handshakes and SASL logins that have failed.",
+);
+static DENIALS: Metric = Metric::counter(
+    "thalweg_acl_denials_total",
+    "Actions that ACLs have denied, or would deny without authorizer.log.only.",
+);
+static THROTTLES: Metric = Metric::counter(
+    "thalweg_quota_throttles_total",
+    "Times that a client quota has paused a connection.",
+);
 static PARTITIONS: Metric = Metric::gauge("thalweg_partitions", "Partitions that are here.");
 static FAILED: Metric = Metric::gauge(
     "thalweg_journal_failed",
@@ -119,6 +135,10 @@ impl Shard {
         whole(&ROUTED_LOCAL, self.clients.routing.local);
         whole(&ROUTED_MESH, self.clients.routing.forwarded);
         whole(&MIGRATED, self.clients.routing.migrated);
+        whole(&LOGINS, self.access.counts.logins);
+        whole(&FAILED_LOGINS, self.access.counts.failed_logins);
+        whole(&DENIALS, self.access.counts.denials);
+        whole(&THROTTLES, self.access.counts.throttles);
         whole(&PARTITIONS, self.owner.partitions.count() as u64);
         whole(&FAILED, u64::from(self.owner.has_failed()));
         let oldest = self

@@ -43,6 +43,8 @@ impl Shard {
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
             Message::KnownClient(client) => self.clients.learn(client, turn),
+            Message::QuotaUsage(usage) => self.on_usage(&usage),
+            Message::LoginChecked(checked) => self.on_login_checked(*checked),
             Message::Offloaded(ended) => self.on_offload_done(*ended),
             Message::Compacted(worked) => self.owner.compacted(*worked),
             Message::Migrate(migrating) => self.clients.connection_migrated(*migrating),

@@ -245,6 +245,9 @@ impl Shard {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
             self.owner.journal.accept_damage();
+            if self.id == ShardId::ZERO {
+                self.propose_initial_users();
+            }
         }
     }
 

@@ -35,6 +35,10 @@ impl Shard {
             return;
         }
         self.turn.set_tick();
+        self.access.meter.expire(self.turn.now.ticks);
+        if self.id == ShardId::ZERO {
+            self.propose_initial_users();
+        }
 
         self.owner
             .scrub(&self.metadata, &self.config, self.turn.now);

@@ -18,6 +18,12 @@ pub enum Timer {
     FetchDeadline(Token),
     /// A connection may have timed out.
     Connection(ConnectionId),
+    /// The delay of a failed login is over.
+    FailedLogin(Token),
+    /// A quota may no longer throttle the connection.
+    Throttle(ConnectionId),
+    /// The usage of quotas is due to be reported to the other shards.
+    QuotaUsage,
     /// The connection creation rate admits the next connection.
     ConnectionQuota,
     /// Request memory may still be used up, by frames that make no progress.

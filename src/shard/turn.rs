@@ -1,5 +1,6 @@
 //! The context shared by a shard's components while it handles an event: the time and the outputs.
 
+use thalweg_access::SecureRandom;
 use thalweg_base::random::Random;
 use thalweg_base::{Now, ShardId};
 use thalweg_cluster::Uuid;
@@ -19,6 +20,8 @@ pub struct Turn {
     pub now: Now,
     pub timers: Timers,
     pub random: Random,
+    /// The source of nonces and session ids. Unlike `random`, it cannot be predicted.
+    pub secrets: SecureRandom,
     /// Messages that were not dispatched yet, to any shard.
     pub outbox: Outbox,
     /// Messages to other shards, sent at the end of the turn.
@@ -27,6 +30,8 @@ pub struct Turn {
     pub errands: Vec<Errand<Message>>,
     /// Background work for another thread, which no request waits for.
     pub chores: Vec<Errand<Message>>,
+    /// Password and token checks for the login thread.
+    pub logins: Vec<Errand<Message>>,
     last_token: u64,
 }
 
@@ -46,7 +51,12 @@ fn first_token(now: Now) -> u64 {
 
 impl Turn {
     /// Creates the context of `shard_id`. `shards` lists all shards, including this one.
-    pub fn new(shard_id: ShardId, shards: &[ShardId], now: Now, random: Random) -> Self {
+    pub fn new(
+        shard_id: ShardId,
+        shards: &[ShardId],
+        now: Now,
+        (random, secrets): (Random, SecureRandom),
+    ) -> Self {
         Self {
             shard_id,
             others: shards
@@ -57,10 +67,12 @@ impl Turn {
             now,
             timers: Timers::default(),
             random,
+            secrets,
             outbox: Outbox::new(),
             mesh_outbox: Vec::new(),
             errands: Vec::new(),
             chores: Vec::new(),
+            logins: Vec::new(),
             last_token: first_token(now),
         }
     }
@@ -102,7 +114,7 @@ mod tests {
     fn a_restarted_process_does_not_use_the_tokens_of_the_one_before() {
         let started_at = |ms: i64| {
             let (ticks, wall) = (Ticks(0), WallMs(1_760_000_000_000 + ms));
-            let random = Random::with_seed(0);
+            let random = (Random::with_seed(0), SecureRandom::new([0; 32]));
             Turn::new(ShardId::ZERO, &[], Now { ticks, wall }, random)
         };
         let mut first = started_at(0);

@@ -32,6 +32,10 @@ pub const LOG_END_OFFSET: i32 = 10_011;
 /// times 1000 plus the shard.
 pub const BROKER_IDS_OF_NODES: i32 = 10_012;
 
+/// Thalweg's tagged field in an ApiVersions response to its own commands: the `security.protocol`
+/// that a secure listener needs, in UTF-8.
+pub const SECURITY_PROTOCOL_TAG: i32 = 10_020;
+
 macro_rules! error_codes {
     ($($kind:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
         /// A Kafka protocol error code.

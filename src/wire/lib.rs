@@ -46,6 +46,7 @@ pub mod reply;
 pub mod share_fetch_reply;
 pub mod shares;
 pub mod streams;
+pub mod throttle;
 
 pub mod client;
 

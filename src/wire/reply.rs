@@ -1,7 +1,7 @@
 //! Encodes response structs as length-prefixed frames.
 
 use bytes::{BufMut, Bytes, BytesMut};
-pub use kafka_protocol::protocol::Encodable;
+pub use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::header::ReplyTo;
 use super::messages::ApiVersionsResponse;
@@ -22,6 +22,20 @@ pub fn encode<M: Encodable>(to: ReplyTo, message: &M) -> Result<Bytes, WireError
         .encode(&mut out, to.version)
         .map_err(|_| WireError::Unencodable)?;
     finish(out)
+}
+
+/// Decodes a response frame that this broker has encoded, changes it, and encodes it again.
+pub fn amend<M: Decodable + Encodable>(
+    to: ReplyTo,
+    pieces: &[Bytes],
+    change: impl FnOnce(&mut M),
+) -> Result<Bytes, WireError> {
+    let frame = Bytes::from(pieces.concat());
+    let header_bytes = if to.has_tagged_header() { 9 } else { 8 };
+    let mut body = frame.slice(header_bytes.min(frame.len())..);
+    let mut message = M::decode(&mut body, to.version).map_err(|_| WireError::Unencodable)?;
+    change(&mut message);
+    encode(to, &message)
 }
 
 /// Builds the response to an unsupported ApiVersions version: error 35 in version 0 format, with

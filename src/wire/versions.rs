@@ -106,6 +106,10 @@ pub const APIS: &[Api] = &[
     api_and_later(ApiKey::DescribeLogDirs, 1, 4, 2),
     api(ApiKey::SaslAuthenticate, 0, 2, 2),
     api(ApiKey::CreatePartitions, 0, 3, 2),
+    api(ApiKey::CreateDelegationToken, 1, 3, 2),
+    api(ApiKey::RenewDelegationToken, 1, 2, 2),
+    api(ApiKey::ExpireDelegationToken, 1, 2, 2),
+    api(ApiKey::DescribeDelegationToken, 1, 3, 2),
     api_and_later(ApiKey::DeleteGroups, 0, 2, 2),
     api(ApiKey::ElectLeaders, 0, 2, 2),
     api(ApiKey::IncrementalAlterConfigs, 0, 1, 1),
@@ -113,7 +117,9 @@ pub const APIS: &[Api] = &[
     api(ApiKey::ListPartitionReassignments, 0, 0, 0),
     api(ApiKey::OffsetDelete, 0, 0, NEVER),
     api(ApiKey::DescribeClientQuotas, 0, 1, 1),
+    api(ApiKey::AlterClientQuotas, 0, 1, 1),
     api(ApiKey::DescribeUserScramCredentials, 0, 0, 0),
+    api(ApiKey::AlterUserScramCredentials, 0, 0, 0),
     api(ApiKey::DescribeQuorum, 0, 2, 0),
     api(ApiKey::UpdateFeatures, 0, 2, 0),
     api(ApiKey::DescribeCluster, 0, 2, 0),
@@ -206,7 +212,15 @@ impl ApiSet {
         .with(ApiKey::AlterShareGroupOffsets)
         .with(ApiKey::DeleteShareGroupOffsets)
         .with(ApiKey::StreamsGroupHeartbeat)
-        .with(ApiKey::StreamsGroupDescribe);
+        .with(ApiKey::StreamsGroupDescribe)
+        .with(ApiKey::SaslHandshake)
+        .with(ApiKey::SaslAuthenticate)
+        .with(ApiKey::AlterClientQuotas)
+        .with(ApiKey::AlterUserScramCredentials)
+        .with(ApiKey::CreateDelegationToken)
+        .with(ApiKey::RenewDelegationToken)
+        .with(ApiKey::ExpireDelegationToken)
+        .with(ApiKey::DescribeDelegationToken);
 
     pub const fn with(self, key: ApiKey) -> ApiSet {
         ApiSet(self.0 | Self::bit(key as i16))

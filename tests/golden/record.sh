@@ -77,6 +77,7 @@ record java-verification "${JAVA[@]}" Verification {}
 record java-renewals "${JAVA[@]}" Renewals {}
 record java-streams "${JAVA[@]}" StreamsGroups {}
 record java-share-versions "${JAVA[@]}" Shares {}
+record java-credentials "${JAVA[@]}" Credentials {}
 # Last, as it switches on what others find off.
 record java-shares "${JAVA[@]}" Sharer {} switch-on verdicts described sent-back
 

@@ -55,7 +55,8 @@ impl ConsumerGroup {
         }
         let owned = cx.topics.identified(&subscription.owned);
         let profile = profile_of(request, subscription);
-        self.subscribe(&request.group, &id, profile, None, cx);
+        let all_topics = crate::topics::TopicFilter::default();
+        self.subscribe(&request.group, &id, profile, (None, &all_topics), cx);
         self.update_target(&request.group, cx);
         self.reconcile(&request.group, &id, Some(&owned), cx);
         self.renew_session(&request.group, &id, cx);

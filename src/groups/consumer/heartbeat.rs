@@ -46,7 +46,7 @@ impl ConsumerGroup {
         };
         let known = self.members.get(known).map(|member| &*member.profile);
         let profile = updated_profile(known.cloned().unwrap_or_default(), request);
-        let found = self.find_topics(&profile, cx)?;
+        let found = self.find_topics(&profile, request, cx)?;
 
         let group = &request.group;
         let previous = match membership {
@@ -57,7 +57,7 @@ impl ConsumerGroup {
             Membership::New | Membership::Known => self.members.get(&id),
         };
         let previous = previous.map(|member| member.current.assigned.clone());
-        self.subscribe(group, &id, profile, found, cx);
+        self.subscribe(group, &id, profile, (found, &request.visible), cx);
         self.update_target(group, cx);
         self.reconcile(group, &id, request.owned.as_ref(), cx);
         self.renew_session(group, &id, cx);
@@ -93,11 +93,12 @@ impl ConsumerGroup {
     fn find_topics(
         &self,
         profile: &Profile,
+        request: &ConsumerHeartbeat,
         cx: &Context<'_>,
     ) -> Result<Option<BTreeSet<Arc<str>>>, GroupError> {
         let new = profile.pattern.as_ref();
         let new = new.filter(|pattern| !self.patterns.contains_key(*pattern));
-        new.map(|pattern| resolve_regex(pattern, cx.topics))
+        new.map(|pattern| resolve_regex(pattern, cx.topics, &request.visible))
             .transpose()
     }
 

@@ -14,13 +14,19 @@ use crate::context::Context;
 use crate::error::GroupError;
 use crate::rebalance_reason::{Cause, MemberIdentity, RebalanceReason};
 use crate::request::{GroupId, MemberId};
-use crate::topics::{Partitions, Topics};
+use crate::topics::{Partitions, TopicFilter, Topics};
 use thalweg_base::re2::{self, Alphabet};
 
-/// Returns the topics whose whole name matches `pattern`.
-pub fn resolve_regex(pattern: &str, topics: &Topics) -> Result<BTreeSet<Arc<str>>, GroupError> {
+/// Returns the visible topics whose whole name matches `pattern`.
+pub fn resolve_regex(
+    pattern: &str,
+    topics: &Topics,
+    visible: &TopicFilter,
+) -> Result<BTreeSet<Arc<str>>, GroupError> {
     let regex = re2::compile(pattern, Alphabet::Ascii).ok_or(GroupError::InvalidPattern)?;
-    let matching = topics.names().filter(|name| regex.is_match(name));
+    let matching = topics
+        .names()
+        .filter(|name| regex.is_match(name) && visible.allows(name));
     Ok(matching.cloned().collect())
 }
 
@@ -32,7 +38,7 @@ impl ConsumerGroup {
         group: &GroupId,
         id: &MemberId,
         profile: Profile,
-        found: Option<BTreeSet<Arc<str>>>,
+        (found, visible): (Option<BTreeSet<Arc<str>>>, &TopicFilter),
         cx: &mut Context<'_>,
     ) {
         let before = self.members.get(id).map(|member| member.profile.clone());
@@ -54,7 +60,7 @@ impl ConsumerGroup {
         if has_changed {
             self.drop_unused_patterns(group);
         }
-        let has_changed_topics = self.refresh_topics(group, cx.topics);
+        let has_changed_topics = self.refresh_topics(group, cx.topics, visible);
         let cause = match () {
             // A new member without subscriptions does not affect the assignment.
             () if is_new && (has_changed || self.epoch.epoch == 0) => Cause::Joined,
@@ -82,14 +88,14 @@ impl ConsumerGroup {
 
     /// Resolves the regexes again after a metadata change. Returns true if subscribed topics
     /// changed.
-    fn refresh_topics(&mut self, group: &GroupId, topics: &Topics) -> bool {
+    fn refresh_topics(&mut self, group: &GroupId, topics: &Topics, visible: &TopicFilter) -> bool {
         let version = topics.version();
         if std::mem::replace(&mut self.topics_version, version) == version {
             return false;
         }
         let patterns: Vec<Arc<str>> = self.patterns.keys().cloned().collect();
         for pattern in patterns {
-            if let Ok(found) = resolve_regex(&pattern, topics)
+            if let Ok(found) = resolve_regex(&pattern, topics, visible)
                 && self.patterns.get(&pattern) != Some(&found)
             {
                 self.record(group, ConsumerRecord::Pattern(pattern, Some(found)));

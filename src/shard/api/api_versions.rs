@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use super::features::announce_features;
 use crate::clients::early_clients::OWN_SOFTWARE;
+use crate::connection::access::LoginStage;
 use crate::connection::client_library::Library;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_runtime::ConnectionId;
-use thalweg_wire::codes::BROKER_IDS_OF_NODES;
+use thalweg_wire::codes::{BROKER_IDS_OF_NODES, SECURITY_PROTOCOL_TAG};
 use thalweg_wire::later::{Earlier, Meant};
 use thalweg_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, StrBytes, WireError, reply};
@@ -71,9 +72,21 @@ impl Shard {
             } else {
                 Library::of_client_id(id)
             };
-            connection.view.identify(library, id);
+            if context.to.version < 3 && !connection.access.is_authenticated {
+                connection.view.guess(library, id);
+            } else {
+                connection.view.identify(library, id);
+            }
             let (id, client_id) = (context.connection, client_id.as_ref());
             self.clients.register_client(id, client_id, &mut self.turn);
+        }
+        let connection = self.clients.connections.get_mut(context.connection);
+        let mut security = None;
+        if let Some(access) = connection.map(|it| &mut it.access) {
+            security = access.security.clone();
+            if let LoginStage::SaslHandshake { has_api_versions } = &mut access.stage {
+                *has_api_versions |= !bad;
+            }
         }
         if !bad {
             announce_features(&self.view(), &mut response, context.to.version);
@@ -81,6 +94,7 @@ impl Shard {
         if name.as_str() == OWN_SOFTWARE {
             let tags = &mut response.unknown_tagged_fields;
             tags.insert(BROKER_IDS_OF_NODES, Bytes::new());
+            tags.extend(security.map(|it| (SECURITY_PROTOCOL_TAG, it.protocol().into())));
         }
         self.respond(context, &response);
     }

@@ -8,6 +8,7 @@ use crate::api::groups::GroupCall;
 use crate::api::groups::find_coordinator::FindCoordinatorCall;
 use crate::api::metadata::MetadataCall;
 use crate::api::queries::QueryCall;
+use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
 use crate::api::shares::groups::ShareGroupCall;
 use crate::api::topics::create_partitions::CreatePartitionsCall;
@@ -57,6 +58,8 @@ pub enum Call {
     Election,
     /// An UpdateFeatures request.
     Features(Box<RequestContext>),
+    /// A change of users, ACLs or quotas.
+    Security(Box<SecurityCall>),
     /// The commands of a listener update, which shard 0 proposes.
     ListenerUpdate,
     /// A proposed ISR expansion or shrink.
@@ -89,6 +92,7 @@ impl Call {
             | Self::Registration
             | Self::Election
             | Self::Features(_)
+            | Self::Security(_)
             | Self::ListenerUpdate
             | Self::Replicas(_)
             | Self::Detached => true,
@@ -230,6 +234,7 @@ impl Shard {
             Some(Call::Features(context)) => {
                 self.respond(*context, &update_features::decided(&outcomes))
             }
+            Some(Call::Security(call)) => self.finish_security_call(*call, &outcomes),
             Some(Call::ProducerIdBlock) => self.on_producer_id_block(&outcomes),
             Some(Call::ListenerUpdate) => {
                 let step =

@@ -55,10 +55,9 @@ pub fn text_of(name: Cow<'static, str>) -> StrBytes {
     }
 }
 
-// `authorized_operations` (KIP-430), as Kafka's bit fields. There is no authorizer yet, so every
-// client has all operations of each resource type.
+// `authorized_operations` (KIP-430), as Kafka's bit fields: all operations of each resource type.
+// `authorize` replaces them in the responses to restricted clients.
 const READ: i32 = 1 << 3;
-const WRITE: i32 = 1 << 4;
 const CREATE: i32 = 1 << 5;
 const DELETE: i32 = 1 << 6;
 const ALTER: i32 = 1 << 7;
@@ -68,8 +67,6 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-pub const TOPIC_OPERATIONS: i32 =
-    READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 pub const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 pub const CLUSTER_OPERATIONS: i32 = CREATE
     | ALTER

@@ -11,18 +11,18 @@
 //! `metadata` from this shard's copy of the metadata.
 //!
 //! A new API needs a line in `wire::request` and `wire::versions`; a layout in
-//! `wire::guard::layouts`, which validates frames before they are decoded; a file here; and an arm
-//! in `handle_request`. Listing it in `ApiSet::ENGINE` enables it. Record its frames with
-//! `tests/golden/record.sh`, and add it to the lists in `tests/golden.rs`, `tests/wire_fuzz.rs` and
-//! `tests/hostile/mutated.rs`.
+//! `wire::guard::layouts`, which validates frames before they are decoded; a file here; a rule in
+//! `authorize`; and an arm in `handle_request`. Listing it in `ApiSet::ENGINE` enables it. Record
+//! its frames with `tests/golden/record.sh`, and add it to the lists in `tests/golden.rs`,
+//! `tests/wire_fuzz.rs` and `tests/hostile/mutated.rs`.
 
 pub mod calls;
 pub mod fetch;
 pub mod requests;
 pub mod shares;
 
-mod acls;
 mod api_versions;
+pub mod authorize;
 mod configs;
 mod error;
 mod features;
@@ -38,7 +38,7 @@ mod offload;
 mod peer_requests;
 pub mod produce;
 mod queries;
-mod quotas;
+mod security;
 mod topics;
 pub mod transactions;
 mod update_features;
@@ -47,10 +47,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
+use crate::api::authorize::{Amendment, RefusedTopics, Visibility};
 use crate::api::shares::request::SessionRequest;
 use crate::clients::Clients;
+use crate::connection::slots::Slot;
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
 use thalweg_base::ShardId;
 use thalweg_base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
 use thalweg_runtime::ConnectionId;
@@ -66,7 +69,9 @@ impl Shard {
     /// Decodes a frame and starts its request. If it cannot be decoded, the connection is closed
     /// after the outstanding replies.
     pub(super) fn dispatch(&mut self, id: ConnectionId, frame: Bytes) {
-        self.dispatch_converted(id, frame, None);
+        if self.config.security.listeners.is_empty() || self.admit_frame(id, &frame) {
+            self.dispatch_converted(id, frame, None);
+        }
     }
 
     /// Decodes and dispatches a frame. `client_version` is the client's API version if the frame
@@ -109,11 +114,25 @@ impl Shard {
     fn handle_request(
         &mut self,
         context: RequestContext,
-        request: Request,
+        mut request: Request,
         client_id: Option<StrBytes>,
     ) {
+        let mut refused = RefusedTopics::default();
+        let security = &self.config.security;
+        if security.authorizer.is_some() || security.audit.is_some() {
+            match self.authorize(context, &mut request) {
+                Some(topics) => refused = topics,
+                None => return,
+            }
+        }
+        if !self.metadata.access().quotas.is_empty() {
+            let client_id = client_id.as_deref().unwrap_or_default();
+            if let Some(rejection) = self.charge_request(context, &request, client_id) {
+                return self.send_frame(context, rejection);
+            }
+        }
         match request {
-            Request::Produce(request) => self.produce(context, request),
+            Request::Produce(request) => self.produce(context, request, refused),
             Request::Fetch(request) => self.fetch(context, request),
             Request::ListOffsets(request) => self.list_offsets(context, request),
             Request::Metadata(request) => self.metadata(context, request, client_id),
@@ -199,7 +218,7 @@ impl Shard {
             Request::StreamsGroupHeartbeat(request) => {
                 self.streams_group_heartbeat(context, *request, client_id);
             }
-            request => self.handle_read_only_request(context, request),
+            request => self.handle_security_request(context, request, client_id),
         }
     }
 
@@ -224,15 +243,6 @@ impl Shard {
             }
             Request::ListPartitionReassignments(it) => {
                 reply::encode(to, &topics::list_partition_reassignments(view, it))
-            }
-            Request::DescribeAcls(it) => reply::encode(to, &acls::describe_acls(it)),
-            Request::CreateAcls(it) => reply::encode(to, &acls::create_acls(it)),
-            Request::DeleteAcls(it) => reply::encode(to, &acls::delete_acls(it)),
-            Request::DescribeClientQuotas(it) => {
-                reply::encode(to, &quotas::describe_client_quotas(it))
-            }
-            Request::DescribeUserScramCredentials(it) => {
-                reply::encode(to, &quotas::describe_user_scram_credentials(it))
             }
             // `ApiSet` enables no other API.
             other => {
@@ -330,6 +340,12 @@ impl Shard {
         if has_large_response(context.to.api) {
             self.clients.resume_decoding(context.connection);
         }
+        let is_changed =
+            !self.requests.amendments.is_empty() || !self.metadata.access().quotas.is_empty();
+        let frame = match frame {
+            Ok(pieces) if is_changed => self.amend_reply(context, slot, pieces),
+            frame => frame,
+        };
         let frame = match context.client_version {
             Some(version) if version > context.to.version => {
                 frame.and_then(|pieces| later::response(context.to.api, pieces))
@@ -359,6 +375,23 @@ impl Shard {
         }
     }
 
+    /// Applies to an encoded reply what authorization and quotas require.
+    fn amend_reply(
+        &mut self,
+        context: RequestContext,
+        slot: Slot,
+        mut pieces: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>, WireError> {
+        let id = context.connection;
+        if let Some(Amendment(amend)) = self.requests.amendments.remove(&(id, slot)) {
+            pieces = vec![amend(self.view().visibility(id), &pieces)?];
+        }
+        if self.metadata.access().quotas.is_empty() {
+            return Ok(pieces);
+        }
+        self.charge_reply(context, pieces)
+    }
+
     /// Ends backpressure on connections once enough brief calls have completed.
     pub(super) fn after_brief_call(&mut self) {
         if self.requests.calls.brief() < MESH_CALLS_MAX / 2 {
@@ -371,6 +404,16 @@ impl Shard {
     fn note_routed(&mut self, id: ConnectionId, owners: impl Iterator<Item = ShardId>) {
         if self.clients.note_routed(id, owners, &self.turn) {
             self.end_fetches_of(id);
+        }
+    }
+}
+
+impl<'a> BrokerView<'a> {
+    /// Returns what a connection's client may see and do.
+    fn visibility(&self, id: ConnectionId) -> Visibility<'a> {
+        Visibility {
+            permissions: self.clients.permissions(id),
+            metadata: self.metadata,
         }
     }
 }

@@ -1,9 +1,17 @@
 //! A shard's request handling state that outlives a turn.
 
+use std::collections::BTreeMap;
+
+use crate::connection::slots::Slot;
+use crate::message::LoginReply;
+use crate::timers::Token;
 use crate::workarounds::disconnect::Disconnects;
+use thalweg_access::sasl::Mechanism;
 use thalweg_base::Ticks;
+use thalweg_runtime::ConnectionId;
 use thalweg_wire::ApiSet;
 
+use super::authorize::Amendment;
 use super::calls::Calls;
 use super::fetch::sessions::Sessions;
 use super::init_producer_id::ProducerIds;
@@ -36,6 +44,10 @@ pub struct Requests {
     pub producer_ids: ProducerIds,
     pub metadata_cache: MetadataCache,
     pub metrics: RequestMetrics,
+    /// The changes that authorization makes to responses that are not ready yet.
+    pub amendments: BTreeMap<(ConnectionId, Slot), Amendment>,
+    /// Failed logins whose error is delayed.
+    pub failed_logins: BTreeMap<Token, (LoginReply, Mechanism)>,
 }
 
 impl Requests {
@@ -54,6 +66,14 @@ impl Requests {
             producer_ids: ProducerIds::default(),
             metadata_cache: MetadataCache::default(),
             metrics: RequestMetrics::default(),
+            amendments: BTreeMap::new(),
+            failed_logins: BTreeMap::new(),
         }
+    }
+
+    /// Drops the amendments of a closed connection, whose responses are not sent.
+    pub fn forget_amendments(&mut self, id: ConnectionId) {
+        let of_connection = (id, Slot::FIRST)..=(id, Slot::LAST);
+        (self.amendments.extract_if(of_connection, |_, _| true)).for_each(drop);
     }
 }

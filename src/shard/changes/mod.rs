@@ -126,6 +126,7 @@ impl Shard {
                 self.broker_configs_changed();
             }
             ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
+            ChangeKind::Access(change) => self.access_changed(Some(change)),
             ChangeKind::Moved { topic, sets } => {
                 self.owner
                     .move_partitions(&self.metadata, self.config.node, self.id, topic, sets)

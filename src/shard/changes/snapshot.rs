@@ -35,10 +35,13 @@ impl Shard {
         }
     }
 
-    /// Applies the configs of brokers and groups, and the retention clock.
+    /// Applies the configs of brokers and groups, users and ACLs, and the retention clock.
     fn reconfigure(&mut self, before: &Metadata, after: &Metadata) {
         self.listener_config_applied();
         self.load_broker_configs();
+        if before.access() != after.access() {
+            self.access_changed(None);
+        }
         for (group, _) in before.configured_groups() {
             if after.group_overrides(group).is_empty() {
                 self.configure_group(group);

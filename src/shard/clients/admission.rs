@@ -102,6 +102,7 @@ impl Clients {
         match (result, connection) {
             (Ok(()), Some(connection)) => {
                 connection.admit(key, turn.now.ticks);
+                self.connections.start_tls(id);
                 self.connections.touch(id);
             }
             // The connection was closed while it waited.

@@ -18,7 +18,7 @@ use thalweg_base::limits::{
     LISTENER_END_WAIT, SHORT_MEMORY_SILENCE, SHORT_MEMORY_WAIT, STALLED_SEND_WAIT,
 };
 use thalweg_base::{IdMap, LogThrottle, Span, Ticks, limits};
-use thalweg_runtime::{Actions, ConnectionId, DetachedSocket};
+use thalweg_runtime::{Actions, ConnectionId, DetachedSocket, Secure};
 
 use super::reply_memory::ReplyMemory;
 
@@ -38,6 +38,8 @@ pub struct Connections {
     runnable: VecDeque<ConnectionId>,
     /// Connections for the driver to close, each with whether to discard queued output.
     closes: Vec<(ConnectionId, bool)>,
+    /// Connections on which the driver is to start TLS.
+    secures: Vec<Secure>,
     /// Connections for the driver to reset.
     resets: Vec<ConnectionId>,
     /// Sockets of migrated connections that the driver is to attach when the turn ends.
@@ -60,6 +62,7 @@ impl Connections {
             touched: Vec::new(),
             runnable: VecDeque::new(),
             closes: Vec::new(),
+            secures: Vec::new(),
             resets: Vec::new(),
             to_attach: Vec::new(),
             attaching: VecDeque::new(),
@@ -111,6 +114,18 @@ impl Connections {
             return self.refuse(id, &why, true);
         }
         self.touch(id);
+    }
+
+    /// Starts the TLS handshake of an admitted connection, if its listener needs one.
+    pub fn start_tls(&mut self, id: ConnectionId) {
+        let open = self.map.get(&id).filter(|it| !it.draining && !it.closing);
+        if let Some(profile) = open.and_then(|it| it.access.security.as_ref()?.tls.clone()) {
+            let connection = id;
+            self.secures.push(Secure {
+                connection,
+                profile,
+            });
+        }
     }
 
     /// Queues a reply. Replies are sent in the order of their requests.
@@ -220,6 +235,14 @@ impl Connections {
         self.touch(id);
     }
 
+    /// Closes a connection after its outstanding replies. The caller has logged the reason.
+    pub fn close_rejected(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.map.get_mut(&id) {
+            connection.close_gracefully();
+            touch(&mut self.touched, id, connection);
+        }
+    }
+
     /// Logs a client error with rate limiting, since the connection stays open and may repeat it.
     pub fn warn_throttled(&mut self, id: ConnectionId, why: &dyn std::fmt::Display, now: Ticks) {
         if let Some(connection) = self.map.get(&id)
@@ -271,7 +294,7 @@ impl Connections {
             Timeout::Idle | Timeout::HalfClosed | Timeout::Linger | Timeout::ListenerClosed => {
                 thalweg_base::debug!(%peer, "closing the connection: {why}")
             }
-            Timeout::Handshake | Timeout::StalledSend => {
+            Timeout::Handshake | Timeout::Login | Timeout::StalledSend => {
                 thalweg_base::info!(%peer, "closing the connection: {why}");
             }
         }
@@ -387,6 +410,7 @@ impl Connections {
         for &id in &touched {
             self.send_ready(id, now, timers, actions);
         }
+        actions.secure.append(&mut self.secures);
         actions.close.append(&mut self.closes);
         actions.reset.append(&mut self.resets);
         actions.attach.append(&mut self.to_attach);
@@ -428,7 +452,7 @@ impl Connections {
         if !over || connection.in_flight() > 0 || connection.lingering.is_some() {
             return;
         }
-        if connection.rejected && !connection.eof {
+        if connection.rejected && !connection.eof && !connection.access.is_securing() {
             // While replies are queued the timeout of a stalled send applies, not this shorter one.
             if !connection.outbound.is_empty() {
                 return;

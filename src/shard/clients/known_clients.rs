@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use crate::connection::Connection;
 use crate::connection::client_library::{Activity, Library, MetadataScope};
 use crate::connection::view::ClientHints;
 use crate::message::{ClientIdentity, ClientUpdate, Message, Observation, RequestContext};
@@ -94,6 +95,11 @@ impl KnownClients {
     }
 }
 
+fn identity_of(connection: &Connection, client_id: &str) -> ClientIdentity {
+    let principal = &connection.access.principal;
+    ClientIdentity::new(connection.peer.ip(), principal, client_id)
+}
+
 impl Clients {
     /// Records a client observation from another shard.
     pub fn learn(&mut self, update: ClientUpdate, turn: &Turn) {
@@ -122,13 +128,16 @@ impl Clients {
             return;
         };
         let api = context.to.api;
+        if matches!(api, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
+            return;
+        }
         if !connection.view.is_identified() && api != ApiKey::ApiVersions {
             // kafkajs also skips ApiVersions, but connects per host and port. It never uses a
             // flexible version (KIP-482), which distinguishes it from a registered client with the
             // same address and client id.
             let is_flexible = context.to.is_flexible();
             let client_id = client_id.map_or("", |id| id);
-            let client = ClientIdentity::new(connection.peer.ip(), client_id);
+            let client = identity_of(connection, client_id);
             let known = self.known_clients.library_of(client);
             let library = known.filter(|_| is_flexible).unwrap_or_default();
             connection.view.identify(library, client_id);
@@ -158,7 +167,7 @@ impl Clients {
         };
         let hints = if connection.view.library().splits_connections() {
             let client_id = client_id.map_or("", |id| id);
-            let client = ClientIdentity::new(connection.peer.ip(), client_id);
+            let client = identity_of(connection, client_id);
             self.known_clients.hints_for(client, turn.now.ticks)
         } else {
             ClientHints::default()
@@ -183,10 +192,11 @@ impl Clients {
             return;
         };
         let library = connection.view.library();
-        if !library.splits_connections() {
+        // A client that has not logged in must not affect how others are served.
+        if !library.splits_connections() || !connection.access.is_authenticated {
             return;
         }
-        let client = ClientIdentity::new(connection.peer.ip(), client_id.map_or("", |id| id));
+        let client = identity_of(connection, client_id.map_or("", |id| id));
         let update = ClientUpdate {
             client,
             library,
@@ -211,7 +221,11 @@ mod tests {
     fn update(host: u8, number: usize, what: Observation) -> ClientUpdate {
         let address = IpAddr::from([127, 0, 0, host]);
         ClientUpdate {
-            client: ClientIdentity::new(address, &number.to_string()),
+            client: ClientIdentity::new(
+                address,
+                &thalweg_access::Principal::anonymous(),
+                &number.to_string(),
+            ),
             library: Library::of_software("kgo", "v1.16.1"),
             what,
         }

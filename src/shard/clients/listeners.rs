@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use crate::config::address::{Addresses, Listener};
+use crate::config::security::SecurityConfig;
 use crate::message::Message;
 use crate::turn::Turn;
 use thalweg_base::Ticks;
@@ -55,17 +56,17 @@ impl Listeners {
     }
 
     /// Logs the listeners that `after` adds and removes.
-    pub fn log_changes(&self, after: &[Listener]) {
+    pub fn log_changes(&self, after: &[Listener], security: &SecurityConfig) {
         let before = &self.addresses.listeners;
         let is_new = |listener: &&Listener| before.iter().all(|it| it.id != listener.id);
         for listener in after.iter().filter(is_new) {
             let (name, port) = (&listener.name, listener.port);
             for address in listener.bound.iter().map(|ip| SocketAddr::new(*ip, port)) {
                 thalweg_base::info!("listener {name} is open on {address}");
-                if !address.ip().is_loopback() {
+                if !address.ip().is_loopback() && !security.listeners.contains_key(name) {
                     thalweg_base::warn!(
-                        "{address} is reachable from other machines, and there is no \
-                         authentication yet"
+                        "{address} is reachable from other machines, and has no authentication; \
+                         'thalweg secure init' writes a configuration that has"
                     );
                 }
             }

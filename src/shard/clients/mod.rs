@@ -10,6 +10,7 @@ pub mod connections;
 pub mod early_clients;
 pub mod known_clients;
 pub mod listeners;
+pub mod login;
 pub mod migration;
 pub mod quotas;
 
@@ -19,14 +20,17 @@ mod rate_limiter;
 mod receive;
 mod reply_memory;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::config::ShardConfig;
 use crate::config::layout::Layout;
+use crate::config::security::SecurityConfig;
 use crate::connection::view::View;
 use crate::turn::Turn;
 use thalweg_admin::InForce;
+use thalweg_base::ByteCount;
 use thalweg_runtime::{BlockPool, ConnectionId};
 
 use admission::{acquire_quota, release_quota};
@@ -46,6 +50,11 @@ pub struct Clients {
     known_clients: KnownClients,
     pub routing: RoutingCounts,
     pub listeners: Listeners,
+    security: Arc<SecurityConfig>,
+    /// The connections that have not completed their login, oldest first.
+    unauthenticated: BTreeSet<ConnectionId>,
+    /// `socket.request.max.bytes`, which applies after the login.
+    frame_bytes_max: ByteCount,
     layout: Layout,
     pool: BlockPool,
     pub budget: Budget,
@@ -68,6 +77,9 @@ impl Clients {
             known_clients: KnownClients::default(),
             routing: RoutingCounts::default(),
             listeners: Listeners::new(config.addresses.clone()),
+            security: config.security.clone(),
+            unauthenticated: BTreeSet::new(),
+            frame_bytes_max: config.connections.frame_bytes_max,
             layout: config.layout,
             pool,
             budget: Budget::default(),
@@ -94,10 +106,12 @@ impl Clients {
             known.view = View::new(self.layout);
             let listener = known.listener;
             acquire_quota(id, peer.ip(), listener, turn);
+            self.begin_login(id, listener);
         }
     }
 
     pub fn closed(&mut self, id: ConnectionId, turn: &mut Turn) {
+        self.unauthenticated.remove(&id);
         let quota = self.connections.closed(id);
         release_quota(quota, turn);
     }

@@ -164,7 +164,7 @@ impl Clients {
         let Some(connection) = self.connections.get_mut(id) else {
             return;
         };
-        if connection.receiving {
+        if connection.receiving || connection.access.is_securing() {
             return;
         }
         if connection.lingering.is_some() && !connection.eof && !connection.closing {
@@ -243,7 +243,7 @@ fn may_decode(connection: &mut Connection, turn: u64, busy: bool) -> Decode {
         connection.turn_requests = 0;
         connection.turn_bytes = 0;
     }
-    if connection.slicing {
+    if connection.slicing || connection.access.throttled_until.is_some() {
         return Decode::Blocked;
     }
     let over = connection.in_flight() >= REQUESTS_PER_CONNECTION_MAX;
@@ -264,7 +264,10 @@ fn invalid_length(length: i32, max: ByteCount) -> String {
         b"GET " | b"POST" | b"HEAD" | b"PUT " => {
             " (an HTTP request; this port speaks the Kafka protocol)"
         }
-        [0x16, 0x03, ..] => " (a TLS handshake; this port speaks the Kafka protocol without TLS)",
+        [0x16, 0x03, ..] => {
+            " (a TLS handshake; this port speaks the Kafka protocol without TLS: set \
+             security.protocol=PLAINTEXT or SASL_PLAINTEXT in the client)"
+        }
         _ if length > 0 => return format!("a request of {length} bytes; the limit is {max}"),
         _ => "",
     };

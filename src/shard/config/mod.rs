@@ -10,6 +10,7 @@ pub mod awaited;
 pub mod cluster;
 pub mod groups;
 pub mod layout;
+pub mod security;
 
 pub mod manifest;
 
@@ -31,6 +32,7 @@ use thalweg_txn::TxnConfig;
 use address::Addresses;
 use cluster::ClusterConfig;
 use layout::Layout;
+use security::SecurityConfig;
 
 /// The default data directory, as used in simulations.
 const LOG_DIR: &str = "thalweg-data";
@@ -68,6 +70,7 @@ pub struct ShardConfig {
     pub request_memory: ByteCount,
     /// The cluster configuration, or `None` on a standalone node.
     pub cluster: Option<Arc<ClusterConfig>>,
+    pub security: Arc<SecurityConfig>,
 }
 
 /// Broker-wide settings that apply where a request does not say otherwise.
@@ -151,6 +154,7 @@ impl ShardConfig {
             shares: ShareConfig::default(),
             request_memory: REQUEST_MEMORY_BYTES,
             cluster: None,
+            security: Arc::default(),
         }
     }
 

@@ -91,6 +91,11 @@ impl Inbound {
         inbound
     }
 
+    /// Sets the limit for the next frames of a client.
+    pub fn set_max(&mut self, max: ByteCount) {
+        (self.max, self.other_max) = (max, max.min(FRAME_BYTES_MAX_BUT_PRODUCE));
+    }
+
     /// Sets the limit for the next frames of another node.
     pub fn set_peer_max(&mut self, max: ByteCount) {
         assert!(max <= FRAME_BYTES_MAX, "no block holds a frame of {max:?}");

@@ -7,6 +7,7 @@
 //!
 //! Start reading at `Connection`, then `inbound`.
 
+pub mod access;
 pub mod client_library;
 pub mod inbound;
 pub mod request_memory;
@@ -26,6 +27,7 @@ use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT};
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_runtime::ListenerId;
 
+use access::ConnectionAccess;
 use inbound::Inbound;
 use outbound::Outbound;
 use request_memory::PartialFrameId;
@@ -42,6 +44,7 @@ pub struct Connection {
     pub listener: ListenerId,
     /// The advertised address: what Metadata and FindCoordinator tell this client to connect to.
     pub endpoint: Endpoint,
+    pub access: ConnectionAccess,
     pub inbound: Inbound,
     pub slots: Slots,
     pub outbound: Outbound,
@@ -143,6 +146,8 @@ pub struct Lingering {
 pub enum Timeout {
     /// No complete request has arrived since the client connected (`HANDSHAKE_WAIT`).
     Handshake,
+    /// The client has not completed TLS and SASL since it connected (`HANDSHAKE_WAIT`).
+    Login,
     /// No request, and no reply outstanding (`connections.max.idle.ms`).
     Idle,
     /// The peer does not read its replies (`STALLED_SEND_WAIT`).
@@ -166,6 +171,7 @@ impl Connection {
             peer,
             listener,
             endpoint,
+            access: ConnectionAccess::new(None),
             inbound: Inbound::new(frame_bytes_max),
             slots: Slots::default(),
             outbound: Outbound::default(),
@@ -199,6 +205,11 @@ impl Connection {
         }
     }
 
+    /// Returns the client's address, an IPv4-mapped one as IPv4.
+    pub fn host(&self) -> IpAddr {
+        self.peer.ip().to_canonical()
+    }
+
     /// Stops reading requests, and closes the connection no later than `at`.
     pub fn drain_until(&mut self, at: Ticks) {
         self.close_gracefully();
@@ -209,6 +220,8 @@ impl Connection {
     pub fn migrated(mut self, now: Ticks, held: usize) -> Self {
         assert!(self.is_idle(), "it migrated with replies outstanding");
         self.steering.migrated(now);
+        // The versions of the cache are per shard.
+        self.access.cache = None;
         self.migrate_to = None;
         self.detaching = false;
         self.receiving = false;
@@ -307,7 +320,12 @@ impl Connection {
             };
         }
         let (limit, why): ((Ticks, Span), Timeout) = match self.outbound.waiting_since() {
+            _ if !self.access.is_authenticated && self.quota.is_some() => {
+                ((self.opened, HANDSHAKE_WAIT), Timeout::Login)
+            }
             Some(since) => ((since, STALLED_SEND_WAIT), Timeout::StalledSend),
+            // The client waits as it was instructed to, which is not idleness.
+            None if self.access.throttled_until.is_some() => return Ok(now + HANDSHAKE_WAIT),
             // The broker is not reading, for admission or memory, so the client is not at fault.
             // But a disconnect would go unnoticed while a fetch waits, possibly for days.
             None if !self.receiving && !self.eof => match (self.last_active, idle) {
@@ -340,6 +358,7 @@ impl std::fmt::Display for Timeout {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Handshake => "no complete request since it connected",
+            Self::Login => "it has not completed its login in time",
             Self::Idle => "idle",
             Self::StalledSend => "it does not read its replies",
             Self::HalfClosed => "its peer sends nothing more, and its reply takes too long",

@@ -8,6 +8,11 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(u64);
 
+impl Slot {
+    pub const FIRST: Self = Self(0);
+    pub const LAST: Self = Self(u64::MAX);
+}
+
 /// The requests in flight of one connection, oldest first. Their replies may be ready in any order
 /// and are sent in the order of the slots.
 #[derive(Debug, Default)]

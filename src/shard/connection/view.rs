@@ -13,6 +13,8 @@ pub struct View {
     layout: Layout,
     /// The client library, or `None` before the first request.
     library: Option<Library>,
+    /// Whether `library` is only a guess from the client id, made before the login.
+    is_guessed: bool,
     /// Whether the client id identifies a producer or consumer.
     is_worker_by_id: bool,
     activity: Activity,
@@ -34,6 +36,7 @@ impl View {
         Self {
             layout,
             library: None,
+            is_guessed: false,
             is_worker_by_id: false,
             activity: Activity::None,
             has_listed: false,
@@ -45,9 +48,16 @@ impl View {
         self.library.is_some()
     }
 
+    /// Sets the client library until the next `identify`. Java starts its SASL login with an
+    /// ApiVersions that has no software name, and sends another one afterwards.
+    pub fn guess(&mut self, library: Library, client_id: &str) {
+        self.identify(library, client_id);
+        self.is_guessed = true;
+    }
+
     /// Sets the client library. Only the first call has an effect.
     pub fn identify(&mut self, library: Library, client_id: &str) {
-        if self.library.is_none() {
+        if std::mem::take(&mut self.is_guessed) || self.library.is_none() {
             self.library = Some(library);
             self.is_worker_by_id = library.is_worker_by_id(client_id);
         }

@@ -16,6 +16,7 @@ pub mod topic_configs;
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::config::ShardConfig;
+use thalweg_access::AccessState;
 use thalweg_admin::InForce;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_cluster::timeouts::Timeouts;
@@ -50,6 +51,8 @@ pub struct MetadataCopy {
     pub log_reports: LogReports,
     /// The controller's timeouts, while this node leads the quorum.
     pub timeouts: Timeouts,
+    /// What `access` returns while there is no metadata: no user and no ACL.
+    no_access: AccessState,
 }
 
 /// The metadata changes that this shard has not fully applied.
@@ -79,11 +82,18 @@ impl MetadataCopy {
             quorum: QuorumStatus::default(),
             log_reports: LogReports::default(),
             timeouts: Timeouts::default(),
+            no_access: AccessState::default(),
         }
     }
 
     pub fn known(&self) -> Option<&Metadata> {
         self.known.as_ref()
+    }
+
+    /// Returns the users, ACLs and client quotas.
+    #[inline]
+    pub fn access(&self) -> &AccessState {
+        self.known().map_or(&self.no_access, Metadata::access)
     }
 
     /// Returns the version of the metadata after all queued changes are applied.

@@ -219,7 +219,7 @@ const REFUSED: &[Refused<'_>] = &[
     (
         "1000",
         &[("listener.name.plaintext.ssl.client.auth", SET, Some("none"))],
-        "has no effect on this broker",
+        "reloaded automatically",
     ),
     (
         "",

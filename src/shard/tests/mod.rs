@@ -29,6 +29,7 @@ mod produce;
 mod records;
 mod relaxed;
 mod retention;
+mod security;
 mod sessions;
 mod sessions_random;
 mod share_lag;

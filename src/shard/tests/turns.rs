@@ -51,6 +51,7 @@ impl TurnDriver {
                 pool: pool.clone(),
                 now,
                 seed: 7,
+                secret_seed: [7; 32],
                 progress: &|_, _| {},
             };
             Shard::open(boot, config(1)).expect("it boots")

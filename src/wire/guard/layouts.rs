@@ -77,9 +77,41 @@ fn of_newer_groups(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::DescribeShareGroupOffsets => &DESCRIBE_SHARE_GROUP_OFFSETS,
         ApiKey::AlterShareGroupOffsets => &ALTER_SHARE_GROUP_OFFSETS,
         ApiKey::DeleteShareGroupOffsets => &DELETE_SHARE_GROUP_OFFSETS,
+        other => return of_security(other),
+    })
+}
+
+/// Returns the layout of a request that changes quotas or credentials, or uses delegation tokens.
+fn of_security(key: ApiKey) -> Option<&'static Shape> {
+    Some(match key {
+        ApiKey::AlterClientQuotas => &ALTER_CLIENT_QUOTAS,
+        ApiKey::AlterUserScramCredentials => &ALTER_USER_SCRAM_CREDENTIALS,
+        ApiKey::CreateDelegationToken => &CREATE_DELEGATION_TOKEN,
+        ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => &ALTER_DELEGATION_TOKEN,
+        ApiKey::DescribeDelegationToken => &DESCRIBE_DELEGATION_TOKEN,
         _ => return None,
     })
 }
+
+static ALTER_CLIENT_QUOTAS: Shape = shape(&[list(&QUOTA_ENTRY), BOOL]);
+static QUOTA_ENTRY: Shape = shape(&[list(&QUOTA_ENTITY), list(&QUOTA_OPERATION)]);
+static QUOTA_ENTITY: Shape = shape(&[TEXT, TEXT.or_null()]);
+static QUOTA_OPERATION: Shape = shape(&[TEXT, I64, BOOL]);
+
+static ALTER_USER_SCRAM_CREDENTIALS: Shape =
+    shape(&[list(&SCRAM_DELETION), list(&SCRAM_UPSERTION)]);
+static SCRAM_DELETION: Shape = shape(&[TEXT, I8]);
+static SCRAM_UPSERTION: Shape = shape(&[TEXT, I8, I32, BYTES, BYTES]);
+
+static CREATE_DELEGATION_TOKEN: Shape = shape(&[
+    TEXT.or_null().since(3),
+    TEXT.or_null().since(3),
+    list(&TOKEN_PRINCIPAL),
+    I64,
+]);
+static ALTER_DELEGATION_TOKEN: Shape = shape(&[BYTES, I64]);
+static DESCRIBE_DELEGATION_TOKEN: Shape = shape(&[list(&TOKEN_PRINCIPAL).or_null()]);
+static TOKEN_PRINCIPAL: Shape = shape(&[TEXT, TEXT]);
 
 static PRODUCE: Shape = shape(&[TEXT.or_null(), I16, I32, list(&PRODUCE_TOPIC)]);
 static PRODUCE_TOPIC: Shape = shape(&[TEXT.until(12), UUID.since(13), list(&PRODUCE_PARTITION)]);

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use crate::api::error::ApiError;
 use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
+use crate::metadata::MetadataCopy;
+use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
 use thalweg_base::{IdMap, ShardId, Ticks};
-use thalweg_cluster::Uuid;
+use thalweg_cluster::{Topic, Uuid};
 use thalweg_journal::StreamId;
 use thalweg_log::Isolation;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
 
 use super::sessions::{Session, SessionId, SessionTopic};
@@ -23,6 +26,12 @@ pub struct FetchCall {
     pub isolation: Isolation,
     /// Whether followers serve this fetch too (`DEBUGGING_REPLICA_ID`). Ignored in a session.
     pub any_replica: bool,
+    /// The topics that the client may read. Each is checked whenever a partition is added.
+    pub permissions: Permissions,
+    /// The index in `topics` of the topic that was last found readable in this turn.
+    pub readable: Option<usize>,
+    /// Whether the client's quota is used up, so that the response has no records.
+    pub is_throttled: bool,
     pub bytes_max: usize,
     pub bytes_min: usize,
     pub(super) deadline: Ticks,
@@ -127,6 +136,30 @@ impl FetchCall {
     /// Returns the number of partitions that the fetch covers.
     pub fn part_count(&self) -> usize {
         self.requested.max(self.parts.len())
+    }
+
+    /// Finds one of `topics`. The permission is checked before the existence of a named topic.
+    pub(super) fn find_topic<'a>(
+        &mut self,
+        metadata: &'a MetadataCopy,
+        topic: usize,
+    ) -> Result<&'a Arc<Topic>, ApiError> {
+        let (name, id) = &self.topics[topic];
+        let found = metadata.find_topic(name, *id);
+        if self.permissions == Permissions::Everything || self.readable == Some(topic) {
+            return found;
+        }
+        let name = match &found {
+            Ok(found) => &*found.name,
+            Err(_) if id.is_nil() || self.permissions == Permissions::Nothing => name,
+            Err(_) => return found,
+        };
+        let acls = &metadata.access().acls;
+        if !self.permissions.allow(acls, Operation::Read.on_topic(name)) {
+            return Err(ApiError::code_only(ErrorCode::TopicAuthorizationFailed));
+        }
+        self.readable = Some(topic);
+        found
     }
 
     /// Returns the fetch's state for one owning shard, creating it if needed.

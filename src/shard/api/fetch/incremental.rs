@@ -13,6 +13,7 @@ use crate::message::{FetchPart, Message, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use crate::turn::Turn;
+use thalweg_access::acl::Operation;
 use thalweg_base::limits::{
     FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK, TOPIC_NAME_BYTES_MAX,
 };
@@ -20,6 +21,7 @@ use thalweg_base::{ByteCount, ShardId};
 use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_log::{FetchParams, Offset};
+use thalweg_runtime::ConnectionId;
 use thalweg_wire::messages::fetch_request::FetchPartition;
 use thalweg_wire::messages::{FetchRequest, TopicName};
 use thalweg_wire::{ErrorCode, StrBytes};
@@ -44,9 +46,14 @@ impl Shard {
     ) -> Result<Option<SessionCursor>, ErrorCode> {
         let id = SessionId(request.session_id);
         let by_id = context.to.version >= IDS_SINCE;
+        let connection = self.clients.connections.get(context.connection);
+        let connection = connection.ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let session = self.requests.sessions.get(id);
+        // Another client's session must look like one that does not exist.
+        let is_callers = session.is_some_and(|session| session.belongs_to(connection));
         match request.session_epoch {
             FINAL_EPOCH | INITIAL_EPOCH => {
-                if id.0 != 0 {
+                if is_callers {
                     self.end_session(id);
                 }
                 if request.session_epoch == FINAL_EPOCH {
@@ -61,7 +68,7 @@ impl Shard {
                 {
                     return Ok(None);
                 }
-                let cursor = self.create_fetch_session(by_id, request);
+                let cursor = self.create_fetch_session(context.connection, by_id, request);
                 let pieces = request.topics.len() + partition_count(request);
                 if cursor.is_some() && pieces > FETCH_PARTITIONS_PER_TURN_MAX {
                     // Count the routing here: no owner is contacted until the whole request is
@@ -70,7 +77,10 @@ impl Shard {
                 }
                 Ok(cursor)
             }
-            epoch => self.resume_session(id, epoch, by_id, request).map(Some),
+            _ if !is_callers => Err(ErrorCode::FetchSessionIdNotFound),
+            epoch => self
+                .resume_session(context.connection, (id, epoch), by_id, request)
+                .map(Some),
         }
     }
 
@@ -78,6 +88,7 @@ impl Shard {
     /// sessionless.
     fn create_fetch_session(
         &mut self,
+        client: ConnectionId,
         by_id: bool,
         request: &FetchRequest,
     ) -> Option<SessionCursor> {
@@ -95,6 +106,10 @@ impl Shard {
             .sessions
             .open(id, by_id, size, self.turn.now.ticks);
         let is_created = session.is_some();
+        if let Some((session, client)) = session.zip(self.clients.connections.get(client)) {
+            session.client = Some((client.access.principal.clone(), client.host()));
+            session.access_version = self.access.version;
+        }
         if let Some((id, session)) = ended {
             self.unwatch_session(id, &session);
         }
@@ -103,14 +118,24 @@ impl Shard {
 
     fn resume_session(
         &mut self,
-        id: SessionId,
-        epoch: i32,
+        client: ConnectionId,
+        (id, epoch): (SessionId, i32),
         by_id: bool,
         request: &FetchRequest,
     ) -> Result<SessionCursor, ErrorCode> {
-        self.requests
-            .sessions
-            .resume(id, epoch, by_id, self.turn.now.ticks)?;
+        let now = self.turn.now.ticks;
+        let session = self.requests.sessions.resume(id, epoch, by_id, now)?;
+        // An unchanged partition is not read again, so it would never report a revoked permission.
+        if std::mem::replace(&mut session.access_version, self.access.version)
+            != self.access.version
+        {
+            let (permissions, metadata) = (self.clients.permissions(client), &self.metadata);
+            session.touch_topics(|topic| {
+                let found = metadata.find_topic(&topic.name, topic.id);
+                let acls = &metadata.access().acls;
+                found.is_ok_and(|it| !permissions.allow(acls, Operation::Read.on_topic(&it.name)))
+            });
+        }
         if has_long_names(request) {
             self.end_session(id);
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -245,9 +270,7 @@ fn owners_of(metadata: &MetadataCopy, request: &FetchRequest) -> impl Iterator<I
 /// Kafka.
 fn new_session_id(sessions: &Sessions, turn: &mut Turn) -> SessionId {
     loop {
-        let mut bytes = [0; 4];
-        turn.random.fill(&mut bytes);
-        let id = SessionId(i32::from_be_bytes(bytes) & i32::MAX);
+        let id = SessionId(i32::from_be_bytes(turn.secrets.bytes()) & i32::MAX);
         if id.0 != 0 && !sessions.is_open(id) {
             return id;
         }
@@ -323,8 +346,8 @@ impl FetchCall {
             });
         }
         let version = self.context.to.version;
-        let found = metadata
-            .find_topic(&part.topic.name, part.topic.id)
+        let found = self
+            .find_topic(metadata, topic)
             .and_then(|topic| metadata.readable_partition(topic, part.index, version, false));
         match found {
             Ok(location) => {

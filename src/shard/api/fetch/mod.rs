@@ -27,6 +27,7 @@ use crate::message::{FetchedPart, Message, PartIndex, RequestContext, ShardFetch
 use crate::metadata::MetadataCopy;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
+use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::{
     FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK,
     WAITING_PARTITIONS_MAX,
@@ -59,7 +60,9 @@ impl Shard {
             Err(error) => return self.fail_fetch(context, error),
         };
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
-        let wait = Span::millis(wait);
+        let allowance = self.fetch_allowance(context.connection);
+        let is_throttled = allowance == Some(0);
+        let wait = Span::millis(if is_throttled { 0 } else { wait });
         let positive = |count: i32| usize::try_from(count).unwrap_or(0);
         let requested = partition_count(&request);
         let is_incremental = session.as_ref().is_some_and(|cursor| !cursor.full);
@@ -67,7 +70,11 @@ impl Shard {
             context,
             isolation: isolation(request.isolation_level),
             any_replica: request.replica_id.0 == DEBUGGING_REPLICA_ID,
+            permissions: self.fetch_permissions(context.connection, &request),
+            readable: None,
+            is_throttled,
             bytes_max: positive(request.max_bytes)
+                .min(allowance.unwrap_or(usize::MAX))
                 .min(self.config.defaults.fetch_bytes_max.as_usize()),
             bytes_min: positive(request.min_bytes),
             deadline: self.turn.now.ticks + wait,
@@ -92,6 +99,22 @@ impl Shard {
             return self.continue_fetch_reply(ReplyBuilder::of(call));
         }
         self.start_fetch(call, may_wait);
+    }
+
+    /// Returns what a fetch may read. One that claims to be a replica's needs ClusterAction instead
+    /// of Read, as in Kafka.
+    fn fetch_permissions(&self, id: ConnectionId, request: &FetchRequest) -> Permissions {
+        if self.config.security.authorizer.is_none() {
+            return Permissions::Everything;
+        }
+        let visible = self.view().visibility(id);
+        match is_from_replica(request) {
+            false => visible.permissions.clone(),
+            true if visible.allows(Operation::ClusterAction.on_cluster()) => {
+                Permissions::Everything
+            }
+            true => Permissions::Nothing,
+        }
     }
 
     /// Registers the fetch as in flight and sends the first read to each owning shard.
@@ -348,6 +371,11 @@ impl Shard {
         let frame = fetch_reply::encode(context.to, reply::error_reply(error));
         self.send_reply(context, frame);
     }
+}
+
+/// Returns whether a fetch has the id of a broker. From version 15 on, that is a tagged field.
+pub fn is_from_replica(request: &FetchRequest) -> bool {
+    request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0
 }
 
 impl MetadataCopy {

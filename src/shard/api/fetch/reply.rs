@@ -27,7 +27,7 @@ pub struct ReplyBuilder {
     committed: bool,
     /// Record bytes that still fit into the response.
     left: usize,
-    /// Whether the response has no records yet.
+    /// Whether the next batch is sent whatever its size, because it is the first.
     first: bool,
     topics: Vec<TopicReply>,
     /// The partitions still to be added, with their indexes in the fetch.
@@ -58,7 +58,7 @@ impl ReplyBuilder {
             reserved: call.reserved,
             committed: call.isolation == Isolation::ReadCommitted,
             left: call.bytes_max,
-            first: true,
+            first: !call.is_throttled,
             topics: call.topics.into_iter().map(topic).collect(),
             parts: call.parts.into_iter().enumerate(),
             session: call.session,

@@ -5,9 +5,12 @@
 //! owners watch the others, and a request does not touch them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::connection::Connection;
 use crate::timers::Token;
+use thalweg_access::Principal;
 use thalweg_base::limits::{
     FETCH_SESSION_IDLE, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
 };
@@ -73,6 +76,10 @@ pub struct Session {
     pub next_epoch: i32,
     /// Whether the session's requests identify topics by id.
     pub by_id: bool,
+    /// The principal and address of the client that created the session. No other may use it.
+    pub client: Option<(Principal, IpAddr)>,
+    /// `AccessControl::version` when the session's topics were last authorized.
+    pub access_version: u64,
     created: Ticks,
     last_used: Ticks,
     /// The session's in-flight fetches.
@@ -96,6 +103,8 @@ impl Session {
         Self {
             next_epoch: 1,
             by_id,
+            client: None,
+            access_version: 0,
             created: now,
             last_used: now,
             calls: Vec::new(),
@@ -107,6 +116,20 @@ impl Session {
             read_queue: BTreeMap::new(),
             next_key: 0,
         }
+    }
+
+    /// Returns whether the client of `connection` has created this session.
+    pub fn belongs_to(&self, connection: &Connection) -> bool {
+        self.client.as_ref().is_some_and(|(principal, host)| {
+            *principal == connection.access.principal && *host == connection.host()
+        })
+    }
+
+    /// Queues all partitions of the selected topics for the next fetch.
+    pub fn touch_topics(&mut self, is_selected: impl Fn(&SessionTopic) -> bool) {
+        let topics = self.by_name.iter().filter(|(topic, _)| is_selected(topic));
+        let parts: Vec<PartId> = topics.flat_map(|(_, it)| it.values().copied()).collect();
+        parts.into_iter().for_each(|part| self.touch(part));
     }
 
     /// Reserves capacity for `size` partitions, which are added over several turns. Growing a hash

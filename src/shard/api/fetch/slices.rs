@@ -148,6 +148,7 @@ impl Shard {
     /// # Errors
     /// See `read_into_session`.
     pub(super) fn add_partitions(&mut self, call: &mut FetchCall) -> Result<(), ErrorCode> {
+        call.readable = None;
         match call.session {
             None => call.read_parts(&self.metadata, self.turn.now.ticks),
             Some(_) if !call.unread.is_empty() => self.read_into_session(call)?,
@@ -221,9 +222,8 @@ impl FetchCall {
     /// Adds a partition of the last topic.
     fn add_part(&mut self, metadata: &MetadataCopy, partition: &FetchPartition) {
         let topic = self.topics.len() - 1;
-        let (name, id) = &self.topics[topic];
         let version = self.context.to.version;
-        let found = metadata.find_topic(name, *id).and_then(|found| {
+        let found = self.find_topic(metadata, topic).and_then(|found| {
             metadata.readable_partition(found, partition.partition, version, self.any_replica)
         });
         let place = PartIndex(self.parts.len() as u32);

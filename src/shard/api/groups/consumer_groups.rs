@@ -5,12 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api::fields::GROUP_OPERATIONS;
-use crate::clients::Clients;
 use crate::message::RequestContext;
+use crate::view::BrokerView;
+use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::Quoted;
 use thalweg_cluster::Uuid;
 use thalweg_groups::request::{self, ConsumerHeartbeat, DescribedConsumer};
-use thalweg_groups::topics::Partitions;
+use thalweg_groups::topics::{Partitions, TopicFilter};
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
 use thalweg_wire::messages::consumer_group_describe_response as described;
 use thalweg_wire::messages::consumer_group_heartbeat_response as heartbeat;
@@ -29,7 +30,7 @@ const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 pub(super) fn consumer_group_heartbeat(
-    clients: &Clients,
+    view: &BrokerView<'_>,
     context: RequestContext,
     request: ConsumerGroupHeartbeatRequest,
     client_id: Option<StrBytes>,
@@ -51,10 +52,11 @@ pub(super) fn consumer_group_heartbeat(
         instance: owned_or_null(request.instance_id.as_ref()),
         rack: owned_or_null(request.rack_id.as_ref()),
         client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
-        client_host: clients.client_host(context.connection),
+        client_host: view.clients.client_host(context.connection),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         topics,
         pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
+        visible: describable_topics(view, context),
         assignor: owned_or_null(request.server_assignor.as_ref()),
         owned: owned_partitions,
         names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
@@ -63,6 +65,16 @@ pub(super) fn consumer_group_heartbeat(
         ReplyKind::ConsumerHeartbeat,
         vec![GroupRequest::Beat(Box::new(routed))],
     )
+}
+
+/// Returns the topics that a regular expression of this client may match.
+fn describable_topics(view: &BrokerView<'_>, context: RequestContext) -> TopicFilter {
+    let permissions = view.clients.permissions(context.connection).clone();
+    if permissions == Permissions::Everything {
+        return TopicFilter::default();
+    }
+    let acls = view.metadata.access().acls.clone();
+    TopicFilter::new(move |name| permissions.allow(&acls, Operation::Describe.on_topic(name)))
 }
 
 pub(super) fn consumer_group_describe(request: ConsumerGroupDescribeRequest) -> Converted {

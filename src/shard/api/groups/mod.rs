@@ -114,7 +114,7 @@ impl Shard {
             Request::OffsetFetch(request) => offset_fetch::offset_fetch(metadata, context, request),
             Request::DescribeGroups(request) => describe::describe_groups(request),
             Request::ConsumerGroupHeartbeat(request) => {
-                consumer_groups::consumer_group_heartbeat(clients, context, request, client_id)
+                consumer_groups::consumer_group_heartbeat(&self.view(), context, request, client_id)
             }
             Request::ConsumerGroupDescribe(request) => {
                 consumer_groups::consumer_group_describe(request)
@@ -233,7 +233,8 @@ impl Shard {
                 consumer_groups::describe_reply(to, groups, responses)
             }
             ReplyKind::StreamsHeartbeat => {
-                let responses = responses.map(|response| self.with_internal_topics(response));
+                let client = call.context.connection;
+                let responses = responses.map(|it| self.with_internal_topics(client, it));
                 streams_groups::heartbeat_reply(to, responses)
             }
             ReplyKind::DescribeStreams(groups) => {

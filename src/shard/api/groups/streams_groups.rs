@@ -21,6 +21,7 @@ use thalweg_groups::streams::topology::{
     Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology,
 };
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
+use thalweg_runtime::ConnectionId;
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::streams::{
@@ -92,12 +93,20 @@ impl Shard {
 
     /// Starts creating a streams group's missing internal topics. Validation failures are added to
     /// the response status; success shows in later heartbeats.
-    pub(super) fn with_internal_topics(&mut self, mut response: GroupResponse) -> GroupResponse {
+    pub(super) fn with_internal_topics(
+        &mut self,
+        client: ConnectionId,
+        mut response: GroupResponse,
+    ) -> GroupResponse {
         let GroupResponse::StreamsBeaten(Ok(result)) = &mut response else {
             return response;
         };
         let (mut commands, mut failures) = (Vec::new(), Vec::new());
         for topic in std::mem::take(&mut result.missing) {
+            if !self.view().visibility(client).may_create_topic(&topic.name) {
+                failures.push(format!("{} (an ACL must allow Create on it)", topic.name));
+                continue;
+            }
             let id = self.turn.new_topic_id();
             match create_topic_command(&self.view(), &creatable(&topic), id) {
                 Ok((command, _)) => commands.push(command),

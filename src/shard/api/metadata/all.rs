@@ -11,10 +11,12 @@ use std::vec;
 
 use bytes::Bytes;
 
+use crate::api::authorize::Visibility;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::turn::Progress;
 use crate::view::BrokerView;
+use thalweg_access::acl::Permissions;
 use thalweg_base::limits::METADATA_ENTRIES_PER_TURN_MAX;
 use thalweg_cluster::{Metadata, Topic};
 use thalweg_wire::WireError;
@@ -38,7 +40,7 @@ impl FullReplies {
 #[derive(Debug)]
 pub enum Entry {
     Topic(Arc<Topic>),
-    /// The error entry for a topic that does not exist.
+    /// The error entry for a topic that does not exist or is denied.
     Unknown(Box<MetadataResponseTopic>),
 }
 
@@ -58,6 +60,8 @@ struct FullReply {
     /// The cache key, if this is an all-topics response that other requests can share.
     key: Option<ReplyKey>,
     options: ResponseOptions,
+    /// The permissions from which `authorized_operations` are computed.
+    permissions: Permissions,
     /// The requests that get this reply; never empty.
     contexts: Vec<RequestContext>,
     topics: vec::IntoIter<Entry>,
@@ -72,6 +76,17 @@ impl Shard {
         context: RequestContext,
         options: ResponseOptions,
     ) {
+        let visible = self.view().visibility(context.connection);
+        if *visible.permissions != Permissions::Everything {
+            let all = self.metadata.known().into_iter().flat_map(Metadata::topics);
+            let shown = all.filter(|topic| visible.describes_topic(&topic.name));
+            let shown: Vec<Entry> = shown.cloned().map(Entry::Topic).collect();
+            // Shared replies have all topics, with the operations of an unrestricted client.
+            let has_all = Some(shown.len()) == self.metadata.known().map(Metadata::topic_count);
+            if !has_all || options.topic_operations || options.cluster_operations {
+                return self.respond_in_slices(context, shown, options, None);
+            }
+        }
         let state_version = metadata_state_version(&self.view());
         let endpoint = self.view().endpoint(context.connection);
         let key = ReplyKey::new(context.to, &endpoint, options);
@@ -109,6 +124,7 @@ impl Shard {
             state_version: metadata_state_version(&self.view()),
             key,
             options,
+            permissions: self.clients.permissions(context.connection).clone(),
             contexts: vec![context],
             topics: topics.into_iter(),
             at: None,
@@ -184,9 +200,15 @@ impl FullReply {
                 return Ok(Progress::Partial);
             }
             let Some((topic, first)) = self.at.take() else {
+                let visible = Visibility {
+                    permissions: &self.permissions,
+                    metadata: view.metadata,
+                };
                 let (head, topic) = match self.topics.next() {
                     None => return Ok(Progress::Complete),
-                    Some(Entry::Topic(topic)) => (topic_head(&topic, self.options), Some(topic)),
+                    Some(Entry::Topic(topic)) => {
+                        (topic_head(&topic, self.options, visible), Some(topic))
+                    }
                     Some(Entry::Unknown(response)) => (*response, None),
                 };
                 let partitions = topic.as_ref().map_or(0, |topic| topic.partition_count());

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::fields::TOPIC_OPERATIONS;
+use crate::api::authorize::Visibility;
 use crate::message::RequestContext;
-use crate::metadata::MetadataCopy;
 use crate::view::BrokerView;
+use thalweg_access::acl::ResourceType;
 use thalweg_base::limits::DESCRIBED_PARTITIONS_MAX;
 use thalweg_cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
 use thalweg_wire::codes::UNCLEAN_CANDIDATE;
@@ -26,7 +26,8 @@ pub fn describe_topic_partitions(
     if !has_valid_cursor(&request) {
         return refuse_cursor(request);
     }
-    let names = names_from(view.metadata, &request);
+    let visible = view.visibility(context.connection);
+    let names = names_from(visible, &request);
     let sees_shards = view.sees_shards(context.connection);
     let mut response = DescribeTopicPartitionsResponse::default();
     let limit = request.response_partition_limit;
@@ -49,7 +50,7 @@ pub fn describe_topic_partitions(
             remaining,
             sees_shards,
         };
-        let (topic, next) = topic_page(view, &name, page);
+        let (topic, next) = topic_page(view, visible, &name, page);
         // Unknown topics count as well, because a request may name very many.
         remaining -= topic.partitions.len().clamp(1, remaining);
         response.topics.push(topic);
@@ -71,17 +72,18 @@ fn refuse_cursor(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartit
     DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
 }
 
-/// Returns the names of the requested topics, or of all topics, starting at the cursor.
-fn names_from(metadata: &MetadataCopy, request: &DescribeTopicPartitionsRequest) -> Vec<String> {
+/// Returns the names of the requested topics, or of all visible topics, starting at the cursor.
+fn names_from(visible: Visibility<'_>, request: &DescribeTopicPartitionsRequest) -> Vec<String> {
     let from = request
         .cursor
         .as_ref()
         .map_or("", |cursor: &From| cursor.topic_name.as_str());
     if request.topics.is_empty() {
-        let topics = metadata
+        let topics = (visible.metadata)
             .known()
             .into_iter()
             .flat_map(|known| known.topics_from(from));
+        let topics = topics.filter(|topic| visible.describes_topic(&topic.name));
         let topics = topics.take(DESCRIBED_PARTITIONS_MAX + 1);
         return topics.map(|topic| topic.name.to_string()).collect();
     }
@@ -93,13 +95,18 @@ fn names_from(metadata: &MetadataCopy, request: &DescribeTopicPartitionsRequest)
 /// Returns one page of a topic, and the first partition of the next page.
 fn topic_page(
     view: &BrokerView<'_>,
+    visible: Visibility<'_>,
     name: &str,
     page: Page,
 ) -> (DescribeTopicPartitionsResponseTopic, Option<u32>) {
     let text = TopicName(StrBytes::from_string(name.to_owned()));
-    let response = DescribeTopicPartitionsResponseTopic::default()
-        .with_name(Some(text.clone()))
-        .with_topic_authorized_operations(TOPIC_OPERATIONS);
+    let response = DescribeTopicPartitionsResponseTopic::default().with_name(Some(text.clone()));
+    if !visible.describes_topic(name) {
+        let code = ErrorCode::TopicAuthorizationFailed.code();
+        return (response.with_error_code(code), None);
+    }
+    let operations = visible.operations(ResourceType::Topic, name);
+    let response = response.with_topic_authorized_operations(operations);
     if check_topic_name(name).is_err() {
         let code = ErrorCode::InvalidTopicException.code();
         return (response.with_error_code(code), None);

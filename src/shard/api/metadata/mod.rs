@@ -14,14 +14,16 @@ pub use describe_quorum::describe_quorum;
 pub use describe_topic_partitions::describe_topic_partitions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
-use crate::api::fields::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::view::BrokerView;
+use thalweg_access::acl::{CLUSTER_NAME, ResourceType};
 use thalweg_base::limits::{CREATED_TOPICS_MAX, METADATA_ENTRIES_PER_TURN_MAX};
 use thalweg_cluster::{
     INTERNAL_TOPICS, Metadata, PartitionLocation, Refusal, Topic, Uuid, check_topic_name,
@@ -66,6 +68,8 @@ pub struct ResponseOptions {
     is_rdkafka_producer: bool,
     /// `Workaround::OmitItselfIfLeftOut` applies.
     omits_itself: bool,
+    /// Whether missing topics that the request names are created.
+    creates_topics: bool,
     /// Whether to include the authorized operations of the cluster (versions 8 to 10) and of
     /// topics.
     cluster_operations: bool,
@@ -95,6 +99,8 @@ impl Shard {
                 client_id.as_ref(),
                 &mut self.turn,
             ),
+            creates_topics: request.allow_auto_topic_creation
+                && self.config.defaults.auto_create_topics,
             cluster_operations: request.include_cluster_authorized_operations,
             topic_operations: request.include_topic_authorized_operations,
         };
@@ -105,11 +111,13 @@ impl Shard {
         };
         let topics = deduplicate(topics);
         let mut created = Vec::new();
-        if request.allow_auto_topic_creation && self.config.defaults.auto_create_topics {
+        if options.creates_topics {
+            let visible = self.view().visibility(id);
             // Topics beyond the limit are reported as unknown, and clients retry.
             let wanted = topics
                 .iter()
-                .filter_map(|topic| is_creatable(&self.metadata, topic));
+                .filter_map(|topic| is_creatable(&self.metadata, topic))
+                .filter(|name| visible.describes_topic(name) && visible.may_create_topic(name));
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
         }
         if created.is_empty() {
@@ -160,11 +168,24 @@ impl Shard {
         options: ResponseOptions,
     ) {
         let version = context.to.version;
+        let visible = self.view().visibility(context.connection);
         let found = topics.iter().map(|topic| {
             let name = topic.name.as_ref().map_or("", |name| name.0.as_str());
-            match self.metadata.find_topic(name, topic.topic_id) {
-                Ok(found) => Entry::Topic(found.clone()),
-                Err(error) => Entry::Unknown(Box::new(unknown(topic, &error, refused, version))),
+            let found = self.metadata.find_topic(name, topic.topic_id);
+            let is_denied = match &found {
+                Ok(found) => !visible.describes_topic(&found.name),
+                Err(_) if !topic.topic_id.is_nil() || topic.name.is_none() => false,
+                Err(_) => {
+                    let is_uncreatable = options.creates_topics && !visible.may_create_topic(name);
+                    is_uncreatable || !visible.describes_topic(name)
+                }
+            };
+            let denial = ApiError::code_only(ErrorCode::TopicAuthorizationFailed);
+            let failed = |error| Box::new(unknown(topic, error, refused, version));
+            match &found {
+                _ if is_denied => Entry::Unknown(failed(&denial)),
+                Ok(found) => Entry::Topic(Arc::clone(found)),
+                Err(error) => Entry::Unknown(failed(error)),
             }
         });
         let found: Vec<Entry> = found.collect();
@@ -172,7 +193,7 @@ impl Shard {
             return self.respond_in_slices(context, found, options, None);
         }
         let topics = found.into_iter().map(|entry| match entry {
-            Entry::Topic(topic) => topic_response(&self.view(), &topic, options),
+            Entry::Topic(topic) => topic_response(&self.view(), &topic, options, visible),
             Entry::Unknown(response) => *response,
         });
         let response = metadata_response(&self.view(), context, topics.collect(), options);
@@ -213,7 +234,9 @@ pub(super) fn metadata_response(
         response.controller_id = view.config.node.broker_id().into();
     }
     if options.cluster_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        let visible = view.visibility(context.connection);
+        let operations = visible.operations(ResourceType::Cluster, CLUSTER_NAME);
+        response.cluster_authorized_operations = operations;
     }
     response
 }
@@ -222,10 +245,11 @@ fn topic_response(
     view: &BrokerView<'_>,
     topic: &Topic,
     options: ResponseOptions,
+    visible: Visibility<'_>,
 ) -> MetadataResponseTopic {
     let partitions = topic.partitions();
     let partitions = partitions.map(|place| partition_response(view, place, options));
-    topic_head(topic, options).with_partitions(partitions.collect())
+    topic_head(topic, options, visible).with_partitions(partitions.collect())
 }
 
 pub(super) fn partition_response(
@@ -253,10 +277,14 @@ pub(super) fn partition_response(
 }
 
 /// Builds a topic's response entry without its partitions.
-pub(super) fn topic_head(topic: &Topic, options: ResponseOptions) -> MetadataResponseTopic {
+pub(super) fn topic_head(
+    topic: &Topic,
+    options: ResponseOptions,
+    visible: Visibility<'_>,
+) -> MetadataResponseTopic {
     let mut response = MetadataResponseTopic::default();
     if options.topic_operations {
-        response.topic_authorized_operations = TOPIC_OPERATIONS;
+        response.topic_authorized_operations = visible.operations(ResourceType::Topic, &topic.name);
     }
     response
         .with_name(Some(TopicName(StrBytes::from_string(
@@ -287,7 +315,7 @@ fn deduplicate(topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     topics
 }
 
-/// Builds the response entry for an unknown topic.
+/// Builds the response entry for a topic that is unknown or denied.
 fn unknown(
     topic: &MetadataRequestTopic,
     error: &ApiError,
@@ -297,6 +325,7 @@ fn unknown(
     let by_id = !topic.topic_id.is_nil();
     let name = topic.name.as_ref().filter(|_| !by_id);
     let code = match name {
+        _ if error.code == ErrorCode::TopicAuthorizationFailed => error.code,
         Some(name) => why_unknown(&name.0, refused),
         // Not retriable.
         None if !by_id => ErrorCode::InvalidRequest,

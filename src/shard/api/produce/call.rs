@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::vec;
 
+use crate::api::authorize::RefusedTopics;
 use crate::api::error::ApiError;
 use crate::message::{AckWait, RequestContext};
 use thalweg_cluster::Uuid;
@@ -48,6 +49,8 @@ impl Part {
 #[derive(Debug)]
 pub struct Unread {
     pub acks: i16,
+    /// The topics that authorization has refused.
+    pub refused: RefusedTopics,
     pub wait: AckWait,
     /// The transactional id of the request.
     pub transaction: Option<Arc<str>>,

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::api::authorize::RefusedTopics;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::leader_hints::add_produce_leader_hints;
@@ -70,7 +71,12 @@ struct Slice {
 }
 
 impl Shard {
-    pub(in crate::api) fn produce(&mut self, mut context: RequestContext, request: ProduceRequest) {
+    pub(in crate::api) fn produce(
+        &mut self,
+        mut context: RequestContext,
+        request: ProduceRequest,
+        refused: RefusedTopics,
+    ) {
         let disconnects = &self.requests.disconnects;
         if request.acks == 0 {
             expect_no_reply(&mut self.clients, &mut context);
@@ -86,6 +92,7 @@ impl Shard {
             missing: 0,
             unread: Unread {
                 acks: request.acks,
+                refused,
                 wait: match request.acks {
                     0 => AckWait::Nothing,
                     1 => AckWait::Leader(until),
@@ -319,7 +326,11 @@ impl ProduceCall {
     ) {
         let topic = self.topics.len() - 1;
         let (name, id) = &self.topics[topic];
-        let checked = metadata.find_topic(name, *id).and_then(|found| {
+        let found = match self.unread.refused.get(&topic) {
+            Some(error) => Err(error.clone()),
+            None => metadata.find_topic(name, *id),
+        };
+        let checked = found.and_then(|found| {
             let place = check_part(metadata, found, partition.index, self.unread.acks)?;
             let transaction = self.unread.transaction.as_ref();
             let batch = check_batch(partition.records, self.context, transaction.is_some())?;

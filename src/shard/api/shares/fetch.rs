@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::connection::share_sessions::{
@@ -22,6 +23,7 @@ use crate::message::{
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use crate::turn::Turn;
+use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::{ByteCount, ShardId, Ticks};
 use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
@@ -29,7 +31,7 @@ use thalweg_log::LeaderEpoch;
 use thalweg_runtime::ConnectionId;
 use thalweg_shares::Ack;
 use thalweg_wire::shares::{ShareAcknowledgeResponse, ShareFetchResponse};
-use thalweg_wire::{ApiKey, ReplyTo, WireError, reply};
+use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, WireError, reply};
 
 use super::request::{Limits, SessionRequest};
 
@@ -169,15 +171,15 @@ impl SessionRequest {
         mut self,
         context: RequestContext,
         partitions: Vec<(Uuid, i32)>,
-        metadata: &MetadataCopy,
+        visible: Visibility<'_>,
     ) -> ShareCall {
         let mut parts = Vec::with_capacity(partitions.len() + self.acks.len());
         for id in partitions {
             let acks = self.acks.remove(&id);
-            parts.push(Part::new(metadata, id, acks, self.limits.records > 0));
+            parts.push(Part::new(visible, id, acks, self.limits.records > 0));
         }
         for (id, acks) in self.acks {
-            parts.push(Part::new(metadata, id, Some(acks), false));
+            parts.push(Part::new(visible, id, Some(acks), false));
         }
         let owners = parts.iter().filter_map(|part| part.home);
         let owners: BTreeSet<ShardId> = owners.map(|(shard, ..)| shard).collect();
@@ -208,7 +210,8 @@ impl Shard {
             let sessions = client.map(|it| &mut it.shares);
             let partitions = request.advance_session(sessions, &self.metadata, &mut self.turn)?;
             let ends = request.epoch == FINAL_EPOCH;
-            Ok((request.into_call(context, partitions, &self.metadata), ends))
+            let visible = self.view().visibility(id);
+            Ok((request.into_call(context, partitions, visible), ends))
         });
         let (mut call, ends_session) = match started {
             Ok(started) => started,
@@ -336,8 +339,14 @@ fn release_records(
     turn: &mut Turn,
 ) {
     let mut owners: BTreeMap<ShardId, Vec<AcquirePart>> = BTreeMap::new();
+    // Releasing must work after the member has lost its permission or its connection.
+    let permissions = &Permissions::Everything;
+    let visible = Visibility {
+        permissions,
+        metadata,
+    };
     for id in partitions {
-        if let Some((shard, stream, epoch)) = Part::new(metadata, id, None, true).home {
+        if let Some((shard, stream, epoch)) = Part::new(visible, id, None, true).home {
             owners.entry(shard).or_default().push(AcquirePart {
                 place: PartIndex(0),
                 stream,
@@ -367,7 +376,7 @@ fn release_records(
 
 impl Part {
     fn new(
-        metadata: &MetadataCopy,
+        visible: Visibility<'_>,
         id: (Uuid, i32),
         acks: Option<Result<Vec<Ack>, ApiError>>,
         is_read: bool,
@@ -377,7 +386,12 @@ impl Part {
             Ok(acks) => (acks.unwrap_or_default(), None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let topic = metadata.find_topic("", id.0);
+        let metadata = visible.metadata;
+        let topic = metadata.find_topic("", id.0).and_then(|topic| {
+            let is_allowed = visible.allows(Operation::Read.on_topic(&topic.name));
+            let denial = ApiError::code_only(ErrorCode::TopicAuthorizationFailed);
+            is_allowed.then_some(topic).ok_or(denial)
+        });
         let found = topic.and_then(|topic| metadata.led_partition(topic, id.1));
         let (home, fetch_error) = match found {
             Ok(place) => {

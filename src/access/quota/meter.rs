@@ -1,0 +1,165 @@
+//! Measures rates over eleven windows of one second, as Kafka does by default.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::config::{Limit, QuotaKind};
+use thalweg_base::{Span, Ticks};
+
+const WINDOWS: usize = 11;
+const WINDOW: Span = Span::seconds(1);
+/// The time that the complete windows cover. A client may use this much of its quota at once.
+const FULL_WINDOWS: Span = Span(WINDOW.0 * (WINDOWS as u64 - 1));
+
+/// The most buckets per shard. Clients choose their ids, so further ones share one bucket per kind.
+const BUCKETS_MAX: usize = 100_000;
+
+/// The identity of a bucket: a hash of the quota's kind and of the names that share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BucketId(pub(super) u64);
+
+#[derive(Debug, Default)]
+struct Bucket {
+    /// The amounts, indexed by window number modulo `WINDOWS`.
+    amounts: [u64; WINDOWS],
+    /// The number of the newest window.
+    newest: u64,
+}
+
+impl Bucket {
+    fn total(&self, now: Ticks) -> u64 {
+        let age = (now.0 / WINDOW.0).saturating_sub(self.newest);
+        let kept = (WINDOWS as u64).saturating_sub(age).min(self.newest + 1);
+        let amounts = (0..kept).map(|back| self.amounts[(self.newest - back) as usize % WINDOWS]);
+        amounts.fold(0, u64::saturating_add)
+    }
+
+    fn add(&mut self, amount: u64, now: Ticks) {
+        let window = (now.0 / WINDOW.0).max(self.newest);
+        for expired in (self.newest + 1..=window).take(WINDOWS) {
+            self.amounts[expired as usize % WINDOWS] = 0;
+        }
+        self.newest = window;
+        let current = &mut self.amounts[window as usize % WINDOWS];
+        *current = current.saturating_add(amount);
+    }
+}
+
+/// One shard's view of what the clients of its node have used.
+///
+/// Each shard compares against the node's whole quota, because steering may put all connections of
+/// a client on one. The shards exchange their usage through `take_unreported` and `add_remote`.
+#[derive(Debug, Default)]
+pub struct Meter {
+    buckets: HashMap<BucketId, Bucket>,
+    unreported: BTreeMap<BucketId, u64>,
+}
+
+impl Meter {
+    /// Records usage, and returns how long the client must now be throttled.
+    pub fn charge(&mut self, limit: Limit, amount: u64, now: Ticks) -> Span {
+        let id = self.bucket_of(limit);
+        self.buckets.entry(id).or_default().add(amount, now);
+        *self.unreported.entry(id).or_default() += amount;
+        self.delay(limit, now)
+    }
+
+    /// Returns the time after which the measured rate would be down to the quota.
+    pub fn delay(&self, limit: Limit, now: Ticks) -> Span {
+        let bucket = self.buckets.get(&self.bucket_of(limit));
+        let total = bucket.map_or(0, |bucket| bucket.total(now));
+        let earned_in = (total as f64 / limit.per_second * 1e9) as u64;
+        let delay = Span(earned_in.saturating_sub(FULL_WINDOWS.0 + now.0 % WINDOW.0));
+        match limit.kind {
+            QuotaKind::RequestPercentage => delay.min(WINDOW),
+            _ => delay,
+        }
+    }
+
+    /// Returns the largest amount that does not by itself throttle a client.
+    pub fn burst(limit: Limit) -> usize {
+        (limit.per_second * FULL_WINDOWS.0 as f64 / 1e9) as usize
+    }
+
+    /// Returns the usage since the last call, for the other shards.
+    pub fn take_unreported(&mut self) -> Vec<(BucketId, u64)> {
+        std::mem::take(&mut self.unreported).into_iter().collect()
+    }
+
+    /// Records usage on another shard.
+    pub fn add_remote(&mut self, id: BucketId, amount: u64, now: Ticks) {
+        if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&id) {
+            self.buckets.entry(id).or_default().add(amount, now);
+        }
+    }
+
+    /// Forgets the buckets that were not used within the measured time.
+    pub fn expire(&mut self, now: Ticks) {
+        self.buckets.retain(|_, bucket| bucket.total(now) > 0);
+    }
+
+    fn bucket_of(&self, limit: Limit) -> BucketId {
+        if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&limit.bucket) {
+            return limit.bucket;
+        }
+        BucketId(limit.kind as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: Limit = Limit {
+        kind: QuotaKind::ProducerByteRate,
+        bucket: BucketId(77),
+        per_second: 1_000.0,
+    };
+
+    #[test]
+    fn a_burst_of_ten_seconds_is_free_and_the_excess_is_waited_off() {
+        let (mut meter, now) = (Meter::default(), Ticks(0));
+
+        assert_eq!(meter.charge(LIMIT, 10_000, now), Span(0));
+        assert_eq!(meter.charge(LIMIT, 2_000, now), Span::seconds(2));
+        assert_eq!(meter.delay(LIMIT, now + Span::seconds(11)), Span(0));
+    }
+
+    #[test]
+    fn a_client_that_waits_as_instructed_gets_its_quota() {
+        let (mut meter, mut now, mut sent) = (Meter::default(), Ticks(0), 0);
+        while now < Ticks(0) + Span::seconds(600) {
+            sent += 100;
+            now = now + meter.charge(LIMIT, 100, now) + Span::millis(1);
+        }
+
+        assert!((570_000..=630_000).contains(&sent), "{sent}");
+    }
+
+    #[test]
+    fn usage_on_another_shard_counts_once() {
+        let (mut one, mut other, now) = (Meter::default(), Meter::default(), Ticks(0));
+        one.charge(LIMIT, 6_000, now);
+        other.charge(LIMIT, 6_000, now);
+
+        for (id, amount) in [one.take_unreported(), one.take_unreported()].concat() {
+            other.add_remote(id, amount, now);
+        }
+
+        assert_eq!(other.delay(LIMIT, now), Span::seconds(2));
+        assert_eq!(other.take_unreported(), [(LIMIT.bucket, 6_000)]);
+    }
+
+    #[test]
+    fn endless_client_ids_neither_grow_the_table_nor_escape_the_quota() {
+        let (mut meter, now) = (Meter::default(), Ticks(0));
+        let delays = (0..BUCKETS_MAX as u64 + 20).map(|id| {
+            let bucket = BucketId(100 + id);
+            meter.charge(Limit { bucket, ..LIMIT }, 1_000, now)
+        });
+
+        assert_eq!(delays.max(), Some(Span::seconds(10)));
+        assert_eq!(meter.buckets.len(), BUCKETS_MAX + 1);
+        meter.expire(now + Span::seconds(11));
+        assert!(meter.buckets.is_empty());
+    }
+}

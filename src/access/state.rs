@@ -1,0 +1,315 @@
+//! The users, ACLs and quotas in the cluster metadata, and the commands that change them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::acl::{Acl, AclFilter, Acls};
+use crate::quota::{QuotaEntity, QuotaKind, QuotaValue, QuotaValues, Quotas};
+use crate::sasl::{Mechanism, ScramCredential, ScramMechanism, Users};
+use thalweg_base::Quoted;
+
+/// The most ACLs that one request adds or removes, as in Kafka.
+pub const ACLS_PER_CHANGE_MAX: usize = 10_000;
+/// The largest change in the metadata log.
+const CHANGE_BYTES_MAX: usize = 4 << 20;
+/// The most ACLs, users, and entities with quotas, each. Every shard keeps all in memory.
+const ENTRIES_MAX: usize = 1_000_000;
+/// ACLs, credentials or quotas per part of a snapshot.
+const ENTRIES_PER_PART: usize = 256;
+
+/// A request to change the users, ACLs or quotas. The proposer has validated its values.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessCommand {
+    CreateAcls(Vec<Acl>),
+    DeleteAcls(Vec<AclFilter>),
+    /// Sets or deletes credentials, all or none.
+    AlterCredentials(Vec<CredentialChange>),
+    /// Adds the users of `sasl.initial.users.file` that do not exist, once per cluster.
+    AddInitialUsers(Vec<CredentialChange>),
+    /// Sets an entity's quotas, or removes those without a value.
+    AlterQuotas(QuotaEntity, Vec<(QuotaKind, Option<QuotaValue>)>),
+}
+
+/// The new state of one credential; `None` deletes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialChange {
+    pub user: Arc<str>,
+    pub mechanism: ScramMechanism,
+    pub credential: Option<Arc<ScramCredential>>,
+}
+
+/// The result of a command, as the metadata log stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AccessChange {
+    AclsAdded(Vec<Acl>),
+    AclsRemoved(Vec<Acl>),
+    Credentials(Vec<CredentialChange>),
+    InitialUsers(Vec<CredentialChange>),
+    /// The complete new quotas of these entities.
+    Quotas(Vec<(QuotaEntity, QuotaValues)>),
+}
+
+/// The reason why a command changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccessRefusal {
+    Unchanged,
+    /// The command or its result exceeds a limit, which the message names.
+    TooLarge(&'static str),
+}
+
+/// The users, ACLs and quotas. Clones share their content until one changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessState {
+    pub acls: Arc<Acls>,
+    pub users: Arc<Users>,
+    pub quotas: Arc<Quotas>,
+    /// Whether the initial users were added. They do not return after they are removed.
+    pub has_initial_users: bool,
+}
+
+impl AccessState {
+    /// Returns the change that `command` makes, without applying it.
+    pub fn decide(&self, command: &AccessCommand) -> Result<AccessChange, AccessRefusal> {
+        let full = AccessRefusal::TooLarge("a cluster has at most a million entries of this kind");
+        match command {
+            AccessCommand::CreateAcls(acls) if self.acls.len() + acls.len() > ENTRIES_MAX => {
+                Err(full)
+            }
+            AccessCommand::CreateAcls(acls) => {
+                let new = acls.iter().filter(|acl| !self.acls.contains(acl));
+                one_change(new).map(AccessChange::AclsAdded)
+            }
+            AccessCommand::DeleteAcls(filters) => {
+                let matching = filters.iter().flat_map(|filter| self.acls.matching(filter));
+                one_change(matching).map(AccessChange::AclsRemoved)
+            }
+            AccessCommand::AlterCredentials(changes) => {
+                let is_new = |it: &CredentialChange| !self.users.contains_key(&it.user);
+                if self.users.len() >= ENTRIES_MAX && changes.iter().any(is_new) {
+                    return Err(full);
+                }
+                Ok(AccessChange::Credentials(changes.clone()))
+            }
+            AccessCommand::AddInitialUsers(_) if self.has_initial_users => {
+                Err(AccessRefusal::Unchanged)
+            }
+            AccessCommand::AddInitialUsers(all) => {
+                let new = all.iter().filter(|it| !self.users.contains_key(&it.user));
+                Ok(AccessChange::InitialUsers(new.cloned().collect()))
+            }
+            AccessCommand::AlterQuotas(entity, edits) => {
+                let before = self.quotas.get(entity).cloned().unwrap_or_default();
+                let mut after = before.clone();
+                for (kind, value) in edits {
+                    match value {
+                        Some(value) => after.insert(*kind, *value),
+                        None => after.remove(kind),
+                    };
+                }
+                match () {
+                    () if after == before => Err(AccessRefusal::Unchanged),
+                    () if before.is_empty() && self.quotas.iter().len() >= ENTRIES_MAX => Err(full),
+                    () => Ok(AccessChange::Quotas(vec![(entity.clone(), after)])),
+                }
+            }
+        }
+    }
+
+    pub fn apply(&mut self, change: &AccessChange) {
+        match change {
+            AccessChange::AclsAdded(added) => {
+                let acls = Arc::make_mut(&mut self.acls);
+                added.iter().for_each(|acl| acls.insert(acl.clone()));
+            }
+            AccessChange::AclsRemoved(removed) => {
+                let acls = Arc::make_mut(&mut self.acls);
+                removed.iter().for_each(|acl| acls.remove(acl));
+            }
+            AccessChange::Credentials(changes) | AccessChange::InitialUsers(changes) => {
+                self.has_initial_users |= matches!(change, AccessChange::InitialUsers(_));
+                let users = Arc::make_mut(&mut self.users);
+                changes.iter().for_each(|change| change.apply(users));
+            }
+            AccessChange::Quotas(changed) => {
+                let quotas = Arc::make_mut(&mut self.quotas);
+                for (entity, values) in changed {
+                    quotas.set(entity.clone(), values.clone());
+                }
+            }
+        }
+    }
+
+    /// Returns small changes that build this state from nothing, for the parts of a snapshot.
+    pub fn to_changes(&self) -> Vec<AccessChange> {
+        fn in_parts<T>(all: impl Iterator<Item = T>) -> impl Iterator<Item = Vec<T>> {
+            let mut all = all.peekable();
+            std::iter::from_fn(move || {
+                all.peek()?;
+                Some(all.by_ref().take(ENTRIES_PER_PART).collect())
+            })
+        }
+        let quotas = self.quotas.iter();
+        let quotas = quotas.map(|(entity, values)| (entity.clone(), values.clone()));
+        let initial = (self.has_initial_users).then(|| AccessChange::InitialUsers(Vec::new()));
+        (in_parts(self.acls.iter().cloned()).map(AccessChange::AclsAdded))
+            .chain(in_parts(CredentialChange::of(&self.users)).map(AccessChange::Credentials))
+            .chain(in_parts(quotas).map(AccessChange::Quotas))
+            .chain(initial)
+            .collect()
+    }
+}
+
+/// Collects the distinct ACLs of one change.
+fn one_change<'a>(acls: impl Iterator<Item = &'a Acl>) -> Result<Vec<Acl>, AccessRefusal> {
+    let (mut distinct, mut bytes) = (BTreeSet::new(), 0);
+    for acl in acls {
+        if distinct.insert(acl) {
+            bytes += acl.stored_bytes();
+        }
+        if distinct.len() > ACLS_PER_CHANGE_MAX || bytes > CHANGE_BYTES_MAX {
+            let why = "one request changes at most 10,000 ACLs and 4 MiB; split it";
+            return Err(AccessRefusal::TooLarge(why));
+        }
+    }
+    if distinct.is_empty() {
+        return Err(AccessRefusal::Unchanged);
+    }
+    Ok(distinct.into_iter().cloned().collect())
+}
+
+impl CredentialChange {
+    /// Returns the changes that create `users`.
+    pub fn of(users: &Users) -> impl Iterator<Item = Self> {
+        users.iter().flat_map(|(user, credentials)| {
+            credentials.iter().map(|(mechanism, credential)| Self {
+                user: user.clone(),
+                mechanism: *mechanism,
+                credential: Some(credential.clone()),
+            })
+        })
+    }
+
+    pub fn apply(&self, users: &mut Users) {
+        let credentials = users.entry(self.user.clone()).or_default();
+        match &self.credential {
+            Some(credential) => credentials.insert(self.mechanism, credential.clone()),
+            None => credentials.remove(&self.mechanism),
+        };
+        if credentials.is_empty() {
+            users.remove(&self.user);
+        }
+    }
+}
+
+impl AccessChange {
+    /// Describes each part of the change for the audit log, without any secret.
+    pub fn describe(&self) -> Vec<String> {
+        let credential = |change: &CredentialChange| {
+            let verb = change.credential.as_ref().map_or("deleted", |_| "set");
+            let (mechanism, user) = (Mechanism::Scram(change.mechanism), Quoted(&change.user));
+            format!("{verb} the {mechanism} credential of {user}")
+        };
+        let quota = |(entity, values): &(QuotaEntity, QuotaValues)| {
+            let values = values.iter();
+            let values = values.map(|(kind, value)| format!("{}={}", kind.key(), value.get()));
+            let values = values.collect::<Vec<_>>().join(", ");
+            format!("set the quotas of {entity} to [{values}]")
+        };
+        match self {
+            Self::AclsAdded(acls) => acls.iter().map(|acl| format!("added: {acl}")).collect(),
+            Self::AclsRemoved(acls) => acls.iter().map(|acl| format!("removed: {acl}")).collect(),
+            Self::Credentials(all) | Self::InitialUsers(all) => {
+                all.iter().map(credential).collect()
+            }
+            Self::Quotas(all) => all.iter().map(quota).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::acl::{Operation, PatternType, Permission, ResourceType};
+    use crate::quota::EntityName;
+
+    fn acls(count: usize) -> Vec<Acl> {
+        let acl = |number| Acl {
+            resource: ResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: format!("t{number}").into(),
+            principal: "User:a".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        (0..count).map(acl).collect()
+    }
+
+    fn user(exists: bool) -> Vec<CredentialChange> {
+        let mechanism = ScramMechanism::Sha256;
+        let credential = ScramCredential::new(mechanism, b"salt", 4_096, b"salted");
+        vec![CredentialChange {
+            user: "admin".into(),
+            mechanism,
+            credential: exists.then(|| Arc::new(credential)),
+        }]
+    }
+
+    fn run(state: &mut AccessState, command: AccessCommand) -> Result<(), AccessRefusal> {
+        state.decide(&command).map(|change| state.apply(&change))
+    }
+
+    fn restored(state: &AccessState) -> AccessState {
+        let mut restored = AccessState::default();
+        for change in state.to_changes() {
+            let json = serde_json::to_string(&change).unwrap();
+            restored.apply(&serde_json::from_str(&json).unwrap());
+        }
+        restored
+    }
+
+    #[test]
+    fn a_snapshot_restores_the_state() {
+        let mut state = AccessState::default();
+        let kind = QuotaKind::RequestPercentage;
+        let entity = QuotaEntity {
+            user: Some(EntityName::Default),
+            client_id: None,
+        };
+        let edits = vec![(kind, kind.validate(0.1).ok())];
+        run(&mut state, AccessCommand::CreateAcls(acls(600))).unwrap();
+        run(&mut state, AccessCommand::AddInitialUsers(user(true))).unwrap();
+        run(&mut state, AccessCommand::AlterQuotas(entity, edits)).unwrap();
+
+        assert_eq!(restored(&state), state);
+    }
+
+    #[test]
+    fn a_removed_initial_user_does_not_return() {
+        let mut state = AccessState::default();
+        run(&mut state, AccessCommand::AddInitialUsers(user(true))).unwrap();
+        run(&mut state, AccessCommand::AlterCredentials(user(false))).unwrap();
+
+        let again = restored(&state).decide(&AccessCommand::AddInitialUsers(user(true)));
+
+        assert!(state.users.is_empty());
+        assert_eq!(again, Err(AccessRefusal::Unchanged));
+    }
+
+    #[test]
+    fn one_change_has_at_most_ten_thousand_acls() {
+        let mut state = AccessState::default();
+        let is_too_large = |result| matches!(result, Err(AccessRefusal::TooLarge(_)));
+        let create = |count| AccessCommand::CreateAcls(acls(count));
+
+        assert!(is_too_large(run(&mut state, create(10_001))));
+        assert_eq!(run(&mut state, create(10_000)), Ok(()));
+        assert_eq!(run(&mut state, create(10_001)), Ok(()));
+        assert_eq!(run(&mut state, create(5)), Err(AccessRefusal::Unchanged));
+        let all = AccessCommand::DeleteAcls(vec![AclFilter::default()]);
+        assert!(is_too_large(run(&mut state, all)));
+    }
+}

@@ -1,0 +1,198 @@
+//! The rules for requests that write, read or delete records.
+
+use std::collections::BTreeMap;
+
+use super::check::{Check, Verdict, topic_name};
+use crate::api::error::ApiError;
+use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
+use thalweg_wire::messages::delete_records_response as deleted;
+use thalweg_wire::messages::describe_producers_response as producers;
+use thalweg_wire::messages::list_offsets_response as listed;
+use thalweg_wire::messages::offset_for_leader_epoch_response as epochs;
+use thalweg_wire::messages::produce_request::TopicProduceData;
+use thalweg_wire::messages::*;
+use thalweg_wire::shares::{self, NamedTopic};
+use thalweg_wire::{ErrorCode, StrBytes};
+
+/// The most writable topics that a connection remembers, by name and by id each.
+const CACHED_TOPICS_MAX: usize = 1_024;
+
+/// The offset of the low byte of a batch's attributes, and its flag for transactional batches.
+const ATTRIBUTES_AT: usize = 22;
+const TRANSACTIONAL: u8 = 0x10;
+
+/// The topics of a Produce request that fail as a whole, by their position in it.
+pub type RefusedTopics = BTreeMap<usize, ApiError>;
+
+pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
+    let topics = request.topic_data.iter();
+    let mut batches = topics.flat_map(|topic| &topic.partition_data);
+    let is_transactional = |records: &[u8]| {
+        let attributes = records.get(ATTRIBUTES_AT);
+        attributes.is_some_and(|byte| byte & TRANSACTIONAL != 0)
+    };
+    if let Some(id) = &request.transactional_id
+        && batches.any(|it| it.records.as_deref().is_some_and(is_transactional))
+        && let Some(error) = check.denial(Write.on_transactional_id(id))
+    {
+        let all = 0..request.topic_data.len();
+        return Verdict::Produce(all.map(|index| (index, error.clone())).collect());
+    }
+    let mut refused = RefusedTopics::new();
+    for (index, topic) in request.topic_data.iter().enumerate() {
+        if let Some(error) = write_denial(check, topic) {
+            refused.insert(index, error);
+        }
+    }
+    Verdict::Produce(refused)
+}
+
+fn write_denial(check: &mut Check<'_>, topic: &TopicProduceData) -> Option<ApiError> {
+    let (id, cache) = (topic.topic_id, check.cache());
+    let is_cached = match id.is_nil() {
+        true => cache.writable_names.contains(topic.name.as_str()),
+        false => cache.writable_ids.contains(&id),
+    };
+    if is_cached {
+        return None;
+    }
+    // A large request is handled over several turns, in which the id may become known.
+    let Some(name) = topic_name(check.metadata, &topic.name, id) else {
+        return check.metadata.find_topic("", id).err();
+    };
+    if !check.may(Write.on_topic(name)) {
+        return check.denial(Write.on_topic(name));
+    }
+    let exists = check.metadata.find_topic(name, id).is_ok();
+    let cache = check.cache();
+    if exists && id.is_nil() && cache.writable_names.len() < CACHED_TOPICS_MAX {
+        cache.writable_names.insert(name.into());
+    } else if !id.is_nil() && cache.writable_ids.len() < CACHED_TOPICS_MAX {
+        cache.writable_ids.insert(id);
+    }
+    None
+}
+
+/// Reports the denials of a Fetch. The handler enforces them, also for its session's topics.
+pub fn fetch(check: &mut Check<'_>, request: &FetchRequest) -> Verdict {
+    if crate::api::fetch::is_from_replica(request) {
+        check.denial(ClusterAction.on_cluster());
+        return Verdict::Allow;
+    }
+    for topic in &request.topics {
+        if let Some(name) = topic_name(check.metadata, &topic.topic, topic.topic_id) {
+            check.denial(Read.on_topic(name));
+        }
+    }
+    Verdict::Allow
+}
+
+/// Checks the group of a share session request, and reports the denials of its topics. The handler
+/// enforces those.
+fn share_session_denial(
+    check: &mut Check<'_>,
+    group: Option<&StrBytes>,
+    topics: &[NamedTopic],
+) -> Option<ApiError> {
+    // The handler rejects a request without a group.
+    let denial = check.denial(Read.on_group(group?));
+    for topic in topics.iter().filter(|_| denial.is_none()) {
+        if let Ok(topic) = check.metadata.find_topic("", topic.topic_id) {
+            check.denial(Read.on_topic(&topic.name));
+        }
+    }
+    denial
+}
+
+pub fn share_fetch(check: &mut Check<'_>, request: &shares::ShareFetchRequest) -> Verdict {
+    match share_session_denial(check, request.group_id.as_ref(), &request.topics) {
+        None => Verdict::Allow,
+        Some(error) => check.respond(&shares::ShareFetchResponse {
+            error_code: error.code.code(),
+            error_message: error.message,
+            ..Default::default()
+        }),
+    }
+}
+
+pub fn share_acknowledge(
+    check: &mut Check<'_>,
+    request: &shares::ShareAcknowledgeRequest,
+) -> Verdict {
+    match share_session_denial(check, request.group_id.as_ref(), &request.topics) {
+        None => Verdict::Allow,
+        Some(error) => check.respond(&shares::ShareAcknowledgeResponse {
+            error_code: error.code.code(),
+            error_message: error.message,
+            ..Default::default()
+        }),
+    }
+}
+
+const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+
+pub fn list_offsets(check: &mut Check<'_>, request: &mut ListOffsetsRequest) -> Verdict {
+    let refused = check.remove_denied(&mut request.topics, |check, topic| {
+        check.denial(Describe.on_topic(&topic.name))?;
+        let partitions = topic.partitions.iter().map(|partition| {
+            listed::ListOffsetsPartitionResponse::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(DENIED)
+        });
+        let result = listed::ListOffsetsTopicResponse::default().with_name(topic.name.clone());
+        Some(result.with_partitions(partitions.collect()))
+    });
+    check.append(refused, |it: &mut ListOffsetsResponse| &mut it.topics)
+}
+
+pub fn offset_for_leader_epoch(
+    check: &mut Check<'_>,
+    request: &mut OffsetForLeaderEpochRequest,
+) -> Verdict {
+    let refused = check.remove_denied(&mut request.topics, |check, topic| {
+        check.denial_unless(ClusterAction.on_cluster(), Describe.on_topic(&topic.topic))?;
+        let partitions = topic.partitions.iter().map(|partition| {
+            epochs::EpochEndOffset::default()
+                .with_partition(partition.partition)
+                .with_error_code(DENIED)
+        });
+        let result = epochs::OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone());
+        Some(result.with_partitions(partitions.collect()))
+    });
+    check.append(refused, |it: &mut OffsetForLeaderEpochResponse| {
+        &mut it.topics
+    })
+}
+
+pub fn delete_records(check: &mut Check<'_>, request: &mut DeleteRecordsRequest) -> Verdict {
+    let refused = check.remove_denied(&mut request.topics, |check, topic| {
+        check.denial(Delete.on_topic(&topic.name))?;
+        let partitions = topic.partitions.iter().map(|partition| {
+            deleted::DeleteRecordsPartitionResult::default()
+                .with_partition_index(partition.partition_index)
+                .with_low_watermark(-1)
+                .with_error_code(DENIED)
+        });
+        let result = deleted::DeleteRecordsTopicResult::default().with_name(topic.name.clone());
+        Some(result.with_partitions(partitions.collect()))
+    });
+    check.append(refused, |it: &mut DeleteRecordsResponse| &mut it.topics)
+}
+
+pub fn describe_producers(
+    check: &mut Check<'_>,
+    request: &mut DescribeProducersRequest,
+) -> Verdict {
+    let refused = check.remove_denied(&mut request.topics, |check, topic| {
+        let mut message = check.denial(Read.on_topic(&topic.name))?.message;
+        let partitions = topic.partition_indexes.iter().map(|index| {
+            producers::PartitionResponse::default()
+                .with_partition_index(*index)
+                .with_error_code(DENIED)
+                .with_error_message(message.take())
+        });
+        let result = producers::TopicResponse::default().with_name(topic.name.clone());
+        Some(result.with_partitions(partitions.collect()))
+    });
+    check.append(refused, |it: &mut DescribeProducersResponse| &mut it.topics)
+}

@@ -1,0 +1,51 @@
+//! The content of messages about clients: their libraries and their use of quotas.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+
+use crate::connection::client_library::Library;
+use thalweg_access::Principal;
+use thalweg_access::quota::BucketId;
+use thalweg_base::ShardId;
+
+/// The key that identifies a client on a connection without ApiVersions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientIdentity {
+    pub address: IpAddr,
+    /// A hash of the principal and the client id, which can be 32 KB long.
+    pub client_id: u64,
+}
+
+impl ClientIdentity {
+    pub fn new(address: IpAddr, principal: &Principal, client_id: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (principal, client_id).hash(&mut hasher);
+        Self {
+            address,
+            client_id: hasher.finish(),
+        }
+    }
+}
+
+/// An observation about a client, shared with all shards.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientUpdate {
+    pub client: ClientIdentity,
+    pub library: Library,
+    pub what: Observation,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Observation {
+    Identified,
+    SeesShards,
+    QueriesAllBrokers,
+}
+
+/// An amount that a shard has charged to a quota.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaUsage {
+    pub shard: ShardId,
+    pub bucket: BucketId,
+    pub amount: u64,
+}

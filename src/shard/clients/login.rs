@@ -1,0 +1,55 @@
+//! The bounds on connections that have not authenticated, and their end.
+
+use crate::connection::access::ConnectionAccess;
+use thalweg_access::Principal;
+use thalweg_access::acl::Permissions;
+use thalweg_base::ByteCount;
+use thalweg_runtime::{ConnectionId, ListenerId};
+
+use super::Clients;
+
+/// The largest frame before the login, which is Kafka's `sasl.server.max.receive.size`.
+const LOGIN_FRAME_BYTES_MAX: ByteCount = ByteCount::kib(512);
+
+/// The most connections per shard that have not logged in. The oldest one makes way for a new one,
+/// so that idle sockets cannot lock clients out.
+pub const UNAUTHENTICATED_MAX: usize = 4_096;
+
+impl Clients {
+    /// Applies the security of its listener to a new connection.
+    pub(super) fn begin_login(&mut self, id: ConnectionId, listener: ListenerId) {
+        let listener = self.listeners.addresses.listener(listener);
+        let Some(security) = listener.and_then(|it| self.security.listeners.get(&it.name)) else {
+            return self.authenticate(id, Principal::anonymous());
+        };
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.access = ConnectionAccess::new(Some(security.clone()));
+            let max = self.frame_bytes_max.min(LOGIN_FRAME_BYTES_MAX);
+            connection.inbound.set_max(max);
+        }
+        self.unauthenticated.insert(id);
+        if self.unauthenticated.len() > UNAUTHENTICATED_MAX
+            && let Some(oldest) = self.unauthenticated.pop_first()
+        {
+            let why = "too many connections have not logged in, and it is the oldest";
+            self.connections.refuse(oldest, &why, true);
+        }
+    }
+
+    /// Completes a connection's login as `principal`.
+    pub fn authenticate(&mut self, id: ConnectionId, principal: Principal) {
+        self.unauthenticated.remove(&id);
+        if let Some(connection) = self.connections.get_mut(id) {
+            let (host, authorizer) = (connection.host(), self.security.authorizer.as_ref());
+            connection.access.authenticate(principal, host, authorizer);
+            connection.inbound.set_max(self.frame_bytes_max);
+        }
+    }
+
+    /// Returns the permissions of a connection's client. A closed connection has none.
+    pub fn permissions(&self, id: ConnectionId) -> &Permissions {
+        static NOTHING: Permissions = Permissions::Nothing;
+        let connection = self.connections.get(id);
+        connection.map_or(&NOTHING, |it| &it.access.permissions)
+    }
+}
