@@ -35,6 +35,8 @@ mod ports;
 mod refusals;
 #[path = "serve/retention.rs"]
 mod retention;
+#[path = "serve/security.rs"]
+mod security;
 #[path = "serve/sizes.rs"]
 mod sizes;
 #[path = "serve/verify.rs"]

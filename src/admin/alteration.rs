@@ -238,6 +238,10 @@ fn key_of(name: &str, broker: InForce<'_>) -> Result<&'static BrokerKey, AdminEr
         Named::Key(key) => Ok(key),
         Named::Listener(of) if of.name() != *name => unknown(Some(&of.name())),
         Named::Listener(of) => key_of_listener(&of, broker),
+        Named::Security(_) => Err(AdminError::Request(format!(
+            "Cannot update these configs dynamically: Set({name}); set them in the configuration \
+             file and restart the broker. Changed certificate files are reloaded automatically"
+        ))),
         Named::Unknown => unknown(BrokerKey::nearest(name).as_deref()),
         Named::WithoutMeaning => {
             let message = format!("{name} has no effect on this broker");

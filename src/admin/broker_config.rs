@@ -9,12 +9,22 @@ use thalweg_log::config_table::{Expected, RECORD_BYTES_MAX};
 
 use super::broker_key::BrokerKey;
 use super::listener_key::ListenerKey;
+use super::security_keys::SecurityValues;
+
+const AUTHORIZER: &str = "authorizer.class.name";
+/// Kafka's authorizers, with KRaft and with ZooKeeper. They decide alike.
+const AUTHORIZERS: [&str; 2] = [
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+];
 
 /// The values set at startup (`STATIC_BROKER_CONFIG`). Holds only valid values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BrokerConfig {
     /// The values, keyed by Kafka's config name.
     set: BTreeMap<String, String>,
+    /// The values of the security keys, which none of the methods here lists or returns.
+    pub security: SecurityValues,
 }
 
 /// The reason a config value is rejected.
@@ -85,6 +95,11 @@ impl BrokerConfig {
     pub fn is_on(&self, name: &str) -> bool {
         self.number(name) == Some(1)
     }
+
+    /// Returns whether requests are checked against ACLs.
+    pub fn has_authorizer(&self) -> bool {
+        self.given(AUTHORIZER).is_some_and(|name| !name.is_empty())
+    }
 }
 
 impl BrokerKey {
@@ -108,9 +123,9 @@ pub fn check(key: &'static BrokerKey, value: &str) -> Result<(), BrokerConfigErr
         return Err(BrokerConfigError::Invalid { key, value });
     };
     let why = match key.name {
-        "authorizer.class.name" if !value.is_empty() => {
-            "there is no security yet, so every client has full access: remove the setting only \
-             if that is intended"
+        AUTHORIZER if !value.is_empty() && !AUTHORIZERS.contains(&value) => {
+            "Java classes cannot be loaded; the built-in authorizer is \
+             org.apache.kafka.metadata.authorizer.StandardAuthorizer"
         }
         "remote.log.storage.system.enable" if number == 1 => "there is no tiered storage: 'false'",
         "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {
@@ -214,7 +229,7 @@ mod tests {
         };
 
         assert!(refusal("compression.type", "rar").contains("one of"));
-        assert!(refusal("authorizer.class.name", "a.b.C").contains("no security"));
+        assert!(refusal(AUTHORIZER, "a.b.C").contains("StandardAuthorizer"));
         assert!(refusal("num.partitions", "many").contains("it must be a whole number from 1"));
         assert!(refusal("log.retention.ms", "0").contains("for ever"));
         assert!(refusal("max.connection.creation.rate", "0").contains("from 1"));

@@ -12,6 +12,7 @@ use super::group_bounds::GROUP_BOUNDS;
 use super::ignored_keys::{IGNORED_KEYS, is_remote_storage_key};
 use super::listener_key::{ListenerKey, is_of_a_listener};
 use super::no_op_table::NO_OP_CONFIGS;
+use super::security_keys::SecurityKey;
 use super::streams_table::STREAMS_CONFIGS;
 use super::topic_defaults::TOPIC_DEFAULTS;
 
@@ -49,6 +50,8 @@ pub enum Named<'a> {
     Key(&'static BrokerKey),
     /// A per-listener key.
     Listener(ListenerKey<'a>),
+    /// A key of TLS, SASL, the authorizer or the audit log.
+    Security(SecurityKey),
     /// A Kafka key that this broker ignores.
     WithoutMeaning,
     /// An unknown name. `BrokerKey::nearest` suggests a correction.
@@ -87,6 +90,9 @@ impl BrokerKey {
         if let Some(key) = ListenerKey::read(name) {
             return Named::Listener(key);
         }
+        if let Some(key) = SecurityKey::read(name) {
+            return Named::Security(key);
+        }
         if IGNORED_KEYS.contains(&name) || is_of_a_listener(name) || is_remote_storage_key(name) {
             return Named::WithoutMeaning;
         }
@@ -105,7 +111,8 @@ impl BrokerKey {
         }
         let kafkas = Self::all().map(|key| key.name.to_owned());
         let ours = Self::all().map(Self::toml_name);
-        let other = IGNORED_KEYS.iter().map(|name| (*name).to_owned());
+        let other = IGNORED_KEYS.iter().copied().chain(SecurityKey::all());
+        let other = other.map(str::to_owned);
         // Container images take keys in the form KAFKA_NUM_PARTITIONS.
         let dotted = name.to_lowercase().replace(['-', '_'], ".");
         let dotted = dotted.strip_prefix("kafka.").unwrap_or(&dotted);
@@ -259,11 +266,12 @@ mod tests {
         assert_eq!(check("port"), "listeners");
         assert_eq!(check("Num.Partitions"), "num.partitions");
         assert_eq!(check("KAFKA_LOG_RETENTION_MS"), "log.retention.ms");
+        assert_eq!(check("super.user"), "super.users");
         // No key is similar, and a distant suggestion would mislead.
-        assert_eq!(check("super.users"), "");
+        assert_eq!(check("supper.time"), "");
         assert_eq!(check("foo"), "");
         for meant_for_others in [
-            "listener.name.plain.ssl.client.auth",
+            "listener.name.plain.ssl.provider",
             "rsm.config.chunk.size",
             "rlmm.config.remote.log.metadata.topic.num.partitions",
         ] {

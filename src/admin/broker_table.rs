@@ -30,7 +30,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "authorizer.class.name",
         String,
-        "The authorizer. There is no security yet, so it must be empty.",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs. Empty allows all.",
     )
     .default(""),
     key(
@@ -309,7 +309,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "listener.security.protocol.map",
         String,
-        "Which security each listener has. Only PLAINTEXT is possible.",
+        "The protocol of each listener: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.",
     )
     .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
     .per_broker(),

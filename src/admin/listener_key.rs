@@ -8,7 +8,7 @@ use super::in_force::InForce;
 
 const PREFIX: &str = "listener.name.";
 
-/// Kafka's per-listener keys, except the security keys, which are not supported yet.
+/// Kafka's per-listener keys, except those of `security_keys`.
 const KEYS: [&str; 3] = [
     "max.connection.creation.rate",
     "max.connections",

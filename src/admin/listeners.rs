@@ -5,16 +5,22 @@ use super::broker_config::BrokerConfig;
 use super::in_force::InForce;
 use super::listener_key::{NAMELESS, is_for_controllers, split_listener};
 
-/// The only supported security protocol.
 const PLAINTEXT: &str = "PLAINTEXT";
-/// Kafka's other security protocols, which are not supported.
-const OTHER_SECURITY: [&str; 3] = ["SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 pub const LISTENERS: &str = "listeners";
 pub const ADVERTISED: &str = "advertised.listeners";
 pub const MAP: &str = "listener.security.protocol.map";
 
 pub use thalweg_base::address::HostPort;
+
+/// Kafka's `security.protocol`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    Plaintext,
+    Ssl,
+    SaslPlaintext,
+    SaslSsl,
+}
 
 /// One listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +52,50 @@ struct Item<'a> {
     written: &'a str,
 }
 
+impl SecurityProtocol {
+    /// Returns the protocol with this name, in any case.
+    pub fn of_name(name: &str) -> Option<Self> {
+        let all = [
+            Self::Plaintext,
+            Self::Ssl,
+            Self::SaslPlaintext,
+            Self::SaslSsl,
+        ];
+        let is_named = |protocol: &Self| protocol.name().eq_ignore_ascii_case(name);
+        all.into_iter().find(is_named)
+    }
+
+    /// Returns a listener's protocol: its entry in `listener.security.protocol.map`, or else the
+    /// protocol that it is named after.
+    pub fn of_listener(name: &str, values: InForce<'_>) -> Option<Self> {
+        let map = values.set(MAP).next().map_or("", |(_, text)| text);
+        security_of(name, map).and_then(Self::of_name)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => PLAINTEXT,
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl std::fmt::Display for SecurityProtocol {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 impl std::fmt::Display for ListenAt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let HostPort { host, port } = &self.at;
@@ -71,13 +121,30 @@ pub fn static_listeners(broker: &BrokerConfig) -> Result<Vec<ListenAt>, Listener
     Ok(with_advertised(listeners, advertised))
 }
 
+/// Returns the name and protocol of each static client listener, or none if they are invalid.
+pub fn static_protocols(broker: &BrokerConfig) -> Vec<(String, SecurityProtocol)> {
+    let all = listeners(InForce::fixed(broker)).unwrap_or_default();
+    let with_protocol = |item: Item<'_>| {
+        let protocol = SecurityProtocol::of_listener(&item.name, InForce::fixed(broker))?;
+        Some((item.name, protocol))
+    };
+    all.into_iter().filter_map(with_protocol).collect()
+}
+
+/// Returns whether the static config has an authorizer, or a client listener with TLS or SASL.
+pub fn is_secured(broker: &BrokerConfig) -> bool {
+    let mut protocols = static_protocols(broker).into_iter();
+    broker.has_authorizer() || protocols.any(|(_, it)| it != SecurityProtocol::Plaintext)
+}
+
 /// Returns the listeners of the effective config; at least one. As in Kafka 4, advertised addresses
 /// are static and are matched to listeners by name.
 ///
 /// # Errors
-/// The first error in `listeners`.
+/// The first error in `listeners`, or a protocol that differs from the static config.
 pub fn dynamic_listeners(values: InForce<'_>) -> Result<Vec<ListenAt>, ListenersError> {
     let listeners = listeners(values)?;
+    check_static_protocols(&listeners, values)?;
     let at_start = static_listeners(values.fixed)
         .unwrap_or_default()
         .into_iter();
@@ -92,6 +159,42 @@ pub fn dynamic_listeners(values: InForce<'_>) -> Result<Vec<ListenAt>, Listeners
         }
     });
     Ok(with_advertised.collect())
+}
+
+/// Checks that each listener has the protocol that the shards will give it. They look a listener up
+/// by name in the static config, and serve any other as PLAINTEXT.
+fn check_static_protocols(wanted: &[Item<'_>], values: InForce<'_>) -> Result<(), ListenersError> {
+    let at_start = static_protocols(values.fixed);
+    let refuse = |what: String| {
+        let remedy = "change the configuration file and restart";
+        Err(invalid(LISTENERS, format!("{LISTENERS}: {what}; {remedy}")))
+    };
+    for item in wanted {
+        let (protocol, written) = (protocol(item, values, LISTENERS)?, item.written);
+        match at_start.iter().find(|(name, _)| *name == item.name) {
+            Some((name, fixed)) if *fixed != protocol => {
+                return refuse(format!(
+                    "{name} is {fixed} and cannot become {protocol} while the broker runs"
+                ));
+            }
+            None if protocol != SecurityProtocol::Plaintext => {
+                return refuse(format!(
+                    "{written} needs {protocol}, but only {PLAINTEXT} listeners can be added \
+                     while the broker runs"
+                ));
+            }
+            Some(_) | None => {}
+        }
+    }
+    // A list that was stored before the broker was secured must not reopen its old listeners.
+    let mut secure = at_start.iter().take(1);
+    let secure = secure.find(|(_, protocol)| *protocol != SecurityProtocol::Plaintext);
+    match secure.filter(|(name, _)| wanted.iter().all(|item| item.name != *name)) {
+        Some((name, _)) => refuse(format!(
+            "{name} is the broker's first static listener and must stay in the list"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn with_advertised(listeners: Vec<Item<'_>>, mut advertised: Vec<Item<'_>>) -> Vec<ListenAt> {
@@ -112,7 +215,7 @@ fn listeners(values: InForce<'_>) -> Result<Vec<Item<'_>>, ListenersError> {
     let text = values.value_of(LISTENERS).unwrap_or_default();
     let found = items(text, values.fixed, LISTENERS)?;
     for item in &found {
-        check_security(item, values, LISTENERS)?;
+        protocol(item, values, LISTENERS)?;
     }
     Ok(found)
 }
@@ -127,7 +230,16 @@ fn advertised<'a>(
     if let ([one], [listener]) = (&mut advertised[..], listeners)
         && !(one.is_named && listener.is_named)
     {
-        check_security(one, values, ADVERTISED)?;
+        let served = protocol(listener, values, LISTENERS)?;
+        if one.is_named && protocol(one, values, ADVERTISED)? != served {
+            let (name, written) = (&one.name, listener.written);
+            let message = format!(
+                "{ADVERTISED}: {} does not match the listener {written}, which is {served}; write \
+                 that as {name}://{written}",
+                one.written
+            );
+            return Err(invalid(ADVERTISED, message));
+        }
         one.name.clone_from(&listener.name);
     }
     let known: Vec<_> = listeners.iter().map(|one| one.name.as_str()).collect();
@@ -222,19 +334,19 @@ fn security_of<'a>(name: &'a str, map: &'a str) -> Option<&'a str> {
         .or(is_security(name).then_some(name))
 }
 
-fn check_security(
+fn protocol(
     item: &Item<'_>,
     values: InForce<'_>,
     key: &'static str,
-) -> Result<(), ListenersError> {
+) -> Result<SecurityProtocol, ListenersError> {
     let Item { name, written, .. } = item;
-    let map = values.set(MAP).next().map_or("", |(_, text)| text);
-    let what = match security_of(name, map) {
-        Some(security) if security.eq_ignore_ascii_case(PLAINTEXT) => return Ok(()),
-        Some(security) => format!("needs {security}, and only {PLAINTEXT} is supported yet"),
-        None => format!("has no known security protocol; add {name}:{PLAINTEXT} to {MAP}"),
-    };
-    Err(invalid(key, format!("{key}: {written} {what}")))
+    SecurityProtocol::of_listener(name, values).ok_or_else(|| {
+        let message = format!(
+            "{key}: {written} has no known security protocol; add {name}:{PLAINTEXT} to {MAP}, or \
+             SSL, SASL_PLAINTEXT or SASL_SSL in its place"
+        );
+        invalid(key, message)
+    })
 }
 
 /// Parses the pairs of `listener.security.protocol.map`, yielding `Err` for a malformed entry.
@@ -248,8 +360,7 @@ fn pairs_of(map: &str) -> impl Iterator<Item = Result<(&str, &str), &str>> {
 }
 
 fn is_security(name: &str) -> bool {
-    let mut known = OTHER_SECURITY.iter().chain([&PLAINTEXT]);
-    known.any(|known| known.eq_ignore_ascii_case(name))
+    SecurityProtocol::of_name(name).is_some()
 }
 
 fn invalid(key: &'static str, message: String) -> ListenersError {

@@ -27,6 +27,10 @@ fn client_listeners_are_paired_with_their_advertised_addresses() {
     check(&[(LISTENERS, "PLAINTEXT://:9094")], &["0.0.0.0 9094"]);
     check(&[(LISTENERS, "[::1]:7")], &["::1 7"]);
     check(
+        &[(LISTENERS, "SSL://h:7"), (ADVERTISED, "a:8")],
+        &["h 7 as a 8"],
+    );
+    check(
         &[(LISTENERS, "out://h:7"), (ADVERTISED, "told:8"), NAMES],
         &["h 7 as told 8"],
     );
@@ -69,15 +73,17 @@ fn invalid_listeners_are_rejected_with_a_suggested_fix() {
         assert!(refusal.contains(message), "{refusal}");
     };
 
-    check(&[(LISTENERS, "SSL://:9093")], "only PLAINTEXT is supported");
-    check(&[(LISTENERS, "SAFE://:9093"), NAMES], "needs SASL_SSL");
+    check(
+        &[(LISTENERS, "A://:1"), (MAP, "A:TLS")],
+        "no known security",
+    );
     check(&[(LISTENERS, "MINE://:9093"), NAMES], "add MINE:PLAINTEXT");
     check(&[(LISTENERS, "a:1,b:2")], "give each a name");
     check(&[(LISTENERS, " , ")], "names no listener");
     let nameless = (LISTENERS, "h:1");
     check(
         &[nameless, (ADVERTISED, "SSL://a:9093")],
-        "only PLAINTEXT is supported",
+        "which is PLAINTEXT; write that as SSL://h:1",
     );
     for nowhere in ["0.0.0.0:9092", "PLAINTEXT://:9092", "[::]:9092"] {
         check(&[(ADVERTISED, nowhere)], "can connect to");
@@ -170,7 +176,7 @@ fn invalid_dynamic_changes_are_rejected_with_a_suggested_fix() {
     check(&[(LISTENERS, "OUT://o:1,NEW://o:2")], "add NEW:PLAINTEXT");
     check(
         &[(LISTENERS, "OUT://o:1,SAFE://o:2")],
-        "only PLAINTEXT is supported",
+        "only PLAINTEXT listeners can be added",
     );
     check(&[(LISTENERS, "OUT://o:1,PLAINTEXT://o")], "HOST:PORT");
     check(&[(LISTENERS, "OUT://o:1,PLAINTEXT://o:1")], "share a port");
@@ -182,13 +188,28 @@ fn invalid_dynamic_changes_are_rejected_with_a_suggested_fix() {
     check(&[(MAP, "OUT:PLAINTEXT")], "add INSIDE:PLAINTEXT");
     check(
         &[(MAP, "OUT:PLAINTEXT,INSIDE:SSL")],
-        "only PLAINTEXT is supported",
+        "INSIDE is PLAINTEXT and cannot become SSL",
     );
     check(
         &[(MAP, "OUT:PLAINTEXT,INSIDE:OPEN")],
         "INSIDE:OPEN is not a pair",
     );
     check(&[(MAP, "OUT:PLAINTEXT,INSIDE")], "INSIDE is not a pair");
+}
+
+#[test]
+fn a_dynamic_change_never_gives_a_listener_another_protocol_than_the_static_config() {
+    let file = [(LISTENERS, "SASL_SSL://o:1,SAFE://o:2"), NAMES];
+    let check = |after: &[(&str, &str)], part: &str| {
+        let message = change(&file, &[(LISTENERS, "SASL_SSL://o:1")], after);
+        assert!(message.contains(part), "{after:?}: {message}");
+    };
+
+    check(&[(LISTENERS, "SASL_SSL://o:1,SAFE://o:3,OUT://o:4")], "may");
+    check(&[(MAP, "SAFE:PLAINTEXT")], "cannot become PLAINTEXT");
+    check(&[(MAP, "SAFE:SASL_SSL,SASL_SSL:SSL")], "cannot become SSL");
+    check(&[(LISTENERS, "SASL_SSL://o:1,SSL://o:3")], "needs SSL");
+    check(&[(LISTENERS, "PLAINTEXT://o:1")], "must stay in the list");
 }
 
 #[test]

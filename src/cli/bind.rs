@@ -215,11 +215,12 @@ pub fn shown(bound: &Listeners) -> Vec<String> {
     shown.collect()
 }
 
+/// Warns of each address that other machines can reach, for listeners without authentication.
 pub fn warn_if_open(listeners: &Listeners) {
     for address in listeners.addresses() {
         if !address.ip().is_loopback() {
             thalweg_base::warn!(
-                "{address} is reachable from other machines, and there is no authentication yet"
+                "{address} is reachable from other machines without authentication"
             );
         }
     }

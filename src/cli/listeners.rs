@@ -1,8 +1,8 @@
 //! Validates `listeners` and related configs at startup, reporting errors with file positions.
 
 use thalweg_admin::listener_key::is_for_controllers;
-use thalweg_admin::listeners::{ListenersError, static_listeners};
-use thalweg_admin::{BrokerConfig, InForce, ListenAt, ListenerKey};
+use thalweg_admin::listeners::{ListenersError, static_listeners, static_protocols};
+use thalweg_admin::{BrokerConfig, InForce, ListenAt, ListenerKey, SecurityProtocol};
 
 use super::Failure;
 use super::config_file::KeyPositions;
@@ -22,6 +22,24 @@ pub fn resolve(broker: &BrokerConfig, positions: &KeyPositions) -> Result<Vec<Li
         };
         positions.annotate(&[key], Err(failure))
     })
+}
+
+/// Returns the value of `listeners` for a `--listen` flag. An address without a name would be
+/// PLAINTEXT, so it takes the name of the secure listener that it replaces.
+///
+/// # Errors
+/// The flag has no name, and replaces several listeners of which one is secure.
+pub(super) fn keep_security(broker: &BrokerConfig, flag: &str) -> Result<String, String> {
+    let replaced = static_protocols(broker);
+    let secure = (replaced.iter()).find(|(_, protocol)| *protocol != SecurityProtocol::Plaintext);
+    match secure.filter(|_| !flag.contains("://")) {
+        None => Ok(flag.to_owned()),
+        Some((name, _)) if replaced.len() == 1 => Ok(format!("{name}://{}", flag.trim())),
+        Some((name, protocol)) => Err(format!(
+            "it replaces several listeners, of which {name} is {protocol}; name the one to keep, \
+             such as {name}://{flag}"
+        )),
+    }
 }
 
 /// Checks that per-listener configs name an existing listener, since a misspelled limit would

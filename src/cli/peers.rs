@@ -11,6 +11,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use uuid::Uuid;
 
 use thalweg_admin::BrokerConfig;
+use thalweg_admin::listeners::is_secured;
 use thalweg_base::NodeId;
 use thalweg_runtime::real::Listeners;
 use thalweg_shard::{Addresses, ClusterConfig, Manifest, Peer};
@@ -33,12 +34,18 @@ pub struct PeerList {
 }
 
 /// The shared secrets with which the nodes of a cluster authenticate each other.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secrets {
     /// The secret that this node authenticates with.
     pub own: Vec<u8>,
     /// A second accepted secret, which allows rotation by a rolling restart.
     pub other: Option<Vec<u8>>,
+}
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secrets")
+    }
 }
 
 impl Secrets {
@@ -111,7 +118,13 @@ pub(super) fn resolve_for(
     (node, data): (Option<NodeId>, DataDirState),
     notes: &mut Vec<String>,
 ) -> Result<Option<PeerList>, Failure> {
-    let (is_new, is_flag) = (data == DataDirState::New, options.peers.is_some());
+    let is_flag = options.peers.is_some();
+    // A node that lacks only the secret that security needs must not leave its cluster for it.
+    let must_join = match data {
+        DataDirState::New => true,
+        DataDirState::Clustered => is_secured(broker),
+        DataDirState::Other => false,
+    };
     let read = |list: &str| {
         let may_lack_secret = !is_flag && data != DataDirState::Other;
         let list = PeerList::read(list, broker, node, may_lack_secret)?;
@@ -125,7 +138,7 @@ pub(super) fn resolve_for(
     let Some(list) = broker.given(VOTERS).map(str::trim) else {
         return match from_bootstrap_servers(broker, node, read) {
             // Fail, or each new node with this config would form a separate cluster.
-            Err(reason) if is_new => Err(Failure::config(reason)),
+            Err(reason) if must_join => Err(Failure::config(reason)),
             Err(reason) => {
                 notes.push(format!("{reason}; this node stays alone, as it was"));
                 Ok(None)
@@ -144,7 +157,7 @@ pub(super) fn resolve_for(
         Ok(list) => Ok(Some(list)),
         Err(reason) if is_flag => Err(Failure::usage(format!("--peers: {reason}"))),
         // Fail, or each new node with this config would form a separate cluster.
-        Err(reason) if secret.is_some() || is_new => Err(Failure::config(format!(
+        Err(reason) if secret.is_some() || must_join => Err(Failure::config(format!(
             "{VOTERS}: {reason}; omit it for a standalone node"
         ))),
         Err(reason) => {
@@ -180,6 +193,13 @@ impl PeerList {
         let peers = read(list)?;
         duplicates::check(&peers)?;
         let local = local_peer(&peers, node)?.clone();
+        if broker.given(SECRET_FILE).is_none() && is_secured(broker) {
+            return Err(format!(
+                "nodes with TLS, SASL or ACLs need a secret, the same on all, or whoever reaches \
+                 their peer port could bypass these: --peer-secret-file FILE, or {SECRET_FILE} in \
+                 a configuration file"
+            ));
+        }
         let secrets = if may_lack_secret && needs_no_secret(broker) {
             Secrets::default()
         } else {
@@ -339,7 +359,8 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
 
 /// True if a configuration names no secret, and declares that Kafka would not authenticate nodes.
 pub(super) fn needs_no_secret(broker: &BrokerConfig) -> bool {
-    broker.given(SECRET_FILE).is_none() && controller_listener::is_all_plaintext(broker)
+    let is_open = controller_listener::is_all_plaintext(broker) && !is_secured(broker);
+    broker.given(SECRET_FILE).is_none() && is_open
 }
 
 fn are_on_loopback(peers: &[Peer]) -> bool {

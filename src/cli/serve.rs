@@ -23,6 +23,7 @@ use super::data_dir::{self, DataDir};
 use super::foreign_files;
 use super::metrics;
 use super::requirements::{self, Machine, Storage};
+use super::security::Security;
 use super::settings::Settings;
 use super::{Failure, VERSION, hint, logs, program};
 use thalweg_base::address::HostPort;
@@ -45,6 +46,8 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     requirements::check_cache(settings.cache_bytes, machine.memory)?;
     let foreign_notes = foreign_files::check(&settings.directories, options.config.as_deref())?;
     settings.notes.extend(foreign_notes);
+    let mut security = Security::load(&settings)?;
+    settings.notes.append(&mut security.notes);
     // Bind first, so that a port conflict leaves no files behind.
     let cores = machine.cores.len();
     let shards = data_dir::shards_to_be(&settings.directories, settings.shards, cores)?;
@@ -55,13 +58,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let peers = peers.map(|list| list.bind(cores)).transpose()?;
     // From here on, a signal must trigger a clean shutdown.
     let stopper = stopper(options)?;
-    let new = data_dir::Wanted {
-        node: settings.node,
-        cluster_id: settings.cluster_id.clone(),
-        shards: settings.shards,
-        cores,
-        segment_bytes: settings.segment_bytes,
-    };
+    let new = wanted(&settings, cores);
     let data_dir = DataDir::open_for(&settings.directories, new, peers.is_some())?;
     let serve = || {
         let storage = requirements::check_data_dirs(
@@ -69,7 +66,10 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
             settings.allow_buffered,
             data_dir.manifest.free_bytes_min(),
         )?;
-        bind::warn_if_open(&listeners);
+        let cluster = peers.as_ref();
+        let cluster = cluster.map(|peers| Arc::new(peers.config(&addresses, &data_dir.manifest)));
+        security.start(&settings.broker, &data_dir.manifest, cluster.as_deref())?;
+        security.warn(&settings.broker, &addresses.listeners);
         bind::warn_if_no_secret(settings.peers.as_ref());
         let plan = Startup {
             options,
@@ -79,9 +79,8 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
             addresses: &addresses,
             storage: &storage,
             loggers: &loggers,
-            cluster: peers
-                .as_ref()
-                .map(|peers| Arc::new(peers.config(&addresses, &data_dir.manifest))),
+            security: &security,
+            cluster,
         };
         plan.print_summary(&listeners, metrics.as_ref());
         let others = peers.map(|peers| peers.listeners);
@@ -93,6 +92,17 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
         data_dir.remove();
     }
     code
+}
+
+/// Returns the properties of the data directory, in case it is new.
+fn wanted(settings: &Settings, cores: usize) -> data_dir::Wanted {
+    data_dir::Wanted {
+        node: settings.node,
+        cluster_id: settings.cluster_id.clone(),
+        shards: settings.shards,
+        cores,
+        segment_bytes: settings.segment_bytes,
+    }
 }
 
 fn stopper(options: &Serve) -> Result<Stopper, Failure> {
@@ -127,6 +137,7 @@ struct Startup<'a> {
     addresses: &'a Addresses,
     storage: &'a Storage,
     loggers: &'a Arc<Watched<Loggers>>,
+    security: &'a Security,
     cluster: Option<Arc<ClusterConfig>>,
 }
 
@@ -149,11 +160,12 @@ impl Startup<'_> {
     ) -> Result<u8, Failure> {
         let homes = self.homes();
         let stats = Arc::new(Stats::new(homes.iter().map(|home| home.shard)));
-        let others = self.settings.peers.as_ref().map(|_| self.local_address());
-        let start = (started, others);
+        let peers = self.settings.peers.as_ref();
+        let start = (started, peers.map(|_| self.plaintext_address()));
         report_startup(stats.clone(), self.options, start, self.next_command());
         if let Some(listener) = metrics {
-            let served = console::serve(listener, stats.clone());
+            let security = self.security.clone();
+            let served = console::serve_with(listener, stats.clone(), move || security.readings());
             served.map_err(|error| Failure::unavailable(format!("metrics: {error}")))?;
         }
         let config = Config {
@@ -172,7 +184,9 @@ impl Startup<'_> {
             Shard::open(boot, config)
         };
         let zero_copy = super::driver::zero_copy_mode(&self.settings.broker);
-        run_with(self.machine.driver, zero_copy, config, open).map_err(|error| run_failure(&error))
+        let code = run_with(self.machine.driver, zero_copy, config, open);
+        self.security.finish();
+        code.map_err(|error| run_failure(&error))
     }
 
     fn cache_bytes(&self) -> ByteCount {
@@ -188,7 +202,7 @@ impl Startup<'_> {
         // Set `node.id` even if it was not configured, so that DescribeConfigs shows it.
         let node = config_file::set(&mut broker, "node.id", &manifest.node.0.to_string());
         node.expect("the manifest's node id is valid");
-        let broker = Arc::new(broker);
+        let (broker, security) = (Arc::new(broker), self.security.config());
         let homes = self.homes().into_iter();
         let parent = |home: ShardHome| display(home.directory.parent().unwrap_or(&home.directory));
         let log_dirs: Vec<String> = homes.map(parent).collect();
@@ -211,6 +225,7 @@ impl Startup<'_> {
             config.clock_accepted = manifest.clock_accepted;
             config.loggers = self.loggers.clone();
             config.cluster = self.cluster.clone();
+            config.security = security.clone();
             config.request_memory = requirements::request_memory(self.machine.memory, ids.len());
             config.apply(broker.clone());
             config
@@ -259,6 +274,7 @@ impl Startup<'_> {
             format!("  driver       {}", self.machine.driver.name()),
             format!("  durability   {mode}"),
         ];
+        lines.extend(self.security.summary(&self.settings.listeners));
         let devices = self.storage.devices.iter();
         lines.extend(devices.map(|device| format!("  device       {device}")));
         lines.push(format!("  cache        {}", self.cache_bytes()));
@@ -298,12 +314,11 @@ impl Startup<'_> {
         }
     }
 
-    /// Returns the address at which local commands reach this broker.
-    fn local_address(&self) -> String {
-        let listener = &self.addresses.listeners[0];
-        let (host, port) = (listener.at.host.clone(), listener.port);
-        let host = HostPort { host, port }.concrete_host();
-        address_of(&host.unwrap_or_else(|| "localhost".to_owned()), port)
+    /// Returns the local address of a listener that needs no credentials, if there is one.
+    fn plaintext_address(&self) -> Option<String> {
+        let mut listeners = self.addresses.listeners.iter();
+        let plaintext = listeners.find(|listener| !self.security.is_secure(&listener.name));
+        plaintext.map(local_address)
     }
 
     /// Returns a suggested command to run in another terminal.
@@ -313,11 +328,16 @@ impl Startup<'_> {
         } else {
             "topic list"
         };
-        let server = match self.local_address().as_str() {
+        let listener = &self.addresses.listeners[0];
+        let server = match local_address(listener).as_str() {
             BOOTSTRAP_SERVER => String::new(),
             other => format!(" --bootstrap-server {other}"),
         };
-        format!("In another terminal: {} {what}{server}", program())
+        let login = match self.security.is_secure(&listener.name) {
+            true => " --command-config FILE",
+            false => "",
+        };
+        format!("In another terminal: {} {what}{server}{login}", program())
     }
 
     /// Returns each listener's advertised address, with its name if there are several.
@@ -333,7 +353,7 @@ impl Startup<'_> {
         advertised.collect()
     }
 
-    /// Returns each listener's name, bound addresses and advertised address as JSON.
+    /// Returns each listener's name, protocol, bound addresses and advertised address as JSON.
     fn listeners(&self) -> Vec<serde_json::Value> {
         let listeners = self.addresses.listeners.iter();
         let shown = listeners.map(|listener| {
@@ -343,12 +363,20 @@ impl Startup<'_> {
                 .map(|ip| SocketAddr::new(*ip, listener.port));
             json!({
                 "name": listener.name,
+                "protocol": self.security.protocol(&listener.name),
                 "listens_on": bind::all(first, self.addresses.ports),
                 "clients_use": advertised_address(listener),
             })
         });
         shown.collect()
     }
+}
+
+/// Returns the address at which local commands reach a listener.
+fn local_address(listener: &Listener) -> String {
+    let (host, port) = (listener.at.host.clone(), listener.port);
+    let host = HostPort { host, port }.concrete_host();
+    address_of(&host.unwrap_or_else(|| "localhost".to_owned()), port)
 }
 
 fn advertised_address(listener: &Listener) -> String {
@@ -367,17 +395,19 @@ fn advertised_address(listener: &Listener) -> String {
 const PEER_WAIT_NOTICE: Duration = Duration::from_secs(3);
 
 /// Prints the startup time, including recovery, once every shard serves clients. In a cluster,
-/// `local_address` is queried to report which nodes the broker is still waiting for.
+/// `in_cluster` is set, and its address, if any, is queried for the nodes that are still awaited.
 fn report_startup(
     stats: Arc<Stats>,
     options: &Serve,
-    (started, local_address): (Instant, Option<String>),
+    (started, in_cluster): (Instant, Option<Option<String>>),
     next: String,
 ) {
     let (output, mimics_kafka) = (options.output, options.config_from_env);
     std::thread::spawn(move || {
-        if let Some(address) = local_address.filter(|_| !stats.await_serving(PEER_WAIT_NOTICE)) {
-            let missing = Client::awaited(&address).unwrap_or_default();
+        if let Some(address) = in_cluster.filter(|_| !stats.await_serving(PEER_WAIT_NOTICE)) {
+            let missing = address
+                .and_then(|it| Client::awaited(&it))
+                .unwrap_or_default();
             let named = if missing.is_empty() {
                 "the other nodes".to_owned()
             } else {

@@ -1,5 +1,6 @@
 //! The settings of `serve`: flags override the configuration file, which overrides defaults.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use thalweg_admin::replicas::replicate;
@@ -11,6 +12,7 @@ use thalweg_shard::Layout;
 use super::Failure;
 use super::arguments::Serve;
 use super::config_file::environment::{self, Environment};
+use super::config_file::image_security::{self, JVM_OPTIONS};
 use super::config_file::{self, KeyPositions};
 use super::data_dir;
 use super::driver::DriverChoice;
@@ -57,7 +59,8 @@ impl Settings {
     /// Reads the configuration file, if any, and applies the environment and flags on top.
     pub fn resolve(options: &Serve) -> Result<Self, Failure> {
         // Ignore variables that are not valid UTF-8.
-        let variables = std::env::vars_os().filter(|_| options.config_from_env);
+        let is_read = |name: &OsString| options.config_from_env || name == JVM_OPTIONS;
+        let variables = std::env::vars_os().filter(|(name, _)| is_read(name));
         let variables = variables.filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
             Some((name, value.into_string().ok()?))
@@ -73,6 +76,7 @@ impl Settings {
             cluster_id,
         } = read(options, variables, &mut broker)?;
         notes.extend(apply_flags(options, &mut broker, &mut positions)?);
+        image_security::read_jvm_options(variables, &mut broker)?;
         if options.dev {
             apply_dev_defaults(&mut broker)?;
         }
@@ -199,7 +203,11 @@ fn apply_flags(
         notes.extend(note.map(|message| format!("--override: {message}")));
         positions.forget(key);
     }
-    for (key, value) in flags(options) {
+    for (key, mut value) in flags(options) {
+        if key == "listen" {
+            let named = listeners::keep_security(broker, &value);
+            value = named.map_err(|message| wrong_usage("--listen", &message))?;
+        }
         let set = config_file::set(broker, key, &value);
         set.map_err(|message| wrong_usage(&format!("--{key}"), &message))?;
         positions.forget(key);

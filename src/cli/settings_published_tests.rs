@@ -174,6 +174,69 @@ fn nodes_need_no_secret_only_if_all_listeners_are_declared_plaintext() {
 }
 
 #[test]
+fn a_cluster_with_a_secure_listener_or_an_authorizer_always_needs_a_secret() {
+    let scratch = Scratch::new("secured");
+    let member = scratch.data("member", true);
+    let local = "CONTROLLER_QUORUM_VOTERS=1@127.0.0.1:1,2@127.0.0.1:2";
+    for secured in [
+        "AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "LISTENERS=SASL_SSL://:9092,CONTROLLER://:9093",
+    ] {
+        let variables = format!("{COMBINED} {secured}");
+
+        check_refused(&variables, "need a secret");
+        check_refused(&format!("{variables} {local}"), "need a secret");
+        assert!(start_with(&[], &member, &variables).is_err(), "{secured}");
+    }
+}
+
+#[test]
+fn a_listen_flag_without_a_name_never_removes_a_listeners_security() {
+    let name = |flag: &str, listeners: &str| {
+        let settings = start_with(&["--listen", flag], "/no/such/data", listeners);
+        settings.ok().map(|it| it.listeners[0].name.clone())
+    };
+    let (one, two) = ("LISTENERS=SSL://:1", "LISTENERS=PLAINTEXT://:1,SSL://:2");
+
+    assert_eq!(name("a:3", one).as_deref(), Some("SSL"));
+    assert_eq!(name("a:3", two), None);
+    assert_eq!(name("PLAINTEXT://a:3", two).as_deref(), Some("PLAINTEXT"));
+}
+
+#[test]
+fn the_images_variables_name_the_stores_their_passwords_and_the_jaas_file() {
+    let scratch = Scratch::new("stores");
+    fs::create_dir_all(&scratch.0).expect("a folder");
+    let file = scratch.0.join("file").display().to_string();
+    fs::write(&file, "hunter2\n").expect("a file");
+    let variables = format!(
+        "SSL_KEYSTORE_FILENAME={file} SSL_KEY_CREDENTIALS={file} SSL_KEY_PASSWORD=other \
+         SSL_TRUSTSTORE_FILENAME={file}.absent OPTS=-Djava.security.auth.login.config=/jaas \
+         LISTENER_NAME_SASL__SSL_SCRAM___SHA___256_SASL_JAAS_CONFIG=module"
+    );
+    let advertised = format!("{variables} ADVERTISED_LISTENERS=SASL_SSL://a:1");
+
+    let settings = start(&advertised).expect("valid");
+
+    for (key, value) in [
+        ("ssl.keystore.location", file.as_str()),
+        ("ssl.key.password", "hunter2"),
+        ("java.security.auth.login.config", "/jaas"),
+        (
+            "listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config",
+            "module",
+        ),
+    ] {
+        assert_eq!(settings.broker.security.get(key), Some(value), "{key}");
+    }
+    assert!(settings.notes.is_empty() && !format!("{settings:?}").contains("hunter2"));
+    let plaintext = start(&variables).expect("valid").broker.security;
+    assert_eq!(plaintext.get("ssl.key.password"), Some("other"));
+    let mutual = format!("{advertised} SSL_CLIENT_AUTH=required");
+    check_refused(&mutual, "TRUSTSTORE_FILENAME must name a file");
+}
+
+#[test]
 fn a_node_warns_once_if_other_machines_can_join_it_without_a_secret() {
     let scratch = Scratch::new("warning");
     let secret = scratch.0.join("secret");

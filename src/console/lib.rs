@@ -25,6 +25,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 
+use thalweg_base::Reading;
 use thalweg_base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
 use thalweg_runtime::real::Stats;
 
@@ -39,14 +40,34 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 ///
 /// Fails on a socket error or if the thread cannot be spawned.
 pub fn serve(listener: TcpListener, stats: Arc<Stats>) -> std::io::Result<SocketAddr> {
+    serve_with(listener, stats, Vec::new)
+}
+
+/// Like `serve`, with readings of the whole process, which are reported as the first shard's.
+pub fn serve_with(
+    listener: TcpListener,
+    stats: Arc<Stats>,
+    of_process: impl Fn() -> Vec<Reading> + Send + Sync + 'static,
+) -> std::io::Result<SocketAddr> {
     let wait = Duration::from_nanos(CONSOLE_WAIT.0);
-    spawn_server(listener, stats, CONSOLE_CONNECTIONS_MAX, wait)
+    let sources = Sources {
+        stats,
+        of_process: Arc::new(of_process),
+    };
+    spawn_server(listener, sources, CONSOLE_CONNECTIONS_MAX, wait)
+}
+
+/// The sources of the readings.
+#[derive(Clone)]
+struct Sources {
+    stats: Arc<Stats>,
+    of_process: Arc<dyn Fn() -> Vec<Reading> + Send + Sync>,
 }
 
 /// Like `serve`, with an explicit connection limit and timeout; see `accept_loop`.
 fn spawn_server(
     listener: TcpListener,
-    stats: Arc<Stats>,
+    sources: Sources,
     connections_max: usize,
     wait: Duration,
 ) -> std::io::Result<SocketAddr> {
@@ -55,10 +76,10 @@ fn spawn_server(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    stats.will_be_read();
+    sources.stats.will_be_read();
     let thread = std::thread::Builder::new().name("console".to_owned());
     thread.spawn(move || {
-        let server = accept_loop(listener, stats, connections_max, wait);
+        let server = accept_loop(listener, sources, connections_max, wait);
         if let Err(error) = runtime.block_on(server) {
             thalweg_base::error!(
                 %error,
@@ -75,7 +96,7 @@ fn spawn_server(
 /// Returns only if the listener is unusable.
 async fn accept_loop(
     listener: TcpListener,
-    stats: Arc<Stats>,
+    sources: Sources,
     connections_max: usize,
     wait: Duration,
 ) -> std::io::Result<()> {
@@ -87,9 +108,9 @@ async fn accept_loop(
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let stats = stats.clone();
+        let sources = sources.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let response = respond(request.method(), request.uri().path(), &stats);
+            let response = respond(request.method(), request.uri().path(), &sources);
             std::future::ready(Ok::<_, Infallible>(response))
         });
         let connection = http1::Builder::new()
@@ -104,9 +125,9 @@ async fn accept_loop(
     }
 }
 
-fn respond(method: &Method, path: &str, stats: &Stats) -> Response<String> {
+fn respond(method: &Method, path: &str, sources: &Sources) -> Response<String> {
     let is_read = matches!(*method, Method::GET | Method::HEAD);
-    let (status, kind, text) = match page(path, stats) {
+    let (status, kind, text) = match page(path, sources) {
         None => (StatusCode::NOT_FOUND, TEXT, String::new()),
         Some(_) if !is_read => (StatusCode::METHOD_NOT_ALLOWED, TEXT, String::new()),
         Some(page) => page,
@@ -124,13 +145,18 @@ fn respond(method: &Method, path: &str, stats: &Stats) -> Response<String> {
 /// An HTTP response: status, content type and body.
 type Page = (StatusCode, &'static str, String);
 
-fn page(path: &str, stats: &Stats) -> Option<Page> {
+fn page(path: &str, sources: &Sources) -> Option<Page> {
+    let stats = &sources.stats;
     let ok = |kind, text| Some((StatusCode::OK, kind, text));
     match path {
         "/" => ok(TEXT, "/metrics\n/livez\n/readyz\n".to_owned()),
         "/metrics" => {
             let shards = stats.all().map(|(id, stats)| (id, stats.readings()));
-            ok(PROMETHEUS, text::render(&shards.collect::<Vec<_>>()))
+            let mut shards: Vec<_> = shards.collect();
+            if let Some((_, readings)) = shards.first_mut() {
+                readings.extend((sources.of_process)());
+            }
+            ok(PROMETHEUS, text::render(&shards))
         }
         "/livez" => ok(TEXT, "ok\n".to_owned()),
         "/readyz" => Some(ready(stats)),
@@ -161,11 +187,17 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
+    fn sources() -> Sources {
+        Sources {
+            stats: Arc::new(Stats::new([ShardId(0)])),
+            of_process: Arc::new(Vec::new),
+        }
+    }
+
     /// Starts a console with these limits, which runs until the process exits.
     fn console(connections_max: usize, wait: Duration) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let stats = Arc::new(Stats::new([ShardId(0)]));
-        spawn_server(listener, stats, connections_max, wait).expect("it serves")
+        spawn_server(listener, sources(), connections_max, wait).expect("it serves")
     }
 
     fn connect(at: SocketAddr) -> TcpStream {
@@ -177,8 +209,7 @@ mod tests {
 
     #[test]
     fn pages_are_read_only_and_unknown_paths_return_404() {
-        let stats = Stats::new([ShardId(0)]);
-        let status = |method, path| respond(&method, path, &stats).status().as_u16();
+        let status = |method, path| respond(&method, path, &sources()).status().as_u16();
 
         assert_eq!(status(Method::GET, "/livez"), 200);
         assert_eq!(status(Method::HEAD, "/metrics"), 200);

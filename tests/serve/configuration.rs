@@ -57,7 +57,7 @@ fn a_config_error_is_reported_with_its_position_and_a_suggestion() {
     check(
         "server.properties",
         "advertised.listeners=SSL://a:9093\n",
-        &["server.properties:1:1:", "only PLAINTEXT"],
+        &["server.properties:1:1:", "which is PLAINTEXT"],
     );
     // Values that are invalid only as an advertised address, as a node id, or with another key.
     for (text, words) in [

@@ -100,8 +100,10 @@ fn every_listener_advertises_its_address_and_serves_the_same_topics() {
     let both = format!("broker:19092 (INSIDE) and {use_outside} (OUTSIDE)");
     assert_eq!(shown, Some(both.as_str()));
     let expected = serde_json::json!([
-        {"name": "INSIDE", "listens_on": [inside.to_string()], "clients_use": "broker:19092"},
-        {"name": "OUTSIDE", "listens_on": [format!("0.0.0.0:{port}")], "clients_use": use_outside},
+        {"name": "INSIDE", "protocol": "PLAINTEXT", "listens_on": [inside.to_string()],
+         "clients_use": "broker:19092"},
+        {"name": "OUTSIDE", "protocol": "PLAINTEXT", "listens_on": [format!("0.0.0.0:{port}")],
+         "clients_use": use_outside},
     ]);
     assert_eq!(banner["listeners"], expected);
     within.create_topic("t", 6);
@@ -252,7 +254,7 @@ fn warned_of(name: &str, listeners: &str) -> (Vec<SocketAddr>, Vec<SocketAddr>) 
     let (broker, listens) = start(&data_dir, command(&data_dir, &file, &text));
     let log = broker.log();
     assert_eq!(broker.stop().0, Some(0));
-    let words = " is reachable from other machines, and there is no authentication yet";
+    let words = " is reachable from other machines without authentication; to close it";
     let open = log.lines().filter_map(|line| {
         let (before, _) = line.split_once(words)?;
         assert!(line.contains("WARN"), "{line}");

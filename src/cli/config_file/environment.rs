@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use thalweg_admin::listeners::{ADVERTISED, LISTENERS};
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 
-use super::{Failure, KeyPositions, canonical_name, set};
+use super::{Failure, KeyPositions, canonical_name, image_security, set};
 
 const PREFIX: &str = "KAFKA_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
@@ -43,7 +43,11 @@ pub fn read(
     let mut ignored = Vec::new();
     // Sort by name, so that warnings and errors have a deterministic order.
     let non_empty = variables.filter(|(_, value)| !value.trim().is_empty());
-    for (name, value) in non_empty.collect::<BTreeMap<_, _>>() {
+    let variables: BTreeMap<_, _> = non_empty.collect();
+    for (name, value) in variables.clone() {
+        if image_security::reads(&name, &value) {
+            continue;
+        }
         let wrong = |message: String| Failure::config(format!("{name}: {message}"));
         if name == CLUSTER_ID {
             found.cluster_id = Some(cluster_id(&value).map_err(wrong)?);
@@ -67,6 +71,7 @@ pub fn read(
         let key = canonical_name(&key).into_owned();
         found.positions.0.insert(key, name);
     }
+    image_security::read_stores(&variables, config)?;
     if !ignored.is_empty() {
         let message = format!("without effect here: {}", ignored.join(", "));
         found.notes.push(message);

@@ -4,9 +4,10 @@
 //! Errors include the file, line and column, and suggest the closest known key.
 
 pub mod environment;
-mod properties;
-mod providers;
-mod text;
+pub(crate) mod image_security;
+pub(super) mod properties;
+pub(super) mod providers;
+pub(super) mod text;
 mod toml_file;
 
 use std::borrow::Cow;
@@ -81,6 +82,7 @@ fn canonical_name(key: &str) -> Cow<'_, str> {
     match BrokerKey::look_up(key) {
         Named::Key(known) => known.name.into(),
         Named::Listener(known) => known.name().into(),
+        Named::Security(known) => known.name().into(),
         Named::WithoutMeaning | Named::Unknown => key.into(),
     }
 }
@@ -149,13 +151,50 @@ fn read_properties(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError>
         .iter()
         .filter(|entry| text.is_latin_1 && !entry.value.is_ascii());
     let notes = foreign.map(|entry| {
+        let message = "this is not UTF-8, so Latin-1 is assumed, as in Java";
+        if may_be_secret(&entry.key) {
+            return (entry.at, message.to_owned());
+        }
         let (key, value) = (visible(&entry.key), visible(&entry.value));
-        let message =
-            format!("this is not UTF-8, so Latin-1 is assumed, as in Java: {key}={value}");
-        (entry.at, message)
+        (entry.at, format!("{message}: {key}={value}"))
     });
     let notes = notes.collect();
     Ok((entries, notes))
+}
+
+/// Parses the content of a properties file that is not the broker's configuration.
+pub(crate) fn entries_of_properties(bytes: &[u8]) -> Result<Vec<Entry>, ConfigFileError> {
+    properties::parse(&text::utf_8_or_latin_1(bytes)?.content)
+}
+
+/// Returns whether messages must omit the value of `key`. Ignored and unknown keys count too: they
+/// include ZooKeeper's passwords, and misspelled security keys.
+fn may_be_secret(key: &str) -> bool {
+    match BrokerKey::look_up(key) {
+        Named::Key(_) | Named::Listener(_) => false,
+        Named::Security(known) => known.is_secret(),
+        Named::WithoutMeaning | Named::Unknown => true,
+    }
+}
+
+/// Renames the unknown keys that directly follow a secret, because messages quote unknown keys. If
+/// a private key or a JAAS value lacks the backslash at a line's end, its lines parse as keys.
+fn hide_broken_secrets(entries: &[Entry]) -> Vec<Entry> {
+    let mut entries = entries.to_vec();
+    let mut follows_secret = false;
+    for entry in &mut entries {
+        follows_secret = match BrokerKey::look_up(&entry.key) {
+            Named::Security(known) => known.is_secret(),
+            Named::Unknown if follows_secret && !is_provider_key(&entry.key) => {
+                if BrokerKey::nearest(&entry.key).is_none() {
+                    entry.key = format!("[line {}, which may continue a secret]", entry.at.line);
+                }
+                true
+            }
+            _ => false,
+        };
+    }
+    entries
 }
 
 /// Sets one config key. Returns a warning if the key has no effect.
@@ -172,6 +211,13 @@ pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<S
             let set = config.set_for_listener(&of, value);
             set.map_err(|error| error.to_string())?;
             Ok(note(key, of.key, value))
+        }
+        Named::Security(known) => {
+            let value = match known.is_secret() {
+                true => value.to_owned(),
+                false => without_unit(known.key, value.trim())?,
+            };
+            config.security.set(&known, &value).map(|()| None)
         }
         Named::WithoutMeaning => Ok(Some(format!("{key} has no effect on this broker"))),
         Named::Unknown => Err(format!("unknown key {}", with_nearest(key))),
@@ -212,6 +258,7 @@ fn apply(
     policy: KeyPolicy,
     config: &mut BrokerConfig,
 ) -> Result<Notes, ConfigFileError> {
+    let entries = &hide_broken_secrets(entries);
     let providers = Providers::of(entries)?;
     let mut notes = Vec::new();
     let mut unknown = Vec::new();
@@ -237,6 +284,9 @@ fn apply(
         if BrokerKey::look_up(&entry.key) == Named::Unknown {
             unknown.push(entry);
             continue;
+        }
+        if may_be_secret(&entry.key) {
+            providers.check_declared(&entry.value).map_err(to_error)?;
         }
         let value = providers.resolve(&entry.value).map_err(to_error)?;
         let note = set(config, &entry.key, &value);

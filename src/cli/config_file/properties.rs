@@ -1,6 +1,6 @@
 //! Java's properties format, as `java.util.Properties` reads it.
 
-use super::{ConfigFileError, Entry, Position};
+use super::{ConfigFileError, Entry, Position, may_be_secret};
 
 /// Parses a properties file. Lines end with `\n`, `\r\n` or `\r`. Comments start with `#` or `!`; a
 /// key ends at `=`, `:` or whitespace; a trailing backslash continues the line; `\t`, `\n`, `\u`
@@ -29,7 +29,15 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
             continue;
         }
         let (key, value) = split(&whole);
-        let resolve = |part| unescaped(part).map_err(|message| ConfigFileError { at, message });
+        let resolve = |part| {
+            unescaped(part).map_err(|(escape, what)| {
+                let message = match may_be_secret(key) {
+                    true => format!("an escape {what}"),
+                    false => format!("'\\{escape}' {what}"),
+                };
+                ConfigFileError { at, message }
+            })
+        };
         entries.push(Entry {
             key: resolve(key)?,
             value: resolve(value)?,
@@ -66,7 +74,10 @@ fn split(line: &str) -> (&str, &str) {
     (key, rest.trim_start_matches(is_blank))
 }
 
-fn unescaped(text: &str) -> Result<String, String> {
+/// An invalid escape sequence without its backslash, and what is wrong with it.
+type InvalidEscape = (String, &'static str);
+
+fn unescaped(text: &str) -> Result<String, InvalidEscape> {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('\\') {
@@ -91,12 +102,9 @@ fn unescaped(text: &str) -> Result<String, String> {
 }
 
 /// Consumes a Unicode escape such as `u00e9` from `rest`, or two if they form a surrogate pair.
-fn unicode_escape(rest: &mut &str) -> Result<char, String> {
+fn unicode_escape(rest: &mut &str) -> Result<char, InvalidEscape> {
     let start = *rest;
-    let wrong = |what: &str| {
-        let shown: String = start.chars().take(5).collect();
-        format!("'\\{shown}' {what}")
-    };
+    let wrong = |what| (start.chars().take(5).collect(), what);
     let first = code_unit(rest).ok_or_else(|| wrong("is not \\u and four hexadecimal digits"))?;
     let second = match first {
         0xd800..0xdc00 => rest.strip_prefix('\\').and_then(|mut next| {

@@ -83,6 +83,24 @@ impl Providers {
         Ok(resolved + rest)
     }
 
+    /// Checks that each placeholder in a secret has a provider. Unlike `resolve`, it quotes none
+    /// that does not, as that may be part of a password.
+    pub fn check_declared(&self, secret: &str) -> Result<(), String> {
+        let placeholders = secret.split("${").skip(1).filter(|it| it.contains('}'));
+        let mut names = placeholders.filter_map(|inside| inside.split([':', '}']).next());
+        let is_nested = |(_, rest): (&str, &str)| rest.contains("${") && rest.contains('}');
+        let mut starts = secret
+            .split_inclusive('}')
+            .filter_map(|it| it.split_once("${"));
+        if names.all(|name| self.0.contains_key(name)) && !starts.any(is_nested) {
+            return Ok(());
+        }
+        Err(format!(
+            "the value has a ${{...}} that names none of {LIST}; declare the provider, or read a \
+             password with these characters from ${{env:NAME}} or ${{file:PATH:KEY}}"
+        ))
+    }
+
     fn find(&self, inside: &str) -> Result<String, String> {
         let (name, location) = inside.split_once(':').unwrap_or((inside, ""));
         let Some(provider) = self.0.get(name) else {

@@ -121,6 +121,31 @@ fn a_kafka_key_without_effect_is_accepted_with_one_warning() {
     );
 }
 
+#[test]
+fn no_note_or_error_quotes_a_secret() {
+    for text in [
+        &b"ssl.key.password=hunter2\xe9"[..],
+        b"ssl.key.pasword=hunter2\xe9",
+        b"ssl.key.password=\\uhunter2",
+        b"ssl.key.password=${hunter2}",
+        b"ssl.key.password=${env:hunter2${env:A}\nconfig.providers=env\n\
+          config.providers.env.class=EnvVarConfigProvider",
+        b"zookeeper.ssl.keystore.password=${a:hunter2}",
+        b"ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nhunter2\nhunter2\n",
+    ] {
+        let shown = read_properties(text).and_then(|(entries, notes)| {
+            let more = apply(&entries, KeyPolicy::Kafkas, &mut BrokerConfig::default())?;
+            Ok([notes, more].concat())
+        });
+
+        let shown = format!("{shown:?}");
+        assert!(
+            shown.contains("line: ") && !shown.contains("hunt"),
+            "{shown}"
+        );
+    }
+}
+
 /// Applies a properties text. Returns the config, and the warnings with their line numbers.
 fn applied(text: &str) -> (BrokerConfig, Vec<(usize, String)>) {
     let mut config = BrokerConfig::default();
@@ -205,10 +230,10 @@ fn all_line_endings_and_surrogate_pairs_are_accepted() {
     check("a=\\uD83D\\uDE00\\u0041", &[("a", "\u{1f600}A", 1)]);
     check("\\\n\n# a comment\na=1\n", &[("a", "1", 4)]);
     for (text, message) in [
-        ("a=\\u12", "'\\u12' is not"),
-        ("a=\\u+123", "'\\u+123' is not"),
-        ("a=\\uD83D", "'\\uD83D' is half"),
-        ("a=\\uD83D\\u0041", "'\\uD83D' is half"),
+        ("cores=\\u12", "'\\u12' is not"),
+        ("cores=\\u+123", "'\\u+123' is not"),
+        ("cores=\\uD83D", "'\\uD83D' is half"),
+        ("cores=\\uD83D\\u0041", "'\\uD83D' is half"),
     ] {
         let refusal = properties::parse(text).expect_err(text);
         assert!(refusal.message.starts_with(message), "{refusal:?}");

@@ -1,0 +1,69 @@
+//! The users that a new cluster starts with, and the key that hides which users exist.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use thalweg_access::Secret;
+use thalweg_access::sasl::{ITERATIONS, ScramCredential, ScramMechanism, Users};
+use thalweg_admin::BrokerConfig;
+use thalweg_shard::{ClusterConfig, Manifest};
+use thalweg_tls::random_bytes;
+
+use super::keys::value;
+use crate::config_file;
+
+pub const USERS_FILE: &str = "sasl.initial.users.file";
+
+/// Reads `sasl.initial.users.file`, and derives both SCRAM credentials of each user. If the node
+/// `has_data`, the file may have been deleted, as it has done its job.
+pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
+    let mut users = Users::new();
+    let Some(path) = value(broker, USERS_FILE) else {
+        return Ok(users);
+    };
+    let bytes = match std::fs::read(path) {
+        Err(error) if has_data && error.kind() == ErrorKind::NotFound => return Ok(users),
+        read => read.map_err(|error| format!("{USERS_FILE} {path}: {error}"))?,
+    };
+    let invalid = |line: usize, why: &str| format!("{USERS_FILE} {path}:{line}: {why}");
+    let entries = config_file::entries_of_properties(&bytes);
+    for entry in entries.map_err(|error| invalid(error.at.line, &error.message))? {
+        let password = Secret::new(entry.value.trim());
+        // The error omits the key: on a line without `=`, it may be a password.
+        if entry.key.is_empty() || password.expose().is_empty() {
+            return Err(invalid(entry.at.line, "write each user as NAME=PASSWORD"));
+        }
+        let credentials = ScramMechanism::ALL.map(|mechanism| {
+            let salt = random_bytes::<32>();
+            let credential = ScramCredential::of_password(mechanism, &password, &salt);
+            (mechanism, Arc::new(credential))
+        });
+        users.insert(entry.key.into(), credentials.into());
+    }
+    Ok(users)
+}
+
+/// Derives the key of the salts that unknown users get.
+///
+/// Its source is the peer secret, which all nodes share, or else the random id of the first
+/// journal. Both outlive restarts and new certificates, and clients see neither. A password is no
+/// fit source: anyone may request a salt, and could then test guesses offline. PBKDF2 slows such
+/// guesses at a weak peer secret.
+pub fn decoy_key(manifest: &Manifest, cluster: Option<&ClusterConfig>) -> [u8; 32] {
+    let secret = cluster.map(|cluster| {
+        let secret = &cluster.secret[..];
+        let unmarked = secret.strip_prefix(ClusterConfig::BYTE_ORDER_MARK);
+        unmarked.unwrap_or(secret).to_vec()
+    });
+    let journal = manifest.shards.first();
+    let journal = journal.map(|shard| shard.incarnation.to_le_bytes().to_vec());
+    let source = secret
+        .or(journal)
+        .unwrap_or_else(|| random_bytes::<32>().to_vec());
+    let (source, salt) = (
+        Secret::new(source.escape_ascii().to_string()),
+        b"decoy salts",
+    );
+    let key = ScramMechanism::Sha256.salted_password(&source, salt, *ITERATIONS.start());
+    key.try_into().expect("SHA-256 has 32 bytes")
+}
