@@ -136,8 +136,10 @@ impl fmt::Debug for Issued {
     }
 }
 
-fn generate_key() -> KeyPair {
-    KeyPair::generate().expect("the system has a source of randomness")
+/// Generates a P-256 key. rcgen's default is P-384, with which handshakes take much longer.
+pub(crate) fn generate_key() -> KeyPair {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+    key.expect("the system has a source of randomness")
 }
 
 fn starting_now(validity: Duration) -> Range<WallMs> {

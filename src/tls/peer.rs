@@ -7,6 +7,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
+use crate::authority::generate_key;
 use crate::error::TlsError;
 use crate::settings::provider;
 use crate::trust::AnyServer;
@@ -19,15 +20,16 @@ use crate::trust::AnyServer;
 /// # Errors
 /// If no key can be generated.
 pub fn peer_link() -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), TlsError> {
-    let generated = rcgen::generate_simple_self_signed(["thalweg-peer".to_owned()]);
-    let generated = generated.map_err(|error| TlsError::new("the key of peer links", error))?;
-    let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
+    let key = generate_key();
+    let certificate = rcgen::CertificateParams::default().self_signed(&key);
+    let certificate = certificate.map_err(|error| TlsError::new("the key of peer links", error))?;
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
     let provider = Arc::new(provider());
     let algorithms = provider.signature_verification_algorithms;
     let mut server = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_single_cert(vec![generated.cert.der().clone()], key)?;
+        .with_single_cert(vec![certificate.der().clone()], key)?;
     server.send_tls13_tickets = 0;
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?

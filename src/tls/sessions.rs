@@ -57,7 +57,7 @@ impl TlsSettings {
         let identity = Identity::load(key, self.chain.as_ref())?;
         let trust = self.trust.as_ref().map(Trust::load).transpose()?;
         let chain_problem = chain_problem(&identity.chain, trust.as_ref());
-        let builder = ServerConfig::builder_with_provider(self.provider());
+        let builder = ServerConfig::builder_with_provider(self.provider().into());
         let builder = builder.with_protocol_versions(&self.versions)?;
         let builder = match (client_auth, trust) {
             (ClientAuth::None, _) => builder.with_no_client_auth(),
@@ -99,7 +99,10 @@ impl TlsSettings {
             trust: trust.unwrap_or_else(Trust::of_system),
             verifies_host: self.verifies_host,
         };
-        let builder = ClientConfig::builder_with_provider(self.provider())
+        let mut provider = self.provider();
+        // In TLS 1.2, a server with a P-384 certificate needs this group in the client's list.
+        provider.kx_groups.push(ring::kx_group::SECP384R1);
+        let builder = ClientConfig::builder_with_provider(provider.into())
             .with_protocol_versions(&self.versions)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
@@ -112,11 +115,11 @@ impl TlsSettings {
         }))
     }
 
-    fn provider(&self) -> Arc<CryptoProvider> {
-        Arc::new(CryptoProvider {
+    fn provider(&self) -> CryptoProvider {
+        CryptoProvider {
             cipher_suites: self.suites.clone(),
             ..provider()
-        })
+        }
     }
 }
 

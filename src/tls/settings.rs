@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::cipher_suite as suite;
+use rustls::crypto::ring::{cipher_suite as suite, kx_group};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
@@ -209,6 +209,9 @@ fn read_suites(
 }
 
 /// Returns the algorithms of ring, with all suites.
+///
+/// Key exchange by P-384 is left out. A rustls server chooses it whenever the client supports it,
+/// which costs Java and OpenSSL a second round trip, and both sides much more processor time.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum algorithms, but builds much faster"
@@ -216,6 +219,7 @@ fn read_suites(
 pub(crate) fn provider() -> CryptoProvider {
     CryptoProvider {
         cipher_suites: default_suites(),
+        kx_groups: vec![kx_group::X25519, kx_group::SECP256R1],
         ..rustls::crypto::ring::default_provider()
     }
 }

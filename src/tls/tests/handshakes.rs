@@ -1,6 +1,7 @@
 //! Handshakes between our own clients and servers, and the checks of certificates.
 
 use rustls::HandshakeKind;
+use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use rustls::server::ProducesTickets;
 use thalweg_base::WallMs;
 
@@ -44,6 +45,22 @@ fn both_versions_prefer_aes_128_unless_suites_are_configured() {
     );
     let only_old = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
     assert_eq!(suite(("ssl.cipher.suites", only_old)), only_old);
+}
+
+#[test]
+fn a_handshake_takes_one_round_trip_with_x25519_and_a_p256_key() {
+    let authority = Authority::new("ca");
+    let (issued, ca) = (for_localhost(&authority), authority.certificate_pem());
+    let pairs = inline(&issued, &ca);
+
+    let session = connect(&client(&pairs), &server(&pairs, ClientAuth::None)).expect("a session");
+
+    let group = session.server.negotiated_key_exchange_group();
+    assert_eq!(group.map(|it| it.name()), Some(rustls::NamedGroup::X25519));
+    assert_eq!(session.server.handshake_kind(), Some(HandshakeKind::Full));
+    let der = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).expect("PEM");
+    let key = rcgen::KeyPair::try_from(&der).expect("a key");
+    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
 }
 
 #[test]

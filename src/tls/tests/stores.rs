@@ -225,8 +225,8 @@ fn a_listed_certificate_that_is_no_ca_cannot_issue_others() {
     write_certificates(&workspace);
     workspace.run(&format!(
         "openssl req {NEW_KEY} -keyout admin.key -out admin.csr -subj /CN=admin
-         echo subjectAltName=DNS:admin > extensions
-         openssl x509 -req -in admin.csr -CA node.pem -CAkey node.key -extfile extensions >> admin.key
+         echo subjectAltName=DNS:admin > names
+         openssl x509 -req -in admin.csr -CA node.pem -CAkey node.key -extfile names >> admin.key
          cat node.pem >> node.key"
     ));
     let [node, admin, listed] = ["node.key", "admin.key", "node.pem"].map(|it| workspace.path(it));
