@@ -4,7 +4,7 @@
 //! ports, scratch directories and the short form of slow commands. `SPECIAL_CASES` lists the lines
 //! that are handled differently. A block or line that matches no rule fails the test, so nothing
 //! untested can be added. `shell` blocks need several machines or root, so only the arguments of
-//! their `thalweg` commands are checked.
+//! their `thalweg` commands are checked. `security` also runs the first one of its page.
 
 mod support;
 
@@ -16,6 +16,8 @@ mod container;
 mod image;
 #[path = "readme/loadgen.rs"]
 mod loadgen;
+#[path = "readme/security.rs"]
+mod security;
 #[path = "readme/session.rs"]
 mod session;
 #[path = "readme/transcript.rs"]

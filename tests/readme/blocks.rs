@@ -12,12 +12,13 @@ pub struct Block {
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 15] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/compatibility.md",
     "src/docs/guarantees.md",
     "src/docs/cluster.md",
+    "src/docs/security.md",
     "src/docs/operations.md",
     "src/docs/reference.md",
     "src/docs/configuration.md",

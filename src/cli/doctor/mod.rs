@@ -5,6 +5,7 @@
 //! `pacing`, `peers` and `clocks` open connections.
 
 mod address;
+mod certificates;
 mod clock;
 mod clocks;
 mod finding;
@@ -85,6 +86,7 @@ pub fn run(options: &Doctor) -> Result<u8, Failure> {
         ports(options),
     )?);
     findings.extend(peers::check(&options.cluster, &options.listen)?);
+    findings.extend(certificates::check(options.cluster.config.as_deref())?);
     match options.output {
         Output::Text => print_text(&findings),
         Output::Json => println!("{}", to_json(&findings)),
