@@ -205,7 +205,8 @@ mod tests {
 
     use super::*;
 
-    const FILE: &str = "\u{feff}// users\r\nKafkaServer {\r\n  a.b.PlainLoginModule REQUIRED /* x */\r\n  \
+    const FILE: &str = "\u{feff}// users\r\nKafkaServer {\r\n  \
+        a.b.PlainLoginModule REQUIRED /* x */\r\n  \
         username=admin user_ann = \"p;/\\\"\\101\" \"user_b c\"='q';\r\n};\r\n\
         outside.KafkaServer { a.Scram optional; b.OAuth required; };";
 

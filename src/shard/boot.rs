@@ -1,7 +1,7 @@
 //! Opens a shard: recovers its journal and partitions before the first event.
 
-use crate::access::AccessControl;
 use crate::api::requests::Requests;
+use crate::api::security::control::AccessControl;
 use crate::clients::Clients;
 use crate::config::ShardConfig;
 use crate::coordinator::Coordinators;

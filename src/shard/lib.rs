@@ -29,7 +29,6 @@ pub mod machine;
 
 mod route;
 
-mod client_message;
 mod message;
 mod timers;
 mod turn;
@@ -56,7 +55,6 @@ mod view;
 
 mod api;
 
-mod access;
 mod boot;
 mod changes;
 mod cluster;

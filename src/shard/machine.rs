@@ -1,7 +1,7 @@
 //! The state of a shard, and its event loop: events in, actions out.
 
-use crate::access::AccessControl;
 use crate::api::requests::Requests;
+use crate::api::security::control::AccessControl;
 use crate::clients::Clients;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;

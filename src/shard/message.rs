@@ -11,10 +11,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::address::Listener;
+pub use crate::connection::client_identity::{ClientIdentity, ClientUpdate, Observation};
 use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
 use thalweg_base::{ByteCount, NodeId, ShardId, Ticks};
 use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid};
@@ -29,7 +31,6 @@ use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
 
-pub use super::client_message::{ClientIdentity, ClientUpdate, Observation, QuotaUsage};
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
@@ -105,10 +106,7 @@ pub enum Message {
     ConnectionQuota(QuotaMessage),
     /// Shares an observation about a client, to identify its connections that skip ApiVersions.
     KnownClient(ClientUpdate),
-    /// What clients have used of their quotas. Shard 0 passes it on to the other shards.
-    QuotaUsage(Arc<[QuotaUsage]>),
-    /// The result of a password or token check on the login thread.
-    LoginChecked(Box<LoginMessage>),
+    Access(AccessMessage),
 
     /// The result of request work that this shard offloaded to another thread.
     Offloaded(Box<Offloaded>),
@@ -555,11 +553,12 @@ pub struct MigratingPeer {
     pub greeting: Bytes,
 }
 
-/// The result of a login's check, and where its response goes.
 #[derive(Debug)]
-pub struct LoginMessage {
-    pub reply: LoginReply,
-    pub result: SlowResult,
+pub enum AccessMessage {
+    /// What clients have used of their quotas. Shard 0 passes it on to the other shards.
+    QuotaUsage(Arc<[QuotaUsage]>),
+    /// The result of a password or token check on the login thread.
+    LoginChecked(Box<(LoginReply, SlowResult)>),
 }
 
 /// How the broker's next SASL message is sent.

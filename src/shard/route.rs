@@ -3,7 +3,7 @@
 use thalweg_base::ShardId;
 
 use super::machine::Shard;
-use super::message::{Message, ShareMessage, TxnMessage};
+use super::message::{AccessMessage, Message, ShareMessage, TxnMessage};
 use thalweg_shares::ShareResponse;
 
 impl Shard {
@@ -43,8 +43,7 @@ impl Shard {
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
             Message::KnownClient(client) => self.clients.learn(client, turn),
-            Message::QuotaUsage(usage) => self.on_usage(&usage),
-            Message::LoginChecked(checked) => self.on_login_checked(*checked),
+            Message::Access(message) => self.on_access_message(message),
             Message::Offloaded(ended) => self.on_offload_done(*ended),
             Message::Compacted(worked) => self.owner.compacted(*worked),
             Message::Migrate(migrating) => self.clients.connection_migrated(*migrating),
@@ -83,6 +82,13 @@ impl Shard {
             Message::Relay(id, message) => self.on_relay(from, id, *message),
             Message::Txn(message) => self.deliver_txn_message(from, message),
             Message::Share(message) => self.deliver_share_message(from, message),
+        }
+    }
+
+    fn on_access_message(&mut self, message: AccessMessage) {
+        match message {
+            AccessMessage::QuotaUsage(usage) => self.on_usage(&usage),
+            AccessMessage::LoginChecked(checked) => self.on_login_checked(checked.0, checked.1),
         }
     }
 

@@ -67,7 +67,7 @@ KAFKAS_ONLY = {
         "group.consumer.*assignment.interval.ms":
             "a group's partitions are given out as soon as its members change",
         "sasl.* ssl.* security.* delegation.token.* principal.builder.class "
-        "connections.max.reauth.ms connection.failed.authentication.*": "there is no security yet",
+        "connections.max.reauth.ms connection.failed.authentication.*": "security settings are not listed",
         "*quota*": "there are no quotas yet",
         "broker.* controller.* controlled.* early.start.listeners initial.broker.registration.* "
         "inter.broker.* leader.imbalance.* auto.leader.rebalance.enable metadata.* "

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::config::{Limit, QuotaKind};
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{ShardId, Span, Ticks};
 
 const WINDOWS: usize = 11;
 const WINDOW: Span = Span::seconds(1);
@@ -16,6 +16,14 @@ const BUCKETS_MAX: usize = 100_000;
 /// The identity of a bucket: a hash of the quota's kind and of the names that share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(pub(super) u64);
+
+/// An amount that a shard has charged to a quota.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaUsage {
+    pub shard: ShardId,
+    pub bucket: BucketId,
+    pub amount: u64,
+}
 
 #[derive(Debug, Default)]
 struct Bucket {

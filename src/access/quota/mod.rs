@@ -7,4 +7,4 @@ mod config;
 mod meter;
 
 pub use config::{EntityName, Limit, QuotaEntity, QuotaKind, QuotaValue, QuotaValues, Quotas};
-pub use meter::{BucketId, Meter};
+pub use meter::{BucketId, Meter, QuotaUsage};

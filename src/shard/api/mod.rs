@@ -19,6 +19,7 @@
 pub mod calls;
 pub mod fetch;
 pub mod requests;
+pub mod security;
 pub mod shares;
 
 mod api_versions;
@@ -38,7 +39,6 @@ mod offload;
 mod peer_requests;
 pub mod produce;
 mod queries;
-mod security;
 mod topics;
 pub mod transactions;
 mod update_features;

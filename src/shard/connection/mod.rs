@@ -8,6 +8,7 @@
 //! Start reading at `Connection`, then `inbound`.
 
 pub mod access;
+pub mod client_identity;
 pub mod client_library;
 pub mod inbound;
 pub mod request_memory;

@@ -1,11 +1,11 @@
 //! The authorization of one request: decisions, their audit events, and changes to the response.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::records::RefusedTopics;
 use crate::api::error::ApiError;
 use crate::connection::Connection;
 use crate::connection::access::{AccessCache, ConnectionAccess};
@@ -19,6 +19,9 @@ use thalweg_wire::{ErrorCode, WireError, later};
 
 /// The most denials of one request that are logged and explained. It may name 200,000 resources.
 const DENIALS_MAX: usize = 100;
+
+/// The topics of a Produce request that fail as a whole, by their position in it.
+pub type RefusedTopics = BTreeMap<usize, ApiError>;
 
 /// What happens with a request after its authorization.
 pub enum Verdict {

@@ -3,6 +3,7 @@
 use super::check::{Check, Verdict};
 use crate::api::error::ApiError;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read};
+use thalweg_access::acl::ResourceType;
 use thalweg_wire::messages::consumer_group_describe_response as consumers;
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::describe_groups_response as classic;
@@ -99,6 +100,7 @@ pub fn streams_heartbeat(
         Some(error) => check.respond(&streams::StreamsGroupHeartbeatResponse {
             error_code: error.code.code(),
             error_message: error.message,
+            acceptable_recovery_lag: -1,
             ..Default::default()
         }),
     }
@@ -112,9 +114,12 @@ pub fn describe_groups(check: &mut Check<'_>, request: &mut DescribeGroupsReques
         let result = result.with_error_message(error.message.filter(|_| has_message));
         Some(result.with_error_code(error.code.code()))
     });
-    check.amend(|visible, response: &mut DescribeGroupsResponse| {
-        for group in &mut response.groups {
-            visible.set_group_operations(&group.group_id, &mut group.authorized_operations);
+    let has_operations = request.include_authorized_operations;
+    check.amend(move |visible, response: &mut DescribeGroupsResponse| {
+        // Before version 6, a group that does not exist has no error, and gets its operations too.
+        let described = response.groups.iter_mut().filter(|it| it.error_code == 0);
+        for group in described.filter(|_| has_operations) {
+            group.authorized_operations = visible.operations(ResourceType::Group, &group.group_id);
         }
         response.groups.extend(refused);
     })

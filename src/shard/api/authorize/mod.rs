@@ -22,9 +22,8 @@ use thalweg_access::audit::AuditKind;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ApiKey, Request};
 
-pub use check::{Amendment, Visibility};
+pub use check::{Amendment, RefusedTopics, Visibility};
 use check::{Check, Verdict};
-pub use records::RefusedTopics;
 
 /// Denies a request as a whole unless `$action` is allowed, with a response that has a top-level
 /// error code and, after `+`, a message.

@@ -1,8 +1,6 @@
 //! The rules for requests that write, read or delete records.
 
-use std::collections::BTreeMap;
-
-use super::check::{Check, Verdict, topic_name};
+use super::check::{Check, RefusedTopics, Verdict, topic_name};
 use crate::api::error::ApiError;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
 use thalweg_wire::messages::delete_records_response as deleted;
@@ -21,22 +19,16 @@ const CACHED_TOPICS_MAX: usize = 1_024;
 const ATTRIBUTES_AT: usize = 22;
 const TRANSACTIONAL: u8 = 0x10;
 
-/// The topics of a Produce request that fail as a whole, by their position in it.
-pub type RefusedTopics = BTreeMap<usize, ApiError>;
-
 pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
-    let topics = request.topic_data.iter();
-    let mut batches = topics.flat_map(|topic| &topic.partition_data);
-    let is_transactional = |records: &[u8]| {
-        let attributes = records.get(ATTRIBUTES_AT);
-        attributes.is_some_and(|byte| byte & TRANSACTIONAL != 0)
+    let refuse_all = |error: ApiError| {
+        let all = 0..request.topic_data.len();
+        Verdict::Produce(all.map(|index| (index, error.clone())).collect())
     };
     if let Some(id) = &request.transactional_id
-        && batches.any(|it| it.records.as_deref().is_some_and(is_transactional))
+        && has_transactional_batch(request)
         && let Some(error) = check.denial(Write.on_transactional_id(id))
     {
-        let all = 0..request.topic_data.len();
-        return Verdict::Produce(all.map(|index| (index, error.clone())).collect());
+        return refuse_all(error);
     }
     let mut refused = RefusedTopics::new();
     for (index, topic) in request.topic_data.iter().enumerate() {
@@ -44,7 +36,22 @@ pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
             refused.insert(index, error);
         }
     }
+    // The handler fails such a request too, but this error goes before those of its topics.
+    if !refused.is_empty() && request.transactional_id.is_none() && has_transactional_batch(request)
+    {
+        let message = "a transactional batch needs a transactional id";
+        return refuse_all(ApiError::new(
+            ErrorCode::TransactionalIdAuthorizationFailed,
+            message,
+        ));
+    }
     Verdict::Produce(refused)
+}
+
+fn has_transactional_batch(request: &ProduceRequest) -> bool {
+    let partitions = request.topic_data.iter().flat_map(|it| &it.partition_data);
+    let mut attributes = partitions.filter_map(|it| it.records.as_ref()?.get(ATTRIBUTES_AT));
+    attributes.any(|byte| byte & TRANSACTIONAL != 0)
 }
 
 fn write_denial(check: &mut Check<'_>, topic: &TopicProduceData) -> Option<ApiError> {

@@ -68,7 +68,14 @@ pub fn delete_topics(check: &mut Check<'_>, request: &mut DeleteTopicsRequest) -
             .with_error_message(error.message)
     };
     let by_name = |check: &mut Check<'_>, name: &TopicName| {
-        let error = check.denial_unless(Delete.on_cluster(), Delete.on_topic(name))?;
+        let is_visible = check.may(Delete.on_cluster()) || check.may(Describe.on_topic(name));
+        let error = match check.denial_unless(Delete.on_cluster(), Delete.on_topic(name)) {
+            Some(error) if is_visible => check.metadata.topic_named(name).err().unwrap_or(error),
+            Some(error) => error,
+            // Delete implies Describe, but a deletion by name fails if Describe is denied.
+            None if !is_visible => check.denial(Describe.on_topic(name))?,
+            None => return None,
+        };
         Some(result(Some(name.clone()), error))
     };
     let mut refused = check.remove_denied(&mut request.topic_names, by_name);

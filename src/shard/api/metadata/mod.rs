@@ -86,24 +86,7 @@ impl Shard {
         request: MetadataRequest,
         client_id: Option<StrBytes>,
     ) {
-        let (connections, id) = (&self.clients.connections, context.connection);
-        let options = ResponseOptions {
-            listener: connections.get(id).map(|it| it.listener),
-            delays_leaders: connections.needs(id, Workaround::DelayLeaders),
-            is_rdkafka_producer: request.allow_auto_topic_creation
-                && connections.needs(id, Workaround::Disconnect),
-            omits_itself: connections.needs(id, Workaround::OmitItselfIfLeftOut),
-            sees_shards: self.clients.decide_view(
-                context,
-                &request,
-                client_id.as_ref(),
-                &mut self.turn,
-            ),
-            creates_topics: request.allow_auto_topic_creation
-                && self.config.defaults.auto_create_topics,
-            cluster_operations: request.include_cluster_authorized_operations,
-            topic_operations: request.include_topic_authorized_operations,
-        };
+        let options = self.response_options(context, &request, client_id.as_ref());
         let all = |topics: &Vec<_>| context.to.version == 0 && topics.is_empty();
         let topics = request.topics.filter(|topics| !all(topics));
         let Some(topics) = topics else {
@@ -112,7 +95,7 @@ impl Shard {
         let topics = deduplicate(topics);
         let mut created = Vec::new();
         if options.creates_topics {
-            let visible = self.view().visibility(id);
+            let visible = self.view().visibility(context.connection);
             // Topics beyond the limit are reported as unknown, and clients retry.
             let wanted = topics
                 .iter()
@@ -143,6 +126,29 @@ impl Shard {
             options,
         };
         self.propose_placed(commands, Call::Metadata(Box::new(call)));
+    }
+
+    fn response_options(
+        &mut self,
+        context: RequestContext,
+        request: &MetadataRequest,
+        client_id: Option<&StrBytes>,
+    ) -> ResponseOptions {
+        let (connections, id) = (&self.clients.connections, context.connection);
+        ResponseOptions {
+            listener: connections.get(id).map(|it| it.listener),
+            delays_leaders: connections.needs(id, Workaround::DelayLeaders),
+            is_rdkafka_producer: request.allow_auto_topic_creation
+                && connections.needs(id, Workaround::Disconnect),
+            omits_itself: connections.needs(id, Workaround::OmitItselfIfLeftOut),
+            sees_shards: self
+                .clients
+                .decide_view(context, request, client_id, &mut self.turn),
+            creates_topics: request.allow_auto_topic_creation
+                && self.config.defaults.auto_create_topics,
+            cluster_operations: request.include_cluster_authorized_operations,
+            topic_operations: request.include_topic_authorized_operations,
+        }
     }
 
     /// Responds to a Metadata request after auto-creation has succeeded or failed.

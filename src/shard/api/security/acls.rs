@@ -154,6 +154,11 @@ fn acl_of(creation: &AclCreation) -> Result<Acl, ApiError> {
         operation: parse("operation", creation.operation, Operation::of_code)?,
         permission: parse("permission", creation.permission_type, Permission::of_code)?,
     };
+    if acl.host.is_empty() {
+        return Err(invalid(
+            "the host of an ACL is empty; * stands for every host",
+        ));
+    }
     acl.validate().map_err(invalid)?;
     Ok(acl)
 }

@@ -10,11 +10,11 @@ use crate::clients::early_clients::OWN_SOFTWARE;
 use crate::connection::access::{LoginStage, SaslLogin, SaslSession};
 use crate::connection::slots::Slot;
 use crate::machine::Shard;
-use crate::message::{LoginMessage, LoginReply, Message, RequestContext};
+use crate::message::{AccessMessage, LoginReply, Message, RequestContext};
 use crate::timers::{Timer, Token};
 use thalweg_access::Principal;
 use thalweg_access::audit::{AuditEvent, AuditKind};
-use thalweg_access::sasl::{Exchange, Failure, Identity, Mechanism, Step};
+use thalweg_access::sasl::{Exchange, Failure, Identity, Mechanism, SlowResult, Step};
 use thalweg_base::{Quoted, Span};
 use thalweg_runtime::{ConnectionId, Errand, Secured, TlsFailure};
 use thalweg_wire::codes::SECURITY_PROTOCOL_TAG;
@@ -222,7 +222,7 @@ impl Shard {
     }
 
     /// Continues a login with the result of its check on the login thread.
-    pub(crate) fn on_login_checked(&mut self, LoginMessage { reply, result }: LoginMessage) {
+    pub(crate) fn on_login_checked(&mut self, reply: LoginReply, result: SlowResult) {
         self.access.slow_checks -= 1;
         let users = self.users();
         let connection = self.clients.connections.get_mut(reply.connection());
@@ -248,7 +248,7 @@ impl Shard {
                 self.clients.hold_decoding(id);
                 self.turn.logins.push(Errand(Box::new(move || {
                     let result = check.run();
-                    Message::LoginChecked(Box::new(LoginMessage { reply, result }))
+                    Message::Access(AccessMessage::LoginChecked(Box::new((reply, result))))
                 })));
             }
             Step::Authenticated(identity, last) => {

@@ -1,6 +1,7 @@
 //! Logins, the enforcement of quotas, and the requests that describe and change users, ACLs and
 //! quotas. A change is a metadata command.
 
+pub mod control;
 pub mod refusal;
 
 mod acls;
@@ -19,11 +20,14 @@ use thalweg_access::AccessCommand;
 use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_cluster::{ChangeKind, Command};
 use thalweg_wire::messages::{
-    CreateDelegationTokenResponse, DescribeDelegationTokenResponse, ExpireDelegationTokenResponse,
-    RenewDelegationTokenResponse,
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenResponse,
+    ExpireDelegationTokenResponse, RenewDelegationTokenResponse,
 };
 use thalweg_wire::reply::{self, Encodable};
 use thalweg_wire::{ErrorCode, Request, StrBytes, WireError};
+
+/// The first version of CreateDelegationToken whose response names the requester (KIP-373).
+const TOKEN_REQUESTER_SINCE: i16 = 3;
 
 type Finish = dyn FnOnce(&[Outcome]) -> Result<Bytes, WireError>;
 
@@ -64,13 +68,7 @@ impl Shard {
                 self.respond(context, &quotas::describe(&access.quotas, &it));
             }
             Request::AlterClientQuotas(it) => self.alter_quotas(context, &it),
-            Request::CreateDelegationToken(_) => {
-                let response = CreateDelegationTokenResponse::default();
-                self.respond(
-                    context,
-                    &response.with_error_code(self.token_error(context)),
-                );
-            }
+            Request::CreateDelegationToken(it) => self.refuse_token_creation(context, it),
             Request::RenewDelegationToken(_) => {
                 let response = RenewDelegationTokenResponse::default();
                 self.respond(
@@ -94,6 +92,28 @@ impl Shard {
             }
             request => self.handle_read_only_request(context, request),
         }
+    }
+
+    /// Refuses CreateDelegationToken with a response that names the owner and the requester.
+    fn refuse_token_creation(
+        &mut self,
+        context: RequestContext,
+        request: CreateDelegationTokenRequest,
+    ) {
+        let connection = self.clients.connections.get(context.connection);
+        let principal = connection.map_or("", |it| it.access.principal.as_str());
+        let (kind, name) = principal.split_once(':').unwrap_or_default();
+        let requester = (text(kind), text(name));
+        let owner_name = request.owner_principal_name.filter(|it| !it.is_empty());
+        let owner = request.owner_principal_type.zip(owner_name);
+        let mut response = CreateDelegationTokenResponse::default();
+        response.error_code = self.token_error(context);
+        (response.principal_type, response.principal_name) = owner.unwrap_or(requester.clone());
+        if context.to.version >= TOKEN_REQUESTER_SINCE {
+            response.token_requester_principal_type = requester.0;
+            response.token_requester_principal_name = requester.1;
+        }
+        self.respond(context, &response);
     }
 
     /// Returns the error that Kafka has for delegation tokens without

@@ -119,6 +119,9 @@ fn entity_of(entry: &alter::EntryData) -> Result<QuotaEntity, ApiError> {
             }
         };
         let name = part.entity_name.as_deref();
+        if name == Some("") {
+            return Err(invalid(format!("the {} is empty", part.entity_type)));
+        }
         let name = name.map_or(EntityName::Default, |name| EntityName::Named(name.into()));
         if slot.replace(name).is_some() {
             return Err(ApiError::duplicate(format!("type {}", part.entity_type)));

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::machine::Shard;
-use crate::message::{Message, QuotaUsage, RequestContext};
+use crate::message::{AccessMessage, Message, RequestContext};
 use crate::timers::Timer;
-use thalweg_access::quota::{Meter, QuotaKind};
+use thalweg_access::quota::{Meter, QuotaKind, QuotaUsage};
 use thalweg_base::{ShardId, Span};
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -200,10 +200,11 @@ impl Shard {
             amount,
         }));
         let usage: Arc<[QuotaUsage]> = usage.into();
+        let message = || Message::Access(AccessMessage::QuotaUsage(usage.clone()));
         if self.id == ShardId::ZERO {
-            self.turn.broadcast(|| Message::QuotaUsage(usage.clone()));
+            self.turn.broadcast(message);
         } else {
-            self.turn.send(ShardId::ZERO, Message::QuotaUsage(usage));
+            self.turn.send(ShardId::ZERO, message());
         }
     }
 

@@ -1,12 +1,10 @@
-//! The content of messages about clients: their libraries and their use of quotas.
+//! What shards share about a client, to recognise it on its other connections.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 
-use crate::connection::client_library::Library;
+use super::client_library::Library;
 use thalweg_access::Principal;
-use thalweg_access::quota::BucketId;
-use thalweg_base::ShardId;
 
 /// The key that identifies a client on a connection without ApiVersions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,12 +38,4 @@ pub enum Observation {
     Identified,
     SeesShards,
     QueriesAllBrokers,
-}
-
-/// An amount that a shard has charged to a quota.
-#[derive(Clone, Copy, Debug)]
-pub struct QuotaUsage {
-    pub shard: ShardId,
-    pub bucket: BucketId,
-    pub amount: u64,
 }

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use crate::config::security::SecurityConfig;
 use crate::machine::Shard;
-use crate::message::QuotaUsage;
 use thalweg_access::acl::Permission;
 use thalweg_access::audit::AuditEvent;
-use thalweg_access::quota::Meter;
+use thalweg_access::quota::{Meter, QuotaUsage};
 use thalweg_access::sasl::{Authenticator, Users};
 use thalweg_access::state::CredentialChange;
 use thalweg_access::{AccessChange, AccessCommand, SecureRandom};
