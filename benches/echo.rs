@@ -209,6 +209,7 @@ impl Machine for Echo {
             | Event::Closed { .. }
             | Event::Detached { .. }
             | Event::Attached { .. }
+            | Event::Secured { .. }
             | Event::Disk(_)
             | Event::Bound(_)
             | Event::Dialled { .. }

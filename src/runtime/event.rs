@@ -8,6 +8,8 @@ use bytes::Bytes;
 
 use super::block::Block;
 use super::disk::{DiskDone, DiskOp};
+use super::real::Session;
+use super::tls::{Secure, Secured, TlsFailure};
 use thalweg_base::{ByteCount, ShardId, Ticks};
 
 /// The id of a shard's connection, never reused within a process.
@@ -81,6 +83,12 @@ pub enum Event<M> {
         ticket: DialTicket,
         outcome: Result<ConnectionId, DialRefusal>,
     },
+    /// The result of `Actions::secure`. `Closed` is delivered instead if the connection ended
+    /// first. Nothing is received until a `Receive` is submitted.
+    Secured {
+        connection: ConnectionId,
+        outcome: Result<Secured, TlsFailure>,
+    },
     /// `count` received bytes were appended to `block`. Zero means EOF, after which no further
     /// `Receive` may be submitted.
     Received {
@@ -139,12 +147,10 @@ pub struct DetachedSocket(pub(super) SocketHandle);
 /// A driver-specific socket handle.
 #[derive(Debug)]
 pub(super) enum SocketHandle {
-    Socket(socket2::Socket),
+    /// A real socket, with its TLS session if it has one.
+    Socket(socket2::Socket, Option<Box<Session>>),
     /// A simulated socket. The simulator closes it when the token is dropped.
-    Simulated {
-        socket: u64,
-        _token: Arc<()>,
-    },
+    Simulated { socket: u64, _token: Arc<()> },
 }
 
 /// A request to send bytes. The pieces and sends of a connection are transmitted in order.
@@ -181,6 +187,8 @@ impl<M> fmt::Debug for Errand<M> {
 pub struct Actions<M> {
     pub receive: Vec<Receive>,
     pub send: Vec<Send>,
+    /// Connections on which to start TLS, after this turn's sends.
+    pub secure: Vec<Secure>,
     /// Connections to close after their queued sends, or immediately if the flag is true.
     pub close: Vec<(ConnectionId, bool)>,
     /// Connections to reset. The peer notices even if it is not reading, and may lose unread data.
@@ -198,6 +206,9 @@ pub struct Actions<M> {
     /// Background tasks that no client waits for, such as compaction. Their low-priority thread
     /// uses idle CPU time, or about a tenth of a busy core.
     pub chores: Vec<Errand<M>>,
+    /// Background tasks of logins, such as password hashing. They share a low-priority thread with
+    /// the clients' TLS handshakes. The queue is unbounded, so a shard must limit its tasks.
+    pub logins: Vec<Errand<M>>,
     /// The new deadline of the state machine's single timer. `None` leaves it unchanged.
     pub wake_at: Option<Ticks>,
     /// Requests an `Event::Clock`, which reports whether the wall clock is synchronised.
@@ -245,6 +256,7 @@ impl<M> Default for Actions<M> {
         Self {
             receive: Vec::new(),
             send: Vec::new(),
+            secure: Vec::new(),
             close: Vec::new(),
             reset: Vec::new(),
             finish: Vec::new(),
@@ -254,6 +266,7 @@ impl<M> Default for Actions<M> {
             mesh: Vec::new(),
             errands: Vec::new(),
             chores: Vec::new(),
+            logins: Vec::new(),
             dial: Vec::new(),
             bind: Vec::new(),
             open: Vec::new(),

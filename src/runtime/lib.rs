@@ -28,6 +28,8 @@ pub mod real;
 pub mod shadow;
 mod stack;
 mod system;
+mod terminal;
+mod tls;
 mod watched;
 
 pub mod sim;
@@ -50,6 +52,8 @@ pub use event::{
 pub use machine::{Boot, Machine};
 pub use prefault::{Prefaulter, Urgency};
 pub use system::{end_with_closed_pipe, keep_freed_memory};
+pub use terminal::read_hidden_line;
+pub use tls::{Secure, Secured, TlsFailure, TlsProfile, TlsProvider};
 pub use watched::Watched;
 
 #[cfg(test)]

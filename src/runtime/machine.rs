@@ -38,6 +38,9 @@ pub struct Boot<'a> {
     pub now: Now,
     /// A random seed, new at each start. The simulator derives it from its own seed.
     pub seed: u64,
+    /// The seed of nonces and other values that must be unpredictable. It comes from the system's
+    /// randomness, and must never be shown. The simulator derives it from its own seed.
+    pub secret_seed: [u8; 32],
     /// A callback that reports startup progress as (completed steps, total steps).
     pub progress: &'a dyn Fn(u32, u32),
 }

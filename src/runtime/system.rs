@@ -202,6 +202,30 @@ pub(super) fn fresh_seed() -> u64 {
     if count == 8 { seed } else { ticks().0 }
 }
 
+/// Returns bytes of the kernel's secure generator. Unlike `fresh_seed`, it has no fallback.
+pub(super) fn secret_seed() -> Result<[u8; 32], Errno> {
+    let mut seed = [0; 32];
+    loop {
+        // SAFETY: `seed` is valid for writes of its length. Up to 256 bytes are never cut short.
+        match check(unsafe { libc::getrandom(seed.as_mut_ptr().cast(), seed.len(), 0) }) {
+            Err(libc::EINTR) => continue,
+            other => return other.map(|_| seed),
+        }
+    }
+}
+
+/// Returns the next byte of a socket without consuming it or blocking. `None` means EOF.
+pub(super) fn peek(socket: RawFd) -> Result<Option<u8>, Errno> {
+    let (mut byte, flags) = (0u8, libc::MSG_DONTWAIT | libc::MSG_PEEK);
+    loop {
+        // SAFETY: one byte is written to `byte`.
+        match check(unsafe { libc::recv(socket, (&raw mut byte).cast(), 1, flags) }) {
+            Err(libc::EINTR) => continue,
+            other => return other.map(|count| (count > 0).then_some(byte)),
+        }
+    }
+}
+
 /// Receives into `memory` without blocking. Zero means EOF.
 pub(super) fn receive(socket: RawFd, memory: &mut [u8]) -> Result<usize, Errno> {
     loop {

@@ -107,7 +107,10 @@ fn background_task_results_return_to_their_shard(rig: &mut impl Rig, cores: usiz
             Event::Started => {
                 let errand = |number| Errand(Box::new(move || u64::from(me.0) * 1_000 + number));
                 actions.errands.extend((0..ERRANDS / 2).map(errand));
-                actions.chores.extend((ERRANDS / 2..ERRANDS).map(errand));
+                actions
+                    .chores
+                    .extend((ERRANDS / 2..ERRANDS - 9).map(errand));
+                actions.logins.extend((ERRANDS - 9..ERRANDS).map(errand));
             }
             Event::Mesh { from, message } => {
                 assert_eq!(from, me);

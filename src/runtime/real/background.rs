@@ -1,32 +1,52 @@
-//! Each core's two threads for background tasks, one with normal and one with low priority.
+//! Each core's three threads for background tasks: errands with normal priority, and chores and
+//! logins with low priority.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::error::RunError;
+use super::handshake::{Step, StepRunner};
 use super::mesh::{Envelope, Mailbox};
 use crate::event::{Actions, Errand};
 use crate::system;
 use thalweg_base::ShardId;
 
-/// A background task and the shard that submitted it.
-type Task<M> = (ShardId, Errand<M>);
+enum Task<M> {
+    /// A task of this shard.
+    Errand(ShardId, Errand<M>),
+    Step(Box<Step>),
+}
 
 /// The queues of a core's background threads, which exit when this is dropped.
 pub(super) struct BackgroundThreads<M> {
     errands: Sender<Task<M>>,
     chores: Sender<Task<M>>,
+    logins: Sender<Task<M>>,
 }
 
 impl<M: Send + 'static> BackgroundThreads<M> {
-    /// Starts both threads. The caller must not be pinned, since they inherit its affinity.
+    /// Starts the threads. The caller must not be pinned, since they inherit its affinity.
     pub(super) fn start(core: usize, mailbox: Mailbox<M>) -> Result<Self, RunError> {
-        let low_mailbox = mailbox.clone();
-        Ok(Self {
-            errands: start(format!("errands-{core}"), move |tasks| run(tasks, &mailbox))?,
-            chores: start(format!("chores-{core}"), move |tasks| {
+        let start_low = |name: &str| {
+            let mailbox = mailbox.clone();
+            start(format!("{name}-{core}"), move |tasks| {
                 system::lower_priority();
-                run(tasks, &low_mailbox);
-            })?,
+                run(tasks, &mailbox);
+            })
+        };
+        Ok(Self {
+            chores: start_low("chores")?,
+            logins: start_low("logins")?,
+            errands: start(format!("errands-{core}"), move |tasks| run(tasks, &mailbox))?,
+        })
+    }
+
+    /// Returns the function that queues the steps of TLS handshakes.
+    pub(super) fn step_runner(&self) -> StepRunner {
+        let (errands, logins) = (self.errands.clone(), self.logins.clone());
+        Box::new(move |step| {
+            let runner = if step.is_urgent { &errands } else { &logins };
+            // The thread outlives the event loop.
+            let _ = runner.send(Task::Step(step));
         })
     }
 }
@@ -36,9 +56,10 @@ impl<M> BackgroundThreads<M> {
     pub(super) fn submit(&self, shard: ShardId, actions: &mut Actions<M>) {
         let errands = actions.errands.drain(..).map(|it| (&self.errands, it));
         let chores = actions.chores.drain(..).map(|it| (&self.chores, it));
-        for (runner, errand) in errands.chain(chores) {
+        let logins = actions.logins.drain(..).map(|it| (&self.logins, it));
+        for (runner, errand) in errands.chain(chores).chain(logins) {
             // The thread outlives the event loop.
-            let _ = runner.send((shard, errand));
+            let _ = runner.send(Task::Errand(shard, errand));
         }
     }
 }
@@ -57,12 +78,17 @@ fn start<M: Send + 'static>(
 
 fn run<M>(tasks: Receiver<Task<M>>, mailbox: &Mailbox<M>) {
     let _guard = Guard;
-    for (shard, Errand(work)) in tasks {
-        let message = work();
-        mailbox.put(Envelope::Message {
-            from: shard,
-            to: shard,
-            message,
+    for task in tasks {
+        mailbox.put(match task {
+            Task::Errand(shard, Errand(work)) => Envelope::Message {
+                from: shard,
+                to: shard,
+                message: work(),
+            },
+            Task::Step(mut step) => {
+                step.run();
+                Envelope::Step(step)
+            }
         });
     }
 }

@@ -121,6 +121,7 @@ impl<M: Machine> Core<M> {
                     ticket,
                     outcome,
                 } => self.dialled(local, ticket, outcome),
+                Envelope::Step(step) => self.net.on_step(&mut self.ring, &mut self.inboxes, step),
                 Envelope::Stop => {
                     for local in 0..self.shards.len() {
                         self.inboxes.put(local, Event::Stop);

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use socket2::Socket;
 
+use super::handshake::Step;
 use crate::disk::{DiskDone, FileId};
 use crate::event::{Bound, DialRefusal, DialTicket};
 use crate::system::{self, Errno};
@@ -34,6 +35,8 @@ pub(super) enum Envelope<M> {
         ticket: DialTicket,
         outcome: Result<Socket, DialRefusal>,
     },
+    /// A step of a TLS handshake that a background thread has run.
+    Step(Box<Step>),
     /// A shutdown request for all shards.
     Stop,
 }

@@ -4,7 +4,7 @@
 //! execute its actions (`perform`), submit once, and sleep if there is no work (`idle`). `core`
 //! holds the loop's state. Sockets, files, the timer and the doorbell are awaited in `ring`, whose
 //! implementation `driver` chooses. `disks` submits file I/O to the ring, and slow operations to
-//! `helper`.
+//! `helper`. TLS is in `handshake` and `session`.
 //!
 //! Start reading at `run`, then `event_loop`.
 
@@ -21,6 +21,7 @@ mod error;
 mod event_loop;
 mod files;
 mod gather;
+mod handshake;
 mod helper;
 mod idle;
 mod idle_poll;
@@ -35,6 +36,7 @@ mod ring;
 mod run;
 mod send_stats;
 mod sender;
+mod session;
 #[cfg(any(test, feature = "faults"))]
 mod shim;
 mod socket;
@@ -53,6 +55,7 @@ pub use error::{BindError, RunError};
 pub use listen::{Listeners, those_there};
 pub use run::run_with;
 pub use run::{Config, ShardHome, run, run_on};
+pub(crate) use session::Session;
 pub use stats::{ShardPhase, Stats, TurnStats};
 pub use stop::Stopper;
 pub use zero_copy::ZeroCopyMode;
@@ -61,5 +64,7 @@ pub use zero_copy::ZeroCopyMode;
 mod conformance_tests;
 #[cfg(test)]
 mod net_tests;
+#[cfg(test)]
+mod tls_tests;
 #[cfg(test)]
 mod zero_copy_tests;

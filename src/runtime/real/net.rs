@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use socket2::Socket;
 
+use super::handshake::{Handshake, StepRunner, Steps};
 use super::inbox::Inboxes;
 use super::ready::{Ready, Round};
 use super::ring::{Ring, Tag};
 use super::sender::{Sender, Target};
+use super::session::{Scratch, Session};
 use super::socket::{Outgoing, Progress, receive_into};
 use super::zero_copy::Route;
 use crate::block::{Block, BlockPool};
@@ -22,16 +24,20 @@ use thalweg_base::limits::{FRESH_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MAX};
 
 const SLOT_BITS: u32 = 20;
 
-struct Connection {
-    number: u64,
-    local: usize,
-    socket: Socket,
-    pending: Option<PendingReceive>,
+pub(super) struct Connection {
+    pub(super) number: u64,
+    pub(super) local: usize,
+    pub(super) socket: Socket,
+    /// The TLS handshake, while it runs and after it has failed.
+    pub(super) handshake: Option<Handshake>,
+    /// The TLS session, once its handshake is complete.
+    pub(super) session: Option<Box<Session>>,
+    pub(super) pending: Option<PendingReceive>,
     /// Whether more data is likely, as after a full read, so that `recv` is tried before polling.
-    more_expected: bool,
+    pub(super) more_expected: bool,
     waits_to_read: bool,
-    waits_to_write: bool,
-    outgoing: Outgoing,
+    pub(super) waits_to_write: bool,
+    pub(super) outgoing: Outgoing,
     /// Whether zero-copy sends avoid the copy. Learnt again after a migration.
     route: Route,
     /// Whether the connection is queued in `Net::unsent`.
@@ -46,7 +52,7 @@ struct Connection {
     closed: bool,
 }
 
-struct PendingReceive {
+pub(super) struct PendingReceive {
     into: Option<Block>,
     want: ByteCount,
 }
@@ -65,7 +71,7 @@ impl PendingReceive {
 pub(super) struct Net {
     core: u64,
     pool: BlockPool,
-    slots: Vec<Option<Connection>>,
+    pub(super) slots: Vec<Option<Connection>>,
     free: Vec<usize>,
     numbers: u64,
     /// Connections that are ready to receive.
@@ -73,10 +79,12 @@ pub(super) struct Net {
     /// Connections that are ready to send.
     unsent: Ready,
     sender: Sender,
+    pub(super) steps: Steps,
+    pub(super) scratch: Scratch,
 }
 
 impl Net {
-    pub(super) fn new(core: usize, pool: BlockPool, sender: Sender) -> Self {
+    pub(super) fn new(core: usize, pool: BlockPool, sender: Sender, runner: StepRunner) -> Self {
         Self {
             core: core as u64,
             pool,
@@ -86,10 +94,12 @@ impl Net {
             readable: Ready::default(),
             unsent: Ready::default(),
             sender,
+            steps: Steps::new(runner),
+            scratch: Scratch::default(),
         }
     }
 
-    fn id_of(&self, number: u64) -> ConnectionId {
+    pub(super) fn id_of(&self, number: u64) -> ConnectionId {
         ConnectionId(self.core << 56 | number)
     }
 
@@ -105,6 +115,8 @@ impl Net {
             number,
             local,
             socket,
+            handshake: None,
+            session: None,
             pending: None,
             more_expected: false,
             waits_to_read: false,
@@ -125,13 +137,20 @@ impl Net {
     }
 
     /// Returns a shard's connection, or `None` if it is closed, which the shard may not know yet.
-    fn find_open(&mut self, local: usize, id: ConnectionId) -> Option<&mut Connection> {
+    pub(super) fn find_open(&mut self, local: usize, id: ConnectionId) -> Option<&mut Connection> {
         let found = self.find(id.0 & ((1 << 56) - 1))?;
         (found.local == local && !found.closed).then_some(found)
     }
 
+    /// Like `find_open`, for a send or a receive. During or after a failed TLS handshake these
+    /// would bypass the encryption, so they are dropped. The simulator asserts that there are none.
+    fn find_usable(&mut self, local: usize, id: ConnectionId) -> Option<&mut Connection> {
+        self.find_open(local, id)
+            .filter(|it| it.handshake.is_none())
+    }
+
     pub(super) fn receive(&mut self, ring: &mut Ring, local: usize, receive: Receive) {
-        let Some(connection) = self.find_open(local, receive.connection) else {
+        let Some(connection) = self.find_usable(local, receive.connection) else {
             return;
         };
         assert!(connection.pending.is_none(), "one receive at a time");
@@ -148,7 +167,7 @@ impl Net {
     }
 
     pub(super) fn send(&mut self, local: usize, send: Send) {
-        let Some(connection) = self.find_open(local, send.connection) else {
+        let Some(connection) = self.find_usable(local, send.connection) else {
             return;
         };
         connection.outgoing.push(send.pieces);
@@ -192,7 +211,7 @@ impl Net {
         };
         connection.finishing = true;
         if connection.outgoing.is_empty() {
-            half_close(&connection.socket);
+            half_close(connection);
         } else {
             // Cork, so that the last bytes share a packet with the FIN. Fails only on a dead
             // socket.
@@ -213,6 +232,7 @@ impl Net {
         };
         assert!(connection.outgoing.is_empty(), "{id:?} has unsent bytes");
         assert!(!connection.waits_to_write, "{id:?} waits to send nothing");
+        assert!(connection.handshake.is_none(), "{id:?} is in a handshake");
         connection.detaching = true;
         let number = connection.number;
         if connection.waits_to_read {
@@ -233,7 +253,7 @@ impl Net {
         ring.forget(connection.socket.as_raw_fd());
         let event = Event::Detached {
             connection: id,
-            socket: DetachedSocket(SocketHandle::Socket(connection.socket)),
+            socket: DetachedSocket(SocketHandle::Socket(connection.socket, connection.session)),
             block: connection.pending.and_then(|pending| pending.into),
         };
         inboxes.put(connection.local, event);
@@ -246,10 +266,15 @@ impl Net {
         local: usize,
         DetachedSocket(handle): DetachedSocket,
     ) {
-        let SocketHandle::Socket(socket) = handle else {
+        let SocketHandle::Socket(socket, session) = handle else {
             unreachable!("a simulated connection in a real process");
         };
         let connection = self.adopt(socket, local);
+        if let Some(adopted) = self.find_open(local, connection) {
+            // Bytes that remain in a session raise no poll event.
+            adopted.more_expected = session.is_some();
+            adopted.session = session;
+        }
         inboxes.put(local, Event::Attached { connection });
     }
 
@@ -268,6 +293,8 @@ impl Net {
             self.release(number);
         } else if connection.detaching {
             self.finish_detach(ring, inboxes, number);
+        } else if connection.handshake.is_some() {
+            self.continue_handshake(ring, inboxes, number);
         } else {
             connection.more_expected = true;
             if let Some(pending) = &mut connection.pending {
@@ -336,7 +363,7 @@ impl Net {
     fn receive_from<M>(&mut self, ring: &mut Ring, inboxes: &mut Inboxes<M>, number: u64) {
         let pool = self.pool.clone();
         let id = self.id_of(number);
-        let Some(connection) = self.find(number).filter(|found| !found.closed) else {
+        let Some(connection) = find_in(&mut self.slots, number).filter(|it| !it.closed) else {
             return;
         };
         let Some(pending) = connection.pending.take() else {
@@ -350,9 +377,19 @@ impl Net {
             FRESH_RECEIVE_BYTES_MAX
         };
         let capacity = block.spare().len().min(max.as_usize());
-        match receive_into(&connection.socket, &mut block, capacity) {
+        let (progress, has_more) = match &mut connection.session {
+            None => (
+                receive_into(&connection.socket, &mut block, capacity),
+                false,
+            ),
+            Some(session) => {
+                let socket = connection.socket.as_raw_fd();
+                session.receive(socket, &mut self.scratch, &mut block, capacity)
+            }
+        };
+        match progress {
             Progress::Moved(count) => {
-                connection.more_expected = count == capacity;
+                connection.more_expected = has_more || count == capacity;
                 let event = Event::Received {
                     connection: id,
                     block,
@@ -361,12 +398,16 @@ impl Net {
                 inboxes.put(connection.local, event);
             }
             Progress::Blocked => {
-                connection.more_expected = false;
+                connection.more_expected = has_more;
                 connection.pending = Some(PendingReceive {
                     into: (!borrowed).then_some(block),
                     want: pending.want,
                 });
-                wait_to_read(ring, connection);
+                if has_more {
+                    self.readable.put(number, capacity);
+                } else {
+                    wait_to_read(ring, connection);
+                }
             }
             Progress::Broken => self.end(inboxes, number, CloseReason::Reset),
         }
@@ -403,7 +444,10 @@ impl Net {
             outgoing: &mut connection.outgoing,
             route: &mut connection.route,
         };
-        let progress = self.sender.send(ring, target);
+        let progress = match &mut connection.session {
+            None => self.sender.send(ring, target),
+            Some(session) => self.sender.send_encrypted(target, session),
+        };
         for _ in 0..connection.outgoing.take_finished() {
             inboxes.put(connection.local, Event::Sent { connection: id });
         }
@@ -423,7 +467,9 @@ impl Net {
                 if connection.closing {
                     self.end(inboxes, number, CloseReason::Requested);
                 } else if connection.finishing {
-                    half_close(&connection.socket);
+                    half_close(connection);
+                } else if connection.handshake.is_some() {
+                    self.continue_handshake(ring, inboxes, number);
                 }
             }
         }
@@ -434,12 +480,19 @@ impl Net {
         !self.readable.is_empty() || !self.unsent.is_empty()
     }
 
-    fn end<M>(&mut self, inboxes: &mut Inboxes<M>, number: u64, reason: CloseReason) {
+    pub(super) fn end<M>(&mut self, inboxes: &mut Inboxes<M>, number: u64, reason: CloseReason) {
         let id = self.id_of(number);
         let Some(connection) = self.find(number) else {
             return;
         };
+        // After unsent bytes, close_notify would present a truncated stream as a complete one.
+        if let Some(mut session) = connection.session.take()
+            && connection.outgoing.is_empty()
+        {
+            session.notify_close(connection.socket.as_raw_fd());
+        }
         connection.closed = true;
+        connection.handshake = None;
         connection.pending = None;
         connection.outgoing = Outgoing::default();
         let event = Event::Closed {
@@ -467,18 +520,21 @@ impl Net {
     }
 }
 
-fn find_in(slots: &mut [Option<Connection>], number: u64) -> Option<&mut Connection> {
+pub(super) fn find_in(slots: &mut [Option<Connection>], number: u64) -> Option<&mut Connection> {
     let slot = (number & ((1 << SLOT_BITS) - 1)) as usize;
     let found = slots.get_mut(slot)?.as_mut()?;
     (found.number == number).then_some(found)
 }
 
 /// Sends a FIN. If the peer has reset the connection, the next receive reports it.
-fn half_close(socket: &Socket) {
-    let _ = socket.shutdown(Shutdown::Write);
+fn half_close(connection: &mut Connection) {
+    if let Some(session) = &mut connection.session {
+        session.notify_close(connection.socket.as_raw_fd());
+    }
+    let _ = connection.socket.shutdown(Shutdown::Write);
 }
 
-fn wait_to_read(ring: &mut Ring, connection: &mut Connection) {
+pub(super) fn wait_to_read(ring: &mut Ring, connection: &mut Connection) {
     if !connection.waits_to_read {
         connection.waits_to_read = true;
         let events = libc::POLLIN | libc::POLLRDHUP;

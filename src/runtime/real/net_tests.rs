@@ -18,7 +18,7 @@ use crate::machine::{Boot, Machine};
 use thalweg_base::{ByteCount, Now, ShardId, Span};
 
 /// The time after which a test is considered hung.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Any free port of the loopback.
 const ANY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -37,7 +37,7 @@ impl<F: FnMut(ShardId, Event<()>, &mut Actions<()>)> Machine for Script<F> {
 }
 
 /// A driver running on a background thread, and the means to stop it.
-struct Process {
+pub(super) struct Process {
     address: SocketAddr,
     stopper: Stopper,
     stats: Arc<Stats>,
@@ -46,7 +46,7 @@ struct Process {
 }
 
 impl Process {
-    fn start<F>(shards: u16, handle: F) -> Self
+    pub(super) fn start<F>(shards: u16, handle: F) -> Self
     where
         F: FnMut(ShardId, Event<()>, &mut Actions<()>) + Clone,
         F: std::marker::Send + Sync + 'static,
@@ -85,11 +85,11 @@ impl Process {
         }
     }
 
-    fn connect(&self) -> TcpStream {
+    pub(super) fn connect(&self) -> TcpStream {
         connect(self.address)
     }
 
-    fn stop(self) -> u8 {
+    pub(super) fn stop(self) -> u8 {
         self.stopper.stop();
         self.thread.join().expect("no panic").expect("it ran")
     }
@@ -115,7 +115,7 @@ fn shard_address(first: SocketAddr, shard: usize) -> SocketAddr {
     SocketAddr::new(first.ip(), first.port() + shard as u16)
 }
 
-fn within<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
+pub(super) fn within<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         if let Some(found) = attempt() {
@@ -154,6 +154,7 @@ fn name_shard(shard: ShardId, event: Event<()>, actions: &mut Actions<()>) {
         | Event::Closed { .. }
         | Event::Detached { .. }
         | Event::Attached { .. }
+        | Event::Secured { .. }
         | Event::Disk(_)
         | Event::Bound(_)
         | Event::Dialled { .. }

@@ -35,8 +35,11 @@ impl<M: Machine> Core<M> {
         for receive in actions.receive.drain(..) {
             self.net.receive(&mut self.ring, local, receive);
         }
+        let ring = &mut self.ring;
+        for secure in actions.secure.drain(..) {
+            self.net.secure(ring, &mut self.inboxes, local, secure);
+        }
         for id in actions.detach.drain(..) {
-            let ring = &mut self.ring;
             self.net.detach(ring, &mut self.inboxes, local, id);
         }
         for socket in actions.attach.drain(..) {

@@ -364,6 +364,7 @@ where
             pool: pool.clone(),
             now: system::now(),
             seed: system::fresh_seed(),
+            secret_seed: system::secret_seed().map_err(RunError::refused("getrandom"))?,
             progress: &|done, all| plan.stats.set_boot_progress(id, done, all),
         };
         let machine = factory(boot).map_err(|error| RunError::Boot {
@@ -402,14 +403,14 @@ where
     })
 }
 
-fn net_for<M>(plan: &CorePlan<M>, pool: BlockPool) -> Net {
+fn net_for<M: Send + 'static>(plan: &CorePlan<M>, pool: BlockPool) -> Net {
     let budget = budget_bytes(
         probe::limits().locked_memory.soft,
         plan.mesh.mailboxes.len(),
     );
     let stats = plan.shards.iter().map(|(id, _)| plan.stats.sends_of(*id));
     let sender = sender::Sender::new(ZeroCopy::new(plan.zero_copy, budget), stats.collect());
-    Net::new(plan.number, pool, sender)
+    Net::new(plan.number, pool, sender, plan.background.step_runner())
 }
 
 /// The outcome of waiting for startup.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::ring::Ring;
 use super::send_stats::SendStats;
+use super::session::Session;
 use super::socket::{Outgoing, Progress};
 use super::zero_copy::{HeldSend, Route, ZeroCopy};
 use crate::system::{self, Errno};
@@ -63,6 +64,15 @@ impl Sender {
             Err(libc::EAGAIN) => Progress::Blocked,
             Err(_) => Progress::Broken,
         }
+    }
+
+    /// Like `send`, for a TLS connection. The ciphertext is always copied.
+    pub(super) fn send_encrypted(&self, target: Target<'_>, session: &mut Session) -> Progress {
+        let progress = session.send(target.socket, target.outgoing);
+        if let Progress::Moved(count) = progress {
+            self.stats[target.local].copied.add(count);
+        }
+        progress
     }
 
     fn send_copy(&self, target: &Target<'_>) -> Result<usize, Errno> {

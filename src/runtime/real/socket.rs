@@ -1,6 +1,7 @@
 //! Non-blocking socket I/O and the per-connection send queue.
 
 use std::collections::VecDeque;
+use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
@@ -69,6 +70,17 @@ impl Outgoing {
             iovecs.push(system::iovec(part));
         }
         bytes
+    }
+
+    /// Returns the next bytes, at most `bytes_max`.
+    pub(super) fn slices(&self, bytes_max: usize) -> Vec<IoSlice<'_>> {
+        let pieces = self.pieces.iter().take(SEND_PIECES_MAX);
+        let slices = pieces.scan(bytes_max, |left, piece| {
+            let part = &piece[..piece.len().min(*left)];
+            *left -= part.len();
+            (!part.is_empty()).then(|| IoSlice::new(part))
+        });
+        slices.collect()
     }
 
     /// Returns new references to the next `count` pieces.

@@ -65,7 +65,7 @@ impl TestCore {
         let sender = Sender::new(ZeroCopy::new(mode, BUDGET), vec![stats.clone()]);
         Self {
             ring: plan.and_then(RingBuilder::ring).expect("a ring"),
-            net: Net::new(0, BlockPool::default(), sender),
+            net: Net::new(0, BlockPool::default(), sender, Box::new(drop)),
             inboxes: Inboxes::new(1),
             stats,
             alive: Arc::default(),

@@ -84,9 +84,10 @@ impl<M: Machine> World<M> {
     }
 
     /// Marks the other end as another world, which may keep sending after this side half-closes.
-    pub(super) fn pipe(&mut self, socket: SocketId) {
+    pub(super) fn pipe(&mut self, socket: SocketId, exporter_seed: u64) {
         if let Some(link) = self.links.get_mut(&socket) {
             link.is_piped = true;
+            link.tls.exporter_seed = exporter_seed;
         }
     }
 

@@ -28,6 +28,7 @@ impl<M: Machine> World<M> {
             return;
         };
         assert!(!link.has_unsent(), "{connection:?} has unsent bytes");
+        link.assert_usable();
         let token = Arc::new(());
         link.detached = Some(Arc::downgrade(&token));
         let (slot, block) = (usize::from(link.shard.0), link.cancel_receive());

@@ -24,6 +24,7 @@ mod net;
 mod network;
 mod queue;
 mod step;
+mod tls;
 
 pub use corruption::Corruption;
 pub use directory::SimDirectory;
@@ -32,6 +33,7 @@ pub use faults::{DiskFaults, Plant, Tally};
 pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
+pub use tls::SimulatedTls;
 pub use world::{BootFailure, Notice, SocketId, World};
 
 #[cfg(test)]

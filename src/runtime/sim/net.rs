@@ -91,6 +91,9 @@ pub struct Net<M: Machine> {
     pub delay_max: Span,
     /// The TCP retransmission timeout, after which a partitioned sender's end is reset.
     pub patience: Span,
+    /// Whether new connections pass a relay that has a TLS session with each end, so that their
+    /// exporters differ.
+    pub has_tls_relay: bool,
 }
 
 impl<M: Machine> Net<M> {
@@ -108,6 +111,7 @@ impl<M: Machine> Net<M> {
             rng: Random::with_seed(seed).fork(7),
             delay_max: Span::micros(200),
             patience: Span::seconds(10),
+            has_tls_relay: false,
         }
     }
 
@@ -303,8 +307,10 @@ impl<M: Machine> Net<M> {
         if !self.world(from.0).accept_dial(from.1) {
             return self.world(to).hang_up(socket);
         }
+        let mut exporter_seed = self.world(from.0).tls_rng.next_u64();
         for (from, to) in [(from, (to, socket)), ((to, socket), from)] {
-            self.world(from.0).pipe(from.1);
+            self.world(from.0).pipe(from.1, exporter_seed);
+            exporter_seed ^= u64::from(self.has_tls_relay);
             let flow = Flow {
                 to,
                 packets: VecDeque::new(),

@@ -5,6 +5,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 
+use super::tls::LinkTls;
 use crate::block::{Block, BlockPool};
 use crate::event::{ConnectionId, Event, Receive};
 use thalweg_base::random::Random;
@@ -87,6 +88,7 @@ pub(super) struct Link {
     /// The arrival time of the client's last packet, which later ones must not precede.
     pub last_up: Ticks,
     pub last_down: Ticks,
+    pub tls: LinkTls,
 }
 
 impl Link {
@@ -115,6 +117,7 @@ impl Link {
             piece_max,
             last_up: Ticks(0),
             last_down: Ticks(0),
+            tls: LinkTls::default(),
         }
     }
 
@@ -132,7 +135,18 @@ impl Link {
         self.arrived.len()
     }
 
+    pub fn is_receiving(&self) -> bool {
+        self.receive.is_some()
+    }
+
+    /// Asserts that no TLS handshake is running or has failed.
+    pub fn assert_usable(&self) {
+        let id = self.connection;
+        assert!(!self.tls.is_unusable, "{id:?} may only be closed: TLS");
+    }
+
     pub fn start_receive(&mut self, receive: Receive) {
+        self.assert_usable();
         assert!(
             self.receive.is_none(),
             "{:?} has two pending receives",

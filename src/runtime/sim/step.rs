@@ -38,6 +38,7 @@ impl<M: Machine> World<M> {
             }
             Due::Bound(slot, outcome) => self.post(slot, Event::Bound(outcome)),
             Due::Dial(slot, dial) => return self.start_dial(slot, dial),
+            Due::Secured(connection) => self.finish_handshake(connection),
             Due::Release(socket) => {
                 let link = self.links.get_mut(&socket);
                 if let Some(held) = link.and_then(|link| link.held.take()) {
@@ -115,6 +116,9 @@ impl<M: Machine> World<M> {
                 self.take_send(socket, send.pieces);
             }
         }
+        for secure in actions.secure.drain(..) {
+            self.secure(secure.connection);
+        }
         self.end_connections(&mut actions);
         for connection in actions.detach.drain(..) {
             self.detach(connection);
@@ -163,7 +167,8 @@ impl<M: Machine> World<M> {
         let chore_delay_max = self.chore_delay_max;
         let errands = actions.errands.drain(..).map(|it| (it, ERRAND_DELAY_MAX));
         let chores = actions.chores.drain(..).map(|it| (it, chore_delay_max));
-        for (Errand(work), delay_max) in errands.chain(chores) {
+        let logins = actions.logins.drain(..).map(|it| (it, ERRAND_DELAY_MAX));
+        for (Errand(work), delay_max) in errands.chain(chores).chain(logins) {
             let time = self.now + Span(self.latency_rng.below(delay_max.0));
             let message = work();
             self.schedule(time, Due::Mesh(slot, self.slots[slot].shard, message));
@@ -203,6 +208,7 @@ impl<M: Machine> World<M> {
         let piece_max = if tiny { 7 } else { 1 << 20 };
         let connection = ConnectionId(socket.0);
         let mut link = Link::new(self.slots[slot].shard, connection, piece_max);
+        link.tls.exporter_seed = self.tls_rng.next_u64();
         if self.plant == Some(Plant::BytesOfAnother) {
             link.arrive(&Packet::Bytes(self.last_received.clone()));
         }
@@ -370,6 +376,7 @@ impl<M: Machine> World<M> {
         let Some(link) = self.links.get_mut(&socket).filter(|link| link.machine_open) else {
             return;
         };
+        link.assert_usable();
         link.mute |= loses;
         if swaps && link.held.is_none() {
             link.held = Some(pieces);

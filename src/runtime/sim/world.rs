@@ -15,7 +15,7 @@ use super::network::{Link, NetworkFaults, Packet};
 use super::queue::EventQueue;
 use crate::block::BlockPool;
 use crate::disk::Ticket;
-use crate::event::{Actions, Bound, Dial, Event, ListenerId};
+use crate::event::{Actions, Bound, ConnectionId, Dial, Event, ListenerId};
 use crate::machine::{Boot, Machine};
 use thalweg_base::random::Random;
 use thalweg_base::{Now, ShardId, Span, Ticks, WallMs};
@@ -69,6 +69,8 @@ pub(super) enum Due<M> {
     Wake(usize, u64),
     Bound(usize, Bound),
     Dial(usize, Dial),
+    /// The end of a TLS handshake.
+    Secured(ConnectionId),
     Up(SocketId, Packet),
     Down(SocketId, Packet),
     /// Releases a `Send` that a planted bug held back.
@@ -163,6 +165,10 @@ pub struct World<M: Machine> {
     boot_rng: Random,
     /// The random stream for dial latencies.
     pub(super) dial_rng: Random,
+    /// The random stream for the durations and exporters of TLS handshakes.
+    pub(super) tls_rng: Random,
+    /// The random stream for `Boot::secret_seed`.
+    secret_rng: Random,
     pub tally: Tally,
     /// Number of shard turns so far.
     pub turns: u64,
@@ -203,6 +209,8 @@ impl<M: Machine> World<M> {
             bug_rng: seeds.fork(4),
             boot_rng: seeds.fork(5),
             dial_rng: seeds.fork(6),
+            tls_rng: seeds.fork(8),
+            secret_rng: seeds.fork(9),
             tally: Tally::default(),
             turns: 0,
         }
@@ -283,6 +291,8 @@ impl<M: Machine> World<M> {
         for slot in &mut self.slots {
             let ops_left = dies_at.and_then(|(shard, op)| (shard == slot.shard).then_some(op));
             let mut directory = slot.disk.directory(self.pool.clone(), ops_left);
+            let mut secret_seed = [0; 32];
+            self.secret_rng.fill(&mut secret_seed);
             let made = make(Boot {
                 shard: slot.shard,
                 shards: &shards,
@@ -290,6 +300,7 @@ impl<M: Machine> World<M> {
                 pool: self.pool.clone(),
                 now,
                 seed: self.boot_rng.next_u64(),
+                secret_seed,
                 progress: &|_, _| {},
             });
             let died = directory.has_crashed();
