@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::fragments::LINK_FRAME_BYTES_MAX;
 use super::fragments::{self, Reassembly};
-use super::handshake::{Hello, Purpose};
+use super::handshake::{Exporter, Greetings, Hello, Purpose};
 use super::round_trips::RoundTrips;
 use crate::connection::inbound::Inbound;
 use crate::connection::outbound::Outbound;
@@ -22,19 +22,30 @@ pub(super) enum Stage {
     /// The hello names another shard of this node, which gets the socket once it is detached.
     Migrating { to: ShardId, greeting: Bytes },
     /// This side dialled and has sent its hello.
-    HelloSent(Hello),
+    HelloSent(Hello, Purpose),
     /// This side has sent a hello only to learn the peer's incarnation id. No link results.
     Probing(Hello),
     /// This side has responded to a hello with its proof, and waits for the dialler's proof.
-    ProofSent {
-        local: Hello,
-        remote: Hello,
-        purpose: Purpose,
-    },
+    ProofSent(Greetings),
+    /// Both hellos offer TLS, and the driver runs its handshake.
+    Securing(Greetings),
+    /// TLS is established, and this side waits for the other's proof for that session.
+    Encrypted(Greetings, Exporter),
     /// Both sides have proven the secret.
     Up(NodeId),
     /// The peer was rejected as a duplicate of its node, and is expected to close the connection.
     Rejected,
+}
+
+impl Stage {
+    /// Returns the node that this side has dialled, while the handshake lasts.
+    pub fn dialled(&self) -> Option<NodeId> {
+        match self {
+            Self::HelloSent(hello, _) | Self::Probing(hello) => Some(hello.to),
+            Self::Securing(greetings) | Self::Encrypted(greetings, _) => greetings.dialled(),
+            _ => None,
+        }
+    }
 }
 
 /// Which frames of its link a connection carries.

@@ -1,25 +1,27 @@
 //! The steps of the peer handshake, until a connection becomes part of a link.
 //!
 //! The dialler sends a hello. The acceptor responds with its hello and proof, and the dialler sends
-//! its proof. A link of shard 0 then opens its records connection in the same way.
+//! its proof, unless both continue with `encryption`. A link of shard 0 then opens its records
+//! connection in the same way.
 
 use bytes::Bytes;
 
 use super::connection::{Role, Stage};
+use super::handshake::{Greetings, HandshakeError};
 use super::handshake::{Hello, Purpose, invalid_hello_reason, is_proven, prove, split_response};
 use super::probe::{encode_peers, request_for_peers};
-use super::{LinkEvent, Peers};
+use super::{LinkEvent, Peers, WARNING_INTERVAL};
 use crate::turn::Turn;
 use thalweg_base::{NodeId, ShardId, Ticks, is_planted};
 use thalweg_runtime::ConnectionId;
 
-/// Why a handshake failed, for the log.
-type HandshakeError = &'static str;
-
 impl Peers {
     pub(super) fn hello(&self, to: NodeId, turn: &mut Turn) -> Hello {
-        let number = u128::from(turn.random.next_u64()) << 64 | u128::from(turn.random.next_u64());
-        Hello {
+        // `secrets` makes the nonce unpredictable. The draws from `random` add nothing to that, but
+        // the seeds of the simulator's regression tests depend on them.
+        let seeded = u128::from(turn.random.next_u64()) << 64 | u128::from(turn.random.next_u64());
+        let number = u128::from_le_bytes(turn.secrets.bytes()) ^ seeded;
+        let mut hello = Hello {
             from: self.local_node,
             to,
             shard: self.shard.0,
@@ -27,7 +29,11 @@ impl Peers {
             number,
             has_quorum: self.has_quorum,
             cluster: self.cluster.clone(),
+        };
+        if self.encryption.is_enabled() {
+            hello.offer_tls();
         }
+        hello
     }
 
     /// Handles the next frame of a handshake. `stage` was taken out of the connection.
@@ -41,21 +47,17 @@ impl Peers {
         let now = turn.now.ticks;
         match stage {
             Stage::Accepted => self.on_hello(id, frame, turn)?,
-            Stage::HelloSent(local) => self.on_hello_response(id, local, frame, now)?,
-            Stage::ProofSent {
-                local,
-                remote,
-                purpose,
-            } => {
-                if !self.is_proven(&remote, &local, frame) {
+            Stage::HelloSent(local, purpose) => {
+                self.on_hello_response(id, (local, purpose), frame, now)?;
+            }
+            Stage::ProofSent(greetings) => {
+                if !self.is_proven(&greetings.remote, &greetings.local, frame) {
                     return Err("it has another secret");
                 }
-                self.authenticate(id, purpose);
-                match purpose {
-                    Purpose::Records { link } => self.accept_records(id, &remote, link, now),
-                    _ if self.reject_duplicate(id, &remote, now) => {}
-                    _ => self.establish_link(id, &remote, (purpose, remote.number), now),
-                }
+                self.complete(id, &greetings, now);
+            }
+            Stage::Encrypted(greetings, exporter) => {
+                self.on_session_proof(id, (greetings, exporter), frame, now)?;
             }
             Stage::Probing(local) => {
                 let (remote, proof) =
@@ -64,7 +66,9 @@ impl Peers {
                 self.set_stage(id, Stage::Probing(local));
                 self.end(id);
             }
-            Stage::Up(_) | Stage::Rejected | Stage::Migrating { .. } => self.set_stage(id, stage),
+            Stage::Up(_) | Stage::Rejected | Stage::Migrating { .. } | Stage::Securing(_) => {
+                self.set_stage(id, stage);
+            }
         }
         Ok(())
     }
@@ -93,33 +97,37 @@ impl Peers {
         if request_for_peers(rest).is_some_and(|proof| self.is_proven(&remote, &remote, proof)) {
             response.extend(encode_peers(&self.config.peers));
         }
-        let stage = Stage::ProofSent {
+        self.send(id, vec![response.into()], turn.now.ticks);
+        let greetings = Greetings {
             local,
             remote,
             purpose,
+            is_dialler: false,
         };
-        self.set_stage(id, stage);
-        self.send(id, vec![response.into()], turn.now.ticks);
+        if greetings.require_tls() {
+            return self.start_tls(id, greetings);
+        }
+        self.set_stage(id, Stage::ProofSent(greetings));
         Ok(())
     }
 
     fn on_hello_response(
         &mut self,
         id: ConnectionId,
-        local: Hello,
+        (local, purpose): (Hello, Purpose),
         frame: &Bytes,
         now: Ticks,
     ) -> Result<(), HandshakeError> {
         let (remote, rest) = Hello::decode(frame).ok_or_else(|| invalid_hello_reason(frame))?;
-        let (proof, purpose) = split_response(rest);
+        let (proof, understood) = split_response(rest);
         self.check(&remote)?;
         if remote.shard != self.shard.0 {
-            self.set_stage(id, Stage::HelloSent(local));
+            self.set_stage(id, Stage::HelloSent(local, purpose));
             self.end(id);
             // A legacy node responds from whichever shard accepted. For a newer node, the shard
             // does not exist.
             if let Some(contact) = self.contacts.get_mut(&remote.from)
-                && purpose == Purpose::Legacy
+                && understood == Purpose::Legacy
             {
                 contact.missed(ShardId(remote.shard), self.shard, now);
             }
@@ -129,24 +137,95 @@ impl Peers {
         if remote.from != local.to || !self.is_proven(&remote, &local, proof) {
             return Err("it has another secret, or an unexpected node id");
         }
-        let proof = prove(&self.config.secret, &local, &remote);
-        self.send(id, vec![proof.to_vec().into()], now);
-        self.authenticate(id, purpose);
-        match self.connections.get(&id).and_then(|it| it.sibling()) {
-            Some(control) => self.pair(control, id, &remote, now),
-            None => self.establish_link(id, &remote, (purpose, local.number), now),
+        let mut greetings = Greetings {
+            local,
+            remote,
+            purpose,
+            is_dialler: true,
+        };
+        if greetings.require_tls() {
+            return self.start_tls(id, greetings);
         }
+        let proof = prove(&self.config.secret, &greetings.local, &greetings.remote);
+        self.send(id, vec![proof.to_vec().into()], now);
+        // A legacy node has ignored the purpose.
+        greetings.purpose = understood;
+        self.complete(id, &greetings, now);
         Ok(())
+    }
+
+    /// Makes a connection part of a link, now that the other node has proven the secret.
+    pub(super) fn complete(&mut self, id: ConnectionId, greetings: &Greetings, now: Ticks) {
+        let (remote, purpose) = (&greetings.remote, greetings.purpose);
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        connection.authenticate(purpose);
+        match (greetings.is_dialler, connection.sibling(), purpose) {
+            (true, Some(control), _) => self.pair(control, id, remote, now),
+            (true, None, _) => {
+                self.establish_link(id, remote, (purpose, greetings.local.number), now);
+            }
+            (false, _, Purpose::Records { link }) => self.accept_records(id, remote, link, now),
+            _ if self.reject_duplicate(id, remote, now) => {}
+            _ => self.establish_link(id, remote, (purpose, remote.number), now),
+        }
+    }
+
+    /// Closes a connection that failed the handshake. An outgoing one is redialled later, since the
+    /// peer may restart with the right secret.
+    pub(super) fn refuse(
+        &mut self,
+        id: ConnectionId,
+        dialled: Option<NodeId>,
+        why: HandshakeError,
+        now: Ticks,
+    ) {
+        self.refuse_with(id, dialled, why, "", now);
+    }
+
+    /// Like `refuse`, with a `detail` that follows `why` in the log.
+    pub(super) fn refuse_with(
+        &mut self,
+        id: ConnectionId,
+        dialled: Option<NodeId>,
+        why: HandshakeError,
+        detail: &str,
+        now: Ticks,
+    ) {
+        match (dialled, self.connections.get(&id).and_then(|it| it.from)) {
+            (Some(node), _) if self.may_warn(node, now) => {
+                thalweg_base::warn!("there is no link to node {}: {why}{detail}", node.0);
+            }
+            (None, Some(from)) if self.may_log_refusal(why, now) => {
+                thalweg_base::warn!("{from} is refused at the port for other nodes: {why}{detail}");
+            }
+            _ => {}
+        }
+        self.end(id);
+        if let Some(contact) = dialled.and_then(|node| self.contacts.get_mut(&node)) {
+            contact.is_dialled = false;
+        }
+    }
+
+    fn may_log_refusal(&mut self, why: HandshakeError, now: Ticks) -> bool {
+        let throttle = self.refusals.entry(why).or_default();
+        throttle.allow(now, WARNING_INTERVAL)
     }
 
     /// Returns whether `proof` shows that `prover` knows one of the accepted secrets.
     pub(super) fn is_proven(&self, prover: &Hello, remote: &Hello, proof: &[u8]) -> bool {
-        let secrets = [Some(&self.config.secret), self.config.other_secret.as_ref()];
-        let mut secrets = secrets.into_iter().flatten();
+        let mut secrets = self.secrets();
         secrets.any(|secret| is_proven(secret, prover, remote, proof))
     }
 
-    fn check(&self, remote: &Hello) -> Result<(), HandshakeError> {
+    /// Returns the secrets that this node accepts: two while the secret is rotated.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &[u8]> {
+        let secrets = [Some(&self.config.secret), self.config.other_secret.as_ref()];
+        secrets.into_iter().flatten().map(|secret| &secret[..])
+    }
+
+    pub(super) fn check(&self, remote: &Hello) -> Result<(), HandshakeError> {
         if remote.to != self.local_node || !self.contacts.contains_key(&remote.from) {
             return Err(
                 "it is not in the list of nodes, or expects another node at this address: all \
@@ -163,12 +242,6 @@ impl Peers {
         Ok(())
     }
 
-    fn authenticate(&mut self, id: ConnectionId, purpose: Purpose) {
-        if let Some(connection) = self.connections.get_mut(&id) {
-            connection.authenticate(purpose);
-        }
-    }
-
     /// Establishes the link to a node over this connection. `number` is the dialler's nonce.
     fn establish_link(
         &mut self,
@@ -179,6 +252,7 @@ impl Peers {
     ) {
         let node = remote.from;
         self.disconnect(node);
+        self.warn_of_plaintext(remote, now);
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };

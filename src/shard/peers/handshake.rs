@@ -1,5 +1,6 @@
 //! Mutual challenge-response authentication: each node proves the shared secret with an HMAC over
-//! both nonces. This rejects unknown nodes, but does not protect against an on-path attacker.
+//! both nonces. This rejects unknown nodes. Only a proof of a `Transcript`, which also covers a TLS
+//! session, protects against an on-path attacker.
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -11,6 +12,13 @@ use thalweg_cluster::quorum::{In, Out};
 
 /// The first bytes of a hello, which include the peer protocol version.
 const MAGIC: u32 = 0x4857_4701;
+/// The highest 32 bits of the nonces of a node that can encrypt, like the downgrade sentinel of
+/// TLS 1.3. A random nonce that has them by chance costs one more dial.
+const TLS_MARK: u32 = u32::from_be_bytes(*b"TLS1");
+/// The random bits of a marked nonce.
+const MARKED_NONCE_BITS: u32 = 96;
+/// The start of a `Transcript`. It differs from `MAGIC`, the start of all other proven bytes.
+const TRANSCRIPT_LABEL: &[u8] = b"thalweg peer link over TLS";
 /// The maximum length of a cluster id.
 const NAME_BYTES_MAX: usize = 64;
 // The fixed fields of a greeting, its proof and its purpose take less than 128 bytes.
@@ -18,6 +26,9 @@ const _: () = assert!(NAME_BYTES_MAX + 128 <= GREETING_BYTES_MAX.as_usize());
 
 /// An HMAC-SHA256 proof of the shared secret.
 pub type Proof = [u8; 32];
+
+/// Why a handshake failed, for the log.
+pub(super) type HandshakeError = &'static str;
 
 /// Describes why these bytes are not a valid hello.
 pub fn invalid_hello_reason(bytes: &[u8]) -> &'static str {
@@ -37,7 +48,7 @@ pub struct Hello {
     pub to: NodeId,
     pub shard: u16,
     pub process: u64,
-    /// A random nonce for this connection.
+    /// A random nonce for this connection. It also shows whether the sender can encrypt.
     pub number: u128,
     /// Whether the sender has the cluster's metadata. If not, it may be admitted as a new member.
     pub has_quorum: bool,
@@ -46,6 +57,16 @@ pub struct Hello {
 }
 
 impl Hello {
+    /// Marks the nonce, to show that the sender can encrypt.
+    pub fn offer_tls(&mut self) {
+        let random = self.number & ((1 << MARKED_NONCE_BITS) - 1);
+        self.number = u128::from(TLS_MARK) << MARKED_NONCE_BITS | random;
+    }
+
+    pub fn offers_tls(&self) -> bool {
+        self.number >> MARKED_NONCE_BITS == u128::from(TLS_MARK)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Out::default();
         out.u32(MAGIC);
@@ -133,24 +154,104 @@ pub fn split_response(bytes: &[u8]) -> (&[u8], Purpose) {
     }
 }
 
+/// What the plaintext part of a handshake has exchanged.
+#[derive(Debug)]
+pub(super) struct Greetings {
+    pub local: Hello,
+    pub remote: Hello,
+    /// The purpose after the dialler's hello.
+    pub purpose: Purpose,
+    pub is_dialler: bool,
+}
+
+impl Greetings {
+    /// Returns whether both nodes can encrypt, so that only a proof inside TLS is valid.
+    pub fn require_tls(&self) -> bool {
+        self.local.offers_tls() && self.remote.offers_tls()
+    }
+
+    /// Returns the other node if this one has dialled it.
+    pub fn dialled(&self) -> Option<NodeId> {
+        self.is_dialler.then_some(self.local.to)
+    }
+
+    /// Returns the transcripts of this node's proof and of the other's.
+    pub fn transcripts<'a>(&'a self, exporter: &'a [u8; 32]) -> [Transcript<'a>; 2] {
+        let (local, remote) = (&self.local, &self.remote);
+        [(local, remote), (remote, local)].map(|(prover, other)| Transcript {
+            prover,
+            other,
+            purpose: self.purpose,
+            exporter,
+        })
+    }
+}
+
+/// `Secured::exporter`, which `Debug` does not show.
+pub(super) struct Exporter(pub [u8; 32]);
+
+impl std::fmt::Debug for Exporter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Exporter")
+    }
+}
+
+/// What a proof on an encrypted connection covers.
+pub struct Transcript<'a> {
+    pub prover: &'a Hello,
+    pub other: &'a Hello,
+    /// The purpose after the dialler's hello.
+    pub purpose: Purpose,
+    /// The TLS exporter. A relay's two sessions have different ones, so it cannot forward a proof.
+    pub exporter: &'a [u8; 32],
+}
+
+impl Transcript<'_> {
+    pub fn prove(&self, secret: &[u8]) -> Proof {
+        mac(secret, &self.encode()).finalize().into_bytes().into()
+    }
+
+    /// Verifies a proof in constant time.
+    pub fn is_proven(&self, secret: &[u8], proof: &[u8]) -> bool {
+        verify(secret, &self.encode(), proof)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let hellos = both(self.prover, self.other);
+        let mut input = [TRANSCRIPT_LABEL, self.exporter, &hellos].concat();
+        self.purpose.append_to(&mut input);
+        input
+    }
+}
+
 /// Computes the proof that `prover` knows the secret: an HMAC over both hellos.
 pub fn prove(secret: &[u8], prover: &Hello, other: &Hello) -> Proof {
-    mac(secret, prover, other).finalize().into_bytes().into()
+    mac(secret, &both(prover, other))
+        .finalize()
+        .into_bytes()
+        .into()
 }
 
 /// Verifies a proof in constant time.
 pub fn is_proven(secret: &[u8], prover: &Hello, other: &Hello, proof: &[u8]) -> bool {
+    verify(secret, &both(prover, other), proof)
+}
+
+fn both(prover: &Hello, other: &Hello) -> Vec<u8> {
+    [prover.encode(), other.encode()].concat()
+}
+
+fn verify(secret: &[u8], input: &[u8], proof: &[u8]) -> bool {
     // A node uses its secret file verbatim, so either side may include a byte order mark.
     let mark = ClusterConfig::BYTE_ORDER_MARK;
     let plain = secret.strip_prefix(mark).unwrap_or(secret);
-    let proves = |secret: &[u8]| mac(secret, prover, other).verify_slice(proof).is_ok();
+    let proves = |secret: &[u8]| mac(secret, input).verify_slice(proof).is_ok();
     proves(plain) || proves(&[mark, plain].concat())
 }
 
-fn mac(secret: &[u8], prover: &Hello, other: &Hello) -> Hmac<Sha256> {
+fn mac(secret: &[u8], input: &[u8]) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("a key of any length will do");
-    mac.update(&prover.encode());
-    mac.update(&other.encode());
+    mac.update(input);
     mac
 }
 
@@ -201,6 +302,30 @@ mod tests {
             "an older link's"
         );
         assert!(!is_proven(b"secret", &one, &two, &proof[..31]));
+    }
+
+    #[test]
+    fn a_session_proof_is_valid_only_for_its_prover_purpose_and_session() {
+        let (one, two) = (hello(1, 5), hello(2, 6));
+        let transcript = |prover, other, purpose, exporter| Transcript {
+            prover,
+            other,
+            purpose,
+            exporter,
+        };
+        let right = transcript(&one, &two, Purpose::Link, &[1; 32]);
+        let proof = right.prove(b"secret");
+
+        assert!(right.is_proven(b"secret", &proof));
+        assert!(!right.is_proven(b"other", &proof));
+        assert!(!right.is_proven(b"secret", &prove(b"secret", &one, &two)));
+        for wrong in [
+            transcript(&two, &one, Purpose::Link, &[1; 32]),
+            transcript(&one, &two, Purpose::Legacy, &[1; 32]),
+            transcript(&one, &two, Purpose::Link, &[2; 32]),
+        ] {
+            assert!(!wrong.is_proven(b"secret", &proof));
+        }
     }
 
     #[test]

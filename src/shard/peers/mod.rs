@@ -1,6 +1,6 @@
 //! Links to the shards with the same number on other nodes.
 //!
-//! Knows: dialling, the handshake, frames, the last contact with each node.
+//! Knows: dialling, the handshake, encryption, frames, the last contact with each node.
 //! Must not know: what a frame means, clients, `Shard`.
 //! May use: `config`, `connection`, `peer_protocol`, `message`, `turn`, `timers`.
 //!
@@ -20,6 +20,7 @@ pub mod claim;
 mod connection;
 pub mod contact;
 mod dial_failures;
+mod encryption;
 pub mod events;
 pub(crate) mod fragments;
 mod greeting;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::cluster::ClusterConfig;
+use crate::config::security::PeerTls;
 use crate::connection::inbound::NextFrame;
 use crate::message::Message;
 use crate::peer_protocol::codec::PeerMessage;
@@ -52,6 +54,7 @@ use claim::DuplicateRejection;
 use connection::{PeerConnection, Role, Stage};
 use contact::Contact;
 use dial_failures::DialFailures;
+use encryption::Encryption;
 use handshake::{Purpose, invalid_hello_reason};
 use migration::Migrations;
 
@@ -84,6 +87,7 @@ pub struct Peers {
     due_version: Option<u64>,
     connections: IdMap<ConnectionId, PeerConnection>,
     migrations: Migrations,
+    encryption: Encryption,
     contacts: BTreeMap<NodeId, Contact>,
     /// Dials in flight. One for a records connection names its control connection.
     dials: BTreeMap<DialTicket, (NodeId, Option<ConnectionId>)>,
@@ -108,6 +112,7 @@ impl Peers {
         local_node: NodeId,
         shard: ShardId,
         config: Arc<ClusterConfig>,
+        tls: Option<PeerTls>,
         pool: BlockPool,
     ) -> Self {
         let others = config.peers.iter().filter(|peer| peer.node != local_node);
@@ -123,6 +128,7 @@ impl Peers {
             due_version: None,
             connections: IdMap::default(),
             migrations: Migrations::default(),
+            encryption: Encryption::new(tls),
             dials: BTreeMap::new(),
             dial_failures: DialFailures::default(),
             next_ticket: 0,
@@ -277,7 +283,7 @@ impl Peers {
         let stage = if self.local_node > node {
             Stage::Probing(hello)
         } else {
-            Stage::HelloSent(hello)
+            Stage::HelloSent(hello, purpose)
         };
         let connection = PeerConnection::new(stage, None, turn.now.ticks);
         self.connections.insert(id, connection);
@@ -350,38 +356,10 @@ impl Peers {
             };
         }
         let stage = std::mem::replace(&mut connection.stage, Stage::Accepted);
-        let dialled = match &stage {
-            Stage::HelloSent(hello) | Stage::Probing(hello) => Some(hello.to),
-            _ => None,
-        };
+        let dialled = stage.dialled();
         if let Err(why) = self.on_handshake_frame(id, stage, &frame, turn) {
             self.refuse(id, dialled, why, now);
         }
-    }
-
-    /// Closes a connection that failed the handshake. An outgoing one is redialled later, since the
-    /// peer may restart with the right secret.
-    fn refuse(&mut self, id: ConnectionId, dialled: Option<NodeId>, why: &'static str, now: Ticks) {
-        match (dialled, self.connections.get(&id).and_then(|it| it.from)) {
-            (Some(node), _) if self.may_warn(node, now) => {
-                thalweg_base::warn!("there is no link to node {}: {why}", node.0);
-            }
-            (None, Some(from)) if self.may_log_refusal(why, now) => {
-                thalweg_base::warn!("{from} is refused at the port for other nodes: {why}");
-            }
-            _ => {}
-        }
-        self.end(id);
-        if let Some(contact) = dialled.and_then(|node| self.contacts.get_mut(&node)) {
-            contact.is_dialled = false;
-        }
-    }
-
-    fn may_log_refusal(&mut self, why: &'static str, now: Ticks) -> bool {
-        self.refusals
-            .entry(why)
-            .or_default()
-            .allow(now, WARNING_INTERVAL)
     }
 
     fn set_stage(&mut self, id: ConnectionId, stage: Stage) {
@@ -546,12 +524,12 @@ impl Peers {
                     self.events.push(LinkEvent::Disconnected(*node));
                 }
             }
-            Stage::HelloSent(hello) | Stage::Probing(hello) if sibling.is_none() => {
-                if let Some(contact) = self.contacts.get_mut(&hello.to) {
+            stage => {
+                let dialled = stage.dialled().filter(|_| sibling.is_none());
+                if let Some(contact) = dialled.and_then(|node| self.contacts.get_mut(&node)) {
                     contact.is_dialled = false;
                 }
             }
-            _ => {}
         }
         if let Some(sibling) = sibling {
             self.end(sibling);
@@ -565,6 +543,7 @@ impl Peers {
             .close
             .extend(self.close.drain(..).map(|id| (id, true)));
         self.migrations.end_turn(actions);
+        self.encryption.end_turn(actions);
         for (id, connection) in &mut self.connections {
             if !connection.is_receiving && is_read(connection) {
                 connection.is_receiving = true;
@@ -581,5 +560,9 @@ impl Peers {
 
 /// Returns whether this shard takes bytes and frames from the connection.
 fn is_read(connection: &PeerConnection) -> bool {
-    !connection.is_closing && !matches!(connection.stage, Stage::Migrating { .. })
+    let is_paused = matches!(
+        connection.stage,
+        Stage::Migrating { .. } | Stage::Securing(_)
+    );
+    !connection.is_closing && !is_paused
 }

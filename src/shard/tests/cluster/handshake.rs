@@ -11,19 +11,19 @@ use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_runtime::sim::logged;
 
 impl Cluster {
-    fn connect_as_peer(&mut self, node: usize) -> ClientSocket {
+    pub(super) fn connect_as_peer(&mut self, node: usize) -> ClientSocket {
         let socket = self.net.world(node).connect_at(PEER_PORT);
         (node, socket.expect("it listens"))
     }
 
-    fn send_frame(&mut self, end: ClientSocket, frame: &[u8]) {
+    pub(super) fn send_frame(&mut self, end: ClientSocket, frame: &[u8]) {
         let length = (frame.len() as u32).to_be_bytes();
         let frame = [&length, frame].concat();
         self.net.world(end.0).send(end.1, Bytes::from(frame));
     }
 
     /// Waits for the node's `Hello`, and returns it with the node's proof of the secret.
-    fn receive_hello(&mut self, end: ClientSocket) -> (Hello, Vec<u8>) {
+    pub(super) fn receive_hello(&mut self, end: ClientSocket) -> (Hello, Vec<u8>) {
         let mut frame = None;
         self.until("it answers", |cluster| {
             frame = cluster.take_frame(end);

@@ -7,6 +7,7 @@
 //! fail with a planted bug, `chance` generates scenarios from seeds, and `replicas` inspects and
 //! compares the nodes' logs. Start reading at `Cluster`.
 
+mod access;
 mod acks_one;
 mod chance;
 mod clients;
@@ -17,6 +18,7 @@ mod deleted_topics;
 mod diagnostics;
 mod disks;
 mod elections;
+mod encryption;
 mod growth;
 mod handover;
 mod handshake;
@@ -111,6 +113,10 @@ pub struct Cluster {
     pub exit_codes: BTreeMap<usize, u8>,
     /// The cluster secret that new processes authenticate with, and a second one that they accept.
     secrets: (&'static str, Option<&'static str>),
+    /// The nodes whose new processes can encrypt their links.
+    pub encrypting: BTreeSet<usize>,
+    /// Whether new processes require a login and enforce ACLs.
+    pub authenticates: bool,
     /// The number of nodes, counted from 0, in the peer list of new processes.
     listed: usize,
     /// How often each node got an empty disk.
@@ -190,6 +196,8 @@ impl Cluster {
             may_exit: Vec::new(),
             exit_codes: BTreeMap::new(),
             secrets: ("a secret", None),
+            encrypting: BTreeSet::new(),
+            authenticates: false,
             listed: nodes,
             wiped: vec![0; nodes],
             processes: 0,
@@ -223,7 +231,7 @@ impl Cluster {
         let process = self.processes;
         let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
-        let broker = self.broker_config();
+        let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
         let (nodes, world) = (self.nodes, self.net.world(machine));
         let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
             let mut config = config(cores as u16);
@@ -234,6 +242,7 @@ impl Cluster {
             if let Some(broker) = &broker {
                 config.apply(broker.clone());
             }
+            config.security = security.clone();
             if is_clustered {
                 config.cluster = Some(cluster.clone());
                 replicate(Arc::make_mut(&mut config.broker), nodes);

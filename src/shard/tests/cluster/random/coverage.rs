@@ -32,6 +32,7 @@ const EVENTS: &[&str] = &[
     "cluster: 1 node",
     "cluster: 7 nodes",
     "cluster: 8 shards",
+    "cluster: encrypted links",
     "cluster: grown from one node",
     "cluster: joined with fewer shards",
     "cluster: small limits",

@@ -189,8 +189,9 @@ impl Run {
     fn count_scenario(&mut self) {
         let scenario = self.sim.scenario.clone();
         self.sim.event("scenario", format_args!("{scenario:?}"));
-        let shards = &scenario.shards;
+        let (shards, encrypting) = (&scenario.shards, self.sim.cluster.encrypting.len());
         for (condition, kind) in [
+            (encrypting > 1, "cluster: encrypted links"),
             (shards.len() == 1, "cluster: 1 node"),
             (shards.len() == 7, "cluster: 7 nodes"),
             (shards.contains(&8), "cluster: 8 shards"),

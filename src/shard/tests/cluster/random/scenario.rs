@@ -1,6 +1,9 @@
 //! The parameters that a seed draws before its run starts.
 
+use std::collections::BTreeSet;
+
 use super::super::Cluster;
+use super::REGRESSION_SEEDS;
 use super::focus::Focus;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Span};
@@ -73,6 +76,19 @@ pub struct Scenario {
     pub slowdown: u64,
     pub focus: Option<Focus>,
     pub relaxed: Option<Relaxed>,
+}
+
+/// Draws the nodes that encrypt their links: all in a third of the runs, and most in another third.
+/// The regression seeds keep their runs, and so do the first hundred of each thousand, among which
+/// planted bugs are searched.
+fn encrypting_nodes(seed: u64, nodes: usize) -> BTreeSet<usize> {
+    let mut random = Random::with_seed(seed).fork(50);
+    let is_kept = seed % 1_000 < 100 || REGRESSION_SEEDS.contains(&seed);
+    match random.below(3) {
+        0 if !is_kept => (0..nodes).collect(),
+        1 if !is_kept => (0..nodes).filter(|_| !random.one_in(3)).collect(),
+        _ => BTreeSet::new(),
+    }
 }
 
 /// Picks one of `values` uniformly at random.
@@ -208,6 +224,7 @@ impl Scenario {
                 .broker_configs
                 .push(("listener.layout", "core".to_owned()));
         }
+        cluster.encrypting = encrypting_nodes(seed, self.nodes());
         for (from, to) in pairs(self.nodes()) {
             cluster.net.set_link(from, to, self.usual_speed(random));
         }
