@@ -129,6 +129,8 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "mermaid" => {}
             // Notes for a file that cannot contain comments. tests/tuning.rs checks them.
             "text" if block.text.starts_with("# Changes") => {}
+            // A line of the audit log.
+            "text" if block.text.starts_with("{\"time\"") => {}
             "properties" => examples.properties.push(block.text.clone()),
             "python" | "java" => examples
                 .programs
