@@ -1,16 +1,19 @@
 //! A blocking connection to one broker, with one request in flight at a time.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{ClientError, text};
+use crate::login::Login;
+use crate::security::host_name;
+use crate::{ClientError, ClientSecurity, NEWEST, Stream, mismatch, text};
+use thalweg_tls::rustls::ClientConfig;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::client::{self, Message};
-use thalweg_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use thalweg_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest};
 
-const RESPONSE_BYTES_MAX: u32 = 256 << 20;
 /// The first ApiVersions version that carries the client's software name (KIP-511).
 const HANDSHAKE_VERSION: i16 = 3;
 
@@ -25,38 +28,104 @@ pub struct ConnectionConfig {
     pub timeout: Duration,
 }
 
-/// A connection that has completed the ApiVersions handshake.
+/// Where and how to connect.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    address: SocketAddr,
+    /// The name that the broker's certificate must have.
+    host: String,
+    pub security: Arc<ClientSecurity>,
+}
+
+/// A connection that has completed the ApiVersions handshake, and the login if there is one.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     config: ConnectionConfig,
     versions: ApiVersionsResponse,
     /// The correlation id of the latest request.
     correlation_id: i32,
+    /// Kept until the first request, whose failure may mean that the broker expected a login.
+    unproven: Option<Endpoint>,
 }
 
 impl Connection {
-    /// Connects to `address` and asks which API versions the broker supports.
+    /// Connects to `address` with the installed `ClientSecurity`, and asks which API versions the
+    /// broker supports. See `remember_host_name` for the name that is verified.
     pub fn open(address: SocketAddr, config: ConnectionConfig) -> Result<Self, ClientError> {
-        let stream = TcpStream::connect_timeout(&address, config.connect_timeout)
-            .map_err(|error| ClientError::Unreachable(address, error))?;
-        stream.set_nodelay(true)?;
-        let mut connection = Self {
-            stream,
-            config,
-            versions: ApiVersionsResponse::default(),
-            correlation_id: 0,
+        let host = host_name(address);
+        Self::open_with(address, &host, config, ClientSecurity::installed())
+    }
+
+    /// Connects like `open`, but with `security`. With TLS, the certificate must name `host`.
+    pub fn open_with(
+        address: SocketAddr,
+        host: &str,
+        config: ConnectionConfig,
+        security: Arc<ClientSecurity>,
+    ) -> Result<Self, ClientError> {
+        let protocol = security.protocol();
+        let endpoint = Endpoint {
+            address,
+            host: host.to_owned(),
+            security,
         };
-        connection.set_timeout(config.timeout)?;
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(text(config.software))
-            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-        connection.versions = connection.call(&request, HANDSHAKE_VERSION)?;
+        let greeted = Self::greet(&endpoint, config, endpoint.security.tls.as_ref());
+        let mut connection = greeted.map_err(|error| {
+            mismatch::of_closed_handshake(&endpoint, config, &error).unwrap_or(error)
+        })?;
+        if let Some(error) = mismatch::of_versions(protocol, &connection.versions) {
+            return Err(error);
+        }
+        // A Thalweg node that is starting reports only what it waits for.
+        let is_serving = connection.versions.error_code != ErrorCode::BrokerNotAvailable.code();
+        match endpoint.security.sasl.clone() {
+            Some(credentials) if is_serving => {
+                let version = connection.negotiate::<SaslAuthenticateRequest>(NEWEST);
+                // A broker that lacks the request has no SASL at all, as SaslHandshake will show.
+                let login = Login::new(credentials, protocol, config, version.unwrap_or(0));
+                login.perform(&mut connection.stream)?;
+            }
+            _ => connection.unproven = Some(endpoint),
+        }
         Ok(connection)
     }
 
-    /// Returns the socket, for a caller that pipelines requests itself.
-    pub fn into_stream(self) -> TcpStream {
+    /// Connects, starts TLS if given, and exchanges ApiVersions.
+    pub(crate) fn greet(
+        endpoint: &Endpoint,
+        config: ConnectionConfig,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<Self, ClientError> {
+        let socket = TcpStream::connect_timeout(&endpoint.address, config.connect_timeout)
+            .map_err(|error| ClientError::Unreachable(endpoint.address, error))?;
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(config.timeout))?;
+        socket.set_write_timeout(Some(config.timeout))?;
+        let mut connection = Self {
+            stream: Stream::start(socket, &endpoint.host, tls)?,
+            config,
+            versions: ApiVersionsResponse::default(),
+            correlation_id: 0,
+            unproven: None,
+        };
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(text(config.software))
+            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+        // In TLS 1.3 a client certificate is refused after the client's handshake has ended, so the
+        // send may fail while the alert with the cause is still unread.
+        let sent = connection.send(&request, HANDSHAKE_VERSION);
+        let frame = match (sent, connection.stream.receive(connection.correlation_id)) {
+            (_, Err(alert @ ClientError::Security(_))) => return Err(alert),
+            (sent, received) => sent.and(received)?,
+        };
+        let decoded = client::decode::<ApiVersionsRequest>(HANDSHAKE_VERSION, frame);
+        connection.versions = decoded.map_err(ClientError::Decode)?.1;
+        Ok(connection)
+    }
+
+    /// Returns the stream, for a caller that pipelines requests itself.
+    pub fn into_stream(self) -> Stream {
         self.stream
     }
 
@@ -68,16 +137,13 @@ impl Connection {
     /// Sets how long each read or write may block.
     pub fn set_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
         self.config.timeout = timeout;
-        self.stream.set_read_timeout(Some(timeout))?;
-        Ok(self.stream.set_write_timeout(Some(timeout))?)
+        self.stream.socket().set_read_timeout(Some(timeout))?;
+        Ok(self.stream.socket().set_write_timeout(Some(timeout))?)
     }
 
     /// Returns true if the connection is reusable: still open, and without unread bytes.
     pub fn is_open(&self) -> bool {
-        let peeked = self.stream.set_nonblocking(true);
-        let peeked = peeked.and_then(|()| self.stream.peek(&mut [0]));
-        let is_idle = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        is_idle && self.stream.set_nonblocking(false).is_ok()
+        self.stream.is_idle()
     }
 
     /// Returns the broker's response to the handshake.
@@ -124,36 +190,23 @@ impl Connection {
         version: i16,
     ) -> Result<Bytes, ClientError> {
         self.require(R::KEY, version)?;
-        let frame = self.send(request, version).and_then(|()| self.receive());
-        if frame.is_err() {
-            // Close the connection, or a late response would be matched to the next request. An
-            // error means that it is already closed.
-            let _ = self.stream.shutdown(Shutdown::Both);
-        }
-        frame
+        let sent = self.send(request, version);
+        let frame = sent.and_then(|()| self.stream.receive(self.correlation_id));
+        let unproven = self.unproven.take();
+        frame.map_err(|error| {
+            // Close the connection, or a late response would be matched to the next request.
+            self.stream.close();
+            let may_need_login = self.negotiate::<SaslAuthenticateRequest>(NEWEST).is_ok();
+            let endpoint = unproven.filter(|_| may_need_login);
+            let cause = |it| mismatch::of_closed_request(&it, self.config, &error);
+            endpoint.and_then(cause).unwrap_or(error)
+        })
     }
 
     /// Sends `request` without reading a response, as Produce with acks=0 has none.
     pub fn send<R: Message>(&mut self, request: &R, version: i16) -> Result<(), ClientError> {
+        self.stream.renew_login()?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = client::encode(request, version, self.correlation_id, self.config.client_id);
-        Ok(self
-            .stream
-            .write_all(&frame.map_err(ClientError::Encode)?)?)
-    }
-
-    fn receive(&mut self) -> Result<Bytes, ClientError> {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
-        let length = u32::from_be_bytes(length);
-        if length > RESPONSE_BYTES_MAX {
-            return Err(ClientError::Framing("a frame of more than 256 MiB"));
-        }
-        let mut frame = vec![0; length as usize];
-        self.stream.read_exact(&mut frame)?;
-        if client::correlation_id(&frame) != Some(self.correlation_id) {
-            return Err(ClientError::Framing("replies out of order"));
-        }
-        Ok(frame.into())
+        (self.stream).send(request, version, self.correlation_id, self.config.client_id)
     }
 }

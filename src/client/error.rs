@@ -20,12 +20,15 @@ pub enum ClientError {
     },
     /// The peer violates the framing of the Kafka protocol, in the given way.
     Framing(&'static str),
+    /// TLS or the login failed, and would fail again. Has the cause and the client property to
+    /// change, and no secret.
+    Security(String),
     Encode(WireError),
     Decode(WireError),
 }
 
 impl From<io::Error> for ClientError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error)
+        crate::tls::explain(&error).map_or(Self::Io(error), Self::Security)
     }
 }

@@ -1,9 +1,9 @@
 //! A small blocking client for any Kafka-protocol broker.
 //!
-//! Knows: connections, version negotiation, partition leaders, coordinators, the classic group
-//! protocol.
-//! Must not know: the broker's modules, flags, exit codes, how an error is worded for the user.
-//! May use: `base`, `wire`. Used by: `cli`, `load`.
+//! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
+//! leaders, coordinators, the classic group protocol.
+//! Must not know: the broker's modules, flags, exit codes.
+//! May use: `base`, `wire`, `access`, `tls`. Used by: `cli`, `load`.
 //!
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.
@@ -12,6 +12,12 @@
 
 mod connection;
 mod error;
+mod stream;
+
+mod login;
+mod mismatch;
+mod security;
+mod tls;
 
 mod bootstrap;
 mod retry;
@@ -22,6 +28,7 @@ pub mod coordinator;
 pub mod member;
 
 use std::fmt::Display;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use thalweg_wire::StrBytes;
 
@@ -30,6 +37,8 @@ pub use connection::{Connection, ConnectionConfig};
 pub use error::ClientError;
 pub use leaders::{Leaders, metadata_request};
 pub use retry::Retry;
+pub use security::{ClientSecurity, remember_host_name};
+pub use stream::Stream;
 
 /// The version limit that allows the latest version of a request.
 pub const NEWEST: i16 = i16::MAX;
@@ -50,4 +59,9 @@ pub fn address_of(host: &str, port: impl Display) -> String {
 /// Converts a string to the protocol's string type.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
+}
+
+/// Locks `mutex`. A panic of another thread is reported where that thread is joined.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

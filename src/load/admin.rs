@@ -12,7 +12,9 @@ use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{CONNECT_TIMEOUT, connection_config};
 use super::{LoadError, Plan};
-use thalweg_client::{Connection, LATEST, Leaders, Retry, metadata_request, text};
+use thalweg_client::{
+    Connection, LATEST, Leaders, Retry, metadata_request, remember_host_name, text,
+};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -391,7 +393,9 @@ pub(super) fn resolve(advertised: &str) -> Result<SocketAddr, LoadError> {
         _ => found.iter().find(connects),
     };
     let address = reachable.or(found.first()).copied();
-    address.ok_or(LoadError::Reply("a broker without an address"))
+    let address = address.ok_or(LoadError::Reply("a broker without an address"))?;
+    remember_host_name(address, advertised);
+    Ok(address)
 }
 
 /// Returns the first topic that could not be created and does not already exist.

@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
-use std::net::TcpStream;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::thread::{self, JoinHandle};
@@ -25,6 +24,7 @@ use super::reader::Reader;
 use super::responses::Frame;
 use super::route::Lane;
 use super::sender::{Job, ProducerResult, encoder, producer_id, stamp};
+use thalweg_client::Stream;
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 const EVENTS_MAX: usize = 256;
@@ -121,7 +121,7 @@ struct Unacked {
 
 struct Connection<'a> {
     job: Job<'a>,
-    stream: TcpStream,
+    stream: Stream,
     reader: Reader,
     frames: Encoder<'a>,
     /// The maximum number of requests in flight.
@@ -238,7 +238,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Sets up the connection to a new leader, which first resends its share of `unacked`.
-    fn connect(&mut self, stream: TcpStream, frames: Encoder<'a>, unacked: &Unacked) {
+    fn connect(&mut self, stream: Stream, frames: Encoder<'a>, unacked: &Unacked) {
         let batches = self.progress.batches_before(unacked.end) - self.progress.completed();
         let requests = batches.div_ceil(self.progress.request_batches());
         let mut resend = unacked.sent_ns.clone();
@@ -260,7 +260,7 @@ impl<'a> Producer<'a> {
 
     fn register(&mut self, poll: &Poll, token: Token) -> Result<(), LoadError> {
         if let Some(link) = &self.link {
-            let socket = link.stream.as_raw_fd();
+            let socket = link.stream.socket().as_raw_fd();
             let interest = Interest::READABLE | Interest::WRITABLE;
             poll.registry()
                 .register(&mut SourceFd(&socket), token, interest)
@@ -308,7 +308,7 @@ impl<'a> Connection<'a> {
     fn new(
         job: &Job<'a>,
         lane: Lane,
-        stream: TcpStream,
+        mut stream: Stream,
         frames: Encoder<'a>,
     ) -> Result<Self, LoadError> {
         let reader = Reader::of(&stream, REPLY_BUFFER_BYTES)?;
@@ -390,6 +390,13 @@ impl<'a> Connection<'a> {
             if self.in_flight.len() >= window || (resend == 0 && self.is_done()) {
                 return Ok(());
             }
+            if self.stream.is_login_due() {
+                // An expiring login is renewed once no response is outstanding.
+                if !self.in_flight.is_empty() {
+                    return Ok(());
+                }
+                self.stream.renew_login()?;
+            }
             let free = window - self.in_flight.len();
             let left = match resend {
                 0 => self.requests_left(request_quota),
@@ -418,11 +425,14 @@ impl<'a> Connection<'a> {
             match self.stream.write(self.frames.slice(self.unsent.clone())) {
                 Ok(count) => self.unsent.start += count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        match self.stream.flush() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+            flushed => flushed,
+        }
     }
 
     fn take_reply(

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,6 +19,7 @@ use super::responses::{Depth, Frame};
 use super::route::{Leader, Numbering};
 use super::sender::Job;
 use super::sink::Sink;
+use thalweg_client::Stream;
 use thalweg_wire::batch::Codec;
 
 const FETCH: i16 = 1;
@@ -108,7 +108,7 @@ pub fn consume(job: &Job<'_>, assignment: Assignment<'_>) -> ConsumerResult {
 pub struct Consumer<'a> {
     job: Job<'a>,
     leader: &'a Leader,
-    stream: TcpStream,
+    stream: Stream,
     reader: Reader,
     pub sink: Sink<'a>,
     to_the_end: bool,
@@ -217,7 +217,7 @@ impl<'a> Consumer<'a> {
         partitions.sort_unstable();
         let mut leaders = find_leaders(plan, &route.brokers, &partitions)?;
         self.stream = leaders.remove(0).stream;
-        if let Ok(address) = self.stream.peer_addr() {
+        if let Ok(address) = self.stream.socket().peer_addr() {
             self.leader.set_address(address);
         }
         self.reader = Reader::of(&self.stream, RECEIVE_BUFFER_BYTES)?;
@@ -252,7 +252,9 @@ impl<'a> Consumer<'a> {
         loop {
             let stopped = self.is_stopped();
             while !stopped && self.in_flight.len() < self.window {
-                if !self.fetch_next()? {
+                // An expiring login is renewed once no response is outstanding.
+                let must_drain = self.stream.is_login_due() && !self.in_flight.is_empty();
+                if must_drain || !self.fetch_next()? {
                     break;
                 }
             }
@@ -319,6 +321,9 @@ impl<'a> Consumer<'a> {
             }
             if group.is_empty() && self.session.is_none() {
                 continue;
+            }
+            if self.in_flight.is_empty() {
+                self.stream.renew_login()?;
             }
             let request = self.request(&group);
             let at_ns = self.job.shared.now_ns();

@@ -2,8 +2,6 @@
 //!
 //! The fetch is already long-polling when the batch is sent, as with a tailing consumer.
 
-use std::net::TcpStream;
-
 use super::LoadError;
 use super::consumer::{Assignment, Consumer, ConsumerResult, PartitionCursor};
 use super::follow::{connect_lane, find_leader, should_retry};
@@ -14,6 +12,7 @@ use super::reader::Reader;
 use super::responses::{Depth, Frame};
 use super::route::Lane;
 use super::sender::{Job, ProducerResult, encoder, producer_id, send};
+use thalweg_client::Stream;
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 
@@ -105,7 +104,7 @@ fn run(
 /// A producer with one request in flight.
 struct Producer<'a> {
     job: Job<'a>,
-    stream: TcpStream,
+    stream: Stream,
     reader: Reader,
     frames: Encoder<'a>,
     next_id: i32,
@@ -149,6 +148,7 @@ impl<'a> Producer<'a> {
         progress: &mut LaneProgress<'_>,
         sent: &mut Tally<'_>,
     ) -> Result<u64, LoadError> {
+        self.stream.renew_login()?;
         let id = self.next_id;
         send(
             &mut self.stream,

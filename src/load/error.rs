@@ -44,6 +44,8 @@ pub enum LoadError {
     Wire(WireError),
     /// A thread of the engine panicked.
     Panicked,
+    /// TLS or the login failed. Has the cause and the client property to change.
+    Security(String),
 }
 
 impl LoadError {
@@ -59,7 +61,8 @@ impl LoadError {
             | Self::Version { .. }
             | Self::Reply(_)
             | Self::Wire(_)
-            | Self::Panicked => false,
+            | Self::Panicked
+            | Self::Security(_) => false,
         }
     }
 
@@ -84,6 +87,19 @@ pub fn error_name(code: i16) -> String {
     }
 }
 
+/// Returns the ACLs that a run needs if `code` is a denial, and otherwise nothing.
+fn acl_remedy(code: i16) -> &'static str {
+    match ErrorCode::from_i16(code) {
+        Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => {
+            "; an ACL is missing: a run needs Create, Write, Read and Delete on its topics"
+        }
+        Some(ErrorCode::GroupAuthorizationFailed) => {
+            "; an ACL is missing: a run needs Read on its groups"
+        }
+        _ => "",
+    }
+}
+
 /// Returns true for retriable error codes. Includes `OUT_OF_ORDER_SEQUENCE_NUMBER`, which a batch
 /// gets while an earlier one still has to be resent.
 pub(super) fn is_retriable_code(code: i16) -> bool {
@@ -101,6 +117,7 @@ impl From<ClientError> for LoadError {
                 Err(()) => Self::Wire(WireError::UnknownApi { key }),
             },
             ClientError::Framing(what) => Self::Reply(what),
+            ClientError::Security(why) => Self::Security(why),
             ClientError::Encode(error) | ClientError::Decode(error) => Self::Wire(error),
         }
     }
@@ -124,15 +141,16 @@ impl fmt::Display for LoadError {
             Self::Unreachable { address, error } => write!(f, "connecting to {address}: {error}"),
             Self::Topic { name, why } => write!(f, "topic {name} {why}"),
             Self::Refused { request, code } => {
-                write!(f, "the broker refused {request}: {}", error_name(*code))
+                let (name, remedy) = (error_name(*code), acl_remedy(*code));
+                write!(f, "the broker refused {request}: {name}{remedy}")
             }
             Self::RefusedWithMessage {
                 request,
                 code,
                 message,
             } => {
-                let name = error_name(*code);
-                write!(f, "the broker refused {request}: {name}: {message}")
+                let (name, remedy) = (error_name(*code), acl_remedy(*code));
+                write!(f, "the broker refused {request}: {name}: {message}{remedy}")
             }
             Self::Version { api, has, needed } => match has {
                 Some((min, max)) => write!(
@@ -144,6 +162,7 @@ impl fmt::Display for LoadError {
             Self::Reply(what) => write!(f, "unexpected response from the broker: {what}"),
             Self::Wire(error) => write!(f, "unexpected response from the broker: {error:?}"),
             Self::Panicked => write!(f, "a thread of the load engine panicked"),
+            Self::Security(why) => write!(f, "{why} (client properties: --command-config FILE)"),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! leaders, its producer or consumer is split into one per leader.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::records::KeySpread;
 use super::route::{GlobalPartition, Lane, Numbering, Route};
 use super::sender::{Job, RESPONSE_TIMEOUT, connect_within, connection_config, into_data_socket};
 use super::{LoadError, Plan};
-use thalweg_client::{Connection, EARLIEST, LATEST, Leaders, Retry};
+use thalweg_client::{Connection, EARLIEST, LATEST, Leaders, Retry, Stream};
 
 /// The response timeout of a single-partition connection, after which its leader is looked up
 /// again.
@@ -81,7 +81,7 @@ impl Admin {
 /// A connection to the current leader of some partitions.
 pub struct LeaderConnection {
     pub partitions: Vec<GlobalPartition>,
-    pub stream: TcpStream,
+    pub stream: Stream,
 }
 
 /// Returns the response timeout for the connections of `plan`.
@@ -102,7 +102,7 @@ pub fn should_retry(plan: &Plan, error: &LoadError, silence: Duration) -> bool {
 }
 
 /// Opens a lane's first connection, allowing for a leader change since the route was built.
-pub fn connect_lane(job: &Job<'_>, lane: Lane) -> Result<TcpStream, LoadError> {
+pub fn connect_lane(job: &Job<'_>, lane: Lane) -> Result<Stream, LoadError> {
     let first = job.route.slot(lane, 0).partition;
     connect_leader(job, job.route.address(lane), first)
 }
@@ -114,7 +114,7 @@ pub fn connect_leader(
     job: &Job<'_>,
     address: SocketAddr,
     partition: GlobalPartition,
-) -> Result<TcpStream, LoadError> {
+) -> Result<Stream, LoadError> {
     match connect_within(address, response_timeout(job.plan)) {
         Err(error) if should_retry(job.plan, &error, Duration::ZERO) => {
             find_leader(job.plan, &job.route.brokers, partition)
@@ -128,7 +128,7 @@ pub fn find_leader(
     plan: &Plan,
     brokers: &[SocketAddr],
     partition: GlobalPartition,
-) -> Result<TcpStream, LoadError> {
+) -> Result<Stream, LoadError> {
     let found = find_leaders(plan, brokers, &[partition])?.pop();
     let found = found.ok_or(LoadError::Reply("a partition without a leader"))?;
     Ok(found.stream)

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::io::ErrorKind;
-use std::net::TcpStream;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -21,6 +20,7 @@ use super::responses::Frame;
 use super::route::{BatchSlot, Lane, Route};
 use super::sender::{Job, ProducerResult, encoder, producer_id, send};
 use super::{LoadError, Plan};
+use thalweg_client::Stream;
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 /// How often a blocked receiver checks whether the run is over.
@@ -168,7 +168,7 @@ struct Producer<'a> {
 
 impl Producer<'_> {
     /// Produces until done. The result includes those of producers split off for other leaders.
-    fn run(mut self, schedule: &Schedule<'_>, stream: TcpStream) -> ProducerResult {
+    fn run(mut self, schedule: &Schedule<'_>, stream: Stream) -> ProducerResult {
         thread::scope(|scope| {
             let mut parts = Vec::new();
             let ran = self.follow(schedule, stream, |part, stream| {
@@ -194,8 +194,8 @@ impl Producer<'_> {
     fn follow(
         &mut self,
         schedule: &Schedule<'_>,
-        mut stream: TcpStream,
-        mut start: impl FnMut(Self, TcpStream),
+        mut stream: Stream,
+        mut start: impl FnMut(Self, Stream),
     ) -> Result<(), LoadError> {
         let job = self.job;
         while self.produce_to(schedule, stream)? {
@@ -225,20 +225,23 @@ impl Producer<'_> {
     fn produce_to(
         &mut self,
         schedule: &Schedule<'_>,
-        stream: TcpStream,
+        mut stream: Stream,
     ) -> Result<bool, LoadError> {
         let (job, acked, tally) = (&self.job, &mut self.acked, &mut self.tally);
-        let pipeline = Pipeline::default();
-        let sending = Sending {
-            stream,
-            frames: &mut self.frames,
-            progress: acked.for_sender(),
-            measured: &mut self.measured,
+        let pipeline = loop {
+            let pipeline = Pipeline::default();
+            let sending = Sending {
+                stream: &mut stream,
+                frames: &mut self.frames,
+                progress: acked.for_sender(),
+                measured: &mut self.measured,
+            };
+            match run_pipeline(job, schedule, sending, &pipeline, acked, tally) {
+                Ok(Ended::ForLogin) => {}
+                Err(error) if should_retry(job.plan, &error, tally.silence()) => break pipeline,
+                ran => return ran.map(|_| false),
+            }
         };
-        match run_pipeline(job, schedule, sending, &pipeline, acked, tally) {
-            Err(error) if should_retry(job.plan, &error, tally.silence()) => {}
-            ran => return ran.map(|()| false),
-        }
         if job.shared.phase() == Phase::Stop && job.quota.is_none() {
             let first = acked.completed() * u64::from(job.batches.records);
             let unsent = (first, acked.request_records());
@@ -254,6 +257,14 @@ impl Producer<'_> {
     }
 }
 
+/// Why a pipeline has drained.
+#[derive(Clone, Copy, PartialEq)]
+enum Ended {
+    Done,
+    /// The login is about to expire, and the next pipeline renews it.
+    ForLogin,
+}
+
 fn run_pipeline(
     job: &Job<'_>,
     schedule: &Schedule<'_>,
@@ -261,7 +272,8 @@ fn run_pipeline(
     pipeline: &Pipeline,
     acked: &mut LaneProgress<'_>,
     tally: &mut Tally<'_>,
-) -> Result<(), LoadError> {
+) -> Result<Ended, LoadError> {
+    sending.stream.renew_login()?;
     let receiving = sending
         .stream
         .try_clone()
@@ -276,18 +288,18 @@ fn run_pipeline(
         received?;
         let sent = sent?;
         tally.slips(&sent.slips);
-        if job.quota.is_none() {
+        if job.quota.is_none() && sent.ended == Ended::Done {
             let unsent = (sent.next, acked.request_records());
             let due_ns = |record| schedule.producer_due_ns(acked, record);
             count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
         }
-        Ok(())
+        Ok(sent.ended)
     })
 }
 
 /// The state of the sending thread. The borrowed fields outlive a reconnect.
 struct Sending<'s, 'a> {
-    stream: TcpStream,
+    stream: &'s mut Stream,
     frames: &'s mut Encoder<'a>,
     progress: LaneProgress<'a>,
     measured: &'s mut u64,
@@ -299,6 +311,7 @@ struct Sent {
     slips: Latencies,
     /// The first record that was not sent.
     next: u64,
+    ended: Ended,
 }
 
 /// Records the wait of records that were due but never sent because the broker stopped reading.
@@ -326,7 +339,7 @@ fn send_by_schedule(
 ) -> Result<Sent, LoadError> {
     minimize_timer_slack();
     let Sending {
-        mut stream,
+        stream,
         frames,
         mut progress,
         measured,
@@ -339,24 +352,28 @@ fn send_by_schedule(
         // A request is sent when its last record is due, so batching time counts as latency.
         let due = schedule.producer_due_ns(&progress, first + records - 1);
         if sleep_until(job, due).is_err() || job.quota.is_some_and(|quota| *measured >= quota) {
-            break Ok(());
+            break Ok(Ended::Done);
         }
         if wait_for_window(job, pipeline).is_err() {
-            break Ok(());
+            break Ok(Ended::Done);
         }
         slips.saturating_record(job.shared.now_ns().saturating_sub(due));
         if job.shared.phase() == Phase::Measure {
             *measured += progress.request_quota();
         }
         lock(&pipeline.in_flight).push_back(first);
-        let sent = send(&mut stream, frames, &mut progress, &mut next_id);
-        if sent.is_err() {
-            break sent;
-        }
+        // Set before the last send, so that its response ends the receiver without a poll timeout.
+        let is_last = stream.is_login_due();
+        pipeline.sender_done.store(is_last, Ordering::Release);
+        let sent = send(stream, frames, &mut progress, &mut next_id);
         first += records;
+        if sent.is_err() || is_last {
+            break sent.map(|()| Ended::ForLogin);
+        }
     };
     pipeline.sender_done.store(true, Ordering::Release);
-    result.map(|()| Sent { slips, next: first })
+    let next = first;
+    result.map(|ended| Sent { slips, next, ended })
 }
 
 /// The run stopped or the receiver failed, so nothing more may be sent.
@@ -379,12 +396,12 @@ fn wait_for_window(job: &Job<'_>, pipeline: &Pipeline) -> Result<(), Stopped> {
 fn receive(
     job: &Job<'_>,
     schedule: &Schedule<'_>,
-    stream: TcpStream,
+    stream: Stream,
     pipeline: &Pipeline,
     progress: &mut LaneProgress<'_>,
     tally: &mut Tally<'_>,
 ) -> Result<(), LoadError> {
-    stream
+    (stream.socket())
         .set_read_timeout(Some(POLL_INTERVAL))
         .map_err(LoadError::socket("setting a timeout"))?;
     let mut reader = Reader::new(stream, REPLY_BUFFER_BYTES);

@@ -1,13 +1,13 @@
 //! Reads responses from a socket with few large reads, for parsing in place.
 
 use std::io::{self, ErrorKind, Read};
-use std::net::TcpStream;
 
 use super::LoadError;
+use thalweg_client::Stream;
 
 /// A buffered socket reader. Buffered bytes survive a timeout.
 pub struct Reader {
-    stream: TcpStream,
+    stream: Stream,
     buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -15,13 +15,13 @@ pub struct Reader {
 
 impl Reader {
     /// Creates a reader on a clone of `stream`, leaving the original for writing.
-    pub fn of(stream: &TcpStream, capacity: usize) -> Result<Self, LoadError> {
+    pub fn of(stream: &Stream, capacity: usize) -> Result<Self, LoadError> {
         let clone = stream.try_clone();
         let clone = clone.map_err(LoadError::socket("sharing a socket"))?;
         Ok(Self::new(clone, capacity))
     }
 
-    pub fn new(stream: TcpStream, capacity: usize) -> Self {
+    pub fn new(stream: Stream, capacity: usize) -> Self {
         Self {
             stream,
             buffer: vec![0; capacity],
@@ -88,7 +88,7 @@ impl Reader {
         while self.end == before {
             self.receive()?;
         }
-        Ok(self.end == self.buffer.len())
+        Ok(self.end == self.buffer.len() || self.stream.has_more())
     }
 
     /// Compacts or grows the buffer so that it can hold `count` bytes from the read position.

@@ -2,7 +2,6 @@
 //! topics.
 
 use std::collections::BTreeMap;
-use std::net::TcpStream;
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,6 +24,7 @@ use super::sender::{Job, ProducerResult, connect};
 use super::verify::verify;
 use super::{Length, LoadError, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
+use thalweg_client::Stream;
 use thalweg_wire::ErrorCode;
 
 /// Maximum verification attempts while retention is deleting records.
@@ -217,7 +217,7 @@ fn run_workload(
     };
     let batches = &BatchPool::new(plan, spread, requests_filling);
     let cursors = cursors(&ends(plan, route)?, None);
-    let idle: Vec<TcpStream> = (0..plan.idle)
+    let idle: Vec<Stream> = (0..plan.idle)
         .map(|_| connect(plan.address))
         .collect::<Result<_, _>>()?;
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::SockRef;
@@ -19,7 +19,7 @@ use super::progress::LaneProgress;
 use super::route::{GlobalPartition, Lane, Route};
 use super::{LoadError, Plan, WindowScope};
 use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
-use thalweg_client::{Connection, ConnectionConfig};
+use thalweg_client::{Connection, ConnectionConfig, Stream};
 
 /// The default response timeout, after which a broker is considered dead.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,12 +94,12 @@ pub fn stream_of(plan: &Plan, producer: u32, partition: GlobalPartition) -> u32 
     producer * plan.all_partitions() as u32 + partition
 }
 
-pub fn connect(address: SocketAddr) -> Result<TcpStream, LoadError> {
+pub fn connect(address: SocketAddr) -> Result<Stream, LoadError> {
     connect_within(address, RESPONSE_TIMEOUT)
 }
 
 /// Opens a socket for Produce or Fetch requests, with `timeout` applied to every operation.
-pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<TcpStream, LoadError> {
+pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Stream, LoadError> {
     let connection = Connection::open(address, connection_config(timeout))?;
     Ok(into_data_socket(connection, address))
 }
@@ -115,10 +115,10 @@ pub fn connection_config(timeout: Duration) -> ConnectionConfig {
 }
 
 /// Takes over the socket of a connection to `address`, to pipeline Produce or Fetch requests.
-pub fn into_data_socket(connection: Connection, address: SocketAddr) -> TcpStream {
+pub fn into_data_socket(connection: Connection, address: SocketAddr) -> Stream {
     let stream = connection.into_stream();
     if address.ip().is_loopback() {
-        let _ = SockRef::from(&stream).set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
+        let _ = SockRef::from(stream.socket()).set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
     }
     stream
 }
@@ -156,7 +156,7 @@ pub fn stamp(
 
 /// Stamps a request with the next batches and sends it.
 pub fn send(
-    stream: &mut TcpStream,
+    stream: &mut Stream,
     frames: &mut Encoder<'_>,
     progress: &mut LaneProgress<'_>,
     next_id: &mut i32,

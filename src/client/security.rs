@@ -1,0 +1,291 @@
+//! A client's security settings, read from Kafka's or librdkafka's client properties.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock, Mutex};
+
+use crate::lock;
+use thalweg_access::sasl::{ClientLogin, Mechanism, SaltedPassword};
+use thalweg_access::{Secret, jaas};
+use thalweg_tls::TlsSettings;
+use thalweg_tls::rustls::ClientConfig;
+
+const JAAS: &str = "sasl.jaas.config";
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// The settings of `Connection::open`. They are process-wide, because the load engine's released
+/// `Plan` has no field for them.
+static INSTALLED: LazyLock<Mutex<Arc<ClientSecurity>>> = LazyLock::new(Mutex::default);
+/// The host name that each address was last resolved from.
+static HOST_NAMES: Mutex<BTreeMap<SocketAddr, String>> = Mutex::new(BTreeMap::new());
+
+/// Returns the value of a client property.
+type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Kafka's `security.protocol`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Protocol {
+    pub has_tls: bool,
+    pub has_sasl: bool,
+}
+
+impl Protocol {
+    pub fn of_name(name: &str) -> Option<Self> {
+        let all = [(false, false), (true, false), (false, true), (true, true)];
+        let all = all.map(|(has_tls, has_sasl)| Self { has_tls, has_sasl });
+        (all.into_iter()).find(|it| it.name().eq_ignore_ascii_case(name))
+    }
+
+    pub fn name(self) -> &'static str {
+        match (self.has_sasl, self.has_tls) {
+            (false, false) => "PLAINTEXT",
+            (false, true) => "SSL",
+            (true, false) => "SASL_PLAINTEXT",
+            (true, true) => "SASL_SSL",
+        }
+    }
+}
+
+/// How a client encrypts its connections and logs in. The default is plaintext without a login.
+#[derive(Clone, Debug, Default)]
+pub struct ClientSecurity {
+    pub tls: Option<Arc<ClientConfig>>,
+    pub(crate) sasl: Option<Arc<Credentials>>,
+}
+
+/// What a client logs in with.
+#[derive(Debug)]
+pub(crate) struct Credentials {
+    pub mechanism: Mechanism,
+    source: Source,
+    /// The result of the last SCRAM login's PBKDF2, which takes longer than the rest of a login.
+    pub salted: Mutex<Option<SaltedPassword>>,
+}
+
+#[derive(Debug)]
+enum Source {
+    Password { user: String, password: Secret },
+    TokenFile(PathBuf),
+}
+
+impl ClientSecurity {
+    /// Reads `security.protocol` and the `ssl.*` and `sasl.*` properties that it needs.
+    ///
+    /// # Errors
+    /// The property to change. The message contains no secret.
+    pub fn from_properties(lookup: Lookup<'_>) -> Result<Self, String> {
+        let name = lookup("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
+        let protocol = Protocol::of_name(name.trim())
+            .ok_or("security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?;
+        let tls = (protocol.has_tls).then(|| TlsSettings::read(lookup)?.client());
+        let sasl = (protocol.has_sasl).then(|| Credentials::read(lookup).map(Arc::new));
+        Ok(Self {
+            tls: tls.transpose().map_err(|error| error.to_string())?,
+            sasl: sasl.transpose()?,
+        })
+    }
+
+    /// Makes these the settings of all connections that this process opens from now on.
+    pub fn install(self: Arc<Self>) {
+        *lock(&INSTALLED) = self;
+    }
+
+    /// Returns the settings that were last installed.
+    pub fn installed() -> Arc<Self> {
+        Arc::clone(&lock(&INSTALLED))
+    }
+
+    /// Returns the SASL mechanism, if there is a login.
+    pub fn mechanism(&self) -> Option<Mechanism> {
+        self.sasl.as_ref().map(|it| it.mechanism)
+    }
+
+    /// Returns the user name of a login with a password.
+    pub fn user(&self) -> Option<&str> {
+        match &self.sasl.as_ref()?.source {
+            Source::Password { user, .. } => Some(user),
+            Source::TokenFile(_) => None,
+        }
+    }
+
+    pub(crate) fn protocol(&self) -> Protocol {
+        Protocol {
+            has_tls: self.tls.is_some(),
+            has_sasl: self.sasl.is_some(),
+        }
+    }
+}
+
+impl Credentials {
+    fn read(lookup: Lookup<'_>) -> Result<Self, String> {
+        let name = lookup("sasl.mechanism").or_else(|| lookup("sasl.mechanisms"));
+        let name = name.unwrap_or_default().trim().to_ascii_uppercase();
+        let mechanism = Mechanism::of_name(&name)
+            .ok_or("set sasl.mechanism to SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER")?;
+        let source = match mechanism {
+            Mechanism::OAuthBearer => token_file(lookup)?,
+            Mechanism::Plain | Mechanism::Scram(_) => password(lookup)?,
+        };
+        let credentials = Self {
+            mechanism,
+            source,
+            salted: Mutex::default(),
+        };
+        credentials.login()?;
+        Ok(credentials)
+    }
+
+    /// Returns the credentials for one login. A token is read again, since tokens are renewed.
+    pub fn login(&self) -> Result<ClientLogin, String> {
+        let (user, secret) = match &self.source {
+            Source::Password { user, password } => (user.clone(), password.clone()),
+            Source::TokenFile(path) => (String::new(), read_token(path)?),
+        };
+        Ok(ClientLogin {
+            mechanism: self.mechanism,
+            user,
+            secret,
+        })
+    }
+
+    /// Names what to check after a failed login.
+    pub fn remedy(&self) -> String {
+        match &self.source {
+            Source::Password { user, .. } => format!(
+                "check the password of user '{}' ({JAAS} or sasl.password), and that this user \
+                 exists for {}",
+                user.escape_debug(),
+                self.mechanism
+            ),
+            Source::TokenFile(path) => format!(
+                "check the expiry, issuer and audience of the token in {}",
+                path.display()
+            ),
+        }
+    }
+}
+
+fn password(lookup: Lookup<'_>) -> Result<Source, String> {
+    let (user, password) = match lookup(JAAS) {
+        Some(text) => {
+            let modules = jaas::parse_modules(&text).map_err(|error| format!("{JAAS}: {error}"))?;
+            let [module] = &modules[..] else {
+                return Err(format!("{JAAS} must have exactly one login module"));
+            };
+            let option = |name| module.options.get(name).map(|it| it.expose().to_owned());
+            (option("username"), option("password"))
+        }
+        None => (lookup("sasl.username"), lookup("sasl.password")),
+    };
+    match (user, password.map(Secret::new)) {
+        (Some(user), Some(password)) => Ok(Source::Password { user, password }),
+        _ => Err(format!(
+            "the login needs a user and a password: set sasl.username and sasl.password, or the \
+             options username and password of {JAAS}"
+        )),
+    }
+}
+
+fn token_file(lookup: Lookup<'_>) -> Result<Source, String> {
+    let url = lookup(TOKEN_URL).unwrap_or_default();
+    let path = url.trim().strip_prefix("file:").ok_or_else(|| {
+        format!(
+            "OAUTHBEARER takes its token from a file: write the token to one, and set \
+             {TOKEN_URL}=file:PATH"
+        )
+    })?;
+    let path = path.strip_prefix("//").unwrap_or(path);
+    Ok(Source::TokenFile(path.into()))
+}
+
+fn read_token(path: &Path) -> Result<Secret, String> {
+    let name = path.display();
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("{TOKEN_URL}: cannot read {name}: {error}"))?;
+    let token = text.trim();
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(format!("{TOKEN_URL}: {name} must contain one token"));
+    }
+    Ok(Secret::new(token))
+}
+
+/// Records that `address` was resolved from `host_port`, so that `Connection::open` verifies the
+/// broker's certificate for that name rather than for the IP address.
+pub fn remember_host_name(address: SocketAddr, host_port: &str) {
+    let host = host_port.rsplit_once(':').map_or(host_port, |it| it.0);
+    lock(&HOST_NAMES).insert(address, host.trim_matches(['[', ']']).to_owned());
+}
+
+/// Returns the name that the certificate of the broker at `address` must have.
+pub(crate) fn host_name(address: SocketAddr) -> String {
+    let known = lock(&HOST_NAMES).get(&address).cloned();
+    known.unwrap_or_else(|| address.ip().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(lines: &[&str]) -> Result<ClientSecurity, String> {
+        ClientSecurity::from_properties(&|key| {
+            let mut pairs = lines.iter().filter_map(|line| line.split_once('='));
+            pairs.find(|it| it.0 == key).map(|it| it.1.to_owned())
+        })
+    }
+
+    #[test]
+    fn the_properties_of_java_and_librdkafka_give_the_same_login() {
+        let java = read(&[
+            "security.protocol=SASL_PLAINTEXT",
+            "sasl.mechanism=SCRAM-SHA-512",
+            "sasl.jaas.config=x.ScramLoginModule required username=\"a\" password=\"s3cr\";",
+        ]);
+        let librdkafka = read(&[
+            "security.protocol=sasl_plaintext",
+            "sasl.mechanisms=SCRAM-SHA-512",
+            "sasl.username=a",
+            "sasl.password=s3cr",
+        ]);
+
+        assert!(!format!("{java:?}").contains("s3cr"));
+        let login = |read: Result<ClientSecurity, _>| read.unwrap().sasl.unwrap().login().unwrap();
+        assert_eq!(login(java), login(librdkafka));
+    }
+
+    #[test]
+    fn an_error_names_the_property_and_no_secret() {
+        let (sasl, plain) = ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN");
+        let oauth = "sasl.mechanism=OAUTHBEARER";
+        let (web, absent) = (
+            format!("{TOKEN_URL}=https://a:s3cr@example.invalid/token"),
+            format!("{TOKEN_URL}=file:///no/such/token"),
+        );
+        let unclosed = "sasl.jaas.config=M required password=\"s3cr";
+        for (lines, expected) in [
+            (&["security.protocol=TLS"][..], "security.protocol must"),
+            (&[sasl], "set sasl.mechanism"),
+            (&[sasl, "sasl.mechanism=GSSAPI"], "set sasl.mechanism"),
+            (&[sasl, plain, "sasl.password=s3cr"], "sasl.username"),
+            (&[sasl, plain, unclosed], "sasl.jaas.config: line 1"),
+            (&[sasl, oauth, &web], "=file:PATH"),
+            (&[sasl, oauth, &absent], "cannot read /no/such/token"),
+        ] {
+            let error = read(lines).unwrap_err();
+
+            assert!(error.contains(expected), "{error}");
+            assert!(!error.contains("s3cr"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_certificate_is_verified_for_the_name_that_was_resolved() {
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+
+        remember_host_name(address(1), "broker.example:1");
+        remember_host_name(address(2), "[::1]:2");
+
+        let names = [1, 2, 3].map(|port| host_name(address(port)));
+        assert_eq!(names, ["broker.example", "::1", "127.0.0.1"]);
+    }
+}
