@@ -3,10 +3,16 @@
 
 mod support;
 
+#[path = "commands/access.rs"]
+mod access;
 #[path = "commands/durability.rs"]
 mod durability;
 #[path = "commands/members.rs"]
 mod members;
+#[path = "commands/secured.rs"]
+mod secured;
+#[path = "commands/security.rs"]
+mod security;
 #[path = "commands/shares.rs"]
 mod shares;
 #[path = "commands/transactions.rs"]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use super::acl::AclCommand;
 use super::byte_count::{parse_bytes, parse_setting};
 use super::config::Config;
 use super::doctor::Doctor;
@@ -13,9 +14,11 @@ use super::inspect::Inspect;
 use super::manual::Shell;
 use super::paths;
 use super::recover::Recover;
+use super::secure::Secure;
 use super::status::HealthFlags;
 use super::time::parse_time;
 use super::transaction::Transaction;
+use super::user::User;
 use super::verify::Verify;
 use super::{VERSION, exit_codes_help};
 
@@ -74,6 +77,21 @@ pub enum Command {
     /// Find and abort transactions that block read_committed consumers, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg transaction list")]
     Transaction(Transaction),
+    /// Create the certificates, secrets and configuration of a secured cluster.
+    #[command(
+        subcommand,
+        after_help = "Example:\n  thalweg secure init --hosts a,b,c"
+    )]
+    Secure(Secure),
+    /// Add, list and remove users that log in with a password, on any Kafka broker.
+    #[command(subcommand, after_help = "Example:\n  thalweg user add alice")]
+    User(User),
+    /// Grant, list, revoke and explain permissions, on any Kafka broker.
+    #[command(
+        subcommand,
+        after_help = "Example:\n  thalweg acl grant --user alice --producer --topic orders"
+    )]
+    Acl(AclCommand),
     /// Show cluster status (on any Kafka broker), verify replicas, or recover from lost nodes.
     #[command(subcommand, after_help = "Example:\n  thalweg cluster status")]
     Cluster(Cluster),

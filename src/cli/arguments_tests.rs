@@ -57,6 +57,9 @@ fn every_client_command_defaults_to_localhost_9092() {
         "doctor",
         "inspect",
         "manual",
+        "secure add",
+        "secure init",
+        "secure renew",
         "serve",
     ];
     assert_eq!(without, offline.map(|name| format!("thalweg {name}")));
@@ -78,6 +81,10 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         let name = path
             .strip_prefix("thalweg ")
             .expect("starts with the program name");
+        // The brokers of that comparison have no security; see the next test.
+        if is_about_security(name) {
+            continue;
+        }
         // Match a table row, or the arguments of a long-running command.
         let starts = [format!("(\"{name}"), format!("*\"{name}")];
         let rows = compared
@@ -85,12 +92,41 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
             .filter(|row| starts.iter().any(|it| row.contains(it)));
         let rows: Vec<&str> = rows.collect();
         assert!(!rows.is_empty(), "{path}");
-        flags.retain(|flag| *flag != "bootstrap-server");
+        flags.retain(|flag| !["bootstrap-server", "command-config"].contains(flag));
         for flag in flags {
             let flag = format!("--{flag}");
             let has_flag = |row: &&str| row.split([' ', '"']).any(|word| word == flag);
             assert!(rows.iter().any(has_flag), "{path} {flag}");
         }
+    }
+}
+
+fn is_about_security(command: &str) -> bool {
+    command.starts_with("user ") || command.starts_with("acl ")
+}
+
+#[test]
+fn every_flag_of_user_and_acl_is_tested_against_a_secured_broker() {
+    let tested = include_str!("../../tests/commands/access.rs");
+    for (path, command) in leaves() {
+        let name = path.trim_start_matches("thalweg ");
+        if is_about_security(name) {
+            let flags = command.get_arguments().filter_map(Arg::get_long);
+            let flags = flags.filter(|it| !["bootstrap-server", "command-config"].contains(it));
+            for text in flags.map(|it| format!("--{it}")).chain([name.to_owned()]) {
+                assert!(tested.contains(&text), "{path}: {text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn every_command_that_connects_to_a_broker_takes_client_properties() {
+    for (path, command) in leaves() {
+        let has = |name| (command.get_arguments()).any(|flag| flag.get_long() == Some(name));
+        let connects = has("bootstrap-server") || path == "thalweg doctor";
+
+        assert_eq!(has("command-config"), connects, "{path}");
     }
 }
 

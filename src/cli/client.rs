@@ -2,19 +2,22 @@
 
 use std::borrow::Cow;
 use std::io::{Error, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::protocol::Request;
 
 use thalweg_base::NodeId;
 use thalweg_client::coordinator::{FIND_VERSION_MAX, KeyType, Lookup};
-use thalweg_client::{ClientError, Connection, ConnectionConfig, first_answer};
+use thalweg_client::{ClientError, ClientSecurity, Connection, ConnectionConfig, first_answer};
 use thalweg_shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::BROKER_IDS_OF_NODES;
 use thalweg_wire::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 
 use super::Failure;
+use super::command_config::missing_acl;
 use super::node_numbers::NodeNumbers;
 use thalweg_base::address::HostPort;
 
@@ -126,7 +129,7 @@ impl Client {
             |error: Error| Failure::try_again(format!("no broker at {address}: {error}; {remedy}"));
         let mut last = Error::from(ErrorKind::NotFound);
         for resolved in at.resolve().map_err(unreachable)? {
-            match Connection::open(resolved, CONFIG) {
+            match Connection::open_with(resolved, &at.host, CONFIG, ClientSecurity::installed()) {
                 Ok(connection) => {
                     let address = address.to_owned();
                     return Ok(Self {
@@ -135,10 +138,32 @@ impl Client {
                     });
                 }
                 Err(ClientError::Unreachable(_, error)) => last = error,
-                Err(error) => return Err(failure(address, None, error)),
+                Err(error) => {
+                    let starting = Self::open_if_starting(address, resolved, &error);
+                    return starting.ok_or_else(|| failure(address, None, error));
+                }
             }
         }
         Err(unreachable(last))
+    }
+
+    /// Connects without TLS after a handshake was cut off, and returns the connection only if the
+    /// node is not serving yet: until then it has no TLS, and reports only what it waits for.
+    fn open_if_starting(address: &str, resolved: SocketAddr, error: &ClientError) -> Option<Self> {
+        let is_closed = matches!(error, ClientError::Io(error)
+            if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset));
+        if !is_closed || ClientSecurity::installed().tls.is_none() {
+            return None;
+        }
+        let config = ConnectionConfig {
+            timeout: CONNECT_TIMEOUT,
+            ..CONFIG
+        };
+        let client = Self {
+            connection: Connection::open_with(resolved, "", config, Arc::default()).ok()?,
+            address: address.to_owned(),
+        };
+        client.awaited_nodes().map(|_| client)
     }
 
     /// Sends `request` at the latest version both sides support. Returns the version and response.
@@ -255,9 +280,14 @@ fn failure(address: &str, connection: Option<&Connection>, error: ClientError) -
             format!("the broker at {address} does not offer this request (API key {key})")
         }
         ClientError::Framing(_) => format!(
-            "{address} does not speak Kafka: give the address of a broker's plain listener with \
+            "{address} does not speak Kafka: give the address of a broker's listener with \
              --bootstrap-server"
         ),
+        ClientError::Security(why) => {
+            return Failure::config(format!(
+                "{address}: {why} (client properties: --command-config FILE)"
+            ));
+        }
         ClientError::Encode(error) => format!("cannot encode the request: {error}"),
         ClientError::Decode(error) => format!("{address}: {error}"),
     })
@@ -299,7 +329,8 @@ pub fn check(code: i16, message: Option<&str>, what: &str) -> Result<(), Failure
 fn rejection(code: i16, message: Option<&str>, what: &str) -> Failure {
     let known = ErrorCode::from_i16(code);
     let name = known.map_or("an unknown error", ErrorCode::name);
-    let details = [message, known.and_then(next_step)];
+    let denial = known.is_some_and(is_denial).then(missing_acl);
+    let details = [message, denial.as_deref(), known.and_then(next_step)];
     let details: Vec<&str> = details.into_iter().flatten().collect();
     let suffix = if details.is_empty() {
         String::new()
@@ -312,6 +343,24 @@ fn rejection(code: i16, message: Option<&str>, what: &str) -> Failure {
     } else {
         Failure::failed(message)
     }
+}
+
+/// Fails if `code` is a denial by an ACL. For requests whose other errors are tolerated.
+pub(super) fn check_allowed(code: i16, what: &str) -> Result<(), Failure> {
+    match ErrorCode::from_i16(code) {
+        Some(error) if is_denial(error) => Err(rejection(code, None, what)),
+        _ => Ok(()),
+    }
+}
+
+fn is_denial(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed
+    )
 }
 
 /// Returns true if the same command may succeed later. Excludes errors that Kafka calls retriable
@@ -365,6 +414,10 @@ fn next_step(error: ErrorCode) -> Option<&'static str> {
              moves a group there"
         }
         ErrorCode::KafkaStorageError => "see the broker's log: its disk is full or has failed",
+        ErrorCode::SecurityDisabled => {
+            "ACLs need the broker setting \
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+        }
         ErrorCode::GroupIdNotFound => "`thalweg group list` shows the existing groups",
         ErrorCode::NonEmptyGroup => "stop its members first: `thalweg group describe` shows them",
         _ => return None,

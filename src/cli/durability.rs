@@ -11,6 +11,7 @@ use clap::{Arg, CommandFactory, Error, FromArgMatches, ValueEnum};
 
 use super::arguments::{Arguments, Command, Topic};
 use super::client::{Client, text};
+use super::command_config::{self, CommandConfig};
 use super::config::TOPIC;
 use thalweg_log::TopicConfig;
 use thalweg_wire::messages::DescribeConfigsRequest;
@@ -89,20 +90,28 @@ impl Durability {
     }
 }
 
-/// Returns the full command-line definition: `Arguments` plus `topic create --durability`.
+/// A parsed command line.
+#[derive(Debug)]
+pub(super) struct CommandLine {
+    pub command: Command,
+    pub config: CommandConfig,
+}
+
+/// Returns the full command-line definition: `Arguments` plus `--command-config` and `topic create
+/// --durability`.
 pub(super) fn command_with_flag() -> clap::Command {
     let flag = Arg::new(FLAG)
         .long(FLAG)
         .value_name("MODE")
         .value_parser(clap::value_parser!(Durability))
         .help("When records are acknowledged [default: the broker's; flushed on Thalweg]");
-    Arguments::command().mut_subcommand("topic", |topic| {
+    command_config::add_flag(Arguments::command()).mut_subcommand("topic", |topic| {
         topic.mut_subcommand("create", |create| create.arg(flag))
     })
 }
 
 /// Parses a command line, and expands `--durability` into topic configs.
-pub(super) fn parse_and_expand(args: &[OsString]) -> Result<Arguments, Error> {
+pub(super) fn parse_and_expand(args: &[OsString]) -> Result<CommandLine, Error> {
     let matches = command_with_flag().try_get_matches_from(args)?;
     let mut arguments = Arguments::from_arg_matches(&matches)?;
     let topic = matches.subcommand_matches("topic");
@@ -113,7 +122,10 @@ pub(super) fn parse_and_expand(args: &[OsString]) -> Result<Arguments, Error> {
         let conflict = |message| Error::raw(ErrorKind::ArgumentConflict, format!("{message}\n"));
         durability.add_to(configs).map_err(conflict)?;
     }
-    Ok(arguments)
+    Ok(CommandLine {
+        command: arguments.command,
+        config: CommandConfig::of(&matches),
+    })
 }
 
 /// Returns the durability of each topic whose configs the broker describes. Errors are ignored,

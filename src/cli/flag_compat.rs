@@ -6,8 +6,7 @@ use clap::Error;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::arguments::Arguments;
-use super::durability::parse_and_expand;
+use super::durability::{CommandLine, parse_and_expand};
 
 /// Flags of other tools whose value is a positional argument here.
 const POSITIONAL_FLAGS: [&str; 3] = ["--topic", "-t", "--group"];
@@ -20,8 +19,8 @@ const SUBCOMMAND_FLAGS: [&str; 6] = [
     "--delete",
     "--reset-offsets",
 ];
-/// The flag that is also accepted before the subcommand.
-const GLOBAL_FLAG: &str = "--bootstrap-server";
+/// The flags that are also accepted before the subcommand.
+const GLOBAL_FLAGS: [&str; 2] = ["--bootstrap-server", "--command-config"];
 
 /// A command, flags of other tools that it does not accept, and their equivalent.
 type Equivalent = (&'static str, &'static [&'static str], &'static str);
@@ -72,6 +71,18 @@ const EQUIVALENTS: &[Equivalent] = &[
     ),
     ("config", &["--delete-config"], "config unset KEY"),
     ("group", &["--all-groups"], "group list"),
+    ("acl", &["--add"], "acl grant"),
+    ("acl", &["--remove"], "acl revoke"),
+    ("acl", &["--allow-principal"], "--user NAME"),
+    ("acl", &["--deny-principal"], "--deny --user NAME"),
+    ("acl", &["--allow-host", "--deny-host"], "--host ADDRESS"),
+    ("acl", &["--resource-pattern-type"], "--topic-prefix PREFIX"),
+    ("user", &["--password"], "--password-file FILE"),
+    (
+        "",
+        &["--producer.config", "--consumer.config", "-F"],
+        "--command-config FILE",
+    ),
     (
         "",
         &["--port", "--host", "-b", "--broker-list", "--zookeeper"],
@@ -80,11 +91,11 @@ const EQUIVALENTS: &[Equivalent] = &[
 ];
 
 /// Parses the process's arguments. Exits on a usage error, `--help` or `--version`.
-pub fn parse() -> Arguments {
+pub(super) fn parse() -> CommandLine {
     read(std::env::args_os().collect()).unwrap_or_else(|error| error.exit())
 }
 
-fn read(mut args: Vec<OsString>) -> Result<Arguments, Error> {
+fn read(mut args: Vec<OsString>) -> Result<CommandLine, Error> {
     let mut moved = Vec::new();
     loop {
         let error = match parse_and_expand(&args) {
@@ -135,7 +146,7 @@ fn rewrite_flag(mut args: Vec<OsString>, flag: &str, usage: &str) -> Option<Vec<
         args.splice(at..=at, value);
     } else if SUBCOMMAND_FLAGS.contains(&flag) && usage.contains("<COMMAND>") {
         args[at] = flag.trim_start_matches('-').into();
-    } else if flag == GLOBAL_FLAG {
+    } else if GLOBAL_FLAGS.contains(&flag) {
         let end = if value.is_some() { at } else { at + 1 };
         let taken: Vec<OsString> = args.drain(at..=end.min(args.len() - 1)).collect();
         args.extend(taken);

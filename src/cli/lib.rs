@@ -7,11 +7,13 @@
 //! `EXIT_CODES` defines the exit codes; the manual and `--help` list them too.
 //! Start reading at `arguments`, then the file of each command.
 
+pub mod acl;
 pub mod arguments;
 pub mod bind;
 pub mod byte_count;
 pub mod client;
 pub mod cluster;
+pub mod command_config;
 pub mod config;
 pub mod config_file;
 pub mod consume;
@@ -39,6 +41,8 @@ pub mod recover;
 mod replicate;
 mod requirements;
 pub mod retry;
+pub mod secure;
+pub mod security;
 pub mod serve;
 pub mod settings;
 pub mod status;
@@ -46,6 +50,7 @@ pub mod table;
 pub mod time;
 pub mod topic;
 pub mod transaction;
+pub mod user;
 pub mod verify;
 
 #[doc(hidden)]
@@ -128,7 +133,21 @@ pub fn main() -> ExitCode {
     ) {
         end_with_closed_pipe();
     }
-    let result = match arguments.command {
+    let installed = arguments.config.install();
+    match installed.and_then(|()| run(arguments.command)) {
+        Ok(code) => ExitCode::from(code),
+        Err(failure) => {
+            if failure.code != CLOSED_PIPE {
+                eprintln!("thalweg: {}", failure.message);
+            }
+            ExitCode::from(failure.code)
+        }
+    }
+}
+
+/// Runs a command, and returns its exit code.
+fn run(command: Command) -> Result<u8, Failure> {
+    match command {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Topic(command) => topic::run(&command),
@@ -137,6 +156,9 @@ pub fn main() -> ExitCode {
         Command::Config(command) => config::run(&command),
         Command::Group(command) => group::run(&command),
         Command::Transaction(command) => transaction::run(&command),
+        Command::Secure(command) => secure::run(&command),
+        Command::User(command) => user::run(&command),
+        Command::Acl(command) => acl::run(&command),
         Command::Cluster(Cluster::Elect(options)) => elect::run(&options),
         Command::Cluster(Cluster::Status { health, broker }) => status::run_with(&health, &broker),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
@@ -147,15 +169,6 @@ pub fn main() -> ExitCode {
             manual::print_completions(command_with_flag(), shell).map(|()| 0)
         }
         Command::Manual { folder } => manual::write_pages(command_with_flag(), &folder).map(|()| 0),
-    };
-    match result {
-        Ok(code) => ExitCode::from(code),
-        Err(failure) => {
-            if failure.code != CLOSED_PIPE {
-                eprintln!("thalweg: {}", failure.message);
-            }
-            ExitCode::from(failure.code)
-        }
     }
 }
 

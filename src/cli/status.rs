@@ -27,7 +27,7 @@ use thalweg_wire::messages::{
 };
 
 use super::arguments::{Broker, Output};
-use super::client::{Client, check, text};
+use super::client::{Client, check, check_allowed, text};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::{Failure, print_line};
@@ -73,7 +73,7 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     let request = MetadataRequest::default().with_topics(None);
     let (_, reply) = client.call(&request)?;
     let minimums = minimums(&mut client, &reply.topics)?;
-    let growing = growing(&mut client);
+    let growing = growing(&mut client)?;
     let partitions = reply.topics.iter().flat_map(|topic| {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());
         let minimum = minimums.get(name).copied().unwrap_or(1);
@@ -116,6 +116,10 @@ fn minimums(
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     let (_, reply) = client.call(&request)?;
+    for result in &reply.results {
+        // Without the minimum, a node could wrongly be reported as safe to stop.
+        check_allowed(result.error_code, &result.resource_name)?;
+    }
     let minimums = reply.results.iter().filter_map(|result| {
         let value = result.configs.first()?.value.as_ref()?;
         Some((result.resource_name.to_string(), value.parse().ok()?))
@@ -124,18 +128,20 @@ fn minimums(
 }
 
 /// Returns the previous replica count of each partition that is gaining replicas, by topic. That
-/// count caps the min ISR until the reassignment completes. Empty if the request fails.
-fn growing(client: &mut Client) -> BTreeMap<String, BTreeMap<i32, usize>> {
+/// count caps the min ISR until the reassignment completes. Empty if the request fails, unless it
+/// is denied: such a user may see no topics, and every cluster would look healthy.
+fn growing(client: &mut Client) -> Result<BTreeMap<String, BTreeMap<i32, usize>>, Failure> {
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-    let reply = client.call(&request).map(|(_, reply)| reply.topics);
-    let topics = reply.unwrap_or_default().into_iter().map(|topic| {
+    let reply = client.call(&request).unwrap_or_default().1;
+    check_allowed(reply.error_code, "the cluster")?;
+    let topics = reply.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
             let before = one.replicas.len().saturating_sub(one.adding_replicas.len());
             (one.partition_index, before.max(1))
         });
         (topic.name.to_string(), partitions.collect())
     });
-    topics.collect()
+    Ok(topics.collect())
 }
 
 /// Returns the metadata quorum's leader and each node's last contact, from DescribeQuorum. Returns

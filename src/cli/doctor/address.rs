@@ -149,10 +149,21 @@ fn refused_bind(
         ErrorKind::AddrInUse => {
             let result = Client::connect(&shown)
                 .and_then(|mut client| client.call(&producer_metadata_request()));
-            if let Ok((_, metadata)) = result {
+            if let Ok((_, metadata)) = &result {
                 let cluster = metadata.cluster_id.as_deref().unwrap_or("without a name");
                 let found = format!("a broker answers at {shown}, cluster {cluster}");
-                return (finding(found), PortOwner::Broker(Box::new(metadata)));
+                return (
+                    finding(found),
+                    PortOwner::Broker(Box::new(metadata.clone())),
+                );
+            }
+            if let Err(failure) = result
+                && failure.code == thalweg_base::failure::CONFIG
+            {
+                let finding = finding(format!("a secured broker answers at {}", failure.message));
+                let fix = "thalweg doctor --command-config FILE    # also checks that broker";
+                let finding = finding.flag(State::Advice, [fix.to_owned()]);
+                return (finding, PortOwner::Other);
             }
             if let Some(awaited) = Client::awaited(&shown) {
                 let finding = finding(client::waits(&shown, &awaited));

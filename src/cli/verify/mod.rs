@@ -27,7 +27,7 @@ use thalweg_wire::messages::{
 
 use super::arguments::{Broker, Output};
 use super::byte_count::parse_bytes;
-use super::client::{Client, check, shown, text};
+use super::client::{Client, check, check_allowed, shown, text};
 use super::{Failure, hint, print_line};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
@@ -186,6 +186,8 @@ impl Run<'_> {
         let (_, response) = self.client.call(&request)?;
         let mut policies = Vec::new();
         for result in &response.results {
+            let allowed = check_allowed(result.error_code, topic);
+            allowed.map_err(|failure| Failure::usage(failure.message))?;
             // A topic that was deleted in the meantime is reported when it is read.
             if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
                 let checked = check(result.error_code, result.error_message.as_deref(), topic);

@@ -11,6 +11,7 @@ use kafka_protocol::protocol::Request;
 use super::compare::{Kind, Read};
 use super::name_of;
 use crate::client::{Client, address_of, text};
+use crate::command_config::missing_acl;
 use thalweg_base::NodeId;
 use thalweg_client::{EARLIEST, LATEST};
 use thalweg_wire::ErrorCode;
@@ -149,6 +150,9 @@ impl Nodes {
                 Some(ErrorCode::NotLeaderOrFollower) => {
                     "the node has no such replica, or runs a release that serves only leaders"
                         .to_owned()
+                }
+                Some(ErrorCode::TopicAuthorizationFailed) => {
+                    return Read::Stopped(Kind::Unavailable(missing_acl()));
                 }
                 Some(code) => format!("the node answers {code}"),
                 None => format!("the node answers with error {}", data.error_code),

@@ -1,0 +1,151 @@
+//! `--command-config FILE`: the client properties with which commands use TLS and SASL.
+//!
+//! The flag is added when the command line is parsed, so the public `Broker` has no field for it.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use clap::{Arg, ArgMatches};
+
+use super::config_file::providers::Providers;
+use super::config_file::{ConfigFileError, properties, text};
+use super::{Failure, paths};
+use thalweg_client::ClientSecurity;
+
+pub(super) const FLAG: &str = "command-config";
+/// The environment variable that replaces the flag.
+pub const VARIABLE: &str = "THALWEG_COMMAND_CONFIG";
+
+/// The ACLs that each command needs. The first row whose name starts the command's applies.
+const NEEDS: &[(&str, &str)] = &[
+    ("produce", "Write on the topic, and Create if it is new"),
+    ("consume", "Read on the topic, and on the group if any"),
+    ("topic create", "Create on the topic"),
+    ("topic alter", "Alter and AlterConfigs on the topic"),
+    (
+        "topic replicate",
+        "Describe on the topic, and Alter on the cluster",
+    ),
+    ("topic delete", "Delete on the topic"),
+    ("topic", "Describe on the topic"),
+    (
+        "config describe",
+        "DescribeConfigs on the topic, or on the cluster for a broker",
+    ),
+    (
+        "config",
+        "AlterConfigs on the topic, or on the cluster for a broker",
+    ),
+    ("group reset-offsets", "Read on the group and its topics"),
+    ("group delete", "Delete on the group"),
+    ("group", "Describe on the group and its topics"),
+    ("transaction abort", "Write on the transactional id"),
+    ("transaction", "Describe on the transactional id"),
+    ("cluster verify", "Read and DescribeConfigs on the topics"),
+    (
+        "cluster elect",
+        "Describe on the topics, and Alter on the cluster",
+    ),
+    (
+        "cluster",
+        "Describe on the cluster, and Describe and DescribeConfigs on all topics",
+    ),
+    ("user list", "Describe on the cluster"),
+    ("user", "Alter on the cluster"),
+    ("acl list", "Describe on the cluster"),
+    ("acl explain", "Describe on the cluster"),
+    ("acl", "Alter on the cluster"),
+];
+
+/// The running command's entry of `NEEDS`.
+static NEEDED: OnceLock<&str> = OnceLock::new();
+
+/// What a command line says about the command's connections.
+#[derive(Debug)]
+pub(super) struct CommandConfig {
+    file: Option<PathBuf>,
+    /// The subcommands, such as `topic create`.
+    command: String,
+}
+
+impl CommandConfig {
+    pub(super) fn of(mut matches: &ArgMatches) -> Self {
+        let mut names = Vec::new();
+        while let Some((name, below)) = matches.subcommand() {
+            names.push(name);
+            matches = below;
+        }
+        let file = matches.try_get_one::<PathBuf>(FLAG).ok().flatten();
+        Self {
+            file: file.filter(|it| !it.as_os_str().is_empty()).cloned(),
+            command: names.join(" "),
+        }
+    }
+
+    /// Reads the file, and applies it to all connections of this process.
+    pub(super) fn install(&self) -> Result<(), Failure> {
+        if let Some((_, needed)) = NEEDS.iter().find(|it| self.command.starts_with(it.0)) {
+            NEEDED.get_or_init(|| needed);
+        }
+        if let Some(file) = &self.file {
+            read(file)?.install();
+        }
+        Ok(())
+    }
+}
+
+/// Adds the flag to `command` and to those of its subcommands that connect to a broker.
+pub(super) fn add_flag(command: clap::Command) -> clap::Command {
+    let is_server = |flag: &Arg| flag.get_long() == Some("bootstrap-server");
+    if command.get_name() != "doctor" && !command.get_arguments().any(is_server) {
+        return command.mut_subcommands(add_flag);
+    }
+    let flag = Arg::new(FLAG).long(FLAG).value_name("FILE");
+    let flag = flag.env(VARIABLE).hide_env_values(true);
+    // An empty variable means that there is no file, but the parser of paths refuses it.
+    let parse = |text: &str| paths::expand(text.trim());
+    let help = "Client properties for TLS and SASL, as for Kafka's tools or librdkafka";
+    command.arg(flag.value_parser(parse).help(help))
+}
+
+/// Reads the security settings from a file of client properties, and ignores its other keys.
+///
+/// # Errors
+/// The file or a file that it names is unreadable, or a property is invalid. The message contains
+/// no secret.
+pub fn read(path: &Path) -> Result<Arc<ClientSecurity>, Failure> {
+    let fail = |why: String| Failure::config(format!("--{FLAG} {}: {why}", path.display()));
+    // The parser's own messages quote the text, which may be a password.
+    let invalid = |error: ConfigFileError| fail(format!("line {} is invalid", error.at.line));
+    let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
+    let text = text::utf_8_or_latin_1(&bytes).map_err(invalid)?;
+    let mut entries = properties::parse(&text.content).map_err(invalid)?;
+    // As in Kafka, `${...}` is plain text unless the file declares providers.
+    if entries.iter().any(|it| it.key == "config.providers") {
+        let providers = Providers::of(&entries).map_err(|error| fail(error.message))?;
+        for entry in &mut entries {
+            let unresolved = |_| fail(format!("{}: a placeholder has no value", entry.key));
+            entry.value = providers.resolve(&entry.value).map_err(unresolved)?;
+        }
+    }
+    let lookup = |key: &str| {
+        let entry = entries.iter().rev().find(|entry| entry.key == key);
+        entry.map(|entry| entry.value.trim().to_owned())
+    };
+    let security = ClientSecurity::from_properties(&lookup);
+    security.map(Arc::new).map_err(fail)
+}
+
+/// Words a denial by the broker's authorizer, with what the running command needs.
+pub(super) fn missing_acl() -> String {
+    let security = ClientSecurity::installed();
+    let who = security.user().map_or("this client".to_owned(), |user| {
+        format!("user {}", super::client::shown(user))
+    });
+    let needed = NEEDED.get().map(|it| format!(": this command needs {it}"));
+    format!(
+        "{who} lacks an ACL, or one denies it{}; an administrator can check that with `thalweg \
+         acl explain`, and allow it with `thalweg acl grant`",
+        needed.unwrap_or_default()
+    )
+}
