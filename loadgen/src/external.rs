@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use thalweg::load::LoadError;
 use thalweg::load::admin::Admin;
+use thalweg::load::in_turn::first_answer;
 
 use crate::metrics::MetricsUrl;
 use crate::observer::LocalBroker;
 use crate::process::ProcessSample;
-use crate::runs::first_responsive;
 use crate::settings::parse_address;
 
 /// Timeout for connecting and for each response.
@@ -89,11 +89,10 @@ impl ExternalBroker {
         match connected.and_then(|mut admin| admin.brokers()) {
             Ok(1..) => {}
             Ok(0) => return fail("lists no broker, not even itself".into()),
+            Err(error @ LoadError::Security(_)) => return fail(error.to_string()),
             Err(error) => {
                 let why = explain(&error);
-                return fail(format!(
-                    "something answers, but not a Kafka broker without TLS: {why}"
-                ));
+                return fail(format!("something answers, but not a Kafka broker: {why}"));
             }
         }
         let is_gone = |pid: &&u32| ProcessSample::of(**pid).is_none();
@@ -109,6 +108,22 @@ impl ExternalBroker {
                 },
             },
         }
+    }
+}
+
+/// Returns the first of `brokers` that responds. A single address is returned without a check.
+pub fn first_responsive(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
+    // A frozen broker still accepts connections, so wait for a response.
+    let greet = |broker| Admin::connect(broker).map(|_| broker);
+    let is_final = |error: &LoadError| matches!(error, LoadError::Security(_));
+    let found = match brokers {
+        [only] => return Ok(*only),
+        several => first_answer(several.to_vec(), greet, is_final),
+    };
+    match found {
+        Some(Ok(address)) => Ok(address),
+        Some(Err(error)) if is_final(&error) => Err(error.to_string()),
+        _ => Err(format!("none of {brokers:?} answers")),
     }
 }
 

@@ -27,6 +27,7 @@ mod report;
 mod results;
 mod runs;
 mod scale;
+mod security;
 mod settings;
 mod settle;
 mod setup;

@@ -3,7 +3,7 @@
 //! Their records carry no stamps, so they are only counted: the consumer must read them all.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use thalweg::load::Plan;
@@ -54,7 +54,11 @@ impl PerfTools {
     }
 
     /// Writes and reads a new topic. Returns the rates, and the producer's own summary.
-    pub fn run(&self, address: SocketAddr) -> Result<(Report, String), String> {
+    pub fn run(
+        &self,
+        address: SocketAddr,
+        properties: Option<&Path>,
+    ) -> Result<(Report, String), String> {
         let topic = fresh_topic(APACHE_TOOLS);
         let plan = self
             .settings
@@ -63,9 +67,10 @@ impl PerfTools {
             .plan(address, &topic);
         let mut admin = Admin::connect(address).map_err(|it| it.to_string())?;
         admin.create_topics(&plan).map_err(|it| it.to_string())?;
-        let produced = self.java("ProducerPerformance", &self.producer_arguments(), &plan);
+        let java = |class, arguments: String| self.java(class, &arguments, &plan, properties);
+        let produced = java("ProducerPerformance", self.producer_arguments());
         let ran = produced.and_then(|produced| {
-            let consumed = self.java("ConsumerPerformance", &self.consumer_arguments(), &plan)?;
+            let consumed = java("ConsumerPerformance", self.consumer_arguments())?;
             parse(&produced, &consumed, self.records).ok_or_else(|| {
                 format!(
                     "the tools did not move {} records:\n{produced}{consumed}",
@@ -77,7 +82,14 @@ impl PerfTools {
         ran.and_then(|ran| deleted.map(|()| ran))
     }
 
-    fn java(&self, class: &str, arguments: &str, plan: &Plan) -> Result<String, String> {
+    fn java(
+        &self,
+        class: &str,
+        arguments: &str,
+        plan: &Plan,
+        properties: Option<&Path>,
+    ) -> Result<String, String> {
+        let flag = properties.map(|file| ["--command-config".as_ref(), file.as_os_str()]);
         let output = child_command("java")
             .args(["-Xmx512m", "-cp"])
             .arg(self.jars.join("*"))
@@ -85,6 +97,7 @@ impl PerfTools {
             .args(["--bootstrap-server", &plan.address.to_string()])
             .args(["--topic", &plan.topic])
             .args(arguments.split(' '))
+            .args(flag.into_iter().flatten())
             .stdin(Stdio::null())
             .output()
             .map_err(|error| format!("java: {error}"))?;

@@ -13,10 +13,9 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use serde::Serialize;
 use thalweg::base::ByteCount;
-use thalweg::load::admin::Admin;
-use thalweg::load::in_turn::first_answer;
 use thalweg::load::{Latencies, Outcome, Plan, WindowScope, run_with_scope};
 
+use crate::external::first_responsive;
 use crate::failure::Failure;
 use crate::limits::{Baseline, MachineLimits, Measured};
 use crate::metrics::MetricsUrl;
@@ -28,6 +27,7 @@ use crate::presets::{PRESETS, Preset};
 use crate::process::Machine;
 use crate::report::Report;
 use crate::scale::Point;
+use crate::security::CommandConfig;
 use crate::settings::{Kind, Settings, parse_address};
 
 /// Seconds per configuration when the device is measured before and after a run.
@@ -45,6 +45,8 @@ pub struct RunArguments {
         value_delimiter = ','
     )]
     pub broker: Vec<SocketAddr>,
+    #[command(flatten)]
+    pub security: CommandConfig,
     /// What the broker is called in reports and charts [default: its address]
     #[arg(long, value_name = "NAME")]
     pub broker_name: Option<String>,
@@ -146,6 +148,7 @@ impl RunArguments {
         };
         // Scrape once before the run, so that a wrong URL fails early.
         local.metrics.as_ref().map(MetricsUrl::read).transpose()?;
+        self.security.read()?.install();
         let address = first_responsive(&self.broker)?;
         let before = self.machine()?;
         // Pin before the probe, so that it measures the maximum rate on the same cores.
@@ -233,17 +236,6 @@ impl RunArguments {
         self.settings.check_flags(&settings)?;
         Ok((name, settings))
     }
-}
-
-/// Returns the first bootstrap broker that responds. A single address is returned unchecked.
-pub fn first_responsive(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
-    // A frozen broker still accepts connections, so wait for a response.
-    let greet = |broker| Admin::connect(broker).map(|_| broker);
-    let found = match brokers {
-        [only] => Some(*only),
-        several => first_answer(several.to_vec(), greet, |_| false).and_then(Result::ok),
-    };
-    found.ok_or_else(|| format!("none of {brokers:?} answers"))
 }
 
 /// Runs a plan and returns its report and raw outcome.

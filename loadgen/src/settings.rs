@@ -410,7 +410,11 @@ fn with_notice<T>(create: impl FnOnce() -> T) -> T {
 /// Resolves HOST:PORT to its first address.
 pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
     let mut found = text.to_socket_addrs().map_err(|e| format!("{text}: {e}"))?;
-    found.next().ok_or_else(|| format!("{text}: no such host"))
+    let address = found
+        .next()
+        .ok_or_else(|| format!("{text}: no such host"))?;
+    thalweg::client::remember_host_name(address, text);
+    Ok(address)
 }
 
 #[cfg(test)]

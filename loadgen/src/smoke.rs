@@ -40,6 +40,7 @@ impl SmokeArguments {
                         layout: None,
                         is_relaxed: false,
                         membership: None,
+                        tls: None,
                     }
                     .start()?,
                 )

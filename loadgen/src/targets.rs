@@ -21,6 +21,7 @@ use crate::output::create_directory;
 use crate::perf_tools::PerfTools;
 use crate::report::Report;
 use crate::runs::{self, fresh_topic, pin};
+use crate::security::{Certificates, ClientProperties, CommandConfig};
 use crate::settings::Settings;
 use crate::settle::settle;
 
@@ -37,7 +38,7 @@ pub struct BrokerArguments {
     /// for other shards cross the mesh; `thalweg-auto`, with listener.layout=auto, which also
     /// steers the clients of a cluster; `thalweg-ports`, with listener.layout=ports, a port per
     /// shard and no connection migration. Or NAME=HOST:PORT for any running Kafka-protocol broker
-    /// without TLS (separate a cluster's addresses by commas): topics named loadgen-* are created
+    /// (separate a cluster's addresses by commas): topics named loadgen-* are created
     /// there and deleted after each run. For a local broker, append `,pid=N` to report its CPU,
     /// memory and disk use, `,data=DIR` to wait for an idle disk between runs, and `,metrics=URL`
     /// to report Thalweg's shard metrics
@@ -59,6 +60,12 @@ pub struct BrokerArguments {
         conflicts_with_all = ["without_thalweg", "thalweg_bin", "cores", "cache_bytes"]
     )]
     running_thalweg: Vec<SelfPart>,
+    #[command(flatten)]
+    security: CommandConfig,
+    /// Give the started brokers an SSL listener with a generated certificate; the nodes of a
+    /// cluster then also encrypt replication
+    #[arg(long)]
+    tls: bool,
     /// The data directory for all started brokers, on the device to measure
     #[arg(long)]
     data_dir: Option<PathBuf>,
@@ -102,6 +109,7 @@ pub struct Target {
     /// The Kafka version, if this is a Kafka started by loadgen.
     pub version: Option<String>,
     address: SocketAddr,
+    client: ClientProperties,
     local: LocalBroker,
     /// Whether the measured machine limits apply to this broker.
     is_measured: bool,
@@ -139,6 +147,7 @@ impl BrokerArguments {
     /// Checks that every broker can take part, before any is started or measured.
     pub fn check(&self) -> Result<(), String> {
         self.kills.check(self.nodes)?;
+        self.security.read()?.install();
         for spec in self.specs()? {
             match spec {
                 BrokerSpec::Running(running) => running.bootstrapped()?.check()?,
@@ -160,7 +169,7 @@ impl BrokerArguments {
         let mut targets = Vec::new();
         for spec in self.specs()? {
             targets.push(match spec {
-                BrokerSpec::Running(running) => self.running(running.bootstrapped()?),
+                BrokerSpec::Running(running) => self.running(running)?,
                 BrokerSpec::Started(kind) => self.started(kind)?,
             });
         }
@@ -260,11 +269,26 @@ impl BrokerArguments {
         directory.ok_or_else(|| format!("{name} is started here: name a folder with --data-dir"))
     }
 
-    fn running(&self, running: ExternalBroker) -> Target {
+    /// Generates a started broker's certificates if TLS is wanted, and installs the properties
+    /// with which to connect to it.
+    fn secure(&self, data: &Path) -> Result<(Option<Certificates>, ClientProperties), String> {
+        let tls = self.tls.then(|| Certificates::generate(&data.join("tls")));
+        let tls = tls.transpose()?;
+        let client = tls.as_ref().map(Certificates::client).transpose()?;
+        let client = client.unwrap_or_default();
+        client.install();
+        Ok((tls, client))
+    }
+
+    fn running(&self, running: ExternalBroker) -> Result<Target, String> {
+        let client = self.security.read()?;
+        client.install();
+        let running = running.bootstrapped()?;
         eprintln!("{running} runs already: topics named loadgen-* are made there and deleted");
         let data = running.local.data.as_deref();
         let is_same = |(one, other)| device_of(one).is_some_and(|it| device_of(other) == Some(it));
-        Target {
+        Ok(Target {
+            client,
             is_measured: data.zip(self.data_dir.as_deref()).is_some_and(is_same),
             is_warm: running.name == THALWEG,
             name: running.name,
@@ -275,7 +299,7 @@ impl BrokerArguments {
             started: None,
             kills: KillPlan::default(),
             next_victim: 0,
-        }
+        })
     }
 
     fn thalweg(
@@ -285,6 +309,7 @@ impl BrokerArguments {
         variant: BrokerKind,
     ) -> Result<Target, String> {
         let data = self.data_dir_of(name)?;
+        let (tls, client) = self.secure(&data)?;
         let nodes = Nodes::start(self.nodes, Thalweg::READY_WITHIN, |membership| {
             let thalweg = Thalweg {
                 binary: self.thalweg_bin.clone(),
@@ -300,14 +325,19 @@ impl BrokerArguments {
                 },
                 is_relaxed: variant == BrokerKind::ThalwegRelaxed,
                 membership,
+                tls: tls.clone(),
             };
             thalweg.launch()
         })?;
-        Ok(Target::new(name, data, true, nodes, self.kills))
+        Ok(Target {
+            client,
+            ..Target::new(name, data, true, nodes, self.kills)
+        })
     }
 
     fn kafka(&self, name: &str, flush: bool) -> Result<Target, String> {
         let data = self.data_dir_of(name)?;
+        let (tls, client) = self.secure(&data)?;
         let nodes = Nodes::start(self.nodes, Kafka::READY_WITHIN, |membership| {
             let kafka = Kafka {
                 data_dir: node_directory(&data, membership.as_ref()),
@@ -318,10 +348,12 @@ impl BrokerArguments {
                 node_id: 1,
                 settings: KAFKA_SETTINGS.map(str::to_string).to_vec(),
                 membership,
+                tls: tls.clone(),
             };
             kafka.launch()
         })?;
         Ok(Target {
+            client,
             version: Some(self.kafka_version.clone()),
             ..Target::new(name, data, false, nodes, self.kills)
         })
@@ -352,6 +384,7 @@ impl Target {
             rounds: Vec::new(),
             version: None,
             address: nodes.address(),
+            client: ClientProperties::default(),
             local: LocalBroker {
                 pids: nodes.pids(),
                 data: Some(data),
@@ -401,7 +434,8 @@ impl Target {
 
     /// Runs Apache's performance tools in place of our client, and returns their output too.
     pub fn run_tools(&self, tools: &PerfTools) -> Result<(Report, String), String> {
-        let ran = tools.run(self.address);
+        self.client.install();
+        let ran = tools.run(self.address, self.client.file.as_deref());
         self.settle(u64::MAX);
         let (report, output) = ran.map_err(|error| format!("{}: {error}", self.name))?;
         let report = Report {
@@ -430,6 +464,7 @@ impl Target {
         settings: &Settings,
         kills: &KillPlan,
     ) -> Result<(Report, Outcome), String> {
+        self.client.install();
         if let Some(nodes) = &mut self.started {
             nodes.await_ready()?;
         }

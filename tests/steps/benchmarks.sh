@@ -7,10 +7,10 @@ step instructions idle  slow valgrind 'instructions per batch are within 5 % of 
 step_presets() {
     "$TARGET/tests/loadgen" smoke --thalweg-bin "$TARGET/tests/thalweg" \
         --data-dir "$SCRATCH/presets" || return 1
-    echo 'a sweep over two rates, flushed and relaxed'
+    echo 'a sweep over two rates, flushed and relaxed, over TLS'
     "$TARGET/tests/loadgen" sweep --thalweg-bin "$TARGET/tests/thalweg" --against thalweg-relaxed \
         --data-dir "$SCRATCH/sweep" --rates 1k,2k --repeats 1 --seconds 1 --warm-up 0 --no-limits \
-        --plot "$SCRATCH/sweep/two" && grep -q relaxed "$SCRATCH/sweep/two-sweep.svg" ||
+        --tls --plot "$SCRATCH/sweep/two" && grep -q relaxed "$SCRATCH/sweep/two-sweep.svg" ||
         return 1
     echo 'three nodes, with their default replication factor'
     mkdir "$SCRATCH/replicated" || return 1

@@ -12,6 +12,7 @@ use clap::Subcommand;
 use super::child::{child_command, choose_port, find_in_path};
 use super::jars::{KAFKA_VERSION, kafka_jars};
 use super::{Broker, Membership, wait_until_ready};
+use crate::security::Certificates;
 
 /// An arbitrary cluster id: 16 bytes in Kafka's base64.
 const CLUSTER_ID: &str = "dGhhbHdlZy1yaXZhbC0xMA";
@@ -76,6 +77,9 @@ pub struct Kafka {
     /// The node's cluster, or `None` for a standalone node
     #[arg(skip)]
     pub membership: Option<Membership>,
+    /// The files of an SSL listener, or `None` for plaintext
+    #[arg(skip)]
+    pub tls: Option<Certificates>,
 }
 
 impl Kafka {
@@ -126,12 +130,13 @@ impl Kafka {
         let controller = membership.local_address().port();
         let replicas = membership.addresses.len().min(3);
         let min_isr = replicas.div_ceil(2);
+        let protocol = self.tls.as_ref().map_or("PLAINTEXT", |_| "SSL");
         let mut lines = vec![
             "process.roles=broker,controller".to_string(),
             format!("node.id={}", membership.node),
             format!("controller.quorum.voters={}", membership.voters()),
-            format!("listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"),
-            format!("advertised.listeners=PLAINTEXT://127.0.0.1:{port}"),
+            format!("listeners={protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"),
+            format!("advertised.listeners={protocol}://127.0.0.1:{port}"),
             "controller.listener.names=CONTROLLER".into(),
             format!("log.dirs={}", directory.join("data").display()),
             format!("offsets.topic.replication.factor={replicas}"),
@@ -145,6 +150,11 @@ impl Kafka {
         ];
         if self.flush {
             lines.push("log.flush.interval.messages=1".into());
+        }
+        if let Some(tls) = &self.tls {
+            lines.push("inter.broker.listener.name=SSL".into());
+            lines.push("listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT".into());
+            lines.extend(tls.broker_configs());
         }
         lines.extend(self.settings.iter().cloned());
         fs::write(directory.join("log4j2.properties"), LOG_SETTINGS)?;

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use thalweg::load::LoadError;
 use thalweg::load::admin::Admin;
 
 use super::Broker;
@@ -21,8 +22,10 @@ pub fn wait_until_ready(broker: &mut Broker, nodes: usize, within: Duration) -> 
         }
         let connected = Admin::connect_within(broker.address, REQUEST_TIMEOUT);
         let listed = connected.and_then(|mut admin| admin.brokers());
-        if listed.is_ok_and(|count| count >= nodes) {
-            return Ok(());
+        match listed {
+            Ok(count) if count >= nodes => return Ok(()),
+            Err(LoadError::Security(why)) => return Err(format!("{}: {why}{see}", broker.name)),
+            _ => {}
         }
         if started.elapsed() > within {
             let name = broker.name;

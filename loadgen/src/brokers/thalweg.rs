@@ -8,6 +8,7 @@ use std::time::Duration;
 use thalweg::runtime::probe::free_ports;
 
 use crate::process::Machine;
+use crate::security::Certificates;
 
 use super::child::{child_command, choose_port};
 use super::{Broker, Membership, wait_until_ready};
@@ -26,6 +27,8 @@ pub struct Thalweg {
     pub is_relaxed: bool,
     /// The node's cluster, or `None` for a standalone node.
     pub membership: Option<Membership>,
+    /// The files of an SSL listener, or `None` for plaintext.
+    pub tls: Option<Certificates>,
 }
 
 impl Thalweg {
@@ -49,9 +52,10 @@ impl Thalweg {
         let log_file = directory.join("thalweg.out");
         let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let (address, metrics) = (local(port), local(metrics));
+        let protocol = if self.tls.is_some() { "SSL://" } else { "" };
         let mut command = child_command(&binary);
         command
-            .args(["serve", "--listen", &address.to_string()])
+            .args(["serve", "--listen", &format!("{protocol}{address}")])
             .args(["--metrics", &metrics.to_string(), "--data-dir"])
             .arg(directory.join("data"));
         if let Some(cores) = self.cores.or(self.shared_cores()) {
@@ -72,6 +76,15 @@ impl Thalweg {
         if let Some(membership) = &self.membership {
             command.args(["--node-id", &membership.node.to_string()]);
             command.args(["--peers", &membership.peers(), "--shards", "1"]);
+        }
+        if let Some(tls) = &self.tls {
+            for config in tls.broker_configs() {
+                command.args(["--override", &config]);
+            }
+            if self.membership.is_some() {
+                command.arg("--peer-secret-file");
+                command.arg(tls.peer_secret_file());
+            }
         }
         let mut broker = Broker::start("thalweg", address, command, log_file)
             .map_err(|e| format!("{}: {e}", binary.display()))?;
