@@ -42,7 +42,7 @@ pub struct PeerFlags {
     /// File with the secret shared by the nodes in --peers.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub peer_secret_file: Option<PathBuf>,
-    /// The broker's configuration file; only the peer settings are checked. Flags override it.
+    /// The broker's configuration file, for its peers and certificates. Flags override it.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub config: Option<PathBuf>,
 }
