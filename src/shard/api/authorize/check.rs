@@ -183,6 +183,13 @@ impl<'a> Check<'a> {
         is_enforced.then_some(error)
     }
 
+    /// Appends another remedy to the explanation of the last denial.
+    pub fn suggest(&mut self, remedy: &str) {
+        if let Some(why) = self.events.last_mut().and_then(|it| it.detail.as_mut()) {
+            why.push_str(remedy);
+        }
+    }
+
     /// Checks that at least one of two actions is allowed. A denial names `action`.
     pub fn denial_unless(&mut self, instead: Action<'_>, action: Action<'_>) -> Option<ApiError> {
         if !self.may(instead) {

@@ -20,15 +20,11 @@ const ATTRIBUTES_AT: usize = 22;
 const TRANSACTIONAL: u8 = 0x10;
 
 pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
-    let refuse_all = |error: ApiError| {
-        let all = 0..request.topic_data.len();
-        Verdict::Produce(all.map(|index| (index, error.clone())).collect())
-    };
-    if let Some(id) = &request.transactional_id
-        && has_transactional_batch(request)
-        && let Some(error) = check.denial(Write.on_transactional_id(id))
+    if has_transactional_batch(request)
+        && let Some(error) = transaction_denial(check, request)
     {
-        return refuse_all(error);
+        let all = 0..request.topic_data.len();
+        return Verdict::Produce(all.map(|index| (index, error.clone())).collect());
     }
     let mut refused = RefusedTopics::new();
     for (index, topic) in request.topic_data.iter().enumerate() {
@@ -36,16 +32,18 @@ pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
             refused.insert(index, error);
         }
     }
-    // The handler fails such a request too, but this error goes before those of its topics.
-    if !refused.is_empty() && request.transactional_id.is_none() && has_transactional_batch(request)
-    {
-        let message = "a transactional batch needs a transactional id";
-        return refuse_all(ApiError::new(
-            ErrorCode::TransactionalIdAuthorizationFailed,
-            message,
-        ));
-    }
     Verdict::Produce(refused)
+}
+
+fn transaction_denial(check: &mut Check<'_>, request: &ProduceRequest) -> Option<ApiError> {
+    let Some(id) = &request.transactional_id else {
+        let code = ErrorCode::TransactionalIdAuthorizationFailed;
+        return Some(ApiError::new(
+            code,
+            "a transactional batch needs a transactional id",
+        ));
+    };
+    check.denial(Write.on_transactional_id(id))
 }
 
 fn has_transactional_batch(request: &ProduceRequest) -> bool {

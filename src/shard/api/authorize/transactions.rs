@@ -20,11 +20,15 @@ pub fn init_producer_id(check: &mut Check<'_>, request: &InitProducerIdRequest) 
         None if may_write_some_topic(check) => return Verdict::Allow,
         None => IdempotentWrite.on_cluster(),
     };
-    check.whole(action, |error| {
+    let verdict = check.whole(action, |error| {
         InitProducerIdResponse::default()
             .with_error_code(error.code.code())
             .with_producer_epoch(-1)
-    })
+    });
+    if request.transactional_id.is_none() {
+        check.suggest("; Write on any topic is enough instead");
+    }
+    verdict
 }
 
 /// Returns whether the client may write at least one topic (KIP-679).

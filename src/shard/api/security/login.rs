@@ -89,8 +89,9 @@ impl Shard {
             | (LoginStage::SaslExchange(_), Some(ApiKey::SaslAuthenticate)) => return true,
             (LoginStage::Complete, _) if !access.has_expired(self.turn.now.ticks) => return true,
             (LoginStage::Complete, _) => format!(
-                "the session of {} has expired, and the client has not re-authenticated",
-                Quoted(access.principal.as_str())
+                "the session of {} has expired, and {} has not re-authenticated",
+                Quoted(access.principal.as_str()),
+                client_of(frame)
             ),
             (LoginStage::SaslHandshake { has_api_versions }, Some(ApiKey::ApiVersions))
                 if !has_api_versions =>
@@ -388,7 +389,7 @@ impl Shard {
         let user = failure.user.as_deref();
         let user = user.map(|name| &name[..name.floor_char_boundary(256)]);
         let of_user = user.map_or_else(String::new, |name| format!(" of {}", Quoted(name)));
-        let message = format!("a {via} login{of_user} has failed: {}", failure.why);
+        let message = format!("the {via} login{of_user} has failed: {}", failure.why);
         self.access.warn(host, &message, self.turn.now.ticks);
         self.audit(|| AuditEvent {
             event: AuditKind::LoginFailed,

@@ -8,6 +8,7 @@ mod acls;
 mod login;
 mod quotas;
 mod throttle;
+mod tokens;
 mod users;
 
 use bytes::Bytes;
@@ -16,18 +17,11 @@ use super::calls::Call;
 use super::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
-use thalweg_access::AccessCommand;
 use thalweg_access::audit::{AuditEvent, AuditKind};
+use thalweg_access::{AccessCommand, Principal};
 use thalweg_cluster::{ChangeKind, Command};
-use thalweg_wire::messages::{
-    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenResponse,
-    ExpireDelegationTokenResponse, RenewDelegationTokenResponse,
-};
 use thalweg_wire::reply::{self, Encodable};
 use thalweg_wire::{ErrorCode, Request, StrBytes, WireError};
-
-/// The first version of CreateDelegationToken whose response names the requester (KIP-373).
-const TOKEN_REQUESTER_SINCE: i16 = 3;
 
 type Finish = dyn FnOnce(&[Outcome]) -> Result<Bytes, WireError>;
 
@@ -68,63 +62,26 @@ impl Shard {
                 self.respond(context, &quotas::describe(&access.quotas, &it));
             }
             Request::AlterClientQuotas(it) => self.alter_quotas(context, &it),
-            Request::CreateDelegationToken(it) => self.refuse_token_creation(context, it),
+            Request::CreateDelegationToken(it) => {
+                let response = tokens::create(&self.requester(context), it, context.to.version);
+                self.respond(context, &response);
+            }
             Request::RenewDelegationToken(_) => {
-                let response = RenewDelegationTokenResponse::default();
-                self.respond(
-                    context,
-                    &response.with_error_code(self.token_error(context)),
-                );
+                self.respond(context, &tokens::renew(&self.requester(context)));
             }
             Request::ExpireDelegationToken(_) => {
-                let response = ExpireDelegationTokenResponse::default();
-                self.respond(
-                    context,
-                    &response.with_error_code(self.token_error(context)),
-                );
+                self.respond(context, &tokens::expire(&self.requester(context)));
             }
             Request::DescribeDelegationToken(_) => {
-                let response = DescribeDelegationTokenResponse::default();
-                self.respond(
-                    context,
-                    &response.with_error_code(self.token_error(context)),
-                );
+                self.respond(context, &tokens::describe(&self.requester(context)));
             }
             request => self.handle_read_only_request(context, request),
         }
     }
 
-    /// Refuses CreateDelegationToken with a response that names the owner and the requester.
-    fn refuse_token_creation(
-        &mut self,
-        context: RequestContext,
-        request: CreateDelegationTokenRequest,
-    ) {
+    fn requester(&self, context: RequestContext) -> Principal {
         let connection = self.clients.connections.get(context.connection);
-        let principal = connection.map_or("", |it| it.access.principal.as_str());
-        let (kind, name) = principal.split_once(':').unwrap_or_default();
-        let requester = (text(kind), text(name));
-        let owner_name = request.owner_principal_name.filter(|it| !it.is_empty());
-        let owner = request.owner_principal_type.zip(owner_name);
-        let mut response = CreateDelegationTokenResponse::default();
-        response.error_code = self.token_error(context);
-        (response.principal_type, response.principal_name) = owner.unwrap_or(requester.clone());
-        if context.to.version >= TOKEN_REQUESTER_SINCE {
-            response.token_requester_principal_type = requester.0;
-            response.token_requester_principal_name = requester.1;
-        }
-        self.respond(context, &response);
-    }
-
-    /// Returns the error that Kafka has for delegation tokens without
-    /// `delegation.token.secret.key`. An anonymous client may not request them at all.
-    fn token_error(&self, context: RequestContext) -> i16 {
-        let connection = self.clients.connections.get(context.connection);
-        let principal = connection.map(|it| &it.access.principal);
-        if principal.is_none_or(|it| *it == thalweg_access::Principal::anonymous()) {
-            return ErrorCode::DelegationTokenRequestNotAllowed.code();
-        }
-        ErrorCode::DelegationTokenAuthDisabled.code()
+        connection.map_or_else(Principal::anonymous, |it| it.access.principal.clone())
     }
 
     /// Proposes commands, and responds with what `finish` builds from their outcomes.
