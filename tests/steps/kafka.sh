@@ -2,6 +2,7 @@
 # Comparisons with Apache Kafka 4.4.0.
 
 step differential alone  fast java           'every difference in the responses is a listed one'
+step decisions    alone  fast java           'logins and ACLs are decided as Kafka decides them'
 step commands     alone  fast python,java,go 'tools print the same, and Kafka passes our tests'
 step failover     last   slow root,python,java,go 'the unavailability after each fault is measured'
 step beside       shared slow python,java    'transactions, compaction and groups can be measured'
@@ -15,6 +16,13 @@ step_differential() {
         log_ends "$SCRATCH"/differential/*.log
         return 1
     done
+}
+
+step_decisions() {
+    "$TARGET/tests/differential" --security --thalweg "$TARGET/tests/thalweg" \
+        --loadgen "$TARGET/tests/loadgen" --folder "$SCRATCH/decisions" && return
+    log_ends "$SCRATCH"/decisions/*/*.log
+    return 1
 }
 
 # Members need not wait for others, are told of changes soon, and one that is gone is missed soon.

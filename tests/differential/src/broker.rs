@@ -26,6 +26,15 @@ pub enum Side {
     Thalweg,
 }
 
+/// The nodes and listeners of one side.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    Single,
+    Cluster,
+    /// A single broker that also has a SASL_PLAINTEXT listener.
+    WithSasl,
+}
+
 /// One broker, or a cluster.
 pub struct Brokers {
     pub side: Side,
@@ -35,7 +44,7 @@ pub struct Brokers {
 }
 
 struct Node {
-    address: SocketAddr,
+    spec: NodeSpec,
     child: Child,
     /// A node ends when its standard input does, even if we are killed.
     _input: ChildStdin,
@@ -43,6 +52,8 @@ struct Node {
 
 /// Kafka settings that match Thalweg's behaviour or flags.
 const KAFKA_SETTINGS: &[&str] = &[
+    "listener.security.protocol.map=\
+     PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "message.max.bytes=1048588",
     "group.initial.rebalance.delay.ms=0",
     "offsets.topic.num.partitions=4",
@@ -87,6 +98,15 @@ struct NodeSpec {
     clients: SocketAddr,
     /// The address for connections from other nodes.
     peers: SocketAddr,
+    sasl: Option<SocketAddr>,
+}
+
+impl NodeSpec {
+    /// Returns the listeners for clients, as the value of `listeners`.
+    fn listeners(&self) -> String {
+        let sasl = self.sasl.map(|it| format!(",SASL_PLAINTEXT://{it}"));
+        format!("PLAINTEXT://{}{}", self.clients, sasl.unwrap_or_default())
+    }
 }
 
 impl Brokers {
@@ -94,19 +114,21 @@ impl Brokers {
     pub fn kafka(
         loadgen: &Path,
         dir: &Path,
-        count: usize,
+        shape: Shape,
         extra: &[String],
     ) -> Result<Self, String> {
-        let specs = allocate_nodes(count)?;
+        let specs = allocate_nodes(shape)?;
         let voters = specs.iter().map(|it| format!("{}@{}", it.id, it.peers));
         let voters = voters.collect::<Vec<_>>().join(",");
-        let more = if count > 1 {
+        let more = if shape == Shape::Cluster {
             KAFKA_CLUSTER_SETTINGS
         } else {
             &[]
         };
         let launch = |spec: &NodeSpec| {
-            let NodeSpec { id, clients, peers } = spec;
+            let NodeSpec {
+                id, clients, peers, ..
+            } = spec;
             let mut command = Command::new(loadgen);
             // Limit JIT compilation: the nodes start faster, and the load is light.
             command.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
@@ -114,8 +136,12 @@ impl Brokers {
             command.args(["--node-id", &id.to_string()]);
             command.args(["--port", &clients.port().to_string()]);
             command.args(["--set", &format!("controller.quorum.voters={voters}")]);
-            let listeners = format!("listeners=PLAINTEXT://{clients},CONTROLLER://{peers}");
-            command.args(["--set", &listeners]);
+            let listeners = spec.listeners();
+            command.args([
+                "--set",
+                &format!("listeners={listeners},CONTROLLER://{peers}"),
+            ]);
+            command.args(["--set", &format!("advertised.listeners={listeners}")]);
             for setting in KAFKA_SETTINGS.iter().chain(SHARED_SETTINGS).chain(more) {
                 command.args(["--set", setting]);
             }
@@ -139,16 +165,21 @@ impl Brokers {
     pub fn thalweg(
         binary: &Path,
         dir: &Path,
-        count: usize,
+        shape: Shape,
         extra: &[String],
     ) -> Result<Self, String> {
-        let specs = allocate_nodes(count)?;
+        let specs = allocate_nodes(shape)?;
         let peers = specs.iter().map(|it| it.peers.to_string());
         let peers = peers.collect::<Vec<_>>().join(",");
         let launch = |spec: &NodeSpec| {
             let mut command = Command::new(binary);
             command.args(["serve", "--cache-bytes", "64MiB", "--until-input-ends"]);
-            command.args(["--listen", &spec.clients.to_string()]);
+            match shape {
+                Shape::WithSasl => {
+                    command.arg(format!("--override=listeners={}", spec.listeners()))
+                }
+                _ => command.args(["--listen", &spec.clients.to_string()]),
+            };
             // Set these as in Kafka's server.properties, so that both report the same config
             // source.
             command.args(["--override", "message.max.bytes=1048588"]);
@@ -156,7 +187,7 @@ impl Brokers {
             for setting in SHARED_SETTINGS {
                 command.args(["--override", setting]);
             }
-            if count > 1 {
+            if shape == Shape::Cluster {
                 // Requesting more cores than exist disables pinning, so nodes are not pinned to the
                 // same core.
                 command.args(["--shards", "1", "--cores", "64"]);
@@ -177,7 +208,7 @@ impl Brokers {
         nodes: impl Iterator<Item = Result<Node, String>>,
     ) -> Result<Self, String> {
         let nodes: Vec<Node> = nodes.collect::<Result<_, _>>()?;
-        let addresses = nodes.iter().map(|node| node.address).collect();
+        let addresses = nodes.iter().map(|node| node.spec.clients).collect();
         let mut brokers = Self {
             side,
             addresses,
@@ -206,16 +237,26 @@ impl Brokers {
         self.addresses.clone()
     }
 
-    /// Returns whether all nodes are still running.
-    pub fn all_running(&mut self) -> bool {
-        self.nodes.iter_mut().all(Node::is_running)
+    /// Returns the address of the SASL listener, or that of a Kafka that was already running.
+    pub fn sasl_address(&self) -> SocketAddr {
+        let started = self.nodes.first().and_then(|node| node.spec.sasl);
+        started.unwrap_or(self.addresses[0])
+    }
+
+    /// Returns whether all nodes are still running, and prints it if not.
+    pub fn survived(&mut self) -> bool {
+        let survived = self.nodes.iter_mut().all(Node::is_running);
+        if !survived {
+            println!("{:?} did not survive", self.side);
+        }
+        survived
     }
 }
 
 impl Node {
     /// Returns whether the node's Metadata response lists at least `count` brokers.
     fn sees_brokers(&self, count: usize) -> bool {
-        let Ok(mut connection) = Connection::open(self.address) else {
+        let Ok(mut connection) = Connection::open(self.spec.clients) else {
             return false;
         };
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
@@ -263,20 +304,22 @@ fn start(mut command: Command, dir: &Path, name: &str, spec: &NodeSpec) -> Resul
         .spawn()
         .map_err(|error| format!("{:?}: {error}", command.get_program()))?;
     Ok(Node {
-        address: spec.clients,
+        spec: *spec,
         _input: child.stdin.take().ok_or("no standard input")?,
         child,
     })
 }
 
-/// Allocates ids and distinct free ports for `count` nodes.
-fn allocate_nodes(count: usize) -> Result<Vec<NodeSpec>, String> {
-    let addresses = free_ports(2 * count).map_err(|error| format!("free ports: {error}"))?;
-    let pairs = addresses.chunks_exact(2).zip(1..);
-    let spec = |(pair, number): (&[SocketAddr], usize)| NodeSpec {
+/// Allocates ids and distinct free ports for the nodes.
+fn allocate_nodes(shape: Shape) -> Result<Vec<NodeSpec>, String> {
+    let count = if shape == Shape::Cluster { 3 } else { 1 };
+    let addresses = free_ports(3 * count).map_err(|error| format!("free ports: {error}"))?;
+    let nodes = addresses.chunks_exact(3).zip(1..);
+    let spec = |(ports, number): (&[SocketAddr], usize)| NodeSpec {
         id: number * ID_STEP,
-        clients: pair[0],
-        peers: pair[1],
+        clients: ports[0],
+        peers: ports[1],
+        sasl: (shape == Shape::WithSasl).then_some(ports[2]),
     };
-    Ok(pairs.map(spec).collect())
+    Ok(nodes.map(spec).collect())
 }

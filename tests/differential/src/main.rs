@@ -6,6 +6,8 @@
 //! in `thalweg::wire::versions`.
 //!
 //! After the scripts, single brokers are sent seeded random sequences (`sequences`).
+//!
+//! With `--security`, brokers with SASL and an authorizer are compared instead (`security`).
 
 mod broker;
 mod compare;
@@ -17,6 +19,7 @@ mod report;
 mod retry;
 mod run;
 mod scripts;
+mod security;
 mod sequences;
 mod tree;
 
@@ -27,7 +30,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 
-use broker::Brokers;
+use broker::{Brokers, Shape};
 use sequences::{Sequences, default_seeds};
 
 #[derive(Parser)]
@@ -44,18 +47,22 @@ struct Arguments {
     /// Nodes per side; a cluster runs a different set of scripts
     #[arg(long, default_value = "1", value_parser = ["1", "3"])]
     nodes: String,
+    /// Compare logins and authorization, on single brokers with SASL and ACLs
+    #[arg(long, conflicts_with = "nodes")]
+    security: bool,
     /// Run only scripts whose `Api version case` contains one of these, and skip the check for
     /// obsolete listed differences
     #[arg(long)]
     only: Vec<String>,
     /// Run only the random sequences, with COUNT seeds
-    #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "nodes"])]
+    #[arg(long, value_name = "COUNT", conflicts_with = "nodes")]
     seeds: Option<u64>,
     /// First seed of the random sequences
     #[arg(long, value_name = "SEED", default_value = "0", requires = "seeds")]
     first_seed: u64,
-    /// Send the random sequences to a running Kafka, which needs the settings in `broker.rs`
-    #[arg(long, value_name = "IP:PORT", requires = "seeds")]
+    /// Send the random sequences to a running Kafka, which needs the settings in `broker.rs`.
+    /// With --security: its SASL listener, and it also needs the settings in `security/mod.rs`
+    #[arg(long, value_name = "IP:PORT")]
     running_kafka: Option<SocketAddr>,
     /// Also print the listed differences
     #[arg(long)]
@@ -83,27 +90,52 @@ fn main() -> ExitCode {
 }
 
 impl Arguments {
+    /// Returns the seeds that the command line names.
+    fn chosen_seeds(&self) -> Option<Vec<u64>> {
+        Some((self.first_seed..self.first_seed.saturating_add(self.seeds?)).collect())
+    }
+
     /// Returns the seeds of the random sequences, or `None` if they are not run.
     fn seeds(&self) -> Option<Vec<u64>> {
-        match self.seeds {
-            Some(count) => Some((self.first_seed..self.first_seed.saturating_add(count)).collect()),
-            None => (self.nodes == "1" && self.only.is_empty()).then(default_seeds),
-        }
+        let default = || (self.nodes == "1" && self.only.is_empty()).then(default_seeds);
+        self.chosen_seeds().or_else(default)
     }
 }
 
 fn run(arguments: &Arguments) -> Result<bool, String> {
+    let passed = if arguments.security {
+        security::run(arguments, now()?)?
+    } else {
+        run_plaintext(arguments)?
+    };
+    if passed {
+        // Cleanup is best effort.
+        let _ = std::fs::remove_dir_all(&arguments.folder);
+    }
+    Ok(passed)
+}
+
+/// Returns the milliseconds since 1970.
+fn now() -> Result<i64, String> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    Ok(now.map_err(|error| error.to_string())?.as_millis() as i64)
+}
+
+fn run_plaintext(arguments: &Arguments) -> Result<bool, String> {
     let folder = &arguments.folder;
     let (thalweg, flags) = (&arguments.thalweg, &arguments.thalweg_flags);
     let (loadgen, settings) = (&arguments.loadgen, &arguments.kafka_settings);
-    let nodes = if arguments.nodes == "1" { 1 } else { 3 };
-    let mut ours = Brokers::thalweg(thalweg, folder, nodes, flags)?;
+    let shape = if arguments.nodes == "1" {
+        Shape::Single
+    } else {
+        Shape::Cluster
+    };
+    let mut ours = Brokers::thalweg(thalweg, folder, shape, flags)?;
     let mut kafka = match arguments.running_kafka {
         Some(address) => Brokers::running_kafka(address),
-        None => Brokers::kafka(loadgen, folder, nodes, settings)?,
+        None => Brokers::kafka(loadgen, folder, shape, settings)?,
     };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_err(|error| error.to_string())?.as_millis() as i64;
+    let now = now()?;
 
     let mut passed = arguments.seeds.is_some() || run_scripts(arguments, [&kafka, &ours], now)?;
     if let Some(seeds) = arguments.seeds() {
@@ -114,17 +146,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         };
         passed &= sequences.run(seeds);
     }
-    for broker in [&mut kafka, &mut ours] {
-        if !broker.all_running() {
-            println!("{:?} did not survive", broker.side);
-            passed = false;
-        }
-    }
-    if passed {
-        // Cleanup is best effort.
-        let _ = std::fs::remove_dir_all(folder);
-    }
-    Ok(passed)
+    Ok(passed & kafka.survived() & ours.survived())
 }
 
 fn run_scripts(arguments: &Arguments, brokers: [&Brokers; 2], now: i64) -> Result<bool, String> {

@@ -11,23 +11,12 @@ const ONLINE_PARTITION: &str = "{error_code=0 partition_index=0 leader_id=1000 l
 pub const LISTED: &[Listed] = &[
     // ApiVersions: an API is advertised only once it is implemented.
     listed("ApiVersions", &["list/all"], &[
-        ["api_keys[17]", "{api_key=17 min_version=0 max_version=1}", "absent"],
-        ["api_keys[36]", "{api_key=36 min_version=0 max_version=2}", "absent"],
-        ["api_keys[38]", "{api_key=38 min_version=1 max_version=3}", "absent"],
-        ["api_keys[39]", "{api_key=39 min_version=1 max_version=2}", "absent"],
-        ["api_keys[40]", "{api_key=40 min_version=1 max_version=2}", "absent"],
-        ["api_keys[41]", "{api_key=41 min_version=1 max_version=3}", "absent"],
-        ["api_keys[51]", "{api_key=51 min_version=0 max_version=0}", "absent"],
-    ],  "there is no security yet: no SASL, delegation tokens or credentials"),
-    listed("ApiVersions", &["list/all"], &[
         ["api_keys[34]", "{api_key=34 min_version=1 max_version=2}", "absent"],
-        ["api_keys[49]", "{api_key=49 min_version=0 max_version=1}", "absent"],
         ["api_keys[64]", "{api_key=64 min_version=0 max_version=0}", "absent"],
         ["api_keys[80]", "{api_key=80 min_version=0 max_version=1}", "absent"],
         ["api_keys[81]", "{api_key=81 min_version=0 max_version=0}", "absent"],
         ["api_keys[94]", "{api_key=94 min_version=0 max_version=0}", "absent"],
-    ],  "replicas do not move between log directories, there are no quotas, and one node has no \
-         peers"),
+    ],  "replicas do not move between log directories, and one node has no peers"),
     listed("ApiVersions", &["list/all"], &[
         ["api_keys[83]", "{api_key=83 min_version=0 max_version=0}", "absent"],
         ["api_keys[84]", "{api_key=84 min_version=0 max_version=0}", "absent"],

@@ -11,6 +11,7 @@ mod fetch;
 mod groups;
 mod nodes;
 mod produce;
+mod security;
 mod shares;
 
 use crate::compare::{Difference, glob_matches};
@@ -131,6 +132,11 @@ pub fn lines(is_alone: bool) -> impl Iterator<Item = Line> {
         &[nodes::LISTED]
     };
     groups.iter().copied().flatten().flat_map(Listed::lines)
+}
+
+/// Returns the listed differences for brokers with SASL and an authorizer.
+pub fn security_lines() -> impl Iterator<Item = Line> {
+    security::LISTED.iter().flat_map(Listed::lines)
 }
 
 /// Returns whether any listed line matches the difference.

@@ -16,6 +16,7 @@ mod newest;
 mod nodes;
 mod offsets;
 mod produce;
+mod security;
 pub mod shares;
 mod streams;
 mod topics;
@@ -110,6 +111,7 @@ const CASES: &[&[Case]] = &[
     newest::CASES,
     shares::CASES,
     streams::CASES,
+    security::CASES,
 ];
 
 /// The cases for a three-node cluster.

@@ -8,8 +8,8 @@
 //! To add a kind of step, add a variant of `Step` in `shares`, `groups` or `transactions`, with a
 //! line in `generate` and one in `play`. That changes the steps of every seed of that kind.
 
-mod client;
-mod draw;
+pub mod client;
+pub mod draw;
 mod groups;
 mod heartbeats;
 mod listed;
