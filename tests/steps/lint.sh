@@ -17,7 +17,8 @@ step_format() {
 
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 \
-        tests/nodes/{kept_cluster,loadgen,loopback,relay,relayed,storm}.py
+        tests/nodes/{kept_cluster,loadgen,loopback,relay,relayed,storm}.py \
+        tests/nodes/secured*.py tests/clients/security.py
 }
 
 step_shell_lint() {

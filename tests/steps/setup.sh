@@ -13,7 +13,7 @@ is_available() { # a need of a step
     case $1 in
         root) is_root ;;
         python) "$CACHE/venv/bin/python" -c \
-            'import confluent_kafka.schema_registry.avro, kafka, aiokafka' 2>/dev/null ;;
+            'import confluent_kafka.schema_registry.avro, kafka.net, aiokafka' 2>/dev/null ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
         postgres) compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
@@ -32,7 +32,7 @@ step_packages() {
     local venv=()
     has_venv || venv=(ensurepip:python3-venv)
     install kcat shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
-        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm "${venv[@]}" \
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl "${venv[@]}" \
         javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
         return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
@@ -59,7 +59,7 @@ install_python() {
     if ! is_available python; then
         /usr/bin/python3 -m venv --clear "$CACHE/venv" || return 1
         twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[avro,schemaregistry]>=2.6' \
-            'kafka-python>=2.2' 'aiokafka>=0.12' || return 1
+            'kafka-python>=3.0' 'aiokafka>=0.12' || return 1
     fi
     [ -x "$CACHE/venv/bin/ruff" ] || twice "$CACHE/venv/bin/pip" install -q 'ruff==0.17.*'
 }
@@ -177,5 +177,5 @@ build_clients() {
     ! is_available java || javac -cp "$TOOL_JARS/*:$APPLICATIONS/*" -d "$TARGET/tests/java" \
         tests/clients/java/*.java || return 1
     ! have go || (cd tests/clients/go && go_tool build -o "$TARGET/tests/go/" ./franz ./sarama \
-        ./writer ./transaction_writer ./members)
+        ./writer ./transaction_writer ./members ./security)
 }
