@@ -17,6 +17,7 @@ The other fields are the address, the names and the credentials.
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import json
 import logging
@@ -282,6 +283,8 @@ def run(case):
             outcome = {"records": len(received.numbers)}
     except Exception as error:  # noqa: BLE001 (the caller judges every failure)
         outcome = {"error": f"{error!r} {THREAD_LOG.text}"}
+    # A refused librdkafka producer keeps connecting until it is collected.
+    gc.collect()
     with OUTPUT_LOCK:
         print(json.dumps({"id": case.id, "throttle_ms": case.throttle_ms, **outcome}), flush=True)
 

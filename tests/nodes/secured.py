@@ -293,6 +293,7 @@ def rotation_and_a_killed_node_lose_nothing(cluster, clients):
     def errors():
         return cluster.text("log").count(cluster.key_store("SHORT"))
 
+    cluster.keys.key_store("renewed", "JKS")
     with load(cluster, clients, "SHORT") as await_progress:
         assert cluster.serves("broker")
         before = errors()
