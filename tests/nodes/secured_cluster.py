@@ -48,7 +48,12 @@ class SecuredCluster(Cluster):
     def __init__(self, thalweg, folder, keys, count, shards):
         super().__init__(thalweg, folder, count, ["--shards", str(shards)])
         os.mkdir(folder)
-        self.keys = keys
+        self.keys, self.jwks, self.trust_store = keys, keys.jwks(), keys.trust_store("JKS")
+        self.install_certificate("broker")
+        self.users = write_properties(f"{folder}/users", {"admin": password_of("admin")})
+        self.secret = Path(f"{folder}/secret")
+        self.secret.touch(mode=0o600)
+        self.secret.write_text("only these nodes know it\n")
         pairs = list(itertools.product(self.nodes, [*PROTOCOLS, "CONTROLLER"]))
         self.ports = dict(zip(pairs, free_ports(len(pairs))))
         self.published = {pair: f"{HOST}:{port}" for pair, port in self.ports.items()}
@@ -60,7 +65,6 @@ class SecuredCluster(Cluster):
                                                     streams=self.streams[name])
         self.addresses = {node: self.published[node, "SASL_SSL"] for node in self.nodes}
         self.servers = self.servers_of("SASL_SSL")
-        self.install_certificate("broker")
         self.command_config = write_properties(f"{folder}/admin.properties", {
             "security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512",
             "sasl.jaas.config": f'{LOGIN_MODULES["SCRAM-SHA-512"]} required username="admin" '
@@ -98,7 +102,7 @@ class SecuredCluster(Cluster):
         if name in KEY_STORES:
             settings |= store_settings("keystore", KEY_STORES[name], self.key_store(name))
         if name == "SSL":
-            return settings | store_settings("truststore", "JKS", self.keys.trust_store("JKS")) | {
+            return settings | store_settings("truststore", "JKS", self.trust_store) | {
                 "ssl.client.auth": "required",
                 "ssl.principal.mapping.rules": "RULE:^CN=(.*?),OU=apps,O=Example$/$1/L,DEFAULT"}
         if name in SHORT_LISTENERS:
@@ -115,9 +119,6 @@ class SecuredCluster(Cluster):
 
     def settings(self, node):
         protocols = {**PROTOCOLS, "CONTROLLER": "PLAINTEXT"}
-        secret = Path(f"{self.folder}/secret")
-        secret.touch(mode=0o600)
-        secret.write_text("only these nodes know it\n")
         return {
             "process.roles": "broker,controller", "node.id": node, "log.dirs": self.data(node),
             "controller.listener.names": "CONTROLLER",
@@ -128,11 +129,10 @@ class SecuredCluster(Cluster):
             "advertised.listeners":
                 ",".join(f"{it}://{self.published[node, it]}" for it in PROTOCOLS),
             "group.initial.rebalance.delay.ms": 0,
-            "peer.secret.file": secret,
+            "peer.secret.file": self.secret,
             "sasl.enabled.mechanisms": ",".join(MECHANISMS),
-            "sasl.initial.users.file":
-                write_properties(f"{self.folder}/users", {"admin": password_of("admin")}),
-            "sasl.oauthbearer.jwks.endpoint.url": f"file:{self.keys.jwks()}",
+            "sasl.initial.users.file": self.users,
+            "sasl.oauthbearer.jwks.endpoint.url": f"file:{self.jwks}",
             "sasl.oauthbearer.expected.issuer": ISSUER,
             "sasl.oauthbearer.expected.audience": AUDIENCE,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
