@@ -215,6 +215,11 @@ fn an_added_node_shares_the_ca_and_the_secret() {
     assert!(site.read(&format!("{added}/node.pem")).ends_with(&ca));
     assert_eq!(site.diagnose(added).0, "ok");
     assert!(site.check("secure renew").contains("for c.test"));
+
+    let users = format!("{NODE}/users.properties");
+    fs::remove_file(site.scratch.path(&users)).expect("a file");
+    site.check("secure add --host d.test");
+    assert_eq!(site.diagnose("thalweg-secure/node-4").0, "ok");
 }
 
 #[test]

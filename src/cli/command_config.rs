@@ -63,9 +63,17 @@ static NEEDED: OnceLock<&str> = OnceLock::new();
 /// What a command line says about the command's connections.
 #[derive(Debug)]
 pub(super) struct CommandConfig {
-    file: Option<PathBuf>,
+    /// The file's settings, or why it is invalid. It is read only once, because it may be a pipe.
+    file: Option<Result<ClientProperties, String>>,
     /// The subcommands, such as `topic create`.
     command: String,
+}
+
+/// The keys of a file of client properties that commands use.
+#[derive(Debug)]
+struct ClientProperties {
+    security: Arc<ClientSecurity>,
+    bootstrap_servers: Option<String>,
 }
 
 impl CommandConfig {
@@ -77,18 +85,25 @@ impl CommandConfig {
         }
         let file = matches.try_get_one::<PathBuf>(FLAG).ok().flatten();
         Self {
-            file: file.filter(|it| !it.as_os_str().is_empty()).cloned(),
+            file: (file.filter(|it| !it.as_os_str().is_empty())).map(|it| parse_file(it)),
             command: names.join(" "),
         }
     }
 
-    /// Reads the file, and applies it to all connections of this process.
+    /// Returns the file's `bootstrap.servers`.
+    pub(super) fn bootstrap_servers(&self) -> Option<&str> {
+        let properties = self.file.as_ref()?.as_ref().ok()?;
+        properties.bootstrap_servers.as_deref()
+    }
+
+    /// Applies the file's security settings to all connections of this process.
     pub(super) fn install(&self) -> Result<(), Failure> {
         if let Some((_, needed)) = NEEDS.iter().find(|it| self.command.starts_with(it.0)) {
             NEEDED.get_or_init(|| needed);
         }
         if let Some(file) = &self.file {
-            read(file)?.install();
+            let properties = file.as_ref().map_err(|why| Failure::config(why.clone()))?;
+            Arc::clone(&properties.security).install();
         }
         Ok(())
     }
@@ -108,13 +123,26 @@ pub(super) fn add_flag(command: clap::Command) -> clap::Command {
     command.arg(flag.value_parser(parse).help(help))
 }
 
+/// Replaces the default of `--bootstrap-server` in `command` and its subcommands.
+pub(super) fn with_default_servers(command: clap::Command, servers: &'static str) -> clap::Command {
+    let replace = |flag: Arg| match (flag.get_long(), flag.get_default_values()) {
+        (Some("bootstrap-server"), [_]) => flag.default_value(servers),
+        _ => flag,
+    };
+    (command.mut_args(replace)).mut_subcommands(|it| with_default_servers(it, servers))
+}
+
 /// Reads the security settings from a file of client properties, and ignores its other keys.
 ///
 /// # Errors
 /// The file or a file that it names is unreadable, or a property is invalid. The message contains
 /// no secret.
 pub fn read(path: &Path) -> Result<Arc<ClientSecurity>, Failure> {
-    let fail = |why: String| Failure::config(format!("--{FLAG} {}: {why}", path.display()));
+    Ok(parse_file(path).map_err(Failure::config)?.security)
+}
+
+fn parse_file(path: &Path) -> Result<ClientProperties, String> {
+    let fail = |why: String| format!("--{FLAG} {}: {why}", path.display());
     // The parser's own messages quote the text, which may be a password.
     let invalid = |error: ConfigFileError| fail(format!("line {} is invalid", error.at.line));
     let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
@@ -132,8 +160,10 @@ pub fn read(path: &Path) -> Result<Arc<ClientSecurity>, Failure> {
         let entry = entries.iter().rev().find(|entry| entry.key == key);
         entry.map(|entry| entry.value.trim().to_owned())
     };
-    let security = ClientSecurity::from_properties(&lookup);
-    security.map(Arc::new).map_err(fail)
+    Ok(ClientProperties {
+        security: Arc::new(ClientSecurity::from_properties(&lookup).map_err(fail)?),
+        bootstrap_servers: lookup("bootstrap.servers").filter(|it| !it.is_empty()),
+    })
 }
 
 /// Words a denial by the broker's authorizer, with what the running command needs.

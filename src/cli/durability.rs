@@ -112,7 +112,14 @@ pub(super) fn command_with_flag() -> clap::Command {
 
 /// Parses a command line, and expands `--durability` into topic configs.
 pub(super) fn parse_and_expand(args: &[OsString]) -> Result<CommandLine, Error> {
-    let matches = command_with_flag().try_get_matches_from(args)?;
+    let mut matches = command_with_flag().try_get_matches_from(args)?;
+    let config = CommandConfig::of(&matches);
+    if let Some(servers) = config.bootstrap_servers() {
+        // clap wants a static default, and a process parses one command line.
+        let servers = servers.to_owned().leak();
+        let command = command_config::with_default_servers(command_with_flag(), servers);
+        matches = command.try_get_matches_from(args)?;
+    }
     let mut arguments = Arguments::from_arg_matches(&matches)?;
     let topic = matches.subcommand_matches("topic");
     if let Command::Topic(Topic::Create { configs, .. }) = &mut arguments.command
@@ -124,7 +131,7 @@ pub(super) fn parse_and_expand(args: &[OsString]) -> Result<CommandLine, Error> 
     }
     Ok(CommandLine {
         command: arguments.command,
-        config: CommandConfig::of(&matches),
+        config,
     })
 }
 

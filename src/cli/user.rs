@@ -46,7 +46,7 @@ pub enum User {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Remove a user. Its ACLs remain.
+    /// Remove a user other than yourself. Its ACLs remain.
     #[command(after_help = "Example:\n  thalweg user remove alice")]
     Remove {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -91,6 +91,11 @@ pub fn run(command: &User) -> Result<u8, Failure> {
 
 fn add(options: &AddUser) -> Result<(), Failure> {
     let (name, broker) = (&options.name, &options.broker);
+    // `thalweg acl` reads this prefix as the type of the principal.
+    if let Some(bare) = name.strip_prefix("User:") {
+        let message = format!("leave out the prefix `User:`, as in {}", shown(bare));
+        return Err(Failure::usage(message));
+    }
     // Connect first, so that nobody types a password for a broker that cannot be reached.
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let password = password(options)?;
@@ -160,9 +165,16 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 }
 
 fn remove(name: &str, broker: &Broker) -> Result<(), Failure> {
+    // The only super user would otherwise leave a cluster that nobody can administer.
+    if ClientSecurity::installed().user() == Some(name) {
+        return Err(Failure::usage(format!(
+            "this command logs in as {}; remove that user as another administrator",
+            shown(name)
+        )));
+    }
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let mut has_existed = false;
-    for mechanism in own_mechanism_last() {
+    for mechanism in ScramMechanism::ALL {
         let deletion = ScramCredentialDeletion::default()
             .with_name(text(name))
             .with_mechanism(mechanism.code());

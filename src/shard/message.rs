@@ -106,6 +106,7 @@ pub enum Message {
     ConnectionQuota(QuotaMessage),
     /// Shares an observation about a client, to identify its connections that skip ApiVersions.
     KnownClient(ClientUpdate),
+    /// The result of a login check, or the usage of client quotas.
     Access(AccessMessage),
 
     /// The result of request work that this shard offloaded to another thread.

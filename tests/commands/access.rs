@@ -55,6 +55,11 @@ fn users_are_added_with_a_password_from_each_source_listed_and_removed() {
     assert_fails(&again, FAILED, "there is no user filed");
     let empty = secured.run_as("admin", "user add empty", "\n");
     assert_fails(&empty, USAGE, "--generate-password");
+    let prefixed = secured.run_as("admin", "user add User:x --generate-password", "");
+    assert_fails(&prefixed, USAGE, "leave out the prefix");
+    let itself = secured.run_as("admin", "user remove admin", "");
+    assert_fails(&itself, USAGE, "as another administrator");
+    assert_eq!(secured.admin("user list").lines().count(), 3);
 }
 
 #[test]

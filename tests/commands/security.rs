@@ -55,6 +55,27 @@ fn commands_log_in_with_each_mechanism_and_either_style_of_properties() {
 }
 
 #[test]
+fn the_bootstrap_servers_of_the_properties_apply_unless_others_are_given() {
+    let secured = Secured::start(Scratch::new("bootstrap"), "");
+    let with_servers = |protocol| {
+        let login = sasl("PLAIN", "admin", PASSWORD);
+        let more = format!("{login}\nbootstrap.servers={}", secured.address(protocol));
+        secured.properties("client", "SASL_SSL", &more);
+    };
+
+    with_servers("SASL_SSL");
+    let mut list = std::process::Command::new(env!("CARGO_BIN_EXE_thalweg"));
+    list.args(["user", "list"])
+        .env(command_config::VARIABLE, secured.scratch.path("client"));
+    let listed = list.output().expect("spawn failed");
+    assert!(listed.status.success(), "{listed:?}");
+
+    with_servers("SASL_PLAINTEXT");
+    let listed = secured.run_as("client", "user list", "");
+    assert_eq!(listed.code, Some(0), "{listed:?}");
+}
+
+#[test]
 fn a_wrong_protocol_for_the_port_is_reported_with_the_right_one() {
     let secured = Secured::start(Scratch::new("protocols"), "");
     let login = sasl("PLAIN", "admin", PASSWORD);

@@ -154,10 +154,15 @@ fn init(
 fn add(host: &str, flags: &NodeFlags, certificates: &CertificateFlags) -> Result<String, Failure> {
     let (directory, authority, mut nodes) = open(&certificates.dir)?;
     let first = Directory::open(&certificates.dir.join(nodes[0].name()))?;
+    // The file may have been deleted after the cluster's first start.
+    let initial_users = match first.absolute().join(INITIAL_USERS).exists() {
+        true => first.read(INITIAL_USERS)?,
+        false => "# The cluster has its users already.\n".to_owned(),
+    };
     let credentials = Credentials {
         authority,
         peer_secret: first.read(PEER_SECRET)?,
-        initial_users: first.read(INITIAL_USERS)?,
+        initial_users,
     };
     let node = nodes::append(&mut nodes, host, flags)?;
     let place = Directory::create(&certificates.dir.join(node.name()))?;

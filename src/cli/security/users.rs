@@ -22,7 +22,11 @@ pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
         return Ok(users);
     };
     let bytes = match std::fs::read(path) {
-        Err(error) if has_data && error.kind() == ErrorKind::NotFound => return Ok(users),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let remedy = "remove the key if this node joins a cluster that has its users already";
+            let missing = format!("{USERS_FILE} {path}: {error}; {remedy}");
+            return has_data.then_some(users).ok_or(missing);
+        }
         read => read.map_err(|error| format!("{USERS_FILE} {path}: {error}"))?,
     };
     let invalid = |line: usize, why: &str| format!("{USERS_FILE} {path}:{line}: {why}");

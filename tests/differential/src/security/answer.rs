@@ -101,10 +101,10 @@ impl Reducer {
                 // The partitions of a topic that is being created appear at any time.
                 Value::Array(_)
                     if detail == Detail::Denials && code.is_some() && name == "Partitions" => {}
-                Value::Array(items) if items.first().is_some_and(Value::is_object) => {
-                    if !is_in(UNDECIDED, name) {
-                        self.value(path, value, detail);
-                    }
+                Value::Array(items)
+                    if items.first().is_some_and(Value::is_object) && !is_in(UNDECIDED, name) =>
+                {
+                    self.value(path, value, detail);
                 }
                 _ if detail == Detail::Decisions && is_in(DECIDED, name) => {
                     self.value(path, value, detail);
