@@ -4,6 +4,8 @@
 step format       idle fast -          'cargo fmt would change nothing'
 step python_lint  idle fast python     'ruff accepts the newer Python files'
 step shell_lint   idle fast shellcheck 'shellcheck accepts the newer shell scripts'
+step go_lint      idle fast go         'go vet accepts the newer Go programs'
+step js_lint      idle fast eslint     'eslint accepts the newer JavaScript files'
 step lints        idle fast -          'clippy has no warnings'
 step released_api idle fast -          "the last release's loadgen compiles against the library"
 
@@ -23,6 +25,14 @@ step_python_lint() {
 
 step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/run .ci/run tuning/packages/debian/preinst
+}
+
+step_go_lint() { (cd tests/clients/go && go_tool vet ./security); }
+
+step_js_lint() {
+    NODE_PATH=$CACHE/eslint/node_modules "$CACHE/eslint/node_modules/.bin/eslint" \
+        --config tests/clients/kafkajs/eslint.config.js \
+        tests/clients/kafkajs/{eslint.config,security}.js
 }
 
 step_lints() { cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings; }

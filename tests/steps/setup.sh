@@ -16,6 +16,7 @@ is_available() { # a need of a step
             'import confluent_kafka.schema_registry.avro, kafka.net, aiokafka' 2>/dev/null ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
+        eslint) [ -d "$CACHE/eslint" ] && have node ;;
         postgres) compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
         *) have "$1" ;;
     esac
@@ -37,7 +38,7 @@ step_packages() {
         return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" &&
-        together '' install_python install_java install_kafkajs install_go
+        together '' install_python install_java install_kafkajs install_eslint install_go
 }
 
 install() { # commands, each with `:PACKAGE` if that has another name
@@ -90,6 +91,13 @@ install_kafkajs() {
         cp tests/clients/kafkajs/package.json "$CACHE/kafkajs.part/" &&
         twice npm install --prefix "$CACHE/kafkajs.part" --no-audit --no-fund --no-package-lock &&
         mv "$CACHE/kafkajs.part" "$CACHE/kafkajs"
+}
+
+install_eslint() {
+    have npm && ! is_available eslint || return 0
+    rm -rf "$CACHE/eslint.part"
+    twice npm install --prefix "$CACHE/eslint.part" --no-audit --no-fund --ignore-scripts \
+        eslint@9 @eslint/js@9 globals@15 && mv "$CACHE/eslint.part" "$CACHE/eslint"
 }
 
 # Go's clients need its newest version, and a distribution has an older one. That gets the newest as
