@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
 use thalweg_base::random::{Random, fuzz_runs};
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::fetch_request::ForgottenTopic;
 
 const TOPICS: [&str; 2] = ["a", "b"];
@@ -35,6 +36,7 @@ struct Run {
     writer: SocketId,
     /// The log end offset of every partition.
     ends: Offsets,
+    lost_sessions: u64,
 }
 
 fn value_at((topic, index): Partition, offset: i64) -> Vec<u8> {
@@ -122,6 +124,9 @@ impl Run {
             return;
         };
         let (_, response) = client::decode::<FetchRequest>(11, frame).expect("it decodes");
+        if response.error_code == ErrorCode::FetchSessionIdNotFound.code() {
+            return self.restart_session(consumer);
+        }
         assert_eq!(response.error_code, 0);
         assert_ne!(response.session_id, 0);
         (consumer.session, consumer.is_waiting) = (response.session_id, false);
@@ -144,6 +149,18 @@ impl Run {
                 }
             }
         }
+    }
+
+    /// Makes the next fetch a full one, as clients do. A session stays on its shard, so a migration
+    /// of the connection loses it; nothing else may.
+    fn restart_session(&mut self, consumer: &mut Consumer) {
+        let shards = [0, 1].map(|shard| self.broker.world.machine(ShardId(shard)).expect("up"));
+        let migrations: u64 = shards.iter().map(|it| it.clients.routing.migrated).sum();
+        self.lost_sessions += 1;
+        assert!(self.lost_sessions <= migrations, "a session is lost");
+        (consumer.session, consumer.epoch, consumer.is_waiting) = (0, 0, false);
+        consumer.moved = consumer.positions.keys().copied().collect();
+        consumer.forgotten.clear();
     }
 
     fn catch_up(&mut self, consumer: &mut Consumer) {
@@ -175,6 +192,7 @@ fn check(partitions: i32, rounds: u64, change: fn(&mut ShardConfig)) {
         broker,
         random: Random::for_fuzz("sessions"),
         ends,
+        lost_sessions: 0,
     };
     let mut consumers = [0, 0, 1].map(|shard| run.consumer(shard));
     for _ in 0..fuzz_runs(rounds) {
