@@ -39,14 +39,17 @@ def settings(cluster):
 
 
 def write_plain(cluster, stop):
-    """Returns the acknowledged values by partition and offset."""
+    """Returns the partition and offset of each acknowledged value.
+
+    The offset is None if librdkafka has inferred the success of a batch from that of a later one.
+    """
     acknowledged, errors = {}, []
 
     def on_delivery(error, message):
         if error:
             errors.append(error)
         else:
-            acknowledged[message.partition(), message.offset()] = int(message.value())
+            acknowledged[int(message.value())] = message.partition(), message.offset()
 
     producer = Producer({**settings(cluster), "enable.idempotence": True, "linger.ms": 2})
     numbers = itertools.count()
@@ -140,6 +143,20 @@ def inject(cluster, fault, dice):
         cluster.await_healthy()
 
 
+def check_plain(cluster, acknowledged):
+    values = read(cluster, PLAIN)
+    assert sorted(values.values()) == sorted(acknowledged), \
+        f"{len(acknowledged)} acknowledged, {len(values)} read"
+    assert all(value == offset * PARTITIONS + partition
+               for (partition, offset), value in values.items()), "records are out of order"
+    located = {value: place for value, place in acknowledged.items() if place[1] is not None}
+    wrong = [(value, place) for value, place in located.items() if values.get(place) != value]
+    assert not wrong, f"acknowledged with another offset: {wrong[:10]}"
+    inferred = len(acknowledged) - len(located)
+    print(f"{inferred} acknowledgements had no offset")
+    assert inferred < len(acknowledged) / 100, "too many acknowledgements have no offset"
+
+
 def check_transactions(cluster, committed):
     """The last markers may be written after the producer was told of its commit."""
     deadline = time.monotonic() + TIMEOUT_S
@@ -186,10 +203,7 @@ def main():
             stop.set()
         acknowledged, committed = (writer.result() for writer in writers)
         assert len(acknowledged) > 1_000 and len(committed) > 10, "too little was written"
-        values = read(cluster, PLAIN)
-        assert values == acknowledged, f"{len(acknowledged)} acknowledged, {len(values)} read"
-        assert all(value == offset * PARTITIONS + partition
-                   for (partition, offset), value in values.items()), "records are out of order"
+        check_plain(cluster, acknowledged)
         check_transactions(cluster, committed)
         cluster.await_healthy()
         cluster.verify()
