@@ -3,8 +3,8 @@
 //! `cargo bench --bench security`. Each round runs both variants in alternating order, and ratios
 //! are taken within a round. Topics are relaxed, so that the disk does not hide a difference.
 //!
-//! 1. The produce rate of a user who is no super user, on a broker with 1 ACL and on one with
-//!    100,000. Batches are small and there is no TLS, so that authorization has its largest share.
+//! 1. The produce rate with 1 ACL and with 100,000. ACLs apply to this producer.
+//!    Batches are small and there is no TLS, so that authorization has its largest share.
 //! 2. A producer's p99 over SASL_SSL, without and with 1,000 logins a second. Each login has a full
 //!    TLS handshake and SCRAM-SHA-512. The clients share the broker's cores, and skip PBKDF2.
 

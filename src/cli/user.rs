@@ -96,7 +96,7 @@ fn add(options: &AddUser) -> Result<(), Failure> {
         let message = format!("leave out the prefix `User:`, as in {}", shown(bare));
         return Err(Failure::usage(message));
     }
-    // Connect first, so that nobody types a password for a broker that cannot be reached.
+    // Connect first, so that an unreachable broker is reported before the password prompt.
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let password = password(options)?;
     if !client.is_open() {
@@ -165,7 +165,7 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 }
 
 fn remove(name: &str, broker: &Broker) -> Result<(), Failure> {
-    // The only super user would otherwise leave a cluster that nobody can administer.
+    // The caller may be the only super user, whose removal would lock out all administration.
     if ClientSecurity::installed().user() == Some(name) {
         return Err(Failure::usage(format!(
             "this command logs in as {}; remove that user as another administrator",

@@ -14,8 +14,8 @@ use crate::trust::AnyServer;
 
 /// Builds both ends of a peer link: TLS 1.3 with a key that lives as long as the process.
 ///
-/// These sessions authenticate nobody. The caller must prove the peer secret over the session's
-/// exporter value, which differs on the two sides of anyone in between.
+/// TLS does not authenticate either end here. The caller must prove the peer secret over the
+/// session's exporter value, which a man in the middle cannot make equal on both sides.
 ///
 /// # Errors
 /// If no key can be generated.

@@ -16,7 +16,7 @@ fn logs_in(secured: &Secured, mechanism: &str, user: &str, password: &str) -> bo
     secured.run_as("probe", "topic list", "").code == Some(0)
 }
 
-/// Starts a broker with the topic `eu.orders` and the user `bob`, who has no ACL.
+/// Starts a broker with the topic `eu.orders` and the user `bob`. No ACLs are created.
 fn start_with_bob(name: &str) -> Secured {
     let secured = Secured::start(Scratch::new(name), "");
     secured.admin("topic create eu.orders");

@@ -1,6 +1,6 @@
 //! `thalweg secure`: creates the certificates, secrets and configuration of a secured cluster.
 //!
-//! It only writes files, and contacts nobody. `nodes` assigns ports, `texts` has the content of the
+//! The command opens no network connection. `nodes` assigns ports, `texts` has the content of the
 //! files, and `directory` writes them.
 
 mod directory;

@@ -1,7 +1,7 @@
 //! Encrypts a peer connection if both nodes can.
 //!
 //! A node that can encrypt marks the nonce of each of its hellos. The proofs cover both nonces, so
-//! nobody without the secret can remove a mark, and a release that knows no marks sees a nonce. If
+//! removing a mark requires the peer secret. Older releases read it as an ordinary nonce. If
 //! both hellos are marked, TLS starts after the acceptor's response, with throwaway keys. The
 //! dialler and then the acceptor prove the secret for that TLS session. Only the marks decide: the
 //! purpose after a hello is not covered by the acceptor's first proof.
