@@ -1,11 +1,11 @@
 use super::*;
-use crate::durability::command_with_flag;
+use crate::command_line;
 use clap::Arg;
 use std::collections::BTreeSet;
 
 #[test]
 fn the_flags_are_consistent() {
-    command_with_flag().debug_assert();
+    command_line::definition().debug_assert();
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn commands() -> Vec<(String, clap::Command)> {
         }
     }
     let mut found = Vec::new();
-    gather(&command_with_flag(), "thalweg", &mut found);
+    gather(&command_line::definition(), "thalweg", &mut found);
     found
 }
 

@@ -4,14 +4,12 @@
 //! the public `Topic::Create` has no field for it.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Arg, CommandFactory, Error, FromArgMatches, ValueEnum};
+use clap::{Arg, ArgMatches, Error, ValueEnum};
 
-use super::arguments::{Arguments, Command, Topic};
+use super::arguments::{Command, Topic};
 use super::client::{Client, text};
-use super::command_config::{self, CommandConfig};
 use super::config::TOPIC;
 use thalweg_log::TopicConfig;
 use thalweg_wire::messages::DescribeConfigsRequest;
@@ -90,49 +88,29 @@ impl Durability {
     }
 }
 
-/// A parsed command line.
-#[derive(Debug)]
-pub(super) struct CommandLine {
-    pub command: Command,
-    pub config: CommandConfig,
-}
-
-/// Returns the full command-line definition: `Arguments` plus `--command-config` and `topic create
-/// --durability`.
-pub(super) fn command_with_flag() -> clap::Command {
+/// Adds `--durability` to `topic create`.
+pub(super) fn add_flag(command: clap::Command) -> clap::Command {
     let flag = Arg::new(FLAG)
         .long(FLAG)
         .value_name("MODE")
         .value_parser(clap::value_parser!(Durability))
         .help("When records are acknowledged [default: the broker's; flushed on Thalweg]");
-    command_config::add_flag(Arguments::command()).mut_subcommand("topic", |topic| {
+    command.mut_subcommand("topic", |topic| {
         topic.mut_subcommand("create", |create| create.arg(flag))
     })
 }
 
-/// Parses a command line, and expands `--durability` into topic configs.
-pub(super) fn parse_and_expand(args: &[OsString]) -> Result<CommandLine, Error> {
-    let mut matches = command_with_flag().try_get_matches_from(args)?;
-    let config = CommandConfig::of(&matches);
-    if let Some(servers) = config.bootstrap_servers() {
-        // clap wants a static default, and a process parses one command line.
-        let servers = servers.to_owned().leak();
-        let command = command_config::with_default_servers(command_with_flag(), servers);
-        matches = command.try_get_matches_from(args)?;
-    }
-    let mut arguments = Arguments::from_arg_matches(&matches)?;
+/// Expands `--durability`, if it was given, into the configs of `topic create`.
+pub(super) fn expand(matches: &ArgMatches, command: &mut Command) -> Result<(), Error> {
     let topic = matches.subcommand_matches("topic");
-    if let Command::Topic(Topic::Create { configs, .. }) = &mut arguments.command
+    if let Command::Topic(Topic::Create { configs, .. }) = command
         && let Some(create) = topic.and_then(|it| it.subcommand_matches("create"))
         && let Some(durability) = create.get_one::<Durability>(FLAG)
     {
         let conflict = |message| Error::raw(ErrorKind::ArgumentConflict, format!("{message}\n"));
         durability.add_to(configs).map_err(conflict)?;
     }
-    Ok(CommandLine {
-        command: arguments.command,
-        config,
-    })
+    Ok(())
 }
 
 /// Returns the durability of each topic whose configs the broker describes. Errors are ignored,

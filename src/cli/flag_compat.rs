@@ -6,7 +6,7 @@ use clap::Error;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::durability::{CommandLine, parse_and_expand};
+use super::command_line::{self, CommandLine};
 
 /// Flags of other tools whose value is a positional argument here.
 const POSITIONAL_FLAGS: [&str; 3] = ["--topic", "-t", "--group"];
@@ -98,7 +98,7 @@ pub(super) fn parse() -> CommandLine {
 fn read(mut args: Vec<OsString>) -> Result<CommandLine, Error> {
     let mut moved = Vec::new();
     loop {
-        let error = match parse_and_expand(&args) {
+        let error = match command_line::parse(&args) {
             Ok(arguments) => return Ok(arguments),
             Err(error) => error,
         };

@@ -14,6 +14,7 @@ pub mod byte_count;
 pub mod client;
 pub mod cluster;
 pub mod command_config;
+mod command_line;
 pub mod config;
 pub mod config_file;
 pub mod consume;
@@ -63,7 +64,6 @@ use std::process::ExitCode;
 use thalweg_runtime::{end_with_closed_pipe, keep_freed_memory};
 
 use arguments::{Cluster, Command, Consume};
-use durability::command_with_flag;
 
 pub use thalweg_base::failure::{EXIT_CODES, Failure};
 
@@ -166,9 +166,11 @@ fn run(command: Command) -> Result<u8, Failure> {
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Completions { shell } => {
-            manual::print_completions(command_with_flag(), shell).map(|()| 0)
+            manual::print_completions(command_line::definition(), shell).map(|()| 0)
         }
-        Command::Manual { folder } => manual::write_pages(command_with_flag(), &folder).map(|()| 0),
+        Command::Manual { folder } => {
+            manual::write_pages(command_line::definition(), &folder).map(|()| 0)
+        }
     }
 }
 
@@ -180,7 +182,7 @@ mod tests {
     fn readme_and_help_list_every_exit_code() {
         let readme = include_str!("../docs/reference.md").split_whitespace();
         let readme = readme.collect::<Vec<_>>().join(" ");
-        let help = command_with_flag().render_help().to_string();
+        let help = command_line::definition().render_help().to_string();
 
         let codes = EXIT_CODES.map(|(code, meaning)| format!("{code} {meaning}"));
 

@@ -1,0 +1,36 @@
+//! The whole command line: the public `Arguments`, and the flags that they have no field for.
+
+use std::ffi::OsString;
+
+use clap::{CommandFactory, Error, FromArgMatches};
+
+use super::arguments::{Arguments, Command};
+use super::command_config::{self, CommandConfig};
+use super::durability;
+
+/// A parsed command line.
+#[derive(Debug)]
+pub(super) struct CommandLine {
+    pub command: Command,
+    pub config: CommandConfig,
+}
+
+/// Returns the definition of `Arguments` with `--command-config` and `topic create --durability`.
+pub(super) fn definition() -> clap::Command {
+    durability::add_flag(command_config::add_flag(Arguments::command()))
+}
+
+/// Parses a command line. The client properties may supply the default bootstrap servers.
+pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, Error> {
+    let mut matches = definition().try_get_matches_from(args)?;
+    let config = CommandConfig::of(&matches);
+    if let Some(servers) = config.bootstrap_servers() {
+        // clap wants a static default, and a process parses one command line.
+        let servers = servers.to_owned().leak();
+        let command = command_config::with_default_servers(definition(), servers);
+        matches = command.try_get_matches_from(args)?;
+    }
+    let mut command = Arguments::from_arg_matches(&matches)?.command;
+    durability::expand(&matches, &mut command)?;
+    Ok(CommandLine { command, config })
+}
