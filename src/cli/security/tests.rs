@@ -176,6 +176,9 @@ fn initial_users_get_both_mechanisms_and_their_file_may_go_after_the_first_start
     assert!(found["admin"].keys().eq(&ScramMechanism::ALL) && found.len() == 1);
     assert_eq!(users::initial(&broker, true).map(|it| it.len()), Ok(0));
     assert!(users::initial(&broker, false).is_err_and(|why| why.contains("remove the key")));
+    std::fs::write(&path, "# admin=secret\n").expect("ours");
+    assert_eq!(users::initial(&broker, true).map(|it| it.len()), Ok(0));
+    assert!(users::initial(&broker, false).is_err_and(|why| why.contains("names no user")));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The users that a new cluster starts with, and the key that hides which users exist.
 
+use std::fmt::Display;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -15,18 +16,19 @@ use crate::config_file;
 pub const USERS_FILE: &str = "sasl.initial.users.file";
 
 /// Reads `sasl.initial.users.file`, and derives both SCRAM credentials of each user. If the node
-/// `has_data`, the file may have been deleted, as it has done its job.
+/// `has_data`, the file may have been deleted or emptied, as its users are stored.
 pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
     let mut users = Users::new();
     let Some(path) = value(broker, USERS_FILE) else {
         return Ok(users);
     };
+    let without_users = |cause: &dyn Display| {
+        let remedy = "remove the key if this node joins a cluster that has its users already";
+        let message = format!("{USERS_FILE} {path}: {cause}; {remedy}");
+        has_data.then(Users::new).ok_or(message)
+    };
     let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let remedy = "remove the key if this node joins a cluster that has its users already";
-            let missing = format!("{USERS_FILE} {path}: {error}; {remedy}");
-            return has_data.then_some(users).ok_or(missing);
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => return without_users(&error),
         read => read.map_err(|error| format!("{USERS_FILE} {path}: {error}"))?,
     };
     let invalid = |line: usize, why: &str| format!("{USERS_FILE} {path}:{line}: {why}");
@@ -43,6 +45,9 @@ pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
             (mechanism, Arc::new(credential))
         });
         users.insert(entry.key.into(), credentials.into());
+    }
+    if users.is_empty() {
+        return without_users(&"the file names no user");
     }
     Ok(users)
 }
