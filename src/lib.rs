@@ -6,9 +6,9 @@
 //!
 //! All logic of a shard is one state machine, [`runtime::Machine`]: events in (bytes received, disk
 //! completions, messages from other shards, timers), actions out (receive, send, disk operations,
-//! messages). The machine never blocks and never reads a clock. Three drivers run it: glommio and
-//! io_uring in production, epoll and threads where io_uring is unavailable, and a simulator that
-//! controls disk, network and time and replays any run from its seed.
+//! messages). The machine never blocks and never reads a clock. Three drivers run it: io_uring in
+//! production, epoll and threads where io_uring is unavailable, and a simulator that controls disk,
+//! network and time and replays any run from its seed.
 //!
 //! # The library
 //!

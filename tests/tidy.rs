@@ -42,17 +42,19 @@ const MODULES: &[(&str, &str)] = &[
         "shard",
         "base wire access runtime journal log cluster replication groups txn shares admin",
     ),
+    ("server", "runtime shard"),
     ("client", "base wire access tls"),
     ("load", "base wire client"),
     ("console", "base runtime"),
     (
         "cli",
-        "base wire access tls runtime journal log cluster groups admin shard client load console",
+        "base wire access tls runtime journal log cluster groups admin shard server client load \
+         console",
     ),
 ];
 
 /// Identifiers that only `runtime` may use.
-const SYSTEM_WORDS: &[&str] = &["unsafe", "glommio", "io_uring", "libc"];
+const SYSTEM_WORDS: &[&str] = &["unsafe", "io_uring", "libc"];
 /// Standard library items that only `runtime` and modules that run outside shards may use.
 const STD_WORDS: &[&str] = &[
     "RefCell",

@@ -22,8 +22,7 @@
 #          `tests/run testcontainers` starts what is in it, in a root folder, as the modules of
 #          Testcontainers do. Not built for arm64 yet.
 FROM rust:1.95-slim-bookworm AS build
-# git, because glommio's build script calls it, and fails where there is none.
-RUN apt-get update && apt-get install -y --no-install-recommends gcc git libc6-dev
+RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
 WORKDIR /source
 COPY . .
 # For `thalweg --version`: --build-arg THALWEG_COMMIT=$(git rev-parse HEAD)

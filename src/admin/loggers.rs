@@ -61,6 +61,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.runtime.real.bind",
     "thalweg.runtime.real.perform",
     "thalweg.runtime.real.run",
+    "thalweg.runtime.real.watchdog",
     "thalweg.shard",
     "thalweg.shard.api",
     "thalweg.shard.api.configs",

@@ -495,7 +495,7 @@ pub const ZERO_COPY_BYTES_MIN: ByteCount = ByteCount::kib(16);
 /// The bytes of zero-copy sends that the kernel may hold for one core. Further sends are copied.
 pub const ZERO_COPY_HELD_BYTES_MAX: ByteCount = ByteCount::mib(16);
 
-/// The minimum locked memory limit that the io_uring executor needs to start.
+/// The locked memory that a core needs for io_uring. Some kernels count its ring as locked.
 pub const LOCKED_MEMORY_BYTES_MIN: ByteCount = ByteCount::kib(512);
 
 /// How long shutdown waits for outstanding responses. The process must exit within ten seconds,

@@ -103,6 +103,13 @@ pub const ISOLATION_MAX: Span = Span::seconds(3);
 /// instead of time keeps a process pause from looking like a disk failure.
 pub const STALLED_TICKS_MAX: u32 = 30;
 
+// ----------------------------------------------------------------------------------- stalled cores
+
+/// A cluster node aborts if one of its cores has not run its event loop for this long. Peers watch
+/// only shard 0, so the partitions of another stalled shard would otherwise never fail over. A slow
+/// disk must not cause this, and Kafka's clients wait 30 s for a response.
+pub const CORE_STALL_MAX: Span = Span::seconds(20);
+
 const _: () = {
     let tick_max = PEER_TICK.0 * 3 / 2;
     let heartbeat_gap_max = HEARTBEAT_INTERVAL.0 + tick_max;

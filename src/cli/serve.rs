@@ -11,9 +11,9 @@ use serde_json::json;
 use thalweg_admin::Loggers;
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_console as console;
-use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper, run_with};
-use thalweg_runtime::{Boot, Watched};
-use thalweg_shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, Shard, ShardConfig};
+use thalweg_runtime::Watched;
+use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
+use thalweg_shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, ShardConfig};
 
 use super::arguments::{BOOTSTRAP_SERVER, Output, Serve};
 use super::bind;
@@ -178,13 +178,9 @@ impl Startup<'_> {
             idle_poll: self.settings.idle_poll,
             stopper,
         };
-        let configs = self.shard_configs();
-        let open = move |boot: Boot<'_>| {
-            let config = configs[usize::from(boot.shard.0)].clone();
-            Shard::open(boot, config)
-        };
+        let shards = self.shard_configs();
         let zero_copy = super::driver::zero_copy_mode(&self.settings.broker);
-        let code = run_with(self.machine.driver, zero_copy, config, open);
+        let code = thalweg_server::run(self.machine.driver, zero_copy, config, shards);
         self.security.finish();
         code.map_err(|error| run_failure(&error))
     }

@@ -110,6 +110,7 @@ pub trait Peer {
     fn send(&mut self, bytes: &[u8]);
     fn finish_sending(&mut self);
     /// Waits for `count` bytes. Returns fewer if the connection ends first, for whatever reason.
+    #[track_caller]
     fn read(&mut self, count: usize) -> Vec<u8>;
     /// Resets the connection.
     fn reset(self: Box<Self>);

@@ -3,7 +3,7 @@
 use super::block::BlockPool;
 use super::disk::Directory;
 use super::event::{Actions, Event};
-use thalweg_base::{Now, Reading, ShardId};
+use thalweg_base::{Now, Reading, ShardId, Span};
 
 /// A deterministic state machine, such as a shard, that turns events into actions. It never blocks,
 /// reads a clock or uses unseeded randomness, so that the simulator can run it.
@@ -25,6 +25,12 @@ pub trait Machine {
 
     /// Appends the current metrics. Called at most a few times per second.
     fn readings(&self, _out: &mut Vec<Reading>) {}
+
+    /// Returns how long this state machine's core may be blocked before the real driver aborts the
+    /// process, or `None` for no limit. Called once, before the first event.
+    fn stall_timeout(&self) -> Option<Span> {
+        None
+    }
 }
 
 /// The startup context of a state machine. Blocking disk I/O is allowed only during startup.

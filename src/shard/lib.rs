@@ -3,7 +3,7 @@
 //! Knows: connections, requests and their versions, which shard owns which partition, when a reply
 //! may be sent.
 //! Must not know: HTTP, how bytes reach the network or the disk.
-//! May use: every module above it. Used by: `cli`, and by the simulator.
+//! May use: every module above it. Used by: `server`, `cli`, and by the simulator.
 //!
 //! `Shard` implements `runtime::Machine`; there is one per shard, and they share no memory.
 //! `clients` receives frames, `api` handles requests, `partitions` appends and reads, `coordinator`

@@ -10,8 +10,8 @@ use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::partitions::Owner;
 use crate::share_partitions::SharePartitionManager;
-use thalweg_base::liveness::PAUSE_MAX;
-use thalweg_base::{Now, Reading, ShardId, Ticks};
+use thalweg_base::liveness::{CORE_STALL_MAX, PAUSE_MAX};
+use thalweg_base::{Now, Reading, ShardId, Span, Ticks};
 use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
 
 use super::cluster::ClusterState;
@@ -151,6 +151,11 @@ impl Machine for Shard {
 
     fn readings(&self, out: &mut Vec<Reading>) {
         self.collect_metrics(out);
+    }
+
+    /// A standalone node has no limit, since no other node could take over.
+    fn stall_timeout(&self) -> Option<Span> {
+        self.nodes.is_some().then_some(CORE_STALL_MAX)
     }
 }
 

@@ -111,7 +111,10 @@ impl Network for RealNetwork {
     }
 
     fn shut(&mut self) {
-        self.listener = None;
+        // Closing is not enough: a child process that another test is starting holds a copy of each
+        // descriptor until its `exec`, and the kernel would go on accepting connections.
+        let listener = socket2::Socket::from(self.listener.take().expect("it listens"));
+        listener.shutdown(Shutdown::Read).expect("shutdown");
     }
 
     fn stop(&mut self) {
@@ -250,14 +253,14 @@ fn the_real_driver_conforms_with_zero_copy_sends_forced() {
 }
 
 /// Returns a command that runs this test binary with `arguments`.
-fn tests(arguments: &[&str]) -> Command {
+pub(super) fn tests(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("known"));
     command.args(arguments);
     command
 }
 
 /// Strips the crate name from a path, giving the test harness's name for it.
-fn name(path: &str) -> &str {
+pub(super) fn name(path: &str) -> &str {
     path.split_once("::").expect("the crate comes first").1
 }
 

@@ -1,11 +1,6 @@
 //! Selects the event loop's I/O backend: io_uring if available, or else epoll and threads.
 
-use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
-
-use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
 use super::error::RunError;
 use super::mesh::Doorbell;
@@ -13,11 +8,6 @@ use super::ring::Ring;
 use super::ring::kernel::KernelRing;
 use super::ring::threads::ThreadRing;
 use crate::probe;
-
-/// glommio's minimum I/O memory, since it only runs one task that waits in our ring. Registered
-/// with three shallow rings, it stays far below a locked-memory limit of 8 MiB.
-const EXECUTOR_MEMORY_BYTES: usize = 64 << 10;
-const EXECUTOR_RING_DEPTH: usize = 16;
 
 /// The I/O backend for sockets and files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,43 +67,4 @@ impl RingBuilder {
             Self::Threads(ring) => Ok(Ring::Threads(*ring)),
         }
     }
-
-    pub(super) fn executor(&self) -> Result<Executor, RunError> {
-        match self {
-            Self::Uring => glommio_executor().map(|executor| Executor::Glommio(Box::new(executor))),
-            Self::Threads(_) => Ok(Executor::None),
-        }
-    }
-}
-
-/// The executor of a core's single task.
-pub(super) enum Executor {
-    Glommio(Box<LocalExecutor>),
-    /// No executor: the task is polled in a loop, and blocks only in its ring.
-    None,
-}
-
-impl Executor {
-    pub(super) fn run<T>(&self, task: impl Future<Output = T>) -> T {
-        match self {
-            Self::Glommio(executor) => executor.run(task),
-            Self::None => {
-                let mut task = pin!(task);
-                let mut context = Context::from_waker(Waker::noop());
-                loop {
-                    if let Poll::Ready(end) = task.as_mut().poll(&mut context) {
-                        return end;
-                    }
-                }
-            }
-        }
-    }
-}
-
-fn glommio_executor() -> Result<LocalExecutor, RunError> {
-    LocalExecutorBuilder::new(Placement::Unbound)
-        .io_memory(EXECUTOR_MEMORY_BYTES)
-        .ring_depth(EXECUTOR_RING_DEPTH)
-        .make()
-        .map_err(|error| RunError::Executor(error.to_string()))
 }

@@ -20,7 +20,7 @@ pub enum RunError {
     Pin { cpu: usize, errno: Errno },
     /// An essential system call failed.
     System { call: &'static str, errno: Errno },
-    /// glommio failed to start.
+    /// Never returned; kept for programs that match on it.
     Executor(String),
     /// A shard's directory cannot be used.
     Directory { path: PathBuf, errno: Errno },
@@ -73,11 +73,7 @@ impl fmt::Display for RunError {
             Self::System { call, errno } => {
                 write!(f, "{call}: {}; {}", text(*errno), advice(call, *errno))
             }
-            Self::Executor(message) => write!(
-                f,
-                "the executor did not start: {message}; it needs io_uring, and per core 512 KiB of \
-                 locked memory (`ulimit -l`) and a dozen open files (`ulimit -n`)"
-            ),
+            Self::Executor(message) => write!(f, "the executor did not start: {message}"),
             Self::Directory { path, errno } => {
                 write!(f, "{}: {}", path.display(), text(*errno))
             }

@@ -5,6 +5,7 @@
 
 use super::core::Core;
 use super::error::RunError;
+use super::watchdog::Watchdog;
 use crate::event::Event;
 use crate::machine::Machine;
 use crate::system;
@@ -19,23 +20,29 @@ const EVENTS_PER_CLOCK_READ: u64 = 8;
 
 impl<M: Machine> Core<M> {
     /// Runs the shards until all have stopped, and returns their largest exit code.
-    pub(super) async fn run(mut self) -> Result<u8, RunError> {
+    pub(super) fn run(mut self) -> Result<u8, RunError> {
+        let timeouts = self
+            .shards
+            .iter()
+            .filter_map(|it| it.machine.stall_timeout());
+        let watchdog = Watchdog::start(self.number, timeouts.min(), self.bell.clone())?;
         self.arm_doorbell();
         for local in 0..self.shards.len() {
             self.inboxes.put(local, Event::Started);
         }
         while self.shards.iter().any(|shard| shard.stopped.is_none()) {
+            watchdog.note_progress();
             self.gather();
             self.take_turns()?;
             let metrics_at = self.publish_metrics();
             self.set_timer(metrics_at);
             if self.is_busy() {
                 self.ring.submit()?;
-                self.ring.yield_if_needed().await;
             } else {
                 self.sleep()?;
             }
         }
+        drop(watchdog);
         self.shut_down()
     }
 

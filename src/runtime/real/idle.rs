@@ -52,8 +52,7 @@ impl<M: Machine> Core<M> {
             || self.shards.iter().all(|shard| shard.stopped.is_some())
     }
 
-    /// Sleeps in the ring until a disk, socket, timer or doorbell completion. `ring` explains why
-    /// it does not use glommio's sleep.
+    /// Sleeps in the ring until a disk, socket, timer or doorbell completion.
     pub(super) fn sleep(&mut self) -> Result<(), RunError> {
         self.bell.mark_asleep();
         if self.take_envelopes() {

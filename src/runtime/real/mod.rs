@@ -42,10 +42,10 @@ mod shim;
 mod socket;
 mod stats;
 mod stop;
-
 mod timer;
 #[cfg(any(test, feature = "faults"))]
 mod volatile;
+mod watchdog;
 mod zero_copy;
 
 pub use bind::{resolve, warn_of_absent};
@@ -66,5 +66,7 @@ mod conformance_tests;
 mod net_tests;
 #[cfg(test)]
 mod tls_tests;
+#[cfg(test)]
+mod watchdog_tests;
 #[cfg(test)]
 mod zero_copy_tests;

@@ -273,22 +273,13 @@ where
         .name(format!("core-{}", plan.number))
         .spawn(move || {
             let _guard = Guard(plan.stopper.clone());
-            match executor_for(&plan) {
-                Ok(executor) => {
-                    let stopper = plan.stopper.clone();
-                    let ended = executor.run(run_core(plan, factory, ready, opened));
-                    // A failed core stops the others, as in `Core::note_end`.
-                    if ended.is_err() {
-                        stopper.stop();
-                    }
-                    ended
-                }
-                Err(error) => {
-                    // If another core failed first, no thread reads this.
-                    let _ = ready.send(Err(error));
-                    Ok(0)
-                }
+            let stopper = plan.stopper.clone();
+            let ended = run_core(plan, &*factory, ready, opened);
+            // A failed core stops the others, as in `Core::note_end`.
+            if ended.is_err() {
+                stopper.stop();
             }
+            ended
         })
         .map_err(RunError::no_thread)
 }
@@ -306,18 +297,9 @@ impl Drop for Guard {
     }
 }
 
-/// Pins the thread and creates its executor. glommio's pinning panics on some CPU topologies.
-fn executor_for<M>(plan: &CorePlan<M>) -> Result<driver::Executor, RunError> {
-    system::shorten_time_slice();
-    if let Some(cpu) = plan.cpu {
-        system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno })?;
-    }
-    plan.ring.executor()
-}
-
-async fn run_core<M, E, F>(
+fn run_core<M, E, F>(
     plan: CorePlan<M::Message>,
-    factory: Arc<F>,
+    factory: &F,
     ready: Sender<Report>,
     opened: Receiver<()>,
 ) -> Result<u8, RunError>
@@ -326,9 +308,10 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let core = match boot_core(plan, &*factory) {
+    let core = match boot_core(plan, factory) {
         Ok(core) => core,
         Err(error) => {
+            // If another core failed first, no thread reads this.
             let _ = ready.send(Err(error));
             return Ok(0);
         }
@@ -337,18 +320,22 @@ where
     drop(ready);
     // No core delivers events until all shards have started.
     match opened.recv() {
-        Ok(()) => core.run().await,
+        Ok(()) => core.run(),
         Err(_) => Ok(0),
     }
 }
 
-/// Starts the core's shards and builds its event loop state.
+/// Pins the thread, starts the core's shards and builds its event loop state.
 fn boot_core<M, E, F>(plan: CorePlan<M::Message>, factory: &F) -> Result<Core<M>, RunError>
 where
     M: Machine,
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
+    system::shorten_time_slice();
+    if let Some(cpu) = plan.cpu {
+        system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno })?;
+    }
     let pool = BlockPool::with_keeper(plan.prefaulter.clone());
     let all: Vec<ShardId> = plan.mesh.locations.iter().map(|(id, _)| *id).collect();
     let net = net_for(&plan, pool.clone());

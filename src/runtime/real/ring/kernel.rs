@@ -1,14 +1,7 @@
 //! The io_uring implementation of the ring.
 //!
-//! glommio's rings are not used: its files write only from its own buffers, each socket wait needs
-//! a source object and a future, and it enters three rings per turn. Here a wait is one entry in a
-//! ring that is entered once per turn anyway.
-//!
-//! Nor is glommio's sleep used, which interrupts all other cores (membarrier), enters three rings
-//! and reads an eventfd. In `benches/bridge.rs` on the 2-core reference VM, waking a core took
-//! 111-233 us (60-76 us of CPU) through glommio, and 53-65 us (30-39) in this ring. In another run,
-//! deferred completions took 81-88 us (35-38), and plain pinned threads with eventfds 69-85 us
-//! (32-34). glommio only provides the executor that runs the loop.
+//! Each core has one ring, which it enters once per turn and sleeps in. "Dependencies" in
+//! `src/docs/contributing.md` says why there is no async runtime.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;

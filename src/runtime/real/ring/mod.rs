@@ -221,14 +221,6 @@ impl Ring {
         matches!(self, Self::Threads(_))
     }
 
-    /// Lets other tasks run on this core, if an executor has any.
-    pub(super) async fn yield_if_needed(&self) {
-        match self {
-            Self::Kernel(_) => glommio::yield_if_needed().await,
-            Self::Threads(_) => {}
-        }
-    }
-
     /// Submits and busy-polls for a completion for up to `limit`. Yields between polls, and stops
     /// once another thread has taken the CPU.
     pub(super) fn poll_for(&mut self, limit: Span) -> Result<SpinOutcome, RunError> {
