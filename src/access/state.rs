@@ -12,6 +12,9 @@ use thalweg_base::Quoted;
 
 /// The most ACLs that one request adds or removes, as in Kafka.
 pub const ACLS_PER_CHANGE_MAX: usize = 10_000;
+/// The most names and ACLs that the filters of one command may visit. The controller is blocked
+/// meanwhile, and would otherwise be fenced.
+const ACL_VISITS_MAX: usize = 1_000_000;
 /// The largest change in the metadata log.
 const CHANGE_BYTES_MAX: usize = 4 << 20;
 /// The most ACLs, users, and entities with quotas, each. Every shard keeps all in memory.
@@ -83,6 +86,13 @@ impl AccessState {
                 one_change(new).map(AccessChange::AclsAdded)
             }
             AccessCommand::DeleteAcls(filters) => {
+                // Any one filter is allowed: it visits each name and each ACL at most once.
+                let visits_max = ACL_VISITS_MAX.max(2 * self.acls.len());
+                if self.acls.visits_more_than(filters, visits_max) {
+                    let why = "the request has too many filters without both a name and a \
+                               principal; split it";
+                    return Err(AccessRefusal::TooLarge(why));
+                }
                 let matching = filters.iter().flat_map(|filter| self.acls.matching(filter));
                 one_change(matching).map(AccessChange::AclsRemoved)
             }
@@ -126,7 +136,8 @@ impl AccessState {
             }
             AccessChange::AclsRemoved(removed) => {
                 let acls = Arc::make_mut(&mut self.acls);
-                removed.iter().for_each(|acl| acls.remove(acl));
+                // The ACLs are sorted, and removing from the end of a list moves the fewest.
+                removed.iter().rev().for_each(|acl| acls.remove(acl));
             }
             AccessChange::Credentials(changes) | AccessChange::InitialUsers(changes) => {
                 self.has_initial_users |= matches!(change, AccessChange::InitialUsers(_));
@@ -311,5 +322,32 @@ mod tests {
         assert_eq!(run(&mut state, create(5)), Err(AccessRefusal::Unchanged));
         let all = AccessCommand::DeleteAcls(vec![AclFilter::default()]);
         assert!(is_too_large(run(&mut state, all)));
+    }
+
+    #[test]
+    fn deleting_acls_is_bounded_by_the_acls_visited_and_not_by_the_filters() {
+        let of_user = |number| Acl {
+            principal: format!("User:{number}").into(),
+            ..acls(1).remove(0)
+        };
+        let all: Vec<Acl> = (0..5_000).map(of_user).collect();
+        let filter = |acl: &Acl| AclFilter {
+            name: Some(acl.name.clone()),
+            principal: Some(acl.principal.clone()),
+            ..AclFilter::default()
+        };
+        let exact: Vec<AclFilter> = all.iter().map(filter).collect();
+        let of_any_principal = AclFilter {
+            principal: None,
+            ..exact[0].clone()
+        };
+        let mut state = AccessState::default();
+        run(&mut state, AccessCommand::CreateAcls(all)).unwrap();
+
+        let broad = state.decide(&AccessCommand::DeleteAcls(vec![of_any_principal; 5_000]));
+        run(&mut state, AccessCommand::DeleteAcls(exact)).unwrap();
+
+        assert!(matches!(broad, Err(AccessRefusal::TooLarge(_))));
+        assert!(state.acls.is_empty());
     }
 }

@@ -51,7 +51,7 @@ impl PatternFilter {
 
 impl AclFilter {
     /// Returns whether the filter has no exact name to look up, and so visits many ACLs.
-    pub fn needs_scan(&self) -> bool {
+    pub(super) fn needs_scan(&self) -> bool {
         self.name.is_none() || self.pattern == PatternFilter::Match
     }
 

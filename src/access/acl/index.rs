@@ -86,13 +86,31 @@ impl Acls {
 
     /// Returns the ACLs that `filter` selects, ordered by resource.
     pub fn matching<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a Acl> {
+        let acls = self.candidates(filter).flatten();
+        acls.filter(|acl| filter.matches(acl))
+    }
+
+    /// Returns whether `matching` visits more than `max` names and ACLs for all of `filters`.
+    pub fn visits_more_than(&self, filters: &[AclFilter], max: usize) -> bool {
+        let mut visits = 0;
+        let mut lists = filters.iter().flat_map(|filter| self.candidates(filter));
+        lists.any(|acls| {
+            visits += 1 + acls.len();
+            visits > max
+        })
+    }
+
+    /// Returns, for each name that `filter` may select, the ACLs of the filter's principal.
+    fn candidates<'a>(&'a self, filter: &'a AclFilter) -> impl Iterator<Item = &'a [Acl]> {
         let kinds = self.by_kind.iter();
         let kinds = kinds.filter(|((kind, _), _)| filter.resource.is_none_or(|it| it == *kind));
         let exact = filter.name.as_deref().filter(|_| !filter.needs_scan());
         let bound = exact.map_or(Bound::Unbounded, Bound::Included);
         let lists = kinds.flat_map(move |(_, names)| names.range::<str, _>((bound, bound)));
-        let acls = lists.flat_map(|(_, acls)| acls);
-        acls.filter(|acl| filter.matches(acl))
+        lists.map(|(_, acls)| match &filter.principal {
+            Some(principal) => of_principal(acls, principal),
+            None => acls,
+        })
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
@@ -189,12 +207,14 @@ fn of_caller<'a>(
     principal: &str,
     client: IpAddr,
 ) -> impl Iterator<Item = &'a Acl> {
-    let of_principal = move |principal: &str| {
-        let from = acls.partition_point(|acl| &*acl.principal < principal);
-        let until = acls.partition_point(|acl| &*acl.principal <= principal);
-        &acls[from..until]
-    };
-    let both = [of_principal(principal), of_principal(ANY_PRINCIPAL)].into_iter();
-    both.flatten()
-        .filter(move |acl| host::matches(&acl.host, client))
+    let both = [principal, ANY_PRINCIPAL].map(|it| of_principal(acls, it));
+    let acls = both.into_iter().flatten();
+    acls.filter(move |acl| host::matches(&acl.host, client))
+}
+
+/// Returns the ACLs of a sorted list that name exactly this principal.
+fn of_principal<'a>(acls: &'a [Acl], principal: &str) -> &'a [Acl] {
+    let from = acls.partition_point(|acl| &*acl.principal < principal);
+    let until = acls.partition_point(|acl| &*acl.principal <= principal);
+    &acls[from..until]
 }

@@ -21,9 +21,6 @@ use thalweg_wire::{ErrorCode, StrBytes};
 /// The code by which a filter matches every resource type, operation or permission.
 const ANY: i8 = 1;
 
-/// The most comparisons of a filter with an ACL in one DeleteAcls request, which blocks shard 0.
-const COMPARISONS_MAX: usize = 10_000_000;
-
 impl Shard {
     /// Fails unless the broker has an authorizer, as Kafka does.
     fn require_authorizer(&self) -> Result<(), ApiError> {
@@ -96,11 +93,6 @@ impl Shard {
         }
         let parsed: Vec<_> = request.filters.iter().map(filter_of).collect();
         let valid: Vec<AclFilter> = parsed.iter().flatten().cloned().collect();
-        let scans = valid.iter().filter(|it| it.needs_scan()).count();
-        if scans.saturating_mul(self.metadata.access().acls.len()) > COMPARISONS_MAX {
-            let error = invalid("the request has too many filters without an exact name; split it");
-            return self.respond(context, &refusal::delete_acls(request, &error));
-        }
         let command = (!valid.is_empty()).then_some(AccessCommand::DeleteAcls(valid));
         self.propose_access(context, Vec::from_iter(command), move |outcomes| {
             let mut removed = thalweg_access::acl::Acls::default();
