@@ -29,6 +29,78 @@ struct Possible {
     absent: bool,
 }
 
+/// The states that each ACL can have on a node. One that was never changed is absent.
+#[derive(Clone, Default)]
+pub struct AclStates(BTreeMap<Acl, Possible>);
+
+/// The ways in which a node may decide on a request.
+#[derive(Clone, Copy, Default)]
+pub struct Decisions {
+    pub may_allow: bool,
+    pub may_deny: bool,
+}
+
+impl AclStates {
+    /// Records that a change of the ACL was requested.
+    pub fn unsettle(&mut self, acl: &Acl) {
+        let (present, absent) = (true, true);
+        self.0.insert(acl.clone(), Possible { present, absent });
+    }
+
+    /// Records the state that the node must know from now on.
+    pub fn settle(&mut self, acl: Acl, exists: bool) {
+        let (present, absent) = (exists, !exists);
+        self.0.insert(acl, Possible { present, absent });
+    }
+
+    /// Returns the possible decisions, given only ACLs of `draw_acl_change` on the topic.
+    pub fn decisions(&self, user: &str, operation: Operation, topic: &str) -> Decisions {
+        let any = |permission, has: fn(&Possible) -> bool| {
+            [user, "*"].into_iter().any(|user| {
+                let acl = allow(user, operation.on_topic(topic));
+                self.0.get(&Acl { permission, ..acl }).is_some_and(has)
+            })
+        };
+        let (may_exist, must_exist) = (|it: &Possible| it.present, |it: &Possible| !it.absent);
+        Decisions {
+            may_allow: any(Permission::Allow, may_exist) && !any(Permission::Deny, must_exist),
+            may_deny: !any(Permission::Allow, must_exist) || any(Permission::Deny, may_exist),
+        }
+    }
+}
+
+impl Decisions {
+    /// Returns true if a response may have this error code.
+    pub fn include(self, code: i16) -> bool {
+        if code == TOPIC_DENIED {
+            self.may_deny
+        } else {
+            self.may_allow
+        }
+    }
+
+    pub fn is_certain(self) -> bool {
+        self.may_allow != self.may_deny
+    }
+}
+
+/// Draws an ACL for reading or writing one of the topics, and whether it is to exist.
+pub fn draw_acl_change(random: &mut Random, topics: &[&str]) -> (Acl, bool) {
+    let action = pick(random, &[Read, Write]).on_topic(pick(random, topics));
+    let mut acl = allow(pick(random, &["ann", "bob", "*"]), action);
+    let exists = if random.one_in(4) {
+        acl.permission = Permission::Deny;
+        random.one_in(2)
+    } else {
+        !random.one_in(3)
+    };
+    (acl, exists)
+}
+
+fn pick<T: Copy>(random: &mut Random, all: &[T]) -> T {
+    all[random.below(all.len() as u64) as usize]
+}
+
 struct History {
     cluster: Cluster,
     random: Random,
@@ -36,7 +108,7 @@ struct History {
     sessions: BTreeMap<(usize, &'static str), ClientSocket>,
     /// Each fetch session and its next epoch, by node, user and topic.
     fetches: BTreeMap<(usize, &'static str, &'static str), (i32, i32)>,
-    acls: BTreeMap<Acl, Possible>,
+    acls: AclStates,
     /// The state that each ACL was last requested to have.
     wanted: BTreeMap<Acl, bool>,
     /// The values whose Produce was denied, which must never be read.
@@ -82,7 +154,7 @@ impl History {
     }
 
     fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.random.below(all.len() as u64) as usize]
+        pick(&mut self.random, all)
     }
 
     /// Creates or deletes an ACL, and returns whether that was acknowledged.
@@ -99,16 +171,8 @@ impl History {
     }
 
     fn change_acl(&mut self) {
-        let action = self.pick(&[Read, Write]).on_topic(self.pick(&TOPICS));
-        let mut acl = allow(self.pick(&["ann", "bob", "*"]), action);
-        let exists = if self.random.one_in(4) {
-            acl.permission = Permission::Deny;
-            self.random.one_in(2)
-        } else {
-            !self.random.one_in(3)
-        };
-        let (present, absent) = (true, true);
-        self.acls.insert(acl.clone(), Possible { present, absent });
+        let (acl, exists) = draw_acl_change(&mut self.random, &TOPICS);
+        self.acls.unsettle(&acl);
         self.request_state(&acl, exists);
         self.wanted.insert(acl, exists);
     }
@@ -127,8 +191,7 @@ impl History {
         self.cluster.advance(Span::seconds(1));
         for (acl, exists) in std::mem::take(&mut self.wanted) {
             assert!((0..20).any(|_| self.request_state(&acl, exists)));
-            let (present, absent) = (exists, !exists);
-            self.acls.insert(acl, Possible { present, absent });
+            self.acls.settle(acl, exists);
         }
         self.cluster.until("healthy", Cluster::is_healthy);
         self.cluster.advance(Span::millis(20));
@@ -153,23 +216,13 @@ impl History {
 
     /// Checks the code of a response against what the ACLs can have been.
     fn check(&mut self, user: &str, operation: Operation, topic: &str, code: i16) {
-        let any = |permission, has: fn(&Possible) -> bool| {
-            [user, "*"].into_iter().any(|user| {
-                let acl = allow(user, operation.on_topic(topic));
-                self.acls.get(&Acl { permission, ..acl }).is_some_and(has)
-            })
-        };
-        let (may_exist, must_exist) = (|it: &Possible| it.present, |it: &Possible| !it.absent);
-        let may_allow = any(Permission::Allow, may_exist) && !any(Permission::Deny, must_exist);
-        let may_deny = !any(Permission::Allow, must_exist) || any(Permission::Deny, may_exist);
-        let is_denied = code == TOPIC_DENIED;
-        let is_possible = if is_denied { may_deny } else { may_allow };
+        let decisions = self.acls.decisions(user, operation, topic);
         let seed = self.seed;
         assert!(
-            is_possible,
+            decisions.include(code),
             "seed {seed}: {user} {operation} {topic}: {code}"
         );
-        self.decided[usize::from(is_denied)] += usize::from(may_allow != may_deny);
+        self.decided[usize::from(code == TOPIC_DENIED)] += usize::from(decisions.is_certain());
     }
 
     /// Draws a user, a topic and a node, which is mostly the leader.
@@ -225,7 +278,7 @@ fn play(seed: u64) -> [usize; 2] {
         seed,
         sessions: BTreeMap::new(),
         fetches: BTreeMap::new(),
-        acls: BTreeMap::new(),
+        acls: AclStates::default(),
         wanted: BTreeMap::new(),
         denied_values: Vec::new(),
         decided: [0; 2],

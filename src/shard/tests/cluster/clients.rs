@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use kafka_protocol::protocol::Request;
 
+use super::logins::APPLICATION;
 use super::{ClientSocket, Cluster, Reply, SentRequest, after};
 use crate::tests::{fetch_of, name, produce_of, text, values_in};
 use thalweg_base::random::Random;
@@ -25,6 +26,8 @@ pub struct ClientChannel {
     pub random: Random,
     /// The target node, or `None` if it must be discovered.
     pub node: Option<usize>,
+    /// The user that logs in, if the cluster needs that.
+    user: &'static str,
     end: Option<ClientSocket>,
     in_flight: Option<(SentRequest, Ticks)>,
     backoff_until: Ticks,
@@ -38,15 +41,30 @@ pub enum RequestState<R> {
     Received(R),
 }
 
+impl<R> RequestState<R> {
+    pub fn map<T>(self, change: impl FnOnce(R) -> T) -> RequestState<T> {
+        match self {
+            Self::Pending => RequestState::Pending,
+            Self::Failed => RequestState::Failed,
+            Self::Received(response) => RequestState::Received(change(response)),
+        }
+    }
+}
+
 impl ClientChannel {
     pub fn new(random: Random) -> Self {
         Self {
             random,
             node: None,
+            user: APPLICATION,
             end: None,
             in_flight: None,
             backoff_until: Ticks(0),
         }
+    }
+
+    pub fn with_user(self, user: &'static str) -> Self {
+        Self { user, ..self }
     }
 
     /// Sends the request, or polls for its response if it is already in flight.
@@ -87,6 +105,7 @@ impl ClientChannel {
             }
             let socket = cluster.net.world(node).connect();
             self.end = socket.map(|socket| (node, socket));
+            (self.end.iter()).for_each(|end| cluster.set_user(*end, self.user));
         }
         let Some(end) = self.end else {
             self.disconnect(cluster);

@@ -4,6 +4,7 @@ use super::{ClientSocket, Cluster, NODES};
 use crate::peer_protocol::kind::HEARTBEAT;
 use crate::peers::handshake::{Hello, Purpose, Transcript, prove};
 use crate::peers::probe::{HandshakeProbe, ProbeResult};
+use crate::tests::security::with_sessions_of;
 use crate::{PeerTls, SecurityConfig};
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_runtime::TlsProfile;
@@ -18,7 +19,8 @@ impl Cluster {
             accept: TlsProfile::simulated(),
             dial: TlsProfile::simulated(),
         });
-        let of_clients = (self.authenticates).then(|| crate::tests::security::security(|_| {}));
+        let session_ms = self.logins.as_ref().map_or(0, |it| it.session_ms);
+        let of_clients = self.authenticates.then(|| with_sessions_of(session_ms));
         SecurityConfig {
             peer_tls,
             ..of_clients.unwrap_or_default()

@@ -26,6 +26,7 @@ mod identity;
 mod isolated;
 mod link_traffic;
 mod links;
+mod logins;
 mod losses;
 mod members;
 mod min_isr;
@@ -117,6 +118,8 @@ pub struct Cluster {
     pub encrypting: BTreeSet<usize>,
     /// Whether new processes require a login and enforce ACLs.
     pub authenticates: bool,
+    /// The sessions, if connections log in by themselves.
+    logins: Option<logins::Logins>,
     /// The number of nodes, counted from 0, in the peer list of new processes.
     listed: usize,
     /// How often each node got an empty disk.
@@ -198,6 +201,7 @@ impl Cluster {
             secrets: ("a secret", None),
             encrypting: BTreeSet::new(),
             authenticates: false,
+            logins: None,
             listed: nodes,
             wiped: vec![0; nodes],
             processes: 0,
@@ -363,7 +367,7 @@ impl Cluster {
     fn on_notice(&mut self, node: usize, notice: Notice) {
         match notice {
             Notice::Readable(socket) => {
-                let bytes = self.net.world(node).take(socket);
+                let bytes = self.read_after_login((node, socket));
                 let received = self.received.entry((node, socket)).or_default();
                 received.extend(bytes);
             }
@@ -498,6 +502,7 @@ impl Cluster {
     ) -> Option<SentRequest> {
         let socket = self.net.world(node).connect()?;
         let end = (node, socket);
+        self.set_user(end, logins::SUPER_USER);
         Some(self.send_on(end, request, version))
     }
 
@@ -511,7 +516,7 @@ impl Cluster {
         self.correlation += 1;
         let id = self.correlation;
         let frame = client::encode(request, version, id, "test").expect("it encodes");
-        self.net.world(end.0).send(end.1, frame);
+        self.send_after_login(end, frame);
         SentRequest { end, id, version }
     }
 
@@ -547,6 +552,7 @@ impl Cluster {
         self.net.world(end.0).reset(end.1);
         self.received.remove(&end);
         self.closed.remove(&end);
+        self.logins.iter_mut().for_each(|it| it.forget(end));
     }
 
     /// Sends a request on a new connection, and returns the response if it arrives within `span`.

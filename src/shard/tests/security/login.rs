@@ -162,10 +162,7 @@ fn connections_that_never_log_in_make_way_for_one_that_does() {
 
 fn with_short_sessions() -> (Broker, SocketId) {
     let mut broker = Broker::start_with(1, |config| {
-        config.security = Arc::new(security(|listener| {
-            let mechanisms = &mut listener.sasl.as_mut().unwrap().mechanisms;
-            mechanisms.values_mut().for_each(|limit| *limit = 5_000);
-        }));
+        config.security = Arc::new(with_sessions_of(5_000));
     });
     let socket = broker.connect();
     let response = broker.login(socket, Mechanism::Plain, ("ann", PASSWORD));

@@ -16,6 +16,7 @@ use thalweg_access::sasl::{
 };
 use thalweg_base::WallMs;
 use thalweg_runtime::TlsProfile;
+use thalweg_wire::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use thalweg_wire::messages::create_acls_request::AclCreation;
 use thalweg_wire::messages::delete_acls_request::DeleteAclsFilter;
 
@@ -43,13 +44,29 @@ fn audited(kind: AuditKind) -> Vec<AuditEvent> {
     all.filter(|it| it.event == kind).collect()
 }
 
-/// Returns SASL_SSL with SCRAM and PLAIN for the super user `admin`, and for `ann` and `bob`.
+/// Removes and returns the events that this thread's brokers have audited.
+pub fn take_audited() -> Vec<AuditEvent> {
+    let mut events = Vec::new();
+    AUDITED.with(|all| all.change(|all| std::mem::swap(all, &mut events)));
+    events
+}
+
+/// Returns `security` with this `connections.max.reauth.ms`.
+pub fn with_sessions_of(session_ms: u64) -> SecurityConfig {
+    security(|listener| {
+        let mechanisms = &mut listener.sasl.as_mut().unwrap().mechanisms;
+        mechanisms.values_mut().for_each(|it| *it = session_ms);
+    })
+}
+
+/// Returns SASL_SSL with SCRAM and PLAIN for the super user `admin`, and for four other users.
 pub fn security(change: impl FnOnce(&mut ListenerSecurity)) -> SecurityConfig {
     static USERS: LazyLock<Arc<Users>> = LazyLock::new(|| {
         let mechanism = ScramMechanism::Sha256;
         let credential = ScramCredential::of_password(mechanism, &Secret::new(PASSWORD), b"salt");
         let credentials = [(mechanism, Arc::new(credential))];
-        let users = ["admin", "ann", "bob"].map(|it| (it.into(), credentials.clone().into()));
+        let users = ["admin", "ann", "bob", "guest", "operator"];
+        let users = users.map(|it| (it.into(), credentials.clone().into()));
         Arc::new(users.into())
     });
     let mut listener = ListenerSecurity {
@@ -132,6 +149,19 @@ pub fn delete_acl(acl: &Acl) -> DeleteAclsRequest {
         .with_operation(acl.operation.code())
         .with_permission_type(acl.permission.code());
     DeleteAclsRequest::default().with_filters(vec![filter])
+}
+
+/// Builds the request that sets these quotas of a user to `value`, or removes them.
+pub fn quota_of(user: &str, keys: &[&str], value: Option<f64>) -> AlterClientQuotasRequest {
+    let entity = EntityData::default().with_entity_type(text("user"));
+    let operation = OpData::default()
+        .with_value(value.unwrap_or(0.0))
+        .with_remove(value.is_none());
+    let operations = keys.iter().map(|key| operation.clone().with_key(text(key)));
+    let entry = EntryData::default()
+        .with_entity(vec![entity.with_entity_name(Some(text(user)))])
+        .with_ops(operations.collect());
+    AlterClientQuotasRequest::default().with_entries(vec![entry])
 }
 
 impl Broker {

@@ -1,20 +1,13 @@
 //! Throttling by client quotas.
 
 use super::*;
-use thalweg_wire::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 
 const RATE: usize = 100_000;
 
 impl Broker {
     /// Sets a quota for the user `admin`, whom ACLs do not restrict.
     fn set_quota(&mut self, admin: SocketId, key: &str, value: f64) {
-        let user = EntityData::default().with_entity_type(text("user"));
-        let entry = EntryData::default()
-            .with_entity(vec![user.with_entity_name(Some(text("admin")))])
-            .with_ops(vec![
-                OpData::default().with_key(text(key)).with_value(value),
-            ]);
-        let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+        let request = quota_of("admin", &[key], Some(value));
         assert_eq!(self.call(admin, &request, 1).entries[0].error_code, 0);
     }
 }

@@ -105,7 +105,7 @@ fn durability_change(sim: &Sim, id: PartitionId, value: &str) -> (&'static str, 
 impl Admin {
     pub fn new(sim: &mut Sim) -> Self {
         Self {
-            client: sim.client(),
+            client: sim.operator(),
             operation: None,
             attempts: 0,
             topics_created: 0,

@@ -56,6 +56,7 @@ impl Run {
         })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));
+        self.security.iter().for_each(|it| it.check(&mut self.sim));
         if let Some(tombstones) = &self.tombstones {
             tombstones.check(&mut self.sim);
             Tombstones::count_compacted(&mut self.sim);
@@ -124,6 +125,7 @@ impl Run {
         if let Some(unclean) = &self.unclean {
             all.insert("unclean partition".to_owned(), unclean.acknowledged);
         }
+        all.extend(self.security.iter().flat_map(|it| it.progress()));
         if let Some(groups) = &self.groups {
             let counts = [
                 ("committer", groups.committer.acked as usize),
@@ -153,6 +155,10 @@ impl Run {
     /// DescribeConfigs matches what producers see. Some nodes may be down.
     pub fn check_status(&mut self) {
         self.advance(SETTLING);
+        // A quota cannot be removed without a controller, and its throttling looks like an outage.
+        if self.security.iter().any(|it| it.changes.has_quota()) {
+            return;
+        }
         let Some(before) = self.writable_by_status() else {
             return;
         };

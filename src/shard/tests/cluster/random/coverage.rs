@@ -35,6 +35,7 @@ const EVENTS: &[&str] = &[
     "cluster: encrypted links",
     "cluster: grown from one node",
     "cluster: joined with fewer shards",
+    "cluster: secured",
     "cluster: small limits",
     "cluster: unequal shards",
     "event: record compacted away",

@@ -7,12 +7,14 @@
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...           also the brokers' logs
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...       also the clients' requests
 //!     THALWEG_SIM_PLANT='stale ISR elected' cargo test ...           seeds that catch a bug
+//!     THALWEG_SIM_SECURED=1 THALWEG_SIM_FIRST=500 ...                only a range's secured seeds
 //!
 //! `scenario` has the parameters that a seed draws. `sim` holds the cluster, and `ledger` what
 //! clients sent and received. The clients are in `producer`, `transactions`, `consumer`, `groups`,
 //! `deleted_offsets`, `tombstones`, `admin` and `unclean`. Faults are injected by `faults`,
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
+//! `secured` adds logins, ACLs and quotas to one run in four.
 
 mod admin;
 mod checks;
@@ -32,6 +34,7 @@ mod producer;
 mod relaxed;
 mod run;
 mod scenario;
+mod secured;
 mod sender;
 mod sim;
 mod tolerated;
@@ -42,11 +45,13 @@ mod unclean;
 
 use super::chance::env_number;
 use run::run;
+use secured::Secured;
 use thalweg_base::plant::plant;
 use thalweg_runtime::sim::Tally;
 
 /// Seeds that have found a bug, and the first ones with relaxed topics. They are added whenever
-/// `THALWEG_SIM_SEEDS` is set without `THALWEG_SIM_FIRST`.
+/// `THALWEG_SIM_SEEDS` is set without `THALWEG_SIM_FIRST`. They run without encryption and logins,
+/// so a seed that needs either belongs in a test of its own.
 const REGRESSION_SEEDS: &[u64] = &[
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 25, 26, 27, 28, 29,
     30, 31, 32, 33, 41, 119, 297, 344, 508, 545, 1003, 1012, 1149, 1151, 1204, 1262, 1398, 2143,
@@ -78,6 +83,9 @@ fn random_clusters_keep_their_promises() {
     let mut seeds: Vec<u64> = (first..first + count).chain(kept.copied()).collect();
     seeds.sort_unstable();
     seeds.dedup();
+    if env_number("THALWEG_SIM_SECURED").is_some() {
+        seeds.retain(|seed| Secured::of(*seed).is_some());
+    }
 
     let (mut tally, mut failed) = (Tally::default(), Vec::new());
     for seed in seeds.iter().copied() {
@@ -96,6 +104,35 @@ fn random_clusters_keep_their_promises() {
     let mut missed = coverage::expected_events(&seeds);
     missed.retain(|event| tally.count(event) == 0);
     assert!(missed.is_empty(), "never occurred: {missed:?}");
+}
+
+/// Returns the secured seeds, in order.
+fn secured_seeds() -> impl Iterator<Item = u64> {
+    (0..).filter(|seed| Secured::of(*seed).is_some())
+}
+
+#[test]
+fn a_few_secured_runs_reach_logins_denials_and_throttling() {
+    let mut tally = Tally::default();
+
+    let is_reached = secured_seeds().take(12).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+        secured::EVENTS.iter().all(|event| tally.count(event) > 0)
+    });
+
+    assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn secured_runs_notice_a_permission_that_outlives_its_acl() {
+    let _planted = plant("a revoked permission stays cached");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(secured::WRONG_DECISION);
+
+    assert!(secured_seeds().take(12).any(is_noticed));
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Relaxed, Scenario};
+use super::secured::{Secured, Security};
 use super::sim::{Sim, is_logged};
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
@@ -61,10 +62,13 @@ pub struct Run {
     pub groups: Option<Groups>,
     pub unclean: Option<UncleanPartition>,
     pub tombstones: Option<Tombstones>,
+    pub security: Option<Security>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
     pub versions: Vec<u64>,
+    /// Whether the clients run at all.
+    may_connect: bool,
     /// Whether clients start new writes.
     pub is_writing: bool,
     pub is_admin_active: bool,
@@ -109,6 +113,7 @@ impl Run {
             scenario.narrow(focus, &mut random);
         }
         scenario.relaxed = Relaxed::of(seed, &scenario);
+        scenario.secured = Secured::of(seed);
         scale_down(Some(scenario.has_small_limits));
         let nodes = scenario.nodes();
         let transactors = scenario.focus.map_or(2, Focus::transactors);
@@ -138,8 +143,10 @@ impl Run {
             groups: None,
             unclean: None,
             tombstones: None,
+            security: None,
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
+            may_connect: true,
             is_writing: true,
             is_admin_active: false,
             sim,
@@ -152,7 +159,7 @@ impl Run {
         self.is_admin_active = true;
         if let Some(focus) = self.sim.scenario.focus {
             self.inject_focused_faults(focus)?;
-            self.is_admin_active = false;
+            self.end_changes();
             self.heal()?;
             self.check_all()?;
             return self.check_isolated_leader();
@@ -170,7 +177,7 @@ impl Run {
         }
         self.cut_power_after_change()?;
         self.inject_faults(Span(duration.0 / 2));
-        self.is_admin_active = false;
+        self.end_changes();
         // A rollback can go unnoticed if the only other eligible replica stays away for seconds.
         let may_stay_away =
             self.sim.scenario.disk_loss != DiskLoss::Replaced || self.sim.suspects.is_empty();
@@ -186,12 +193,19 @@ impl Run {
         self.check_tolerated_fault()
     }
 
+    /// Stops the admin clients after the faults, and removes the quota.
+    fn end_changes(&mut self) {
+        self.is_admin_active = false;
+        (self.security.iter_mut()).for_each(|it| it.changes.remove_quota());
+    }
+
     fn count_scenario(&mut self) {
         let scenario = self.sim.scenario.clone();
         self.sim.event("scenario", format_args!("{scenario:?}"));
         let (shards, encrypting) = (&scenario.shards, self.sim.cluster.encrypting.len());
         for (condition, kind) in [
             (encrypting > 1, "cluster: encrypted links"),
+            (scenario.secured.is_some(), "cluster: secured"),
             (shards.len() == 1, "cluster: 1 node"),
             (shards.len() == 7, "cluster: 7 nodes"),
             (shards.contains(&8), "cluster: 8 shards"),
@@ -229,7 +243,14 @@ impl Run {
         (0..sim.cluster.nodes).for_each(|node| sim.boot(node));
         let is_healthy = |run: &mut Self| run.sim.is_healthy();
         self.is_writing = false;
+        // The clients would be denied until every node has their ACLs.
+        self.may_connect = self.sim.scenario.secured.is_none();
         self.until("the cluster does not form", is_healthy)?;
+        if let Some(security) = Security::create(&mut self.sim) {
+            let are_applied = |run: &mut Self| security.changes.are_applied(&mut run.sim);
+            self.until("a node does not get the ACLs", are_applied)?;
+            (self.security, self.may_connect) = (Some(security), true);
+        }
         for topic in [FIRST_TOPIC, "second"] {
             let request = draw_topic(&mut self.sim, topic).with_timeout_ms(30_000);
             self.sim
@@ -284,7 +305,8 @@ impl Run {
                     restart(&mut run.sim, node);
                 }
             }
-            run.admin.is_idle() && run.sim.is_healthy()
+            let is_idle = run.security.iter().all(|it| it.changes.is_idle());
+            is_idle && run.admin.is_idle() && run.sim.is_healthy()
         })?;
         (operator.iter_mut()).for_each(|it| it.disconnect(&mut self.sim.cluster));
         self.is_admin_active = was_admin_active;
@@ -335,6 +357,13 @@ impl Run {
                 .metadata(node)
                 .map_or(*version, |it| it.version());
         }
+        if self.may_connect {
+            self.step_clients();
+        }
+    }
+
+    fn step_clients(&mut self) {
+        let sim = &mut self.sim;
         for partition in sim.ledger.live() {
             if self.assigned.insert(partition) {
                 let is_first = sim.ledger.partitions[&partition].topic == FIRST_TOPIC;
@@ -356,6 +385,9 @@ impl Run {
             return;
         };
         self.admin.step(sim, self.is_admin_active);
+        if let Some(security) = &mut self.security {
+            security.step(sim, self.is_admin_active, is_writing);
+        }
         (self.unclean.iter_mut()).for_each(|it| it.step(sim, is_writing));
         self.transactors
             .iter_mut()

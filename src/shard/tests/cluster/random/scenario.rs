@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::super::Cluster;
 use super::REGRESSION_SEEDS;
 use super::focus::Focus;
+use super::secured::Secured;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Span};
 use thalweg_runtime::sim::LinkSpeed;
@@ -16,6 +17,8 @@ pub const HUGE_BATCH_BYTES: usize = 17 << 20;
 pub const UNCLEAN_TOPIC: &str = "unclean";
 /// The topic that gets tombstones. It is not in the ledger, whose records all have a value.
 pub const TOMBSTONES_TOPIC: &str = "tombstones";
+/// The topic whose ACLs change in a secured run. It is not in the ledger.
+pub const GUARDED_TOPIC: &str = "guarded";
 
 /// How long a pass of the scrub takes, in runs that wait for one.
 pub const SCRUB_INTERVAL: Span = Span::seconds(5);
@@ -76,14 +79,19 @@ pub struct Scenario {
     pub slowdown: u64,
     pub focus: Option<Focus>,
     pub relaxed: Option<Relaxed>,
+    pub secured: Option<Secured>,
+}
+
+/// Returns true for the seeds that get neither encryption nor logins: the regression seeds, and the
+/// first hundred of each thousand, among which planted bugs are searched.
+pub fn keeps_its_run(seed: u64) -> bool {
+    seed % 1_000 < 100 || REGRESSION_SEEDS.contains(&seed)
 }
 
 /// Draws the nodes that encrypt their links: all in a third of the runs, and most in another third.
-/// The regression seeds keep their runs, and so do the first hundred of each thousand, among which
-/// planted bugs are searched.
 fn encrypting_nodes(seed: u64, nodes: usize) -> BTreeSet<usize> {
     let mut random = Random::with_seed(seed).fork(50);
-    let is_kept = seed % 1_000 < 100 || REGRESSION_SEEDS.contains(&seed);
+    let is_kept = keeps_its_run(seed);
     match random.below(3) {
         0 if !is_kept => (0..nodes).collect(),
         1 if !is_kept => (0..nodes).filter(|_| !random.one_in(3)).collect(),
@@ -137,6 +145,7 @@ impl Scenario {
             slowdown: pick(random, &[1, 2, 4, 8]),
             focus: None,
             relaxed: None,
+            secured: None,
         }
     }
 
@@ -225,6 +234,8 @@ impl Scenario {
                 .push(("listener.layout", "core".to_owned()));
         }
         cluster.encrypting = encrypting_nodes(seed, self.nodes());
+        cluster.authenticates = self.secured.is_some();
+        cluster.logins = self.secured.map(Secured::logins);
         for (from, to) in pairs(self.nodes()) {
             cluster.net.set_link(from, to, self.usual_speed(random));
         }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
-use super::scenario::{Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
+use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
+use super::secured::OPERATOR;
 use crate::clients::listeners::ListenState;
 use crate::tests::name;
 use thalweg_base::random::Random;
@@ -61,6 +62,11 @@ impl Sim {
 
     pub fn client(&mut self) -> ClientChannel {
         ClientChannel::new(Random::with_seed(self.random.next_u64()))
+    }
+
+    /// Creates a client for admin requests.
+    pub fn operator(&mut self) -> ClientChannel {
+        self.client().with_user(OPERATOR)
     }
 
     /// Lets clients write at the rate of the scenario for a while.
@@ -148,7 +154,8 @@ impl Sim {
             }
         }
         let topics = self.metadata.topics();
-        let is_in_ledger = |name: &str| ![UNCLEAN_TOPIC, TOMBSTONES_TOPIC].contains(&name);
+        let extra = [UNCLEAN_TOPIC, TOMBSTONES_TOPIC, GUARDED_TOPIC];
+        let is_in_ledger = |name: &str| !extra.contains(&name);
         for topic in topics.filter(|it| !it.is_internal() && is_in_ledger(&it.name)) {
             let id = |index| PartitionId {
                 topic: topic.id,

@@ -104,7 +104,7 @@ impl Run {
         restart(sim, node);
         self.heal()?;
         let request = ElectLeadersRequest::default().with_topic_partitions(None);
-        let mut operator = self.sim.client();
+        let mut operator = self.sim.operator();
         operator.poll_request(&mut self.sim.cluster, || request, 2);
         // The wrong offset may be served for a few milliseconds only.
         let end = self.sim.now() + Span::millis(500);

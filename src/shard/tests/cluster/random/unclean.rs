@@ -65,7 +65,7 @@ pub fn elect_after_last_disk_is_lost(sim: &mut Sim, operator: &mut Option<Client
     let Some(request) = request else {
         return;
     };
-    let operator = operator.get_or_insert_with(|| sim.client());
+    let operator = operator.get_or_insert_with(|| sim.operator());
     if let RequestState::Received(_) = operator.poll_request(&mut sim.cluster, || request, 2) {
         sim.event("admin: election after the last disk was lost", "");
         operator.disconnect(&mut sim.cluster);
@@ -81,7 +81,7 @@ impl UncleanPartition {
         assert_eq!(sim.cluster.call(0, &request, 7).topics[0].error_code, 0);
         Self {
             writer: sim.client(),
-            operator: sim.client(),
+            operator: sim.operator(),
             sent: (0, None),
             may_elect_until: Ticks(0),
             promised: Vec::new(),
