@@ -1,21 +1,28 @@
 """Random faults of real nodes, under an idempotent and a transactional librdkafka producer.
 
-    storm.py THALWEG FOLDER [--nodes 5] [--seconds 20] [--seed N]
+    storm.py THALWEG FOLDER [--nodes 5] [--seconds 20] [--seed N] [--secured]
 
 Nodes are killed, stopped, paused and emptied, and the topics' configs change. At the end every
 acknowledged record is at its offset, once and in order; exactly the committed transactions are
 read; the replicas are equal; and no node has logged an error while all disks were sound.
+
+With --secured, clients use SASL_SSL and re-authenticate, and the links between nodes are encrypted.
+The workload has only the ACLs that it needs, and these are replaced between the faults. Another
+user keeps trying to write and read, and must always be refused.
 """
 
 import argparse
 import collections
 import itertools
+import json
 import random
 import shutil
 import signal
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import (
@@ -25,16 +32,99 @@ from confluent_kafka.admin import (
     ConfigResource,
     NewTopic,
 )
-from loopback import TIMEOUT_S, Cluster
+from loopback import POLL_S, TIMEOUT_S, Cluster
 
 PARTITIONS = 6
 PLAIN, TRANSACTIONAL = "plain", "transactional"
 #: The pause between two bursts of a producer, which leaves the nodes their share of two cores.
 PACE_S = 0.01
+WORKLOAD, GUEST = "workload", "guest"
+SESSION_MS = 4_000
 
 
-def settings(cluster):
-    return {"bootstrap.servers": cluster.servers, "log_level": 0,
+class StormCluster(Cluster):
+    """A cluster without logins."""
+
+    def login_settings(self, _user):
+        return {}
+
+
+class SecuredStormCluster(Cluster):
+    """A cluster as `thalweg secure init` sets it up, with short SASL sessions."""
+
+    def __init__(self, thalweg, folder, count, options):
+        super().__init__(thalweg, folder, count,
+                         [*options, "--override", f"connections.max.reauth.ms={SESSION_MS}"])
+        self.files = Path(folder).absolute() / "secure"
+        self.admin_options = ["--command-config", self.files / "admin.properties"]
+        hosts = [f"{address}:{peer.split(':')[1]}"
+                 for address, peer in zip(self.addresses.values(), self.peers.split(","))]
+        subprocess.run([thalweg, "secure", "init", "--hosts", ",".join(hosts), "--dir", self.files,
+                        "--audit-log", self.files / "audit"], check=True, stdout=subprocess.DEVNULL)
+        #: The options by which the workload's ACLs name their topics: in use, and next.
+        self.patterns = ["--topic", "--topic-prefix"]
+
+    def node_options(self, node):
+        return ["--config", self.files / f"node-{node}/server.properties",
+                "--data-dir", self.data(node)]
+
+    def command(self, servers, *words):
+        return super().command(servers, *words, *self.admin_options)
+
+    def login_settings(self, user):
+        lines = (self.files / "admin.librdkafka.conf").read_text().splitlines()
+        admin = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
+        if user == "admin":
+            return admin
+        return admin | {"sasl.username": user, "sasl.password": f"{user}-password"}
+
+    def administer(self, line, text=""):
+        subprocess.run([self.thalweg, *line.split(), "--bootstrap-server", self.servers,
+                        *self.admin_options], input=text, text=True, check=True,
+                       stdout=subprocess.DEVNULL, timeout=TIMEOUT_S)
+
+    def add_users(self):
+        for user in (WORKLOAD, GUEST):
+            self.administer(f"user add {user}", f"{user}-password\n")
+        self.change_topic_acls("grant", self.patterns[0])
+        self.administer(f"acl grant --user {WORKLOAD} --operation Write --transactional-id storm")
+        self.administer(f"acl grant --user {WORKLOAD} --operation Describe --group storm")
+        # Without the metadata, librdkafka would send no Produce and no Fetch.
+        self.administer(f"acl grant --user {GUEST} --operation Describe --topic {PLAIN} "
+                        "--group storm")
+        # A node that does not know a user yet would refuse the login for good.
+        for address in self.addresses.values():
+            deadline = time.monotonic() + TIMEOUT_S
+            line = [self.thalweg, "acl", "list", "--group", "storm", "--bootstrap-server", address]
+            while GUEST not in subprocess.check_output([*line, *self.admin_options], text=True):
+                assert time.monotonic() < deadline, f"{address} does not get the ACLs"
+                time.sleep(POLL_S)
+
+    def change_topic_acls(self, verb, pattern):
+        self.administer(f"acl {verb} --user {WORKLOAD} --operation Read --operation Write "
+                        f"{pattern} {PLAIN} {pattern} {TRANSACTIONAL}")
+
+    def replace_acls(self):
+        """Replaces literal ACLs by prefixed ones, or back. One of them exists at all times."""
+        self.await_healthy()
+        self.change_topic_acls("grant", self.patterns[1])
+        self.change_topic_acls("revoke", self.patterns[0])
+        self.patterns.reverse()
+
+    def check_audit_logs(self):
+        """Checks that only the guest was denied, and that no login has failed."""
+        lines = [line for path in self.files.glob("audit*")
+                 for line in path.read_text().splitlines() if line.endswith("}")]
+        events = [json.loads(line) for line in lines]
+        denied = {(it["principal"], it["operation"]) for it in events if it["event"] == "denied"}
+        assert denied == {(f"User:{GUEST}", "Read"), (f"User:{GUEST}", "Write")}, denied
+        # A kill or a timeout can interrupt a TLS handshake.
+        failed = [it for it in events if it["event"] == "login_failed" and it["via"] != "TLS"]
+        assert not failed, failed[:3]
+
+
+def settings(cluster, user=WORKLOAD):
+    return {**cluster.login_settings(user), "bootstrap.servers": cluster.servers, "log_level": 0,
             "retry.backoff.ms": 20, "reconnect.backoff.max.ms": 300}
 
 
@@ -92,6 +182,32 @@ def write_transactions(cluster, stop):
             committed.append(number)
 
 
+def try_without_acls(cluster, stop):
+    """Writes and reads as the guest. Returns how often each was refused."""
+    def count(kind, error):
+        assert error, f"an unauthorized {kind} has succeeded"
+        refused[kind] += error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
+
+    refused = collections.Counter()
+    consumer = Consumer({**settings(cluster, GUEST), "group.id": "storm",
+                         "enable.auto.commit": False})
+    for partition in itertools.cycle(range(PARTITIONS)):
+        if stop.is_set():
+            break
+        # After a refusal, a librdkafka producer rejects further records by itself.
+        producer = Producer({**settings(cluster, GUEST), "message.timeout.ms": 1_000})
+        producer.produce(PLAIN, b"-1", partition=partition,
+                         on_delivery=lambda error, _: count("write", error))
+        producer.flush(TIMEOUT_S)
+        # librdkafka reports a refused Fetch once for each assignment.
+        consumer.assign([TopicPartition(PLAIN, partition, 0)])
+        if (message := consumer.poll(0.5)) is not None:
+            count("read", message.error())
+        stop.wait(POLL_S)
+    consumer.close()
+    return refused
+
+
 def read(cluster, topic):
     """The committed values by partition and offset."""
     consumer = Consumer({**settings(cluster), "group.id": "storm", "enable.partition.eof": True,
@@ -112,10 +228,11 @@ def read(cluster, topic):
 
 
 def change_config(cluster, dice):
-    admin = AdminClient(settings(cluster))
+    admin = AdminClient(settings(cluster, "admin"))
     key, values = dice.choice([("min.insync.replicas", "12"), ("flush.messages", ["1", "1000"])])
     entry = ConfigEntry(key, dice.choice(values), incremental_operation=AlterConfigOpType.SET)
-    topic = ConfigResource("topic", dice.choice([PLAIN, TRANSACTIONAL]), incremental_configs=[entry])
+    name = dice.choice([PLAIN, TRANSACTIONAL])
+    topic = ConfigResource("topic", name, incremental_configs=[entry])
     cluster.await_healthy()
     admin.incremental_alter_configs([topic])[topic].result(TIMEOUT_S)
 
@@ -125,6 +242,8 @@ def inject(cluster, fault, dice):
     print(f"{fault}: node {node} for {duration:.1f} s", flush=True)
     if fault == "config":
         change_config(cluster, dice)
+    elif fault == "acls":
+        cluster.replace_acls()
     elif fault == "pause":
         cluster.processes[node].send_signal(signal.SIGSTOP)
         time.sleep(duration + 1)
@@ -172,24 +291,33 @@ def check_transactions(cluster, committed):
         assert time.monotonic() < deadline, "a committed transaction cannot be read"
 
 
-def main():
+def parse_arguments():
     parser = argparse.ArgumentParser()
     parser.add_argument("thalweg")
     parser.add_argument("folder")
     parser.add_argument("--nodes", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=20)
     parser.add_argument("--seed", type=int, default=int(time.time()))
-    given = parser.parse_args()
+    parser.add_argument("--secured", action="store_true")
+    return parser.parse_args()
+
+
+def main():
+    given = parse_arguments()
     print(f"seed {given.seed}")
     dice, stop = random.Random(given.seed), threading.Event()
-    faults = ["kill", "stop", "pause", "kill all", "config"]
-    cluster = Cluster(given.thalweg, given.folder, given.nodes, ["--shards", "2"])
+    faults = ["kill", "stop", "pause", "kill all", "config"] + ["acls"] * given.secured
+    kind = SecuredStormCluster if given.secured else StormCluster
+    cluster = kind(given.thalweg, given.folder, given.nodes, ["--shards", "2"])
     with cluster, ThreadPoolExecutor() as pool:
         cluster.await_healthy()
-        admin = AdminClient(settings(cluster))
+        admin = AdminClient(settings(cluster, "admin"))
         topics = [NewTopic(name, PARTITIONS, 3) for name in (PLAIN, TRANSACTIONAL)]
         for created in admin.create_topics(topics).values():
             created.result(TIMEOUT_S)
+        if given.secured:
+            cluster.add_users()
+            guest = pool.submit(try_without_acls, cluster, stop)
         writers = [pool.submit(it, cluster, stop) for it in (write_plain, write_transactions)]
         try:
             end = time.monotonic() + given.seconds
@@ -208,6 +336,11 @@ def main():
         cluster.await_healthy()
         cluster.verify()
         assert not errors, "\n".join(errors)
+        if given.secured:
+            refused = guest.result()
+            print(f"{refused['write']} writes and {refused['read']} reads were refused")
+            assert refused["write"] > 0 and refused["read"] > 0, "the guest was not refused"
+            cluster.check_audit_logs()
     print(f"{len(acknowledged)} records and {len(committed)} transactions, each read once")
 
 

@@ -3,6 +3,7 @@
 
 step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
 step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
+step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released idle  slow root   'the broker of the last release is built'
 step upgrade        last  slow root,python,java,go 'a rolling upgrade and downgrade lose nothing'
 
@@ -28,10 +29,15 @@ try_relayed_nodes() { # the broker
     return 1
 }
 
-step_storm() {
+step_storm() { try_storm "$STORM_SECONDS"; }
+
+# By default this is one round of all faults.
+step_secure_storm() { try_storm "$SECURE_STORM_SECONDS" --secured --nodes 3; }
+
+try_storm() { # the seconds after which no round of faults starts, and options of the storm
     mkdir "$SCRATCH/storm" || return 1
-    timeout -k 9 $((STORM_SECONDS + 400)) "$CACHE/venv/bin/python" -B tests/nodes/storm.py \
-        "$TARGET/tests/thalweg" "$SCRATCH/storm" --seconds "$STORM_SECONDS" --seed "$SEED" && return
+    timeout -k 9 $(($1 + 400)) "$CACHE/venv/bin/python" -B tests/nodes/storm.py \
+        "$TARGET/tests/thalweg" "$SCRATCH/storm" --seconds "$1" --seed "$SEED" "${@:2}" && return
     log_ends "$SCRATCH"/storm/*.log
     return 1
 }

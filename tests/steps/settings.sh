@@ -13,6 +13,7 @@ size() { # by default, with --long
 : "${SIM_SEEDS:=$(size 20 2000)}"
 : "${CLUSTER_SEEDS:=$(size 70 5000)}"
 : "${STORM_SECONDS:=$(size 20 300)}"
+: "${SECURE_STORM_SECONDS:=$(size 1 300)}"
 : "${CRASH_STATES:=$(size 1000 50000)}"
 : "${KILLS:=$(size 12 100)}"
 : "${PLAIN_KILLS:=$(size 6 100)}"
