@@ -297,6 +297,13 @@ impl Drop for Guard {
     }
 }
 
+/// Sets the calling thread's time slice, and pins it to `cpu` if there is one.
+fn prepare_thread(cpu: Option<usize>) -> Result<(), RunError> {
+    system::shorten_time_slice();
+    let pin = |cpu| system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno });
+    cpu.map_or(Ok(()), pin)
+}
+
 fn run_core<M, E, F>(
     plan: CorePlan<M::Message>,
     factory: &F,
@@ -308,7 +315,7 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let core = match boot_core(plan, factory) {
+    let core = match prepare_thread(plan.cpu).and_then(|()| boot_core(plan, factory)) {
         Ok(core) => core,
         Err(error) => {
             // If another core failed first, no thread reads this.
@@ -325,17 +332,13 @@ where
     }
 }
 
-/// Pins the thread, starts the core's shards and builds its event loop state.
+/// Starts the core's shards and builds its event loop state.
 fn boot_core<M, E, F>(plan: CorePlan<M::Message>, factory: &F) -> Result<Core<M>, RunError>
 where
     M: Machine,
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    system::shorten_time_slice();
-    if let Some(cpu) = plan.cpu {
-        system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno })?;
-    }
     let pool = BlockPool::with_keeper(plan.prefaulter.clone());
     let all: Vec<ShardId> = plan.mesh.locations.iter().map(|(id, _)| *id).collect();
     let net = net_for(&plan, pool.clone());
