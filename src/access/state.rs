@@ -13,12 +13,13 @@ use thalweg_base::Quoted;
 /// The most ACLs that one request adds or removes, as in Kafka.
 pub const ACLS_PER_CHANGE_MAX: usize = 10_000;
 /// The most names and ACLs that the filters of one command may visit. The controller is blocked
-/// meanwhile, and would otherwise be fenced.
-const ACL_VISITS_MAX: usize = 1_000_000;
+/// meanwhile. A single filter visits each name and each ACL at most once, and so always passes.
+const ACL_VISITS_MAX: usize = 4 * ENTRIES_MAX;
 /// The largest change in the metadata log.
 const CHANGE_BYTES_MAX: usize = 4 << 20;
-/// The most ACLs, users, and entities with quotas, each. Every shard keeps all in memory.
-const ENTRIES_MAX: usize = 1_000_000;
+/// The most ACLs, users, and entities with quotas, each. A listing or a snapshot encodes all in one
+/// turn, which must stay well below the time after which a silent node is fenced.
+const ENTRIES_MAX: usize = 250_000;
 /// ACLs, credentials or quotas per part of a snapshot.
 const ENTRIES_PER_PART: usize = 256;
 
@@ -76,7 +77,7 @@ pub struct AccessState {
 impl AccessState {
     /// Returns the change that `command` makes, without applying it.
     pub fn decide(&self, command: &AccessCommand) -> Result<AccessChange, AccessRefusal> {
-        let full = AccessRefusal::TooLarge("a cluster has at most a million entries of this kind");
+        let full = AccessRefusal::TooLarge("a cluster has at most 250,000 entries of this kind");
         match command {
             AccessCommand::CreateAcls(acls) if self.acls.len() + acls.len() > ENTRIES_MAX => {
                 Err(full)
@@ -86,9 +87,7 @@ impl AccessState {
                 one_change(new).map(AccessChange::AclsAdded)
             }
             AccessCommand::DeleteAcls(filters) => {
-                // Any one filter is allowed: it visits each name and each ACL at most once.
-                let visits_max = ACL_VISITS_MAX.max(2 * self.acls.len());
-                if self.acls.visits_more_than(filters, visits_max) {
+                if self.acls.visits_more_than(filters, ACL_VISITS_MAX) {
                     let why = "the request has too many filters without both a name and a \
                                principal; split it";
                     return Err(AccessRefusal::TooLarge(why));
