@@ -83,11 +83,6 @@ impl Meter {
         }
     }
 
-    /// Returns the largest amount that does not by itself throttle a client.
-    pub fn burst(limit: Limit) -> usize {
-        (limit.per_second * FULL_WINDOWS.0 as f64 / 1e9) as usize
-    }
-
     /// Returns the usage since the last call, for the other shards.
     pub fn take_unreported(&mut self) -> Vec<(BucketId, u64)> {
         std::mem::take(&mut self.unreported).into_iter().collect()

@@ -70,6 +70,10 @@ impl Clients {
         let Some(connection) = connection.filter(|it| !it.receiving) else {
             return;
         };
+        // A throttle can last minutes, during which other clients may need the memory.
+        if connection.access.throttled_until.is_some() {
+            connection.inbound.shrink(&self.pool);
+        }
         let held = connection.inbound.release_consumed();
         let before = std::mem::replace(&mut connection.reserved_bytes, held);
         self.connections.request_memory.release(before);

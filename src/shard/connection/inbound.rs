@@ -134,6 +134,19 @@ impl Inbound {
         self.held()
     }
 
+    /// Moves the unread bytes to a smaller block, if that frees most of the memory.
+    pub fn shrink(&mut self, pool: &BlockPool) {
+        let Some(block) = &self.block else {
+            return;
+        };
+        let unread = &block.filled_bytes()[self.start..];
+        if !unread.is_empty() && unread.len() * 4 <= block.capacity() {
+            let mut smaller = pool.take(ByteCount(unread.len() as u64));
+            smaller.append(unread);
+            (self.block, self.start) = (Some(smaller), 0);
+        }
+    }
+
     /// Takes the next frame, if it has arrived whole.
     pub fn next_frame(&mut self) -> NextFrame {
         let Some(block) = &self.block else {

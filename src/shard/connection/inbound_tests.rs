@@ -48,6 +48,22 @@ fn frames_come_out_whole_however_the_bytes_arrive() {
 }
 
 #[test]
+fn shrinking_frees_the_block_of_a_large_frame_and_keeps_the_next_frame() {
+    let bodies = [vec![1; 900_000], vec![2; 900_000], vec![3; 900_000]];
+    let stream = framed(&bodies);
+    let (head, rest) = stream.split_at(2 * 900_004 + 1_000);
+    let mut inbound = Inbound::new(FRAME_BYTES_MAX);
+    let mut frames = feed(&mut inbound, head, usize::MAX);
+    let before = inbound.held();
+
+    inbound.shrink(&BlockPool::default());
+
+    assert!(before > 900_000 && inbound.held() < 10_000, "{before}");
+    frames.extend(feed(&mut inbound, rest, usize::MAX));
+    assert!(frames.iter().eq(bodies.iter()));
+}
+
+#[test]
 fn equal_sized_frames_are_rarely_copied() {
     let frame = framed(&[vec![7; 65_700]]);
     let stream = frame.repeat(200);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::machine::Shard;
 use crate::message::{AccessMessage, Message, RequestContext};
 use crate::timers::Timer;
-use thalweg_access::quota::{Meter, QuotaKind, QuotaUsage};
+use thalweg_access::quota::{QuotaKind, QuotaUsage};
 use thalweg_base::{ShardId, Span};
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -90,12 +90,11 @@ impl Shard {
         }
         let kind = QuotaKind::ConsumerByteRate;
         let limit = self.clients.connections.get(id)?.access.limit(kind)?;
-        let is_over = self.is_over_quota(id, kind);
-        Some(if is_over {
-            0
-        } else {
-            Meter::burst(limit).max(1)
-        })
+        if self.is_over_quota(id, kind) {
+            return Some(0);
+        }
+        // One second's worth, so that consumers that share a quota take turns often.
+        Some((limit.per_second as usize).max(1))
     }
 
     fn is_over_quota(&self, id: ConnectionId, kind: QuotaKind) -> bool {

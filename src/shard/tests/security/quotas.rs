@@ -70,6 +70,40 @@ fn a_consumer_does_not_escape_its_quota_by_reconnecting() {
 }
 
 #[test]
+fn one_fetch_takes_at_most_a_second_of_a_shared_quota() {
+    let (mut broker, admin) = secured(1);
+    for _ in 0..100 {
+        broker.produce(admin, "a", 0, &[0; 5_000]);
+    }
+    broker.set_quota(admin, "consumer_byte_rate", RATE as f64);
+
+    for _ in 0..8 {
+        let socket = broker.session("admin");
+        let response = broker.call(socket, &fetch_of(&[("a", 0, 0)], 500, 1), 11);
+
+        let records = values_in(response.responses[0].partitions[0].records.as_ref());
+        assert!((RATE / 2..=RATE).contains(&(records.len() * 5_000)));
+    }
+}
+
+#[test]
+fn a_throttled_producer_holds_only_the_memory_of_its_unread_bytes() {
+    let (mut broker, admin) = secured(1);
+    broker.set_quota(admin, "producer_byte_rate", 1_000.0);
+    let request = produce_of("a", 0, 1, batch_of(&vec![0; 900_000]));
+    let frame = client::encode(&request, 9, 1, "throttled").unwrap();
+
+    let both = [&frame[..], &frame[..1_000]].concat();
+    broker.world.send(admin, both.into());
+    let (_, response) = broker.reply::<ProduceRequest>(admin, 9);
+
+    assert!(response.throttle_time_ms > 60_000);
+    let shard = broker.world.machine(ShardId::ZERO).unwrap();
+    let reserved = shard.clients.connections.request_memory.reserved();
+    assert!((1_000..20_000).contains(&reserved), "{reserved}");
+}
+
+#[test]
 fn a_throttled_client_is_not_idle_and_delays_no_other_user() {
     let (mut broker, admin) = with_topics(Broker::start_with(1, |config| {
         config.security = Arc::new(security(|_| {}));
