@@ -9,6 +9,7 @@ use crate::brokers::Thalweg;
 use crate::presets::PRESETS;
 use crate::report::grouped;
 use crate::runs::run_preset;
+use crate::security::CommandConfig;
 use crate::settings::parse_address;
 
 #[derive(Args)]
@@ -16,6 +17,8 @@ pub struct SmokeArguments {
     /// A running broker; by default Thalweg is started
     #[arg(long, value_parser = parse_address, conflicts_with_all = ["data_dir", "thalweg_bin"])]
     broker: Option<SocketAddr>,
+    #[command(flatten)]
+    security: CommandConfig,
     /// Thalweg's data directory
     #[arg(long, required_unless_present = "broker")]
     data_dir: Option<PathBuf>,
@@ -26,6 +29,9 @@ pub struct SmokeArguments {
 
 impl SmokeArguments {
     pub fn run(self) -> Result<(), String> {
+        if self.broker.is_some() {
+            self.security.read()?.install();
+        }
         // Held until the end: dropping it stops the broker.
         let started = match self.data_dir {
             Some(data_dir) => {

@@ -321,6 +321,16 @@ def peer_links_carry_no_plaintext(cluster, _clients):
     return f"{size} bytes"
 
 
+def loadgen_logs_in_and_verifies_its_records(cluster, _clients):
+    loadgen = Path(cluster.thalweg).with_name("loadgen")
+    login = ["--broker", cluster.servers, "--command-config", cluster.command_config]
+    for words in (["run", "--preset", "groups"],
+                  ["limits", "--dir", cluster.folder, "--seconds-each", "0.01"]):
+        told = subprocess.run([loadgen, *words, "--smoke", *login], capture_output=True, text=True,
+                              timeout=120, check=False)
+        assert told.returncode == 0, f"loadgen {words[0]}: {told.stdout}{told.stderr}"
+
+
 def logs_have_the_events_and_no_secret(cluster, _clients):
     def missing():
         lines = cluster.text("audit").splitlines(keepends=True)
@@ -364,6 +374,7 @@ def check_cluster(cluster, clients):
         a_removed_user_is_disconnected])
     if is_single:
         run(sessions_are_renewed_on_the_same_connection)
+        run(loadgen_logs_in_and_verifies_its_records)
     else:
         run(rotation_and_a_killed_node_lose_nothing)
         run(peer_links_carry_no_plaintext)

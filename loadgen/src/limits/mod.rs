@@ -27,6 +27,7 @@ use crate::output::{check_writable, create_directory};
 use crate::presets::Preset;
 use crate::process::Machine;
 use crate::runs::run_preset;
+use crate::security::CommandConfig;
 use crate::settings::parse_address;
 
 /// The presets to compare with the limits: one writes, one reads from memory.
@@ -47,6 +48,8 @@ pub struct LimitsArguments {
     /// the limits; its data should be on the same device
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     broker: Option<SocketAddr>,
+    #[command(flatten)]
+    security: CommandConfig,
     /// The presets' small sizes, to try the command itself
     #[arg(long, requires = "broker")]
     smoke: bool,
@@ -64,6 +67,7 @@ pub struct Limits {
 
 impl LimitsArguments {
     pub fn run(self) -> Result<(), String> {
+        self.security.read()?.install();
         create_directory(&self.dir)?;
         check_writable("--json", self.json.as_deref())?;
         let limits = Limits::measure(&self.dir, self.seconds_each)?;
