@@ -162,15 +162,14 @@ def retried(call):
                 raise
 
 
-def write_transactions(cluster, stop):
-    """Writes its number to every partition in each transaction. Returns the committed numbers."""
+def write_transactions(cluster, stop, committed):
+    """Writes its number to every partition in each transaction. Appends the committed numbers."""
     producer = Producer({**settings(cluster), "transactional.id": "storm", "linger.ms": 1,
                          "transaction.timeout.ms": 300_000})
     retried(producer.init_transactions)
-    committed = []
     for number in itertools.count():
         if stop.wait(PACE_S):
-            return committed
+            return
         producer.begin_transaction()
         for partition in range(PARTITIONS):
             producer.produce(TRANSACTIONAL, b"%d" % number, partition=partition)
@@ -180,6 +179,14 @@ def write_transactions(cluster, stop):
         else:
             retried(producer.commit_transaction)
             committed.append(number)
+
+
+def await_commits(writer, committed):
+    """Waits for further commits. A short storm may leave the producer little time for any."""
+    deadline, count = time.monotonic() + TIMEOUT_S, len(committed) + 10
+    while len(committed) <= count and not writer.done():
+        assert time.monotonic() < deadline, "transactions do not resume after the faults"
+        time.sleep(POLL_S)
 
 
 def try_without_acls(cluster, stop):
@@ -318,7 +325,9 @@ def main():
         if given.secured:
             cluster.add_users()
             guest = pool.submit(try_without_acls, cluster, stop)
-        writers = [pool.submit(it, cluster, stop) for it in (write_plain, write_transactions)]
+        committed = []
+        producer = pool.submit(write_plain, cluster, stop)
+        transactor = pool.submit(write_transactions, cluster, stop, committed)
         try:
             end = time.monotonic() + given.seconds
             while time.monotonic() < end:
@@ -327,9 +336,11 @@ def main():
             errors = [line for node in cluster.nodes for line in cluster.log(node)
                       if " ERROR " in line]
             inject(cluster, "empty", dice)
+            await_commits(transactor, committed)
         finally:
             stop.set()
-        acknowledged, committed = (writer.result() for writer in writers)
+        acknowledged = producer.result()
+        transactor.result()
         assert len(acknowledged) > 1_000 and len(committed) > 10, "too little was written"
         check_plain(cluster, acknowledged)
         check_transactions(cluster, committed)
