@@ -127,6 +127,15 @@ fn a_few_secured_runs_reach_logins_denials_and_throttling() {
 }
 
 #[test]
+fn a_transaction_whose_first_batch_was_deleted_aborts_under_a_new_leader() {
+    let outcome = run(51_000_565);
+
+    let is_refused = |event: &String| event.ends_with("transaction: failed: Produce: 45");
+    assert!(outcome.events.iter().any(is_refused));
+    assert!(outcome.violations.is_empty(), "{:?}", outcome.violations);
+}
+
+#[test]
 fn secured_runs_notice_a_permission_that_outlives_its_acl() {
     let _planted = plant("a revoked permission stays cached");
 

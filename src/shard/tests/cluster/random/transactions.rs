@@ -116,7 +116,8 @@ impl Transactor {
         let has_failed = TIMED_OUT.contains(&code) || code == OUT_OF_ORDER_SEQUENCE_NUMBER;
         // In protocol 2 an abort succeeds after a timeout too, and gives the next epoch.
         let abort = State::End { commits: false };
-        let may_fail = may_be_late && !(self.is_protocol_2 && self.state == abort);
+        let may_fail = may_be_late && !(self.is_protocol_2 && self.state == abort)
+            || code == OUT_OF_ORDER_SEQUENCE_NUMBER && self.may_be_unknown_to_leader(sim);
         // 55: another partition of the request had an error.
         if !(has_failed && may_fail || code == CONCURRENT_TRANSACTIONS || code == 55) {
             sim.expect_retriable(api, code, &self.transactional_id);
@@ -130,6 +131,18 @@ impl Transactor {
             };
         }
         has_failed
+    }
+
+    /// Returns true if records of the open transaction may be deleted. A new leader then does not
+    /// know the producer, and in protocol 2 accepts only sequence 0, as Kafka does.
+    fn may_be_unknown_to_leader(&self, sim: &Sim) -> bool {
+        let records = sim.ledger.records.iter();
+        let mut open = records.filter(|it| it.transaction == Some(self.transaction));
+        self.is_protocol_2
+            && open.any(|record| {
+                let deleted = sim.ledger.partitions[&record.partition].deletion_requested;
+                record.acknowledged.is_some_and(|offset| offset < deleted)
+            })
     }
 
     fn init(&mut self, sim: &mut Sim) {
