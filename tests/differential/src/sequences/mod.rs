@@ -36,7 +36,7 @@ use thalweg::base::random::Random;
 use client::{Client, Fallible};
 use heartbeats::Protocol;
 use listed::LISTED;
-use outcome::{Mismatch, Outcome, mismatches};
+use outcome::{Mismatch, Outcome, is_kafka_silent, mismatches};
 
 /// The seeds of a default run, along with `REGRESSION_SEEDS` and those of the listed differences.
 const DEFAULT_SEEDS: Range<u64> = 0..28;
@@ -159,6 +159,10 @@ impl Sequences {
                 }
                 return found.iter().map(listed).collect();
             };
+            if attempt == KAFKA_ATTEMPTS && is_kafka_silent(first, &ours) {
+                println!("SILENT   seed {seed}, {kind}: not compared from {first:?} on");
+                return Some(found.iter().filter_map(listed).collect());
+            }
             if attempt == KAFKA_ATTEMPTS {
                 let trace = trace(&steps[..=first.step], &kafka, &found);
                 let alone = format!("--first-seed {seed} --seeds 1");

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 
+use crate::connection::NoResponse;
+
 /// The observations of one step, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome(BTreeMap<String, Observation>);
@@ -84,6 +86,14 @@ pub fn mismatches(kafka: &[Outcome], ours: &[Outcome]) -> Vec<Mismatch> {
     found
 }
 
+/// Returns true if the first mismatch is only that Kafka did not respond in time, while Thalweg
+/// completed the sequence. Kafka sometimes does that to DeleteGroups for a share group of which a
+/// topic was just deleted.
+pub fn is_kafka_silent(first: &Mismatch, ours: &[Outcome]) -> bool {
+    let silent = format!("{:?}", NoResponse::Silent);
+    first.name == STOPPED && first.kafka.ends_with(&silent) && !ours.iter().any(Outcome::is_stopped)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,6 +124,24 @@ mod tests {
 
         check(zero, |_| {}, &[]);
         check(zero, |it| it.observe_optional("a", 1), &["a 0 1"]);
+    }
+
+    #[test]
+    fn only_the_silence_of_kafka_alone_is_excused() {
+        let stopped = |why: &str| {
+            let mut outcome = Outcome::default();
+            outcome.stop(format!("API 42: {why}"));
+            [outcome]
+        };
+        let is_excused = |kafka: &[Outcome], ours: &[Outcome]| {
+            is_kafka_silent(&mismatches(kafka, ours)[0], ours)
+        };
+        let complete = [Outcome::default()];
+
+        assert!(is_excused(&stopped("Silent"), &complete));
+        assert!(!is_excused(&stopped("Closed"), &complete));
+        assert!(!is_excused(&complete, &stopped("Silent")));
+        assert!(!is_excused(&stopped("Silent"), &stopped("Silent")));
     }
 
     #[test]
