@@ -77,6 +77,22 @@ fn run_rejects_a_preset_that_needs_versus() {
 }
 
 #[test]
+fn each_command_with_a_broker_reads_its_client_properties() {
+    // This listener never responds, so a run that had started would hang.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let broker = silent.local_addr().unwrap().to_string();
+    for command in ["run", "smoke", "limits"] {
+        let scratch = Scratch::new("properties");
+        let file = scratch.0.join("missing.properties").display().to_string();
+
+        let arguments = [command, "--broker", &broker, "--command-config", &file];
+        let stderr = run_failing(&scratch, &[], &arguments);
+
+        assert!(stderr.contains(&file), "{stderr}");
+    }
+}
+
+#[test]
 fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
     // This listener never responds, so a run that had started would hang.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

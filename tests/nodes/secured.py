@@ -322,13 +322,11 @@ def peer_links_carry_no_plaintext(cluster, _clients):
 
 
 def loadgen_logs_in_and_verifies_its_records(cluster, _clients):
-    loadgen = Path(cluster.thalweg).with_name("loadgen")
-    login = ["--broker", cluster.servers, "--command-config", cluster.command_config]
-    for words in (["run", "--preset", "groups"],
-                  ["limits", "--dir", cluster.folder, "--seconds-each", "0.01"]):
-        told = subprocess.run([loadgen, *words, "--smoke", *login], capture_output=True, text=True,
-                              timeout=120, check=False)
-        assert told.returncode == 0, f"loadgen {words[0]}: {told.stdout}{told.stderr}"
+    line = [Path(cluster.thalweg).with_name("loadgen"), "produce", "--records", "20000",
+            "--warm-up", "0", "--broker", cluster.servers,
+            "--command-config", cluster.command_config]
+    told = subprocess.run(line, capture_output=True, text=True, timeout=120, check=False)
+    assert told.returncode == 0 and "read back" in told.stdout, f"{told.stdout}{told.stderr}"
 
 
 def logs_have_the_events_and_no_secret(cluster, _clients):
