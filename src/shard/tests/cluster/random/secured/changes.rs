@@ -11,6 +11,7 @@ use super::grants;
 use crate::tests::security::{create_acl, delete_acl, quota_of};
 use thalweg_access::acl::{Acl, PatternType, ResourceType};
 use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
 use thalweg_wire::messages::{AlterClientQuotasRequest, CreateAclsRequest};
 
 pub const CHANGED: &str = "security: ACL changed";
@@ -33,6 +34,8 @@ pub struct Changes {
     /// change, so they get none.
     frozen: BTreeSet<Acl>,
     has_quota: bool,
+    /// The deadline by which a running node must show the first change, if that is acknowledged.
+    confirm_by: Option<Ticks>,
     /// For each node, the ACLs by which it may decide.
     pub states: Vec<AclStates>,
     /// The acknowledged changes that a node may not have yet: the node, a metadata version that
@@ -63,6 +66,7 @@ impl Changes {
             replaceable: acls,
             frozen: BTreeSet::new(),
             has_quota: bytes_per_second.is_some(),
+            confirm_by: None,
             states: vec![AclStates::default(); sim.cluster.nodes],
             unapplied: Vec::new(),
             version: sim.metadata.version(),
@@ -101,6 +105,9 @@ impl Changes {
         let Some(change) = self.queue.front().cloned() else {
             return;
         };
+        if self.confirm_by.is_some() {
+            return self.confirm(sim, change);
+        }
         if let Change::Acl(acl, _) = &change {
             self.unapplied.retain(|it| it.2 != *acl);
             self.states.iter_mut().for_each(|it| it.unsettle(acl));
@@ -110,7 +117,10 @@ impl Changes {
         };
         self.client.disconnect(&mut sim.cluster);
         if code == 0 {
-            return self.on_acknowledged(sim, change);
+            // The only node that had applied the change may have exited right after its response.
+            let is_one_down = (0..sim.cluster.nodes).any(|it| sim.cluster.metadata(it).is_none());
+            self.confirm_by = Some(sim.now() + Span::seconds(if is_one_down { 30 } else { 0 }));
+            return self.confirm(sim, change);
         }
         // NOT_CONTROLLER is retriable for an admin client.
         if ![-1, 41].contains(&code) {
@@ -157,6 +167,18 @@ impl Changes {
             RequestState::Pending => None,
             RequestState::Failed => Some(-1),
             RequestState::Received(code) => Some(code),
+        }
+    }
+
+    /// Completes an acknowledged change once the metadata has it, or `confirm_by` has passed.
+    fn confirm(&mut self, sim: &mut Sim, change: Change) {
+        let is_visible = match &change {
+            Change::Acl(acl, exists) => sim.metadata.access().acls.contains(acl) == *exists,
+            Change::RemoveQuota => true,
+        };
+        let is_due = |deadline: &mut Ticks| is_visible || sim.now() >= *deadline;
+        if self.confirm_by.take_if(is_due).is_some() {
+            self.on_acknowledged(sim, change);
         }
     }
 
