@@ -1,6 +1,7 @@
 //! Tests loadgen's error messages for missing tools and invalid arguments.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -37,6 +38,13 @@ fn run_failing(scratch: &Scratch, tools: &[&str], arguments: &[&str]) -> String 
         .unwrap();
     assert!(!output.status.success(), "{output:?}");
     String::from_utf8(output.stderr).unwrap()
+}
+
+/// Returns a listener and its address. It never responds, so a run that had started would hang.
+fn silent_broker() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    (listener, address)
 }
 
 #[test]
@@ -78,9 +86,7 @@ fn run_rejects_a_preset_that_needs_versus() {
 
 #[test]
 fn each_command_with_a_broker_reads_its_client_properties() {
-    // This listener never responds, so a run that had started would hang.
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let broker = silent.local_addr().unwrap().to_string();
+    let (_listener, broker) = silent_broker();
     for command in ["run", "smoke", "limits"] {
         let scratch = Scratch::new("properties");
         let file = scratch.0.join("missing.properties").display().to_string();
@@ -94,9 +100,7 @@ fn each_command_with_a_broker_reads_its_client_properties() {
 
 #[test]
 fn an_output_file_that_cannot_be_written_is_refused_before_the_run() {
-    // This listener never responds, so a run that had started would hang.
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let broker = silent.local_addr().unwrap().to_string();
+    let (_listener, broker) = silent_broker();
     for flag in ["--json", "--hgrm", "--plot"] {
         let scratch = Scratch::new("output");
         let file = scratch.0.join("missing/run").display().to_string();

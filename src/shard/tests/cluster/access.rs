@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::Request;
 
+use super::random::pick;
 use super::{ClientSocket, Cluster, NODES, Reply};
 use crate::tests::security::{
     PASSWORD, TOPIC_DENIED, allow, authenticate, create_acl, delete_acl, handshake,
@@ -95,10 +96,6 @@ pub fn draw_acl_change(random: &mut Random, topics: &[&str]) -> (Acl, bool) {
         !random.one_in(3)
     };
     (acl, exists)
-}
-
-fn pick<T: Copy>(random: &mut Random, all: &[T]) -> T {
-    all[random.below(all.len() as u64) as usize]
 }
 
 struct History {

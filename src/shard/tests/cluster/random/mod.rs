@@ -45,6 +45,7 @@ mod unclean;
 
 use super::chance::env_number;
 use run::run;
+pub(super) use scenario::pick;
 use secured::Secured;
 use thalweg_base::plant::plant;
 use thalweg_runtime::sim::Tally;
