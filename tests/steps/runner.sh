@@ -3,6 +3,8 @@
 # in a process and a scratch directory of its own. Its lane says when:
 #
 #   first    one at a time, before all others
+#   second   two at a time, so that downloads do not delay the build
+#   third    one at a time: these use what the first two lanes have built
 #   idle     one at a time at the lowest priority, beside the next two lanes: these only compute
 #   alone    one at a time: a busy machine could fail these
 #   shared   JOBS at a time: these mostly wait for brokers and clients
@@ -60,6 +62,10 @@ run_lanes() {
     RUN=$(mktemp -d "${TMPDIR:-/tmp}/thalweg-tests.XXXXXX") || return
     trap 'stop_descendants $$; rm -rf --one-file-system "$RUN"' EXIT
     run_lane first
+    run_lane second &
+    run_lane second
+    wait
+    run_lane third
     run_lane idle &
     idle=$!
     run_lane alone
@@ -93,7 +99,7 @@ run_step() {
     # Steps that run side by side print their output when they end.
     case ${LANE[$1]} in
         idle) niceness=19 ;;
-        shared) ;;
+        second | shared) ;;
         *) followed=$log ;;
     esac
     # A background job ignores SIGINT, and so would the programs that tests interrupt.
@@ -159,7 +165,8 @@ descendants() { # process
 
 report() {
     local name status seconds why passed=0 skipped=0 failed=() times=()
-    printf '\n=== %s s in all\n' "$SECONDS"
+    printf '\n=== %s s in all; user and system time of the steps: ' "$SECONDS"
+    times >"$RUN/times" && tail -n 1 "$RUN/times"
     for name in "${STEPS[@]}"; do
         is_selected "$name" || continue
         read -r status seconds <"$RUN/$name/outcome" || { status=unknown seconds=0; }
@@ -178,8 +185,9 @@ report() {
     done
     for name in "${failed[@]}"; do
         printf '\n--- %s ended with:\n' "$name"
-        # Broker logs and stack frames would push the error message out of these lines.
-        grep -avE '^(\| | +[0-9]+: | +at )' "$RUN/$name/log" | tail -n 25
+        # Broker logs, stack frames and passed tests would push the error out of these lines.
+        grep -avE '^(\| | +[0-9]+: | +at |test .* ok$|test result: ok|running [0-9]| +Running |$)' \
+            "$RUN/$name/log" | tail -n 25
     done
     printf 'seconds:%s\n' "$(printf '%s\n' "${times[@]}" | sort -rn |
         awk '$1 > 9 { printf " %s %s", $2, $1 }')"

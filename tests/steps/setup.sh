@@ -1,9 +1,10 @@
 # shellcheck shell=bash
 # Installs tools and clients, and builds what the other groups run.
 
-step tools    first fast - 'a C compiler, rustfmt, clippy and the crates are installed'
-step packages first fast - 'the tools and clients that the tests call are installed'
-step build    first fast - 'the tests, the broker as users get it, and the clients are built'
+step tools      first  fast - 'a C compiler, rustfmt, clippy and the crates are installed'
+step build      second fast - 'the tests, and the broker as users get it, are built'
+step packages   second fast - 'the tools and clients that the tests call are installed and built'
+step kafka_jars third  fast - "Kafka's broker is installed"
 
 is_root() { [ "$(id -u)" = 0 ]; }
 
@@ -38,8 +39,11 @@ step_packages() {
         return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" &&
-        together '' install_python install_java install_kafkajs install_eslint install_go
+        together '' install_python install_java install_kafkajs install_eslint install_go &&
+        build_clients
 }
+
+step_kafka_jars() { ! is_available java || twice "$TARGET/tests/loadgen" kafka fetch; }
 
 install() { # commands, each with `:PACKAGE` if that has another name
     local wanted=() tool
@@ -171,17 +175,17 @@ tested() { # the name of a test program, and its arguments
 # The builds run side by side, because each leaves a core idle at times. The programs are copied,
 # because a build by hand would replace them during the run.
 step_build() {
-    mkdir -p "$TARGET/tests/java" &&
-        together '' build_tried build_tested build_clients &&
+    mkdir -p "$TARGET/tests" &&
+        together '' build_tried build_tested &&
         cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET"/sim/{differential,rig} "$TARGET/tests/" &&
-        cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-faults" || return 1
-    ! is_available java || twice "$TARGET/tests/loadgen" kafka fetch
+        cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-faults"
 }
 
 # The build must not depend on the user's protoc.
 build_tried() { PROTOC=/bin/false cargo build "${TRIED[@]}" --bin thalweg --bin loadgen; }
 
 build_clients() {
+    mkdir -p "$TARGET/tests/java" || return 1
     ! is_available java || javac -cp "$TOOL_JARS/*:$APPLICATIONS/*" -d "$TARGET/tests/java" \
         tests/clients/java/*.java || return 1
     ! have go || (cd tests/clients/go && go_tool build -o "$TARGET/tests/go/" ./franz ./sarama \
