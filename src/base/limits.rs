@@ -286,6 +286,42 @@ pub const LONG_SEARCHES_MAX: usize = 8;
 /// The maximum age of a shard's published metrics.
 pub const READINGS_WAIT: Span = Span::millis(100);
 
+/// Maximum topics, and maximum groups, that a shard reports at once. It reports nothing while ten
+/// times as many reports are waiting for their reader.
+pub const ACTIVITY_ROWS_MAX: usize = 1_000;
+pub const ACTIVITY_QUEUE_MAX: usize = 10 * ACTIVITY_ROWS_MAX;
+
+/// The shortest interval between two sums of the topics' stored bytes, and the partitions that are
+/// summed at once.
+pub const SIZE_SWEEP_WAIT: Span = Span::seconds(2);
+pub const SIZE_SWEEP_PARTITIONS_MAX: usize = 2_000;
+
+/// Maximum topics, groups, and pairs of both, that have series of their own in a node's metrics.
+pub const TOPIC_SERIES_MAX: usize = 1_000;
+pub const GROUP_SERIES_MAX: usize = 1_000;
+pub const LAG_SERIES_MAX: usize = 5_000;
+
+/// The interval at which a coordinator measures its groups' lag, and how long it waits for a
+/// partition's leader. A stopped consumer's lag must be right within 6 s.
+pub const LAG_ROUND_WAIT: Span = Span::seconds(4);
+pub const LAG_QUERY_TIMEOUT: Span = Span::millis(1_500);
+const _: () = assert!(LAG_ROUND_WAIT.0 + LAG_QUERY_TIMEOUT.0 < Span::seconds(6).0);
+
+/// The committed offsets that one turn measures, and the pause before the next such turn. A group
+/// costs as much as `LAG_GROUP_COST` offsets besides its own.
+pub const LAG_SLICE_PARTITIONS_MAX: usize = 256;
+pub const LAG_SLICE_WAIT: Span = Span::millis(1);
+pub const LAG_GROUP_COST: usize = 4;
+const _: () = assert!(LAG_GROUP_COST < LAG_SLICE_PARTITIONS_MAX);
+
+/// Maximum transaction markers and compacted batches that a lag query skips after the committed
+/// offset, and before the high watermark. Each step back is a search of the index.
+pub const LAG_LEADING_ROWS_MAX: usize = 1_024;
+pub const LAG_TRAILING_ROWS_MAX: usize = 32;
+
+/// Maximum loads of the journal's index that a shard has in flight for lag queries.
+pub const PEEKS_IN_FLIGHT_MAX: usize = 256;
+
 /// Maximum requests in flight to other shards, not counting delayed fetches. Above it, the shard
 /// stops reading from its connections.
 pub const MESH_CALLS_MAX: usize = 4_096;

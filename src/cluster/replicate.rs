@@ -27,7 +27,7 @@ use thalweg_base::ShardId;
 /// 7. Tracking of lost unreplicated partitions.
 /// 8. See `REPAIR_VERSION`.
 /// 9. Relaxed replica sets.
-/// 10. Users, ACLs and client quotas.
+/// 10. Users, ACLs and client quotas; queries for the lag of groups.
 pub const METADATA_VERSION: u16 = ACCESS_VERSION;
 const REPLICATION_VERSION: u16 = 1;
 pub const EPOCH_BUMP_VERSION: u16 = 2;
@@ -43,6 +43,8 @@ pub const REPAIR_VERSION: u16 = 8;
 pub const RELAXED_VERSION: u16 = 9;
 /// The metadata version that adds users, ACLs and client quotas.
 pub const ACCESS_VERSION: u16 = 10;
+/// The metadata version that adds the peer frames with which a coordinator measures lag.
+pub const BACKLOG_VERSION: u16 = 10;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,

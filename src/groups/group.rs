@@ -57,6 +57,8 @@ pub(super) struct Group {
     pub last_write: Option<WriteId>,
     /// The reason for the rebalance in progress.
     pub reason: Option<RebalanceReason>,
+    /// The rebalances completed since the group was loaded, with any protocol.
+    pub rebalances: u64,
     /// The KIP-848 state, if this is a consumer group. `members` is then empty.
     pub consumer: Option<Box<ConsumerGroup>>,
     /// The KIP-1071 state, if this is a streams group. `members` is then empty.
@@ -84,6 +86,7 @@ impl Group {
             unwritten: 0,
             last_write: None,
             reason: None,
+            rebalances: 0,
             consumer: None,
             streams: None,
         }
@@ -98,6 +101,7 @@ impl Group {
             has_record: std::mem::take(&mut self.has_record),
             unwritten: self.unwritten,
             last_write: self.last_write,
+            rebalances: self.rebalances,
             ..Self::new(self.id.clone(), self.partition, Some(now))
         }
     }

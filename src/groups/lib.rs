@@ -50,6 +50,7 @@ pub mod topics;
 
 mod offset_store;
 mod offsets;
+mod progress;
 mod view;
 
 mod expiry;
@@ -71,4 +72,5 @@ pub use config::{
 pub use context::{Effects, Write, WriteId};
 pub use coordinator::Groups;
 pub use error::GroupError;
+pub use progress::CommittedOffset;
 pub use request::{Caller, GroupRequest, GroupResponse, TxnProducer};

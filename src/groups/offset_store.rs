@@ -5,6 +5,7 @@
 //! because compaction keeps only the newest record of each partition.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -22,7 +23,7 @@ const ENTRY_BYTES: usize = 128;
 pub(super) struct StoredOffset {
     pub committed: Committed,
     /// The topic id, or `None` if the record has none.
-    topic_id: Option<Uuid>,
+    pub topic_id: Option<Uuid>,
 }
 
 impl StoredOffset {
@@ -102,6 +103,20 @@ impl Offsets {
                 let key = (topic.clone(), *partition);
                 Some((key, entry.visible.as_ref()?))
             })
+        })
+    }
+
+    /// Iterates like `iter`, from a topic and partition on.
+    pub fn iter_from<'a>(
+        &'a self,
+        (first_topic, first): (&'a str, i32),
+    ) -> impl Iterator<Item = (&'a Arc<str>, i32, &'a StoredOffset)> {
+        let bounds = (Bound::Included(first_topic), Bound::Unbounded);
+        let topics = self.topics.range::<str, _>(bounds);
+        topics.flat_map(move |(topic, entries)| {
+            let first = if **topic == *first_topic { first } else { 0 };
+            let entries = entries.range(first..);
+            entries.filter_map(move |(index, entry)| Some((topic, *index, entry.visible.as_ref()?)))
         })
     }
 

@@ -27,6 +27,7 @@ mod growth;
 mod inspect;
 mod memory;
 mod metrics;
+mod peek;
 mod replace;
 mod requests;
 mod rewritable;

@@ -102,6 +102,9 @@ pub const ROWS_ONLY: ReadToken = ReadToken(u64::MAX - 17);
 /// The token of the scrub's reads.
 pub(super) const SCRUB: ReadToken = ReadToken(u64::MAX - 18);
 
+/// The token of `Journal::load_index`.
+pub(super) const PEEK: ReadToken = ReadToken(u64::MAX - 19);
+
 /// A read from the entry containing `from` up to `until` (exclusive), limited by `bytes_max` and
 /// `entries_max`. With `first_whole`, the first entry is returned whatever its size.
 #[derive(Clone, Copy, Debug)]

@@ -29,6 +29,7 @@ pub mod replicated;
 mod waiters;
 mod watches;
 
+mod backlog;
 mod offset_search;
 pub mod read;
 pub mod retention;
@@ -65,6 +66,7 @@ mod history_tests;
 pub mod test_world;
 
 pub use admit::RecordCheck;
+pub use backlog::{Backlog, BacklogQuery};
 pub use compaction::{MapCapacity, Round, keys_in};
 pub use compactor::{Compactor, Worked};
 pub use config::{CleanupPolicy, ConfigError, Overrides, TopicConfig};

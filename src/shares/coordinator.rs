@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -337,6 +338,31 @@ impl ShareGroups {
     pub fn wake_at(&self) -> Option<Ticks> {
         let groups = self.groups.values();
         groups.filter_map(|group| group.members.next_expiry()).min()
+    }
+
+    /// Returns the first group id within the bound.
+    pub fn first_id(&self, from: Bound<&str>) -> Option<&GroupId> {
+        let mut groups = self.groups.range::<str, _>((from, Bound::Unbounded));
+        groups.next().map(|(id, _)| id)
+    }
+
+    /// Returns a group's members, and how often one got a new assignment since the group was
+    /// loaded. Returns `None` if there is no such group or its partition is still loading.
+    pub fn members_and_rebalances(&self, id: &str) -> Option<(usize, u64)> {
+        let group = self.groups.get(id)?;
+        let rebalances = u64::from(group.members.epoch.unsigned_abs());
+        (*self.hosted.get(&group.partition)?).then_some((group.members.count(), rebalances))
+    }
+
+    /// Iterates over a group's share partitions in order, from `from` on.
+    pub fn states_from<'a>(
+        &'a self,
+        id: &str,
+        from: TopicIdPartition,
+    ) -> impl Iterator<Item = (TopicIdPartition, &'a Saved)> + use<'a> {
+        let group = self.groups.get(id).into_iter();
+        let states = group.flat_map(move |group| group.states.range(from..));
+        states.map(|(key, snapshot)| (*key, &snapshot.saved))
     }
 
     /// Starts loading a partition. Requests for its groups are rejected until `loaded` is called.

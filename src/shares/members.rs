@@ -48,6 +48,10 @@ impl Members {
         self.all.is_empty()
     }
 
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
     /// Returns the estimated memory of all members.
     pub fn bytes(&self) -> usize {
         self.all.iter().map(|member| member.bytes).sum()

@@ -14,7 +14,7 @@ use crate::index::catalog::{Catalog, Segment};
 use crate::index::parts::Part;
 use crate::index::streams::Stream;
 use crate::index::unfold::{FoldId, Unfolded};
-use crate::requests::{CLEANING, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
+use crate::requests::{CLEANING, PEEK, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
 use thalweg_base::Position;
 
 /// A row and the disk position of its payload.
@@ -53,6 +53,8 @@ pub enum Query {
     Page(PageId),
     /// An internal request to continue unfolding a part that other queries wait for.
     Unfold(FoldId),
+    /// A request to load the row of a stream's entry at this index. It selects nothing.
+    Peek(StreamId, Index),
 }
 
 impl Query {
@@ -61,6 +63,7 @@ impl Query {
             Self::Read(request) => request.token,
             Self::Search(request, _) => request.token,
             Self::Page(_) | Self::Unfold(_) => CLEANING,
+            Self::Peek(..) => PEEK,
         }
     }
 }
@@ -110,7 +113,31 @@ impl<'a> Planner<'a> {
                 }
             }
             Query::Unfold(_) => Ok(Vec::new()),
+            Query::Peek(stream, from) => {
+                self.visit_heads(*stream, *from, |_| false)?;
+                Ok(Vec::new())
+            }
         }
+    }
+
+    /// Visits the entries that end above `from` until `visit` returns false. Ignores the horizon.
+    pub fn visit_heads(
+        &self,
+        stream: StreamId,
+        from: Index,
+        mut visit: impl FnMut(EntryHead) -> bool,
+    ) -> Result<(), PlanError> {
+        let stream = self.catalog.streams.get(stream);
+        let stream = stream.ok_or(JournalError::OutOfRange)?;
+        let start = stream.parts.partition_point(|part| part.end <= from);
+        for piece in self.pieces(stream, start) {
+            let part = piece?;
+            let visit = |entry: LocatedRow| visit(entry.row.head());
+            if part.end > from && !self.walk(stream.id, part, from.max(part.first), visit)? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn plan(&self, request: &ReadRequest) -> Result<Vec<LocatedRow>, PlanError> {

@@ -10,7 +10,7 @@ use crate::index::cache::{PageCache, ReadView};
 use crate::index::catalog::{Catalog, page_batch_range, pin, unpin};
 use crate::index::rescan::Rescan;
 use crate::index::unfold::{FoldId, Unfolded, Unfolding};
-use crate::requests::{CLEANING, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
+use crate::requests::{CLEANING, PEEK, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
 use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
 use thalweg_base::{ByteCount, IdMap, Position};
 use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
@@ -58,6 +58,8 @@ pub struct Reads {
     pub lost_in_scrub: Vec<LostRange>,
     /// The result of the scrub's read.
     pub scrubbed: Option<ReadDone>,
+    /// The number of `Query::Peek` that wait for the disk.
+    pub peeks_in_flight: usize,
     /// Groups from here on may not be on the device yet. Set before a read that bypasses the cache.
     pub unwritten_from: SegmentPosition,
     pub(super) window_waiters: HashMap<WindowId, Vec<(u64, usize)>>,
@@ -91,6 +93,7 @@ impl Reads {
             lost: Vec::new(),
             lost_in_scrub: Vec::new(),
             scrubbed: None,
+            peeks_in_flight: 0,
             unwritten_from: SegmentPosition::default(),
             near_segments: near as u32,
             tail_missed: false,
@@ -137,6 +140,7 @@ impl Reads {
             let result = match planner.resolve(&mut query) {
                 Ok(entries) => match token {
                     ROWS_ONLY => Ok(entries.iter().map(LocatedRow::without_payload).collect()),
+                    PEEK => Ok(Vec::new()),
                     VERIFY | SCRUB => return self.fetch_from_device(view, token, entries),
                     _ => return self.fetch(view, token, entries),
                 },
@@ -346,6 +350,7 @@ impl Reads {
         match done.token {
             CLEANING => self.cleaning = Some(done),
             SCRUB => self.scrubbed = Some(done),
+            PEEK => self.peeks_in_flight -= 1,
             _ => self.finished.push(done),
         }
     }

@@ -165,6 +165,12 @@ impl Saved {
         let count = |run: &SavedRun| run.1.saturating_sub(run.0).saturating_add(1).max(0);
         done.map(count).fold(0, i64::saturating_add)
     }
+
+    /// Returns the ranges of offsets that `done` counts.
+    pub fn finished(&self) -> impl Iterator<Item = std::ops::Range<i64>> {
+        let done = (self.runs.iter()).filter(|run| matches!(run.2, ACCEPTED | ARCHIVED));
+        done.map(|run| run.0..run.1.saturating_add(1))
+    }
 }
 
 const AVAILABLE: i8 = 0;

@@ -1,0 +1,39 @@
+//! Reads of the index that never wait, for callers that can try again later.
+
+use thalweg_base::limits::PEEKS_IN_FLIGHT_MAX;
+
+use super::entry::{EntryHead, Index, StreamId};
+use super::journal::Journal;
+use super::read::plan::{Planner, Query};
+
+impl Journal {
+    /// Passes the heads of a stream's entries to `visit` until it returns false, starting with the
+    /// first that ends above `from`. Staged entries are included. The visits end early at a part of
+    /// the index that is not in memory; see `load_index`.
+    ///
+    /// Returns false if they have ended for that reason, or because the index is unreadable.
+    pub fn peek(
+        &self,
+        stream: StreamId,
+        from: Index,
+        visit: impl FnMut(EntryHead) -> bool,
+    ) -> bool {
+        let planner = Planner {
+            catalog: &self.writer.catalog,
+            pages: &self.reads.pages,
+            unfolded: &self.reads.unfolded,
+            horizon: Default::default(),
+        };
+        planner.visit_heads(stream, from, visit).is_ok()
+    }
+
+    /// Starts to load the part of the index that `peek` needs at `from`, unless too many such loads
+    /// are in flight. No result is reported.
+    pub fn load_index(&mut self, stream: StreamId, from: Index) {
+        if self.reads.peeks_in_flight < PEEKS_IN_FLIGHT_MAX {
+            let query = Query::Peek(stream, from);
+            let done = self.reads.start(&mut self.writer.read_view(), query);
+            self.reads.peeks_in_flight += usize::from(done.is_none());
+        }
+    }
+}

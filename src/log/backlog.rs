@@ -1,0 +1,163 @@
+//! The records of a partition that a consumer has not read, found in the journal's index alone.
+
+use super::admit::{Role, decode_note};
+use super::offset::{LeaderEpoch, Offset};
+use super::partitions::Partitions;
+use thalweg_base::WallMs;
+use thalweg_base::limits::{LAG_LEADING_ROWS_MAX, LAG_TRAILING_ROWS_MAX};
+use thalweg_journal::{EntryHead, Index, Journal, StreamId};
+use thalweg_wire::batch::BATCH_HEADER_BYTES;
+
+/// A request for the records of a partition from a committed offset on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BacklogQuery {
+    pub stream: StreamId,
+    pub offset: Offset,
+    /// Whether the caller has a complete answer for this offset. The index is then not read from
+    /// disk again, so that an abandoned group causes no I/O.
+    pub is_repeated: bool,
+}
+
+/// The offsets of a partition between a committed offset and the high watermark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    pub epoch: LeaderEpoch,
+    /// The committed offset, but at least the log start offset and at most `end`.
+    pub start: Offset,
+    /// The high watermark.
+    pub end: Offset,
+    /// The end of the last batch that has records, or `start` if there is none. Only transaction
+    /// markers and compacted offsets follow. `None` if that part of the index is not in memory.
+    pub records_end: Option<Offset>,
+    /// The largest timestamp of the first batch that has records, or `None` if there is no such
+    /// batch, it is damaged, or its part of the index is not in memory.
+    pub oldest: Option<WallMs>,
+}
+
+/// The lookups for one query.
+struct Lookup<'a> {
+    journal: &'a mut Journal,
+    stream: StreamId,
+    may_load: bool,
+}
+
+impl Backlog {
+    /// Returns whether nothing is unknown.
+    pub fn is_complete(&self) -> bool {
+        let has_time = |end| end == self.start || self.oldest.is_some();
+        self.records_end.is_some_and(has_time)
+    }
+
+    /// Fills in what is unknown from an earlier answer, as far as that is about the same batches.
+    #[must_use]
+    pub fn or_earlier(mut self, earlier: Self) -> Self {
+        if (self.epoch, self.start) == (earlier.epoch, earlier.start) {
+            let records_end = earlier.records_end.filter(|_| self.end == earlier.end);
+            self.records_end = self.records_end.or(records_end);
+            let is_empty = self.records_end == Some(self.start);
+            self.oldest = self.oldest.or(earlier.oldest).filter(|_| !is_empty);
+        }
+        self
+    }
+}
+
+impl Partitions {
+    /// Answers a query without waiting. Parts of the index that it lacks are loaded for the next
+    /// one. Returns `None` unless this replica leads the partition and knows its high watermark.
+    pub fn backlog(&self, journal: &mut Journal, query: BacklogQuery) -> Option<Backlog> {
+        let partition = self.find(query.stream)?;
+        self.check_complete(query.stream).ok()?;
+        let knows_end = partition.set().is_none() || partition.knows_high_watermark();
+        if partition.is_led_elsewhere(&self.led) || !knows_end {
+            return None;
+        }
+        let end = partition.high_watermark;
+        let start = query.offset.max(partition.log_start).min(end);
+        let mut lookup = Lookup {
+            journal,
+            stream: query.stream,
+            // Compaction can remove the batch that an earlier answer was about.
+            may_load: !query.is_repeated || partition.config.cleanup.compact,
+        };
+        let mut backlog = Backlog {
+            epoch: partition.epoch,
+            start,
+            end,
+            records_end: lookup.records_end(start, end),
+            oldest: None,
+        };
+        if backlog.records_end != Some(start) {
+            let (first, oldest) = lookup.first_batch(start, end);
+            backlog.oldest = oldest;
+            if first >= end {
+                backlog.records_end = Some(start);
+            }
+        }
+        Some(backlog)
+    }
+}
+
+impl Lookup<'_> {
+    /// Steps back from `end` over the entries without records.
+    fn records_end(&mut self, start: Offset, mut end: Offset) -> Option<Offset> {
+        for _ in 0..LAG_TRAILING_ROWS_MAX {
+            if end <= start {
+                break;
+            }
+            let (last, mut found) = (Index(end.0 - 1), None);
+            let is_in_memory = self.journal.peek(self.stream, last, |head| {
+                found = Some(head);
+                false
+            });
+            if !is_in_memory {
+                self.load(last);
+                return None;
+            }
+            match found.filter(|head| head.first <= last && has_no_records(head)) {
+                Some(head) => end = head.first.into(),
+                None => break,
+            }
+        }
+        Some(end.max(start))
+    }
+
+    /// Skips the entries without records from `start` on. Returns the offset that it has reached,
+    /// and the timestamp of the batch there.
+    fn first_batch(&mut self, start: Offset, end: Offset) -> (Offset, Option<WallMs>) {
+        let (mut next, mut time) = (Index::from(start), None);
+        let mut rows = 0;
+        let is_in_memory = self.journal.peek(self.stream, next, |head| {
+            if head.first > next || head.is_gap_marker() {
+                return false;
+            }
+            if !has_no_records(&head) {
+                time = Some(WallMs(head.time_max));
+                return false;
+            }
+            (next, rows) = (head.end(), rows + 1);
+            next < end.into() && rows < LAG_LEADING_ROWS_MAX
+        });
+        if !is_in_memory {
+            self.load(next);
+        }
+        (next.into(), time)
+    }
+
+    fn load(&mut self, from: Index) {
+        if self.may_load {
+            self.journal.load_index(self.stream, from);
+        }
+    }
+}
+
+/// Returns true for a transaction marker, and for what compaction leaves of a removed batch.
+/// Damaged records count as records, because a consumer does not get past them.
+fn has_no_records(head: &EntryHead) -> bool {
+    let role = decode_note(&head.note, head.count, head.time_max).role;
+    let is_empty = head.length as usize <= BATCH_HEADER_BYTES;
+    !head.is_gap_marker() && (is_empty || matches!(role, Role::Marker { .. }))
+}
+
+#[cfg(test)]
+#[path = "backlog_tests.rs"]
+mod tests;

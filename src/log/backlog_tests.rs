@@ -1,0 +1,112 @@
+use super::*;
+use crate::test_world::{P, World, batch, marker, transactional};
+use thalweg_wire::batch::{BatchBuilder, check_produced};
+
+fn query(world: &mut World, offset: i64, is_repeated: bool) -> Backlog {
+    let query = BacklogQuery {
+        stream: P,
+        offset: Offset(offset),
+        is_repeated,
+    };
+    let backlog = world.partitions.backlog(&mut world.journal, query);
+    backlog.expect("the partition is led")
+}
+
+/// Returns the number of records from `offset` on, and the timestamp of the first.
+fn lag(world: &mut World, offset: i64) -> (Option<i64>, Option<i64>) {
+    let backlog = query(world, offset, false);
+    let records = backlog.records_end.map(|end| end.0 - backlog.start.0);
+    (records, backlog.oldest.map(|time| time.0))
+}
+
+#[test]
+fn a_backlog_lies_between_the_log_start_and_the_high_watermark() {
+    let mut world = World::with(&[]);
+    for times in [&[10, 11][..], &[20], &[30, 32, 31]] {
+        world.append(&batch(times)).expect("it is appended");
+    }
+    world.flush();
+    world.append(&batch(&[40])).expect("it is appended");
+
+    assert_eq!(lag(&mut world, 0), (Some(6), Some(11)));
+    assert_eq!(lag(&mut world, 2), (Some(4), Some(20)));
+    assert_eq!(lag(&mut world, 4), (Some(2), Some(32)));
+    assert_eq!(lag(&mut world, 6), (Some(0), None));
+    assert_eq!(lag(&mut world, 99), (Some(0), None));
+
+    world.trim(Some(2)).expect("it is trimmed");
+    world.flush();
+    assert_eq!(lag(&mut world, 0), (Some(5), Some(20)));
+}
+
+#[test]
+fn markers_give_no_timestamp_and_do_not_count_at_the_end() {
+    let mut world = World::with(&[]);
+    let (first, second) = (transactional(1, 10), transactional(2, 30));
+    for batch in [first, marker(1, true, 20), second, marker(2, false, 40)] {
+        world.append(&batch).expect("it is appended");
+    }
+    world.flush();
+
+    assert_eq!(lag(&mut world, 0), (Some(3), Some(10)));
+    assert_eq!(lag(&mut world, 1), (Some(2), Some(30)));
+    assert_eq!(lag(&mut world, 3), (Some(0), None));
+
+    for _ in 0..LAG_TRAILING_ROWS_MAX {
+        world.append(&marker(2, false, 50)).expect("it is appended");
+    }
+    world.flush();
+    assert_eq!(lag(&mut world, 3), (Some(0), None));
+}
+
+#[test]
+fn an_index_that_is_not_in_memory_is_loaded_for_a_new_query_only() {
+    let mut world = World::with(&[]);
+    for time in 100..200 {
+        let bytes = BatchBuilder::new().value(time, &[7; 20_000]).build();
+        let batch = check_produced(&bytes).expect("a valid batch");
+        world.append(&batch).expect("it is appended");
+        world.flush();
+    }
+    let before = query(&mut world, 3, false);
+    world.crash();
+    world.create(P, &[]);
+
+    for is_repeated in [true, true, false] {
+        let backlog = query(&mut world, 3, is_repeated);
+        assert_eq!((backlog.oldest, backlog.is_complete()), (None, false));
+        assert_eq!(backlog.or_earlier(before), before);
+        (0..10).for_each(|_| world.step());
+    }
+
+    assert_eq!(lag(&mut world, 3), (Some(97), Some(103)));
+    assert!(world.journal.take_finished().is_empty());
+}
+
+#[test]
+fn an_earlier_answer_is_not_used_for_other_batches() {
+    let earlier = Backlog {
+        epoch: LeaderEpoch(1),
+        start: Offset(3),
+        end: Offset(9),
+        records_end: Some(Offset(8)),
+        oldest: Some(WallMs(50)),
+    };
+    let filled = |epoch, start, end, records_end: Option<i64>| {
+        let backlog = Backlog {
+            epoch: LeaderEpoch(epoch),
+            start: Offset(start),
+            end: Offset(end),
+            records_end: records_end.map(Offset),
+            oldest: None,
+        };
+        let backlog = backlog.or_earlier(earlier);
+        (backlog.records_end, backlog.oldest)
+    };
+
+    assert_eq!(filled(1, 3, 9, None), (Some(Offset(8)), Some(WallMs(50))));
+    assert_eq!(filled(1, 3, 10, None), (None, Some(WallMs(50))));
+    assert_eq!(filled(1, 3, 9, Some(3)), (Some(Offset(3)), None));
+    assert_eq!(filled(1, 4, 9, None), (None, None));
+    assert_eq!(filled(2, 3, 9, None), (None, None));
+}
