@@ -86,6 +86,7 @@ impl Shard {
                 transactions: TransactionCoordinator::new(config.transactions),
                 shares: ShareCoordinator::new(config.shares),
             },
+            lag: None,
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, (random, secrets)),
             nodes: ClusterState::new(&config, boot.shard, boot.pool.clone()),

@@ -292,7 +292,10 @@ impl Shard {
         let tokens = nodes.replicator.metadata_changed(known, &mut storage);
         self.owner.depose(tokens, &mut self.turn.outbox);
         let is_led = |_: &Topic, place| self.metadata.is_led_here(place);
-        (self.coordinators).follow_leaders(known, is_led, &mut self.turn);
+        let has_unloaded = (self.coordinators).follow_leaders(known, is_led, &mut self.turn);
+        if has_unloaded && let Some(lag) = &mut self.lag {
+            lag.on_coordinator_moved(&mut self.turn);
+        }
     }
 
     /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.

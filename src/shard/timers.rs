@@ -42,6 +42,8 @@ pub enum Timer {
     ShareLoad,
     /// Acquisition locks of share groups may have expired.
     ShareLocks,
+    /// The next step in measuring the groups' lag.
+    Lag,
     /// Periodic work: retention, cleaning, expiry of producers.
     Tick,
     /// Periodic cluster work: dials, peer timeouts and ISR checks.

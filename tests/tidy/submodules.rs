@@ -54,6 +54,7 @@ const LAYERED: &[Layered] = &[
                 "share_partitions",
                 "config coordinator partitions message turn",
             ),
+            ("lag", "coordinator view message turn"),
             (
                 "changes",
                 "config message turn clients partitions metadata machine",

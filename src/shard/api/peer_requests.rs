@@ -49,7 +49,7 @@ impl Shard {
             .send_to(to, PeerMessage::Request(id, request), now);
     }
 
-    /// Relays another shard's request on shard 0, or takes the response from there.
+    /// Relays another shard's request on shard 0, answers its lag queries, or takes its response.
     pub(crate) fn on_relay(&mut self, from: ShardId, id: RequestId, message: RelayMessage) {
         match message {
             RelayMessage::Request(to, request) => {
@@ -62,6 +62,7 @@ impl Shard {
                 self.send_to_peer(to, (token, id.1), request);
             }
             RelayMessage::Response(response) => self.complete_request(id, response),
+            RelayMessage::Backlogs(queries) => self.answer_backlogs(from, id, &queries),
         }
     }
 
@@ -107,6 +108,7 @@ impl Shard {
                 }
             }
             PeerRequest::EndOffsets(of) => return self.query_local_end_offsets(id, &of),
+            PeerRequest::Backlogs(shard, all) => return self.query_backlogs(id, shard, all),
         }
         // The two nodes' metadata disagree about the leader.
         self.complete_request(id, refusal);
@@ -147,6 +149,11 @@ impl Shard {
                 self.share_partitions
                     .on_response(token, response, &self.owner, turn);
             }
+            PeerResponse::Backlogs(backlogs) => {
+                if let Some(lag) = &mut self.lag {
+                    lag.on_response((token, part), backlogs, turn);
+                }
+            }
         }
     }
 }
@@ -164,5 +171,6 @@ fn refusal_of(request: &PeerRequest) -> PeerResponse {
             PeerResponse::Share(ShareResponse::Done(Err(unavailable)))
         }
         PeerRequest::EndOffsets(_) => PeerResponse::Share(ShareResponse::Ends(Vec::new())),
+        PeerRequest::Backlogs(..) => PeerResponse::Backlogs(Vec::new()),
     }
 }

@@ -149,7 +149,10 @@ impl StateMachine for GroupState {
     }
 
     fn perform(coordinator: &mut Coordinator<Self>, effects: Effects, turn: &mut Turn) {
-        effects.rebalanced.into_iter().for_each(super::log_event);
+        for rebalanced in effects.rebalanced {
+            coordinator.state.groups.count_rebalance(&rebalanced.group);
+            super::log_event(rebalanced);
+        }
         for write in effects.writes {
             // Verify the transaction: offsets appended after its marker would stay pending forever.
             let transaction = write.held_by.map(|producer| {

@@ -49,16 +49,17 @@ impl Coordinators {
         }
     }
 
-    /// Loads and unloads partitions after leadership changes in the internal topics.
+    /// Loads and unloads partitions after leadership changes in the internal topics. Returns
+    /// whether any with groups were unloaded.
     pub fn follow_leaders(
         &mut self,
         known: &Metadata,
         is_led: impl Fn(&Topic, PartitionLocation) -> bool,
         turn: &mut Turn,
-    ) {
-        self.groups.follow_leaders(known, &is_led, turn);
+    ) -> bool {
+        let has_unloaded = self.groups.follow_leaders(known, &is_led, turn);
         self.transactions.follow_leaders(known, &is_led, turn);
-        self.shares.follow_leaders(known, &is_led, turn);
+        self.shares.follow_leaders(known, &is_led, turn) || has_unloaded
     }
 
     /// Handles a topic change that has been applied to `known`.

@@ -148,19 +148,21 @@ impl<M: StateMachine> Coordinator<M> {
         }
     }
 
-    /// Loads and unloads partitions after leadership changes in the internal topic.
+    /// Loads and unloads partitions after leadership changes in the internal topic. Returns
+    /// whether any were unloaded.
     pub fn follow_leaders(
         &mut self,
         known: &Metadata,
         is_led: impl Fn(&Topic, PartitionLocation) -> bool,
         turn: &mut Turn,
-    ) {
+    ) -> bool {
         let Some(topic) = known.topic(M::TOPIC) else {
-            return;
+            return false;
         };
         let moved = self
             .log
             .follow_leaders(topic, |place| is_led(topic, place), turn);
+        let has_unloaded = !moved.lost.is_empty();
         self.run(turn, |state, now, out| {
             for partition in moved.gained {
                 state.open(partition);
@@ -169,6 +171,7 @@ impl<M: StateMachine> Coordinator<M> {
                 state.close(partition, now, out);
             }
         });
+        has_unloaded
     }
 
     /// Handles `LOAD_TIMER`: continues loading, and activates the partitions that have finished.

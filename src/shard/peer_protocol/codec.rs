@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 
+use super::backlogs::{put_backlogs, put_queries, take_backlogs, take_queries};
 use super::kind::*;
 use super::request::{PeerRequest, PeerResponse};
 use crate::message::PartIndex;
@@ -81,7 +82,7 @@ impl PeerMessage {
             JOINED => Self::Joined,
             FORWARDED_BATCH => Self::ForwardedBatch(take_id(kind, body)?),
             FORWARDED_BATCH_RESPONSE => Self::BatchRejected(take_id(kind, body)?),
-            MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE => {
+            MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE => {
                 Self::Response(take_id(kind, body)?, decode_response(kind, body)?)
             }
             _ => Self::Request(take_id(kind, body)?, decode_request(kind, body)?),
@@ -146,6 +147,7 @@ fn encode_request(id: RequestId, request: &PeerRequest) -> Vec<u8> {
             frame
         }
         PeerRequest::EndOffsets(partitions) => with_json(header(END_OFFSETS, id), partitions),
+        PeerRequest::Backlogs(shard, queries) => put_queries(header(BACKLOGS, id), *shard, queries),
     }
 }
 
@@ -178,6 +180,10 @@ fn decode_request(kind: u8, mut body: &[u8]) -> Result<PeerRequest, MalformedFra
             batch: Bytes::copy_from_slice(body),
         },
         END_OFFSETS => PeerRequest::EndOffsets(json(body)?),
+        BACKLOGS => {
+            let (shard, queries) = take_queries(body)?;
+            PeerRequest::Backlogs(shard, queries)
+        }
         _ => return Err(MalformedFrame),
     })
 }
@@ -254,6 +260,7 @@ fn encode_response(id: RequestId, response: &PeerResponse) -> Vec<u8> {
         PeerResponse::MarkerWritten { is_done } => (header(MARKER_WRITTEN, id), u8::from(*is_done)),
         PeerResponse::Verified(code) => (header(VERIFIED, id), *code),
         PeerResponse::Share(response) => return with_json(header(SHARE_RESPONSE, id), response),
+        PeerResponse::Backlogs(all) => return put_backlogs(header(BACKLOGS_RESPONSE, id), all),
     };
     frame.put_u8(code);
     frame
@@ -265,6 +272,7 @@ fn decode_response(kind: u8, mut body: &[u8]) -> Result<PeerResponse, MalformedF
             is_done: body.try_get_u8()? == 1,
         },
         VERIFIED => PeerResponse::Verified(body.try_get_u8()?),
+        BACKLOGS_RESPONSE => PeerResponse::Backlogs(take_backlogs(body)?),
         _ => PeerResponse::Share(json(body)?),
     })
 }

@@ -8,6 +8,7 @@
 //! rejection of a duplicate process. Every other frame is a `PeerMessage`, and is dispatched by
 //! `Shard::on_peer_message`. Start reading at `codec`.
 
+mod backlogs;
 pub mod codec;
 pub mod kind;
 pub mod pending;

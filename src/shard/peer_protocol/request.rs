@@ -1,11 +1,13 @@
-//! The requests that transactions and share groups send to other nodes, and their responses.
+//! The requests that transactions and groups send to other nodes, and their responses.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use thalweg_base::ShardId;
 use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
+use thalweg_log::{Backlog, BacklogQuery};
 use thalweg_shares::request::TopicIdPartition;
 use thalweg_shares::{ShareRequest, ShareResponse};
 use thalweg_txn::TxnRequest;
@@ -35,6 +37,8 @@ pub enum PeerRequest {
     },
     /// To a partition leader: returns the end offsets of partitions of one shard.
     EndOffsets(Vec<TopicIdPartition>),
+    /// To a partition leader: returns what follows committed offsets in partitions of one shard.
+    Backlogs(ShardId, Vec<BacklogQuery>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,4 +49,6 @@ pub enum PeerResponse {
     Verified(u8),
     /// The response to `Share`, `DeadLetters` and `EndOffsets`.
     Share(ShareResponse),
+    /// The response to `Backlogs`, in the same order. Empty if the shard was not reached.
+    Backlogs(Vec<Option<Backlog>>),
 }

@@ -8,10 +8,10 @@ use super::pending::{PendingRequests, Requester};
 use super::request::{PeerRequest, PeerResponse};
 use crate::message::PartIndex;
 use crate::timers::Token;
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_cluster::{SetId, Uuid};
 use thalweg_journal::{Sequence, StreamId};
-use thalweg_log::LeaderEpoch;
+use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset};
 use thalweg_replication::Frame;
 use thalweg_shares::{ShareRequest, ShareResponse};
 use thalweg_txn::{Producer, TxnRequest};
@@ -104,6 +104,33 @@ fn share_frames_keep_their_bytes() {
 
     let offsets = PeerRequest::EndOffsets(Vec::new());
     check(request(offsets), &[&[99], TOKEN, THREE, b"[]"], 15);
+}
+
+#[test]
+fn backlog_frames_keep_their_bytes() {
+    let long = i64::to_be_bytes;
+    let query = BacklogQuery {
+        stream: StreamId(40),
+        offset: Offset(6),
+        is_repeated: true,
+    };
+    let request = PeerMessage::Request(SHARE_ID, PeerRequest::Backlogs(ShardId(2), vec![query]));
+    let bytes = [&[100], TOKEN, THREE, &[0, 2], &long(40), &long(6), &[1]];
+    check(request, &bytes, 15);
+
+    let backlog = Backlog {
+        epoch: LeaderEpoch(3),
+        start: Offset(6),
+        end: Offset(9),
+        records_end: None,
+        oldest: Some(WallMs(50)),
+    };
+    let response = PeerResponse::Backlogs(vec![None, Some(backlog)]);
+    let entry = [&[1], THREE, &long(6), &long(9), &[0, 1], &long(50)].concat();
+    let bytes = [&[101], TOKEN, THREE, &[0], &entry];
+    check(PeerMessage::Response(SHARE_ID, response), &bytes, 13);
+    let cut = Bytes::from(bytes.concat()).slice(..40);
+    assert_eq!(PeerMessage::decode(&cut), Err(MalformedFrame));
 }
 
 #[test]

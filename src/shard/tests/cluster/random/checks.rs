@@ -11,6 +11,7 @@ use super::scenario::{DiskLoss, SCRUB_INTERVAL};
 use super::sim::Sim;
 use super::tombstones::Tombstones;
 use crate::tests::configs::{TOPIC, describe_of};
+use crate::tests::group_lag::ACCURATE_WITHIN;
 use crate::tests::{create_topic_request, name, text};
 use thalweg_base::Span;
 use thalweg_cluster::MIN_ISR_KEY;
@@ -18,6 +19,8 @@ use thalweg_wire::messages::*;
 
 /// After this time without new faults, every node that is down has been fenced.
 const SETTLING: Span = Span::seconds(7);
+/// How often lag is compared. Compaction or an election may come after it was last measured.
+const LAG_ATTEMPTS: usize = 4;
 
 impl Run {
     /// Runs all end-of-run checks. The cluster must be healthy.
@@ -61,7 +64,23 @@ impl Run {
             tombstones.check(&mut self.sim);
             Tombstones::count_compacted(&mut self.sim);
         }
+        self.check_lag();
         Some(())
+    }
+
+    /// Checks the reports of groups, if the run's metrics are read. No client may be writing.
+    fn check_lag(&mut self) {
+        let mut result = Ok(());
+        for _ in 0..self.metrics.as_ref().map_or(0, |_| LAG_ATTEMPTS) {
+            self.advance(ACCURATE_WITHIN);
+            result = (self.metrics.iter()).try_for_each(|it| it.compare(&mut self.sim));
+            if result.is_ok() {
+                return;
+            }
+        }
+        if let Err(detail) = result {
+            self.sim.violate("a group is reported wrongly", detail);
+        }
     }
 
     fn read_everything(&mut self) -> Option<()> {

@@ -22,6 +22,7 @@ const EVENTS: &[&str] = &[
     "admin: unclean election",
     "check: acknowledged record is flushed",
     "check: keys of a compacted replica",
+    super::lag::CHECKED,
     "check: last commit damaged",
     "check: links reset",
     "check: links saturated",

@@ -14,7 +14,8 @@
 //! `deleted_offsets`, `tombstones`, `admin` and `unclean`. Faults are injected by `faults`,
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
-//! `secured` adds logins, ACLs and quotas to one run in four.
+//! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
+//! in three.
 
 mod admin;
 mod checks;
@@ -28,6 +29,7 @@ mod flushed;
 mod focus;
 mod focused_faults;
 mod groups;
+mod lag;
 mod ledger;
 mod outage;
 mod producer;
@@ -125,6 +127,20 @@ fn a_few_secured_runs_reach_logins_denials_and_throttling() {
     });
 
     assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn an_observed_run_reports_the_lag_that_its_clients_find() {
+    let seeds = (0..).filter(|seed| lag::Metrics::of(*seed, 1).is_some());
+
+    let is_checked = seeds.take(3).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        outcome.tally.count(lag::CHECKED) > 0
+    });
+
+    assert!(is_checked);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
 use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
+use super::lag::Metrics;
 use super::ledger::PartitionId;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Relaxed, Scenario};
@@ -63,6 +64,7 @@ pub struct Run {
     pub unclean: Option<UncleanPartition>,
     pub tombstones: Option<Tombstones>,
     pub security: Option<Security>,
+    pub metrics: Option<Metrics>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
@@ -144,6 +146,7 @@ impl Run {
             unclean: None,
             tombstones: None,
             security: None,
+            metrics: Metrics::of(seed, nodes),
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
             may_connect: true,
@@ -351,6 +354,7 @@ impl Run {
         let sim = &mut self.sim;
         sim.cluster.advance(STEP);
         sim.follow_metadata();
+        self.metrics.iter_mut().for_each(|it| it.step(sim));
         for (node, version) in self.versions.iter_mut().enumerate() {
             *version = sim
                 .cluster

@@ -82,8 +82,8 @@ pub struct Scenario {
     pub secured: Option<Secured>,
 }
 
-/// Returns true for the seeds that get neither encryption nor logins: the regression seeds, and the
-/// first hundred of each thousand, among which planted bugs are searched.
+/// Returns true for the seeds that get no encryption, logins or metrics: the regression seeds, and
+/// the first hundred of each thousand, among which planted bugs are searched.
 pub fn keeps_its_run(seed: u64) -> bool {
     seed % 1_000 < 100 || REGRESSION_SEEDS.contains(&seed)
 }

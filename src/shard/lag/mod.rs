@@ -1,0 +1,138 @@
+//! Consumer lag: measures the groups that this shard coordinates, for `Activity::Group`.
+//!
+//! Knows: the committed offsets of all kinds of groups, who leads their partitions, what was
+//! reported last.
+//! Must not know: requests, how a query reaches a leader.
+//! May use: `coordinator`, `view`, `message`, `turn`, `timers`.
+//!
+//! A round visits all groups in the order of their names, one `Slice` per turn. A slice's queries
+//! go to the partitions' leaders, which keep no state and answer at once. Slices are sent without
+//! waiting for earlier ones, and applied in order when they are answered or have timed out. Every
+//! round queries everything, so no lost message or missed event outlasts it.
+//!
+//! Start reading at `LagMonitor`, then `slice`, then `tracked`. `status` assesses a group.
+
+mod slice;
+mod status;
+mod tracked;
+
+use std::collections::VecDeque;
+
+use crate::coordinator::Coordinators;
+use crate::coordinator::alarm::Alarm;
+use crate::message::PartIndex;
+use crate::timers::{Timer, Token};
+use crate::turn::Turn;
+use crate::view::BrokerView;
+use thalweg_base::Ticks;
+use thalweg_base::activity::Activity;
+use thalweg_base::limits::{LAG_QUERY_TIMEOUT, LAG_ROUND_WAIT, LAG_SLICE_WAIT};
+use thalweg_log::Backlog;
+
+use slice::{Cursor, Slice};
+use tracked::TrackedGroups;
+
+/// The lag of one shard's groups. It is created when metrics first have a reader.
+#[derive(Debug)]
+pub struct LagMonitor {
+    alarm: Alarm,
+    /// The earliest start of the next round.
+    next_round: Ticks,
+    /// The start of the next slice, or `None` if the round has none left.
+    cursor: Option<Cursor>,
+    /// The slices that are not applied yet, oldest first, each with its token and deadline.
+    in_flight: VecDeque<(Token, Ticks, Slice)>,
+    groups: TrackedGroups,
+}
+
+impl LagMonitor {
+    /// Creates a monitor whose first round starts in the next turn.
+    pub fn start(turn: &mut Turn) -> Self {
+        let mut monitor = Self {
+            alarm: Alarm::new(Timer::Lag),
+            next_round: Ticks(0),
+            cursor: None,
+            in_flight: VecDeque::new(),
+            groups: TrackedGroups::default(),
+        };
+        monitor.set_alarm(turn);
+        monitor
+    }
+
+    /// Starts the next round early, so that groups which have moved away are not reported twice.
+    pub fn on_coordinator_moved(&mut self, turn: &mut Turn) {
+        self.next_round = turn.now.ticks;
+        self.set_alarm(turn);
+    }
+
+    /// Handles `Timer::Lag`: applies the oldest slice if it is finished, or starts a round that is
+    /// due. Returns false for a superseded timer. Otherwise the caller continues with `next_slice`
+    /// and `set_alarm`.
+    pub fn wake(&mut self, now: Ticks) -> bool {
+        if !self.alarm.take_due(now) {
+            return false;
+        }
+        if self.cursor.is_none() && self.in_flight.is_empty() && now >= self.next_round {
+            self.next_round = now + LAG_ROUND_WAIT;
+            self.cursor = Some(Cursor::Start);
+        }
+        let is_finished = |(_, deadline, slice): &mut (Token, Ticks, Slice)| {
+            slice.is_answered() || now >= *deadline
+        };
+        if let Some((.., slice)) = self.in_flight.pop_front_if(is_finished) {
+            for part in slice.parts {
+                self.groups.apply(part, now);
+            }
+        }
+        true
+    }
+
+    /// Collects the round's next slice, if it has one. The caller passes it to `on_sent`.
+    pub fn next_slice(&self, view: &BrokerView<'_>, coordinators: &Coordinators) -> Option<Slice> {
+        let cursor = self.cursor.clone()?;
+        Some(Slice::collect(cursor, view, coordinators, &self.groups))
+    }
+
+    /// Keeps a slice until it is applied. Its requests have `token`, and their index as the part.
+    pub fn on_sent(&mut self, token: Token, mut slice: Slice, now: Ticks) {
+        self.cursor = slice.next.take();
+        let deadline = now + LAG_QUERY_TIMEOUT;
+        self.in_flight.push_back((token, deadline, slice));
+    }
+
+    /// Handles a leader's response. One that comes after its deadline is dropped.
+    pub fn on_response(
+        &mut self,
+        (token, request): (Token, PartIndex),
+        backlogs: Vec<Option<Backlog>>,
+        turn: &mut Turn,
+    ) {
+        if let Ok(index) = self.in_flight.binary_search_by_key(&token, |it| it.0) {
+            self.in_flight[index].2.on_response(request, backlogs);
+            self.set_alarm(turn);
+        }
+    }
+
+    /// Schedules the next `wake`.
+    pub fn set_alarm(&mut self, turn: &mut Turn) {
+        let soon = turn.now.ticks + LAG_SLICE_WAIT;
+        let at = match self.in_flight.front() {
+            _ if self.cursor.is_some() => soon,
+            Some((.., slice)) if slice.is_answered() => soon,
+            Some((_, deadline, _)) => *deadline,
+            None => self.next_round,
+        };
+        self.alarm.set(Some(at.max(soon)), turn);
+    }
+
+    /// Appends the reports of groups that have changed, and returns whether more remain.
+    pub fn take_activity(&mut self, out: &mut Vec<Activity>) -> bool {
+        self.groups.take_changes(out)
+    }
+
+    /// Returns the number of partitions that are tracked, summed over the groups.
+    #[cfg(test)]
+    pub fn tracked_partitions(&self) -> usize {
+        self.groups.partition_count()
+    }
+}

@@ -1,0 +1,90 @@
+use super::*;
+use GroupStatus::{FallingBehind, Ok, Rewound, Stalled, Stopped};
+
+/// Runs a round every 4 s for five minutes. `at` gives each partition's offset and lag at a second.
+/// Returns the seconds at which the status changes, and to what.
+fn changes<const N: usize>(
+    has_members: bool,
+    at: impl Fn(u64) -> [(u64, Option<u64>); N],
+) -> Vec<(u64, GroupStatus)> {
+    let mut partitions: [PartitionHistory; N] = std::array::from_fn(|_| Default::default());
+    let mut group = GroupHistory::default();
+    let mut changes = vec![(0, Ok)];
+    for second in (0..300).step_by(4) {
+        let (now, mut findings) = (Ticks(0) + Span::seconds(second), Findings::default());
+        for (partition, (offset, lag)) in partitions.iter_mut().zip(at(second)) {
+            partition.observe(Offset(offset as i64), lag, now, &mut findings);
+        }
+        let lag = at(second).into_iter().map(|(_, lag)| lag).sum();
+        changes.push((second, group.assess(findings, lag, has_members, now)));
+    }
+    changes.dedup_by_key(|(_, status)| *status);
+    changes.split_off(1)
+}
+
+/// Returns the offset and lag of a consumer that commits every `interval` seconds, and reads
+/// `rate` of the 100 records that arrive each second.
+fn consumer(second: u64, interval: u64, rate: u64) -> (u64, Option<u64>) {
+    let offset = second / interval * interval * rate;
+    (offset, Some(second * 100 - offset))
+}
+
+#[test]
+fn a_group_that_keeps_up_is_ok_however_large_its_lag() {
+    for interval in [1, 5, 7, 30, 55] {
+        assert_eq!(changes(true, |at| [consumer(at, interval, 100)]), []);
+    }
+    assert_eq!(changes(true, |at| [(at, Some(1_000_000))]), []);
+    assert_eq!(changes(false, |_| [(7, Some(0))]), []);
+}
+
+#[test]
+fn an_offset_that_stands_still_for_a_minute_is_stalled_or_stopped_until_it_moves() {
+    let paused = |at| match at {
+        ..20 => [(5, Some(0))],
+        20..120 => [(5, Some(3))],
+        _ => [(at, Some(2))],
+    };
+
+    assert_eq!(changes(true, paused), [(80, Stalled), (120, Ok)]);
+    assert_eq!(changes(false, paused), [(80, Stopped), (120, Ok)]);
+}
+
+#[test]
+fn one_stuck_partition_stalls_the_group() {
+    let status = changes(true, |at| [(at, Some(0)), (5, Some(1)), (at, Some(9))]);
+
+    assert_eq!(status, [(60, Stalled)]);
+}
+
+#[test]
+fn unknown_lag_neither_starts_nor_ends_a_stall() {
+    assert_eq!(changes(true, |_| [(5, None)]), []);
+    let status = changes(true, |at| [(5, (at < 8).then_some(3))]);
+    assert_eq!(status, [(60, Stalled)]);
+}
+
+#[test]
+fn a_rewind_is_shown_for_a_minute() {
+    let status = changes(true, |at| {
+        [(if at < 40 { 1_000 + at } else { at }, Some(1))]
+    });
+
+    assert_eq!(status, [(40, Rewound), (100, Ok)]);
+}
+
+#[test]
+fn a_slow_consumer_is_falling_behind_until_its_lag_drops() {
+    let status = changes(true, |at| {
+        [consumer(at, 5, if at < 200 { 70 } else { 100 })]
+    });
+
+    assert_eq!(status, [(96, FallingBehind), (200, Ok)]);
+}
+
+#[test]
+fn a_burst_that_is_being_consumed_is_not_falling_behind() {
+    let lag = |at: u64| if at < 50 { at } else { 10_000 - at };
+
+    assert_eq!(changes(true, |at| [(at, Some(lag(at)))]), []);
+}
