@@ -6,10 +6,12 @@ use crate::clients::Clients;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;
 use crate::coordinator::Coordinators;
+use crate::lag::LagMonitor;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::partitions::Owner;
 use crate::share_partitions::SharePartitionManager;
+use thalweg_base::activity::Activity;
 use thalweg_base::liveness::{CORE_STALL_MAX, PAUSE_MAX};
 use thalweg_base::{Now, Reading, ShardId, Span, Ticks};
 use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
@@ -35,6 +37,8 @@ pub struct Shard {
     pub(super) owner: Owner,
     /// The groups and transactions whose partitions of the internal topics this shard leads.
     pub(super) coordinators: Coordinators,
+    /// The lag of the coordinators' groups, or `None` while metrics have no reader.
+    pub(super) lag: Option<Box<LagMonitor>>,
     /// The share partitions led by this shard, with their acquired records (KIP-932).
     pub(super) share_partitions: SharePartitionManager,
     pub(super) metadata: MetadataCopy,
@@ -59,6 +63,7 @@ impl Machine for Shard {
             self.owner.on_process_paused(now.ticks);
         }
         self.turn.now = now;
+        self.owner.set_time(now.ticks);
         match event {
             Event::Started => self.started(),
             event if self.is_peer_event(&event) => self.peer_event(event),
@@ -112,6 +117,7 @@ impl Machine for Shard {
 
     fn end_turn(&mut self, now: Now, actions: &mut Actions<Message>) {
         self.turn.now = now;
+        self.owner.set_time(now.ticks);
         self.settle();
         self.deliver_local();
         // By now the groups have the offsets that became durable with the markers.
@@ -151,6 +157,10 @@ impl Machine for Shard {
 
     fn readings(&self, out: &mut Vec<Reading>) {
         self.collect_metrics(out);
+    }
+
+    fn take_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
+        self.collect_activity(now, out)
     }
 
     /// A standalone node has no limit, since no other node could take over.
@@ -337,6 +347,7 @@ impl Shard {
                 Timer::ShareGroups => self.coordinators.shares.wake(turn),
                 Timer::ShareLoad => self.coordinators.shares.load(owner, known, turn),
                 Timer::ShareLocks => self.share_partitions.wake(owner, turn),
+                Timer::Lag => self.continue_lag_round(),
                 Timer::Tick => self.tick(),
                 Timer::Peers => self.peers_timer(),
                 Timer::StopDeadline => self.stop_deadline(),

@@ -18,7 +18,7 @@ use crate::metadata::quorum_status::QuorumStatus;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
-use thalweg_base::{ByteCount, NodeId, ShardId, Ticks};
+use thalweg_base::{ByteCount, NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid};
 use thalweg_groups::{GroupRequest, GroupResponse};
 use thalweg_journal::{Slice, StreamId};
@@ -131,16 +131,18 @@ pub enum Message {
     Produced {
         token: Token,
         parts: Vec<(PartIndex, Result<Appended, LogError>)>,
+        took: thalweg_base::stages::AppendStages,
     },
 
     /// Reads partitions on the owning shard.
     Fetch { token: Token, ask: ShardFetch },
     /// The response to `Fetch`. If `waits` is set, `Woken` follows when more data arrives, unless
-    /// `Unwatch` comes first.
+    /// `Unwatch` comes first. `disk` is the time that the owner has waited for journal reads.
     Fetched {
         token: Token,
         parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         waits: bool,
+        disk: Span,
     },
     /// Notifies the sender of a waiting `Fetch` that there is new data and that it should retry.
     Woken { token: Token },
@@ -194,6 +196,8 @@ pub enum Message {
 pub enum RelayMessage {
     Request(NodeId, PeerRequest),
     Response(PeerResponse),
+    /// Lag queries about the receiver's own partitions. `Response` follows.
+    Backlogs(Vec<thalweg_log::BacklogQuery>),
 }
 
 #[derive(Debug)]

@@ -25,7 +25,6 @@ impl Shard {
 
     /// Handles one message. `from` may be this shard.
     pub(super) fn deliver(&mut self, from: ShardId, message: Message) {
-        let turn = &mut self.turn;
         match message {
             Message::Join => self.join_requested(from),
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
@@ -41,8 +40,8 @@ impl Shard {
             Message::Quorum(seen) => self.on_quorum_status(*seen),
             Message::Drained => _ = self.lifecycle.drained.insert(from),
             Message::Listeners(all) => self.apply_listeners(all),
-            Message::ConnectionQuota(message) => self.clients.quota_message(from, message, turn),
-            Message::KnownClient(client) => self.clients.learn(client, turn),
+            Message::ConnectionQuota(it) => self.clients.quota_message(from, it, &mut self.turn),
+            Message::KnownClient(client) => self.clients.learn(client, &mut self.turn),
             Message::Access(message) => self.on_access_message(message),
             Message::Offloaded(ended) => self.on_offload_done(*ended),
             Message::Compacted(worked) => self.owner.compacted(*worked),
@@ -53,19 +52,20 @@ impl Shard {
                 connection: client,
                 parts,
                 wait,
-            } => (self.owner).produce((from, client), token, parts, wait, turn),
-            Message::Produced { token, parts } => self.on_produced(token, parts),
-            Message::Fetch { token, ask } => self.owner.fetch(from, token, ask, &mut turn.outbox),
+            } => (self.owner).produce((from, client), token, parts, wait, &mut self.turn),
+            Message::Produced { token, parts, took } => self.on_produced(token, parts, took),
+            Message::Fetch { token, ask } => self.owner.fetch(from, token, ask, &mut self.turn),
             Message::Fetched {
                 token,
                 parts,
                 waits,
-            } => self.on_fetched(from, token, parts, waits),
+                disk,
+            } => self.on_fetched(from, token, parts, (waits, disk)),
             Message::Woken { token } => self.on_fetch_woken(from, token),
             Message::Unwatch { token } => self.owner.unwatch(from, token),
             Message::Changed { session, streams } => self.session_changed(from, session, streams),
             Message::EndWatch { session, stream } => self.owner.end_watch(from, session, stream),
-            Message::Query { token, ask } => self.owner.query((from, token), ask, turn),
+            Message::Query { token, ask } => self.owner.query((from, token), ask, &mut self.turn),
             Message::Queried { token, parts } => self.on_queried(token, parts),
             Message::Group {
                 token,

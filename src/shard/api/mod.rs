@@ -39,6 +39,8 @@ mod offload;
 mod peer_requests;
 pub mod produce;
 mod queries;
+mod stages;
+mod topic_traffic;
 mod topics;
 pub mod transactions;
 mod update_features;
@@ -56,6 +58,7 @@ use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_base::ShardId;
 use thalweg_base::limits::{ELEMENTS_PER_TURN_MAX, MESH_CALLS_MAX};
+use thalweg_base::stages::Stage;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::obsolete::ObsoleteRequest;
 use thalweg_wire::{
@@ -105,6 +108,7 @@ impl Shard {
         };
         let client_id = header.client_id.as_ref();
         self.clients.note_client(context, client_id, &mut self.turn);
+        (self.clients).begin_timing(&context, header.client_id.as_deref());
         match request {
             Some(request) => self.handle_request(context, request, header.client_id),
             None => self.decode_offloaded(context, header, body),
@@ -361,6 +365,7 @@ impl Shard {
                 let bytes = pieces.iter().map(Bytes::len).sum();
                 let took = self.turn.now.ticks.since(context.since);
                 self.requests.metrics.reply(context.to.api, took, bytes);
+                (self.clients).enter_stage(&context, Stage::EarlierResponses, self.turn.now.ticks);
                 self.clients
                     .connections
                     .reply(context.connection, slot, pieces);

@@ -9,6 +9,8 @@ use crate::config::address::Addresses;
 use crate::config::{ConnectionLimits, ShardConfig};
 use crate::connection::request_memory::RequestMemory;
 use crate::connection::slots::Slot;
+use crate::connection::stage_stats::StageStats;
+use crate::connection::timings::Timings;
 use crate::connection::{Connection, Lingering, QuotaKey, Timeout};
 use crate::message::{Message, MigratingConnection};
 use crate::timers::{Timer, Timers};
@@ -48,6 +50,8 @@ pub struct Connections {
     attaching: VecDeque<Connection>,
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
+    /// The stages of completed requests, if metrics have a reader.
+    pub stages: Option<Box<StageStats>>,
     limits: ConnectionLimits,
     /// Limits the rate of `warn_throttled`.
     warned: LogThrottle,
@@ -68,6 +72,7 @@ impl Connections {
             attaching: VecDeque::new(),
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
+            stages: None,
             limits: config.connections,
             warned: LogThrottle::default(),
             has_workarounds: config.broker.is_on("client.workarounds.enable"),
@@ -84,6 +89,13 @@ impl Connections {
 
     pub fn get(&self, id: ConnectionId) -> Option<&Connection> {
         self.map.get(&id)
+    }
+
+    /// Returns the shard's statistics and a connection's timings, if requests are timed.
+    #[inline]
+    pub fn timed(&mut self, id: ConnectionId) -> Option<(&mut StageStats, &mut Timings)> {
+        let stats = self.stages.as_deref_mut()?;
+        Some((stats, self.map.get_mut(&id)?.timings.as_deref_mut()?))
     }
 
     pub fn accepted(
@@ -144,6 +156,9 @@ impl Connections {
     pub fn sent(&mut self, id: ConnectionId, now: Ticks) {
         if let Some(connection) = self.map.get_mut(&id) {
             let bytes = connection.note_sent(now);
+            if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
+                stats.on_sent(timings, now);
+            }
             self.reply_memory.release(bytes);
             touch(&mut self.touched, id, connection);
         }
@@ -446,6 +461,10 @@ impl Connections {
         }
         if !pieces.is_empty() {
             connection.outbound.send(id, pieces, now, &mut actions.send);
+            if let Some(timings) = &mut connection.timings {
+                let sends = connection.outbound.in_flight();
+                timings.on_sending(connection.slots.oldest(), sends, now);
+            }
         }
         let unread = connection.inbound.has_whole_frame() && !connection.draining;
         let over = connection.draining || connection.eof && !unread;

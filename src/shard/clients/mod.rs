@@ -19,6 +19,7 @@ mod budget;
 mod rate_limiter;
 mod receive;
 mod reply_memory;
+mod stages;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -112,6 +113,9 @@ impl Clients {
 
     pub fn closed(&mut self, id: ConnectionId, turn: &mut Turn) {
         self.unauthenticated.remove(&id);
+        if let Some((stats, timings)) = self.connections.timed(id) {
+            stats.on_closed(timings, turn.now.ticks);
+        }
         let quota = self.connections.closed(id);
         release_quota(quota, turn);
     }

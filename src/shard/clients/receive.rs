@@ -38,9 +38,16 @@ impl Clients {
     /// Buffers received bytes, and returns whether they may contain a frame. A `count` of 0 means
     /// that the client has shut down its sending side.
     pub fn received(&mut self, id: ConnectionId, block: Block, count: usize, now: Ticks) -> bool {
+        let is_timed = self.connections.stages.is_some();
         let Some(connection) = self.connections.get_mut(id) else {
             return false;
         };
+        // A connection can migrate to a shard that does not time requests yet.
+        if is_timed || connection.timings.is_some() {
+            let is_paused = connection.access.throttled_until.is_some();
+            let timings = connection.timings.get_or_insert_default();
+            timings.on_received(now, is_paused);
+        }
         connection.receiving = false;
         connection.eof |= count == 0;
         if count > 0 {

@@ -1,7 +1,7 @@
 //! The state of one connection: input, in-flight requests, output and timeouts.
 //!
 //! Knows: frames, reply order, the client library and the brokers it sees, the migration target,
-//! and request memory.
+//! request memory, and the stages of requests.
 //! Must not know: what a frame means, messages between shards.
 //! May use: `config`, `timers`.
 //!
@@ -14,6 +14,8 @@ pub mod inbound;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
+pub mod stage_stats;
+pub mod timings;
 pub mod view;
 
 pub mod outbound;
@@ -35,6 +37,7 @@ use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;
 use steering::Steering;
+use timings::Timings;
 use view::View;
 
 /// The state of one client connection. `Connections` acts on it, and the driver owns the socket.
@@ -49,6 +52,8 @@ pub struct Connection {
     pub inbound: Inbound,
     pub slots: Slots,
     pub outbound: Outbound,
+    /// The stages of its requests, from the first receive after metrics got a reader.
+    pub timings: Option<Box<Timings>>,
     /// The reply bytes not yet written to the socket, charged to `ReplyMemory`.
     pub unsent_bytes: usize,
     /// The quota key, set once shard 0 admits the connection. Nothing is read until then.
@@ -176,6 +181,7 @@ impl Connection {
             inbound: Inbound::new(frame_bytes_max),
             slots: Slots::default(),
             outbound: Outbound::default(),
+            timings: None,
             unsent_bytes: 0,
             quota: None,
             receiving: false,

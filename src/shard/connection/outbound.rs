@@ -64,6 +64,11 @@ impl Outbound {
         bytes
     }
 
+    /// Returns the number of sends in flight.
+    pub fn in_flight(&self) -> usize {
+        self.sends.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.sends.is_empty()
     }

@@ -44,6 +44,11 @@ impl Slots {
         self.replies.pop_front().flatten()
     }
 
+    /// Returns the oldest slot whose reply has not been taken.
+    pub fn oldest(&self) -> Slot {
+        Slot(self.first)
+    }
+
     /// Returns the number of requests whose replies have not been taken.
     pub fn len(&self) -> usize {
         self.replies.len()

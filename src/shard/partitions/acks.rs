@@ -4,8 +4,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::message::{Message, Outbox, PartIndex, QueryResult};
 use crate::timers::Token;
+use thalweg_base::stages::AppendStages;
 use thalweg_base::{IdMap, ShardId, Ticks};
 use thalweg_log::{AckToken, Appended, LogError};
+
+use super::append_times::{AppendTimes, BatchTimes};
 
 /// A reply to a produce or query message whose partition results are not all complete.
 #[derive(Debug)]
@@ -19,6 +22,10 @@ pub struct PendingReply {
     closed: bool,
     /// The deadline from the request's timeout.
     until: Ticks,
+    /// When the request arrived at this shard.
+    since: Ticks,
+    /// The times of the batch that completed last.
+    last: BatchTimes,
 }
 
 /// The results, in reply to `Message::Produce` or `Message::Query`.
@@ -56,6 +63,10 @@ pub struct Acks {
     next: u64,
     first: u64,
     waiting: VecDeque<Option<(ReplyId, u32)>>,
+    /// The time of the current event.
+    pub now: Ticks,
+    /// The progress of the batches in `waiting`, if metrics have a reader.
+    pub times: Option<Box<AppendTimes>>,
 }
 
 impl Acks {
@@ -93,6 +104,8 @@ impl Acks {
             missing: 0,
             closed: false,
             until,
+            since: self.now,
+            last: BatchTimes::NONE,
         };
         self.replies.insert(id, reply);
         id
@@ -160,7 +173,7 @@ impl Acks {
                 Parts::Produced(_) => unreachable!("a search for the reply to a Produce"),
             }
         }
-        self.part_completed(id, out);
+        self.part_completed(id, None, out);
     }
 
     fn added(&mut self, id: ReplyId, waits: bool) {
@@ -176,13 +189,15 @@ impl Acks {
     pub fn close(&mut self, id: ReplyId, out: &mut Outbox) {
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         reply.closed = true;
+        // Whatever has completed so far, the last batch to be appended or refused comes after it.
+        reply.last = BatchTimes::NONE;
         self.send_if_done(id, out);
     }
 
     /// Completes the write identified by `ack`, which has become durable.
     pub fn durable(&mut self, ack: AckToken, out: &mut Outbox) {
         if let Some((id, _)) = self.take(ack) {
-            self.part_completed(id, out);
+            self.part_completed(id, Some(ack), out);
         }
     }
 
@@ -194,7 +209,7 @@ impl Acks {
         if let Some(reply) = self.replies.get_mut(&id) {
             reply.parts.fail(index as usize, error);
         }
-        self.part_completed(id, out);
+        self.part_completed(id, Some(ack), out);
     }
 
     /// Fails the writes whose request has timed out; they may still become durable. `under_min_isr`
@@ -252,10 +267,13 @@ impl Acks {
         taken
     }
 
-    fn part_completed(&mut self, id: ReplyId, out: &mut Outbox) {
+    fn part_completed(&mut self, id: ReplyId, ack: Option<AckToken>, out: &mut Outbox) {
         if let Some(reply) = self.replies.get_mut(&id) {
             assert!(reply.missing > 0, "a part was answered twice");
             reply.missing -= 1;
+            if let (Some(times), Some(ack)) = (&mut self.times, ack) {
+                reply.last = times.take(ack, AckToken(self.first));
+            }
         }
         self.send_if_done(id, out);
     }
@@ -269,13 +287,22 @@ impl Acks {
             requester,
             token,
             parts,
+            since,
+            last,
             ..
         }) = self.replies.remove(&id)
         else {
             return;
         };
         let message = match parts {
-            Parts::Produced(parts) => Message::Produced { token, parts },
+            Parts::Produced(parts) => Message::Produced {
+                token,
+                parts,
+                took: match self.times {
+                    Some(_) => last.stages(since, self.now),
+                    None => AppendStages::default(),
+                },
+            },
             Parts::Queried(parts) => Message::Queried { token, parts },
         };
         out.push_back((requester, message));
@@ -313,7 +340,7 @@ mod tests {
         assert!(out.is_empty());
         acks.failed(first, LogError::Journal(JournalError::Stopped), &mut out);
 
-        let ([(ShardId(1), Message::Produced { token, parts })], []) = out.as_slices() else {
+        let ([(ShardId(1), Message::Produced { token, parts, .. })], []) = out.as_slices() else {
             panic!("{out:?}");
         };
         assert_eq!(*token, Token(9));
@@ -338,7 +365,7 @@ mod tests {
         acks.expire(Ticks(9), BTreeSet::new, &mut out);
         assert!(out.is_empty());
         acks.expire(Ticks(10), BTreeSet::new, &mut out);
-        let Some((_, Message::Produced { token, parts })) = out.pop_front() else {
+        let Some((_, Message::Produced { token, parts, .. })) = out.pop_front() else {
             panic!("no answer");
         };
         assert_eq!((token, parts[0].1), (Token(10), Err(LogError::TimedOut)));
@@ -346,7 +373,7 @@ mod tests {
         assert!(out.is_empty());
         acks.durable(tokens[1], &mut out);
 
-        let Some((_, Message::Produced { token, parts })) = out.pop_front() else {
+        let Some((_, Message::Produced { token, parts, .. })) = out.pop_front() else {
             panic!("no answer");
         };
         assert_eq!((token, parts[0].1), (Token(20), appended(5)));

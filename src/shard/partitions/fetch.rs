@@ -1,7 +1,8 @@
 //! The owner's side of a fetch: reads batches and registers waits for new ones.
 
-use crate::message::{FetchPart, FetchedPart, Message, Outbox, ShardFetch, Wait};
+use crate::message::{FetchPart, FetchedPart, Message, ShardFetch, Wait};
 use crate::timers::Token;
+use crate::turn::Turn;
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_BATCHES_MIN};
 use thalweg_base::{ByteCount, ShardId};
 use thalweg_journal::{ReadDone, Slice, StreamId};
@@ -19,13 +20,7 @@ enum ReadState {
 impl Owner {
     /// Reads the available batches and, if they are too few, registers a wait. Both happen in one
     /// step, so no commit is missed.
-    pub fn fetch(
-        &mut self,
-        requester: ShardId,
-        token: Token,
-        params: ShardFetch,
-        out: &mut Outbox,
-    ) {
+    pub fn fetch(&mut self, requester: ShardId, token: Token, params: ShardFetch, turn: &mut Turn) {
         let id = self.reads.next_fetch_id();
         let streams: Vec<StreamId> = params.parts.iter().map(|part| part.stream).collect();
         let mut pending = PendingFetch {
@@ -34,6 +29,7 @@ impl Owner {
             parts: Vec::with_capacity(params.parts.len()),
             missing: 0,
             waits: false,
+            since: turn.now.ticks,
         };
         let mut left = params.bytes_max.0;
         let mut batches_left = FETCH_BATCHES_MAX;
@@ -75,7 +71,7 @@ impl Owner {
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found, &streams);
         if pending.missing == 0 {
-            return send_fetched(pending, out);
+            return send_fetched(pending, turn);
         }
         self.reads.fetches.insert(id, pending);
     }
@@ -91,18 +87,18 @@ impl Owner {
             .end_watch(watch_token(requester, session), stream);
     }
 
-    pub(super) fn read_finished(&mut self, done: ReadDone, out: &mut Outbox) {
+    pub(super) fn read_finished(&mut self, done: ReadDone, turn: &mut Turn) {
         match self.reads.ended(done.token) {
             Some(ReadFor::Fetch {
                 fetch: pending,
                 index,
                 aborted,
             }) => {
-                self.fetch_read_finished(pending, index, aborted, done, out);
+                self.fetch_read_finished(pending, index, aborted, done, turn);
             }
             Some(ReadFor::Offset(query)) => {
-                self.search_finished(*query, done, out);
-                self.continue_searches(out);
+                self.search_finished(*query, done, &mut turn.outbox);
+                self.continue_searches(&mut turn.outbox);
             }
             None => {}
         }
@@ -215,7 +211,7 @@ impl Owner {
         index: usize,
         aborted: (usize, Offset),
         done: ReadDone,
-        out: &mut Outbox,
+        turn: &mut Turn,
     ) {
         let Some(pending) = self.reads.fetches.get(&id) else {
             return;
@@ -239,16 +235,17 @@ impl Owner {
         if pending.missing == 0
             && let Some(pending) = self.reads.fetches.remove(&id)
         {
-            send_fetched(pending, out);
+            send_fetched(pending, turn);
         }
     }
 }
 
-fn send_fetched(pending: PendingFetch<FetchedPart>, out: &mut Outbox) {
+fn send_fetched(pending: PendingFetch<FetchedPart>, turn: &mut Turn) {
     let message = Message::Fetched {
         token: pending.token,
         parts: pending.parts,
         waits: pending.waits,
+        disk: turn.now.ticks.since(pending.since),
     };
-    out.push_back((pending.requester, message));
+    turn.send(pending.requester, message);
 }

@@ -9,6 +9,7 @@
 //! Start reading at `Owner::produce`, then `acks`.
 
 mod acks;
+mod append_times;
 mod budget;
 pub mod committed;
 mod compaction;
@@ -148,6 +149,16 @@ impl Owner {
         }
     }
 
+    /// Sets the time of the current event, for the stages of the replies that it completes.
+    pub fn set_time(&mut self, now: Ticks) {
+        self.acks.now = now;
+    }
+
+    /// Starts to measure the stages of appends.
+    pub fn time_appends(&mut self) {
+        self.acks.times.get_or_insert_default();
+    }
+
     /// Passes a completed disk operation to the journal.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
         self.journal_is_busy = false;
@@ -158,6 +169,9 @@ impl Owner {
     /// per turn.
     pub fn settle(&mut self, turn: &mut Turn) {
         let out = &mut turn.outbox;
+        if let Some(times) = &mut self.acks.times {
+            times.note_stored(&self.journal, turn.now.ticks);
+        }
         self.partitions.settle(&self.journal, &mut self.settled);
         for ack in self.settled.acked.drain(..) {
             self.acks.durable(ack, out);
@@ -188,7 +202,7 @@ impl Owner {
             if done.token.0 >= FIRST_READ {
                 self.follower_reads.push(done)
             } else {
-                self.read_finished(done, &mut turn.outbox)
+                self.read_finished(done, turn)
             }
         }
         self.compact(turn);
@@ -212,6 +226,9 @@ impl Owner {
     /// Hands the journal's next disk operations to the driver.
     pub fn end_turn(&mut self, now: Now, disk: &mut Vec<DiskOp>) {
         self.journal.end_turn(now, &self.partitions, disk);
+        if let Some(times) = &mut self.acks.times {
+            times.note_sealed(&self.journal, now.ticks);
+        }
         self.budget = Budget::default();
     }
 

@@ -238,6 +238,9 @@ impl Owner {
             self.partitions
                 .ack_on_leader(&self.journal, part.stream, token);
         }
+        if let (Some(times), Some(token)) = (&mut self.acks.times, token) {
+            times.staged(token, &self.journal, appended.duplicate, now.ticks);
+        }
         (self.acks).add(pending.reply, part.place, Ok(appended), token.is_some());
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::message::{FetchedPart, PartIndex};
 use crate::timers::Token;
-use thalweg_base::ShardId;
+use thalweg_base::{ShardId, Ticks};
 use thalweg_journal::ReadToken;
 use thalweg_log::{LogError, Offset, OffsetSearch};
 
@@ -24,6 +24,8 @@ pub struct PendingFetch<P> {
     pub missing: usize,
     /// Whether the fetch has also registered a wait, so that `Woken` will follow.
     pub waits: bool,
+    /// When the reads began.
+    pub since: Ticks,
 }
 
 /// The request that a read belongs to.

@@ -8,7 +8,7 @@ use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
-use thalweg_base::{IdMap, ShardId, Ticks};
+use thalweg_base::{IdMap, ShardId, Span, Ticks};
 use thalweg_cluster::{Topic, Uuid};
 use thalweg_journal::StreamId;
 use thalweg_log::Isolation;
@@ -49,6 +49,8 @@ pub struct FetchCall {
     pub owners: BTreeMap<ShardId, OwnerFetch>,
     /// Whether the fetch is queued in `LongFetches` to continue in a later turn.
     pub(super) is_queued: bool,
+    /// The longest wait of an owner for its disk, since the last time that all had answered.
+    pub(super) longest_read: Span,
     /// The fetch's progress through its session, if it has one.
     pub session: Option<SessionCursor>,
 }

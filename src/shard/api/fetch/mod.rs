@@ -32,6 +32,7 @@ use thalweg_base::limits::{
     FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK,
     WAITING_PARTITIONS_MAX,
 };
+use thalweg_base::stages::Stage;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_cluster::{PartitionLocation, Topic};
 use thalweg_log::LogError;
@@ -86,6 +87,7 @@ impl Shard {
             reserved: 0,
             owners: BTreeMap::new(),
             is_queued: false,
+            longest_read: Span(0),
             session,
         };
         if let Err(error) = self.add_partitions(&mut call) {
@@ -200,6 +202,7 @@ impl Shard {
         self.clients.connections.reply_memory.release(before);
         self.clients.connections.reply_memory.reserve(offer);
         state.answered = false;
+        call.time_read(&mut self.clients, now);
         let locations = call.session_streams(&parts);
         let request = ShardFetch {
             parts,
@@ -227,11 +230,12 @@ impl Shard {
         from: ShardId,
         token: Token,
         parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
-        waits: bool,
+        (waits, disk): (bool, Span),
     ) {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return self.on_internal_fetched(from, token, parts, waits);
         };
+        call.time_result(&mut self.clients, (from, disk), &parts, self.turn.now.ticks);
         let mut damaged = Vec::new();
         let before = call.found.bytes;
         for (place, outcome) in parts {
@@ -417,6 +421,41 @@ impl Clients {
 }
 
 impl FetchCall {
+    /// Begins the stage "mesh", unless the read of another owner has begun it.
+    #[inline]
+    fn time_read(&self, clients: &mut Clients, now: Ticks) {
+        let timing = clients.timing(self.context.connection, self.context.slot);
+        if let Some(timing) = timing.filter(|it| it.stage() != Stage::Mesh) {
+            timing.enter(Stage::Mesh, now);
+        }
+    }
+
+    /// Notes that an owner has waited for its disk, and charges the longest such wait once all
+    /// owners have answered.
+    #[inline]
+    fn time_result(
+        &mut self,
+        clients: &mut Clients,
+        (from, disk): (ShardId, Span),
+        parts: &[(PartIndex, Result<FetchedPart, LogError>)],
+        now: Ticks,
+    ) {
+        let Some(timing) = clients.timing(self.context.connection, self.context.slot) else {
+            return;
+        };
+        self.longest_read = self.longest_read.max(disk);
+        let mut owners = self.owners.iter();
+        if owners.all(|(owner, state)| state.answered || *owner == from) {
+            timing.charge(Stage::Disk, std::mem::take(&mut self.longest_read), now);
+        }
+        let mut with_records = parts.iter();
+        let found = with_records.find(|it| it.1.as_ref().is_ok_and(|it| !it.batches.is_empty()));
+        if let Some((place, _)) = found.or(parts.first()) {
+            let (name, id) = &self.topics[self.parts[place.0 as usize].topic];
+            timing.set_topic(name, *id);
+        }
+    }
+
     /// Cancels the waits that the fetch has registered with owning shards.
     pub(super) fn end_watches(&self, turn: &mut Turn, token: Token) {
         for (owner, state) in &self.owners {

@@ -15,6 +15,7 @@ use crate::message::{FetchPart, PartIndex};
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
+use thalweg_base::stages::Stage;
 use thalweg_base::{ShardId, Ticks};
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::fetch_request::FetchPartition;
@@ -72,9 +73,11 @@ impl Shard {
             let session = self.requests.sessions.get(cursor.id);
             session.is_some_and(|session| cursor.is_due(session))
         });
+        let now = self.turn.now.ticks;
         if !call.is_scanning() && !call.has_unsent() && !is_due {
-            return;
+            return self.clients.enter_stage(&call.context, Stage::Wait, now);
         }
+        self.clients.enter_stage(&call.context, Stage::Queue, now);
         if !call.is_scanning() && call.parts.len() <= FETCH_PARTITIONS_PER_TURN_MAX {
             return self.read_next_slice(token);
         }
@@ -180,6 +183,7 @@ impl Shard {
             .session()
             .and_then(|id| self.requests.sessions.get_mut(id));
         if !reply.add(session, FETCH_PARTITIONS_PER_TURN_MAX) {
+            (self.clients).enter_stage(&reply.context, Stage::Queue, self.turn.now.ticks);
             let reply = LongFetch::Reply(Box::new(reply));
             return self.requests.long.fetches.0.push_back(reply);
         }
@@ -190,6 +194,9 @@ impl Shard {
             .reply_memory
             .release(reply.reserved);
         let mut reply = reply.finish();
+        if let Some(traffic) = &mut self.requests.topic_traffic {
+            traffic.count_fetch(&self.metadata, &reply);
+        }
         let leaders = self.add_fetch_leader_hints(context.connection, &mut reply);
         let frame = fetch_reply::encode_with_endpoints(context.to, reply, &leaders);
         self.send_reply(context, frame);

@@ -5,7 +5,11 @@ use std::vec;
 
 use crate::api::authorize::RefusedTopics;
 use crate::api::error::ApiError;
-use crate::message::{AckWait, RequestContext};
+use crate::clients::Clients;
+use crate::connection::slots::Slot;
+use crate::message::{AckWait, PartIndex, RequestContext};
+use thalweg_base::Ticks;
+use thalweg_base::stages::{AppendStages, Stage};
 use thalweg_cluster::Uuid;
 use thalweg_log::Appended;
 use thalweg_wire::ErrorCode;
@@ -16,6 +20,8 @@ use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduce
 #[derive(Debug)]
 pub struct ProduceCall {
     pub context: RequestContext,
+    /// The slot that identifies the request's timing. With acks=0, `context` has none.
+    pub timed_slot: Option<Slot>,
     pub topics: Vec<(TopicName, Uuid)>,
     /// The partitions in request order, so those of one topic are adjacent.
     pub parts: Vec<Part>,
@@ -34,6 +40,38 @@ impl ProduceCall {
     /// Returns true once all batches are forwarded and every owner has replied.
     pub fn is_complete(&self) -> bool {
         self.missing == 0 && !self.has_unread()
+    }
+
+    /// Ends the stage "queue", after the last batch was forwarded.
+    #[inline]
+    pub fn time_forwarded(&self, clients: &mut Clients, now: Ticks) {
+        if let Some(timing) = clients.timing(self.context.connection, self.timed_slot) {
+            timing.enter(Stage::Mesh, now);
+        }
+    }
+
+    /// Takes over the stages of the owner that replied last. `place` is one of its partitions.
+    #[inline]
+    pub fn time_appended(
+        &self,
+        clients: &mut Clients,
+        place: Option<PartIndex>,
+        stages: AppendStages,
+        now: Ticks,
+    ) {
+        let Some(timing) = clients.timing(self.context.connection, self.timed_slot) else {
+            return;
+        };
+        // In reverse, because the first stages may overlap with the forwarding of later slices.
+        timing.charge(Stage::Replicas, stages.replicas, now);
+        timing.charge(Stage::Disk, stages.disk, now);
+        timing.charge(Stage::WriteGroup, stages.write_group, now);
+        // From here on, a response is only delayed until a new leader has taken over.
+        timing.enter(Stage::Replicas, now);
+        if let Some(place) = place {
+            let (name, id) = &self.topics[self.parts[place.0 as usize].topic];
+            timing.set_topic(name, *id);
+        }
     }
 }
 
@@ -64,6 +102,9 @@ pub struct Unread {
 pub struct Part {
     pub topic: usize,
     pub index: i32,
+    /// The records and the size of the batch as the client sent it; 0 if it is invalid.
+    pub records: u32,
+    pub bytes: u32,
     /// The size of the recompressed batch until it is appended; otherwise 0.
     pub converted_bytes: usize,
     pub outcome: Option<Result<Appended, ApiError>>,

@@ -116,6 +116,7 @@ impl Shard {
         if call.has_unread() {
             return self.requests.long.produces.0.push_back(token);
         }
+        call.time_forwarded(&mut self.clients, self.turn.now.ticks);
         let (id, is_complete) = (call.context.connection, call.is_complete());
         self.clients.resume_decoding(id);
         if is_complete {

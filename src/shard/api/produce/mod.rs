@@ -27,6 +27,7 @@ use crate::turn::Turn;
 use crate::view::BrokerView;
 use crate::workarounds::Workaround;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
+use thalweg_base::stages::AppendStages;
 use thalweg_base::{ShardId, Span};
 use thalweg_cluster::{PartitionLocation, Topic};
 use thalweg_log::{Appended, Conversion, LogError};
@@ -77,6 +78,7 @@ impl Shard {
         request: ProduceRequest,
         refused: RefusedTopics,
     ) {
+        let timed_slot = context.slot;
         let disconnects = &self.requests.disconnects;
         if request.acks == 0 {
             expect_no_reply(&mut self.clients, &mut context);
@@ -87,6 +89,7 @@ impl Shard {
         let until = self.turn.now.ticks + timeout;
         let call = ProduceCall {
             context,
+            timed_slot,
             topics: Vec::with_capacity(request.topic_data.len()),
             parts: Vec::new(),
             missing: 0,
@@ -140,6 +143,9 @@ impl Shard {
             }
             return self.conclude_produce(Box::new(call));
         }
+        if whole {
+            call.time_forwarded(&mut self.clients, self.turn.now.ticks);
+        }
         let wait = call.unread.wait;
         self.requests
             .calls
@@ -158,6 +164,7 @@ impl Shard {
         &mut self,
         token: Token,
         parts: Vec<(PartIndex, Result<Appended, LogError>)>,
+        stages: AppendStages,
     ) {
         let call = match self.requests.calls.get_mut(token) {
             Some(Call::Produce(call)) => call,
@@ -175,6 +182,7 @@ impl Shard {
             }
             error => ApiError::from(error).for_client(knows_abortable),
         };
+        let last = parts.last().map(|(place, _)| *place);
         for (place, outcome) in parts {
             let part = &mut call.parts[place.0 as usize];
             part.outcome = Some(outcome.map_err(to_api_error));
@@ -182,6 +190,7 @@ impl Shard {
         }
         call.missing -= 1;
         if call.is_complete() {
+            call.time_appended(&mut self.clients, last, stages, self.turn.now.ticks);
             self.end_produce(token);
         }
         if converted_bytes > 0 {
@@ -202,7 +211,14 @@ impl Shard {
             .connections
             .request_memory
             .release(call.context.bytes);
+        if let Some(traffic) = &mut self.requests.topic_traffic {
+            traffic.count_produce(&self.metadata, call);
+        }
         if call.context.slot.is_none() {
+            let timed = self.clients.connections.timed(call.context.connection);
+            if let Some(((stats, timings), slot)) = timed.zip(call.timed_slot) {
+                stats.on_appended(timings, slot, self.turn.now.ticks);
+            }
             return call.complete_acks_zero(&mut self.clients);
         }
         if call.parts.iter().any(Part::is_led_elsewhere) {
@@ -356,14 +372,18 @@ impl ProduceCall {
         let mut part = Part {
             topic,
             index: partition.index,
+            records: 0,
+            bytes: 0,
             converted_bytes: 0,
             outcome: None,
         };
         match checked {
-            Ok((owner, part, conversion)) => {
-                let conversion = conversion.map(|conversion| (part.place, conversion));
+            Ok((owner, valid, conversion)) => {
+                part.records = valid.batch.header.count.unsigned_abs();
+                part.bytes = valid.batch.bytes.len() as u32;
+                let conversion = conversion.map(|conversion| (valid.place, conversion));
                 slice.conversions.extend(conversion);
-                batches_for(&mut slice.by_owner, owner).push(part);
+                batches_for(&mut slice.by_owner, owner).push(valid);
             }
             Err(error) => part.outcome = Some(Err(error)),
         }

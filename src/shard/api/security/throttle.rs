@@ -116,6 +116,9 @@ impl Shard {
             Some(before) => *before = until.max(*before),
             None if until > now => {
                 connection.access.throttled_until = Some(until);
+                if let Some(timings) = &mut connection.timings {
+                    timings.on_paused(now);
+                }
                 self.access.counts.throttles += 1;
                 self.turn.timers.set(until, Timer::Throttle(id));
             }
@@ -135,6 +138,9 @@ impl Shard {
             }
             Some(_) => {
                 connection.access.throttled_until = None;
+                if let Some(timings) = &mut connection.timings {
+                    timings.on_resumed(self.turn.now.ticks, connection.inbound.has_whole_frame());
+                }
                 connection.note_request(self.turn.now.ticks);
                 self.clients.connections.touch(id);
             }

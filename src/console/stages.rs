@@ -1,0 +1,145 @@
+//! The stages of Produce and Fetch requests, over all shards.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+
+use super::text::{add_header, add_histogram};
+use thalweg_base::stages::{
+    SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, StageReport, TimedApi,
+};
+use thalweg_base::{Metric, ShardId, Span, SpanHistogram, WallMs};
+
+static STAGE_SECONDS: Metric = Metric::histogram(
+    "thalweg_request_stage_seconds",
+    "Time that Produce and Fetch requests spent in each stage. A request counts in every stage of \
+     its API, and the stages add up to its total.",
+);
+
+/// The last report of each shard.
+#[derive(Default)]
+pub(super) struct Stages(BTreeMap<ShardId, StageReport>);
+
+impl Stages {
+    pub(super) fn update(&mut self, shard: ShardId, report: StageReport) {
+        self.0.insert(shard, report);
+    }
+
+    /// Appends the histograms, summed over the shards, in Prometheus' text format.
+    pub(super) fn render(&self, out: &mut String) {
+        add_header(out, &STAGE_SECONDS);
+        for api in TimedApi::ALL {
+            for stage in api.stages() {
+                let mut sum = SpanHistogram::default();
+                for report in self.0.values() {
+                    let histogram = &report.histograms[api as usize][*stage];
+                    for (all, count) in sum.counts.iter_mut().zip(histogram.counts) {
+                        *all += count;
+                    }
+                    sum.sum_ns = sum.sum_ns.saturating_add(histogram.sum_ns);
+                }
+                let labels = format!("api=\"{}\",stage=\"{}\"", api.name(), stage.name());
+                add_histogram(out, STAGE_SECONDS.name, &labels, &sum);
+            }
+        }
+    }
+
+    /// Returns the slowest requests of the minute before `now` as JSON, slowest first.
+    pub(super) fn slowest(&self, now: WallMs) -> String {
+        // An idle shard may not report that its requests have expired.
+        let oldest = WallMs(now.0 - (SLOW_REQUESTS_WINDOW.0 / 1_000_000) as i64);
+        let mut requests = Vec::new();
+        for (shard, report) in &self.0 {
+            let recent = report.slowest.iter().filter(|it| it.ended > oldest);
+            requests.extend(recent.map(|request| (*shard, request)));
+        }
+        requests.sort_by_key(|(_, request)| Reverse(request.delay()));
+        let requests = requests.into_iter().take(SLOW_REQUESTS_MAX);
+        let requests: Vec<Value> = requests.map(|(shard, it)| to_json(shard, it)).collect();
+        format!("{:#}\n", json!({ "requests": requests }))
+    }
+}
+
+fn to_json(shard: ShardId, request: &SlowRequest) -> Value {
+    let seconds = |span: Span| Value::from(span.0 as f64 / 1e9);
+    let stages = request.api.stages().iter();
+    let stages = stages.map(|stage| (stage.name().to_owned(), seconds(request.stages[*stage])));
+    let stages: Map<String, Value> = stages.collect();
+    json!({
+        "api": request.api.name(),
+        "client_id": request.client_id,
+        "topic": request.topic,
+        "shard": shard.0,
+        "ended_ms": request.ended.0,
+        "total_seconds": seconds(request.total),
+        "stage_seconds": stages,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_base::stages::Stage;
+
+    /// Returns the report of a shard whose Fetch requests each spent some milliseconds in a stage.
+    fn report(client_id: &str, ended: i64, requests: &[(Stage, u64)]) -> StageReport {
+        let mut report = StageReport::default();
+        for (stage, millis) in requests {
+            let mut request = SlowRequest {
+                api: TimedApi::Fetch,
+                ended: WallMs(ended),
+                client_id: client_id.to_owned(),
+                total: Span::millis(*millis),
+                ..SlowRequest::default()
+            };
+            request.stages[*stage] = request.total;
+            report.histograms[TimedApi::Fetch as usize][*stage].note(request.total);
+            report.slowest.push(request);
+        }
+        report
+    }
+
+    #[test]
+    fn the_histograms_are_the_sum_of_each_shards_last_report() {
+        let (mut stages, mut text) = (Stages::default(), String::new());
+        stages.update(ShardId(0), report("", 0, &[(Stage::Disk, 900)]));
+        stages.update(ShardId(0), report("", 0, &[(Stage::Disk, 1)]));
+        stages.update(ShardId(1), report("", 0, &[(Stage::Disk, 4)]));
+
+        stages.render(&mut text);
+
+        for line in [
+            "_bucket{api=\"Fetch\",stage=\"disk\",le=\"0.001\"} 1\n",
+            "_sum{api=\"Fetch\",stage=\"disk\"} 0.005\n",
+            "_count{api=\"Fetch\",stage=\"disk\"} 2\n",
+            "_count{api=\"Produce\",stage=\"replicas\"} 0\n",
+        ] {
+            assert!(text.contains(line), "{line}{text}");
+        }
+        assert!(!text.contains("api=\"Fetch\",stage=\"replicas\""), "{text}");
+    }
+
+    #[test]
+    fn the_slowest_requests_are_ranked_over_all_shards_and_expire() {
+        let (mut stages, markup) = (Stages::default(), "\"}<b>\n");
+        stages.update(ShardId(0), report("old", 1_000, &[(Stage::Disk, 900)]));
+        stages.update(ShardId(1), report("idle", 9_000, &[(Stage::Wait, 500); 32]));
+        stages.update(ShardId(2), report(markup, 9_000, &[(Stage::Socket, 20)]));
+
+        let page: Value = serde_json::from_str(&stages.slowest(WallMs(61_000))).unwrap();
+
+        let requests = page["requests"].as_array().unwrap();
+        assert_eq!(requests.len(), SLOW_REQUESTS_MAX);
+        assert!(requests[1..].iter().all(|it| it["client_id"] == "idle"));
+        let expected = json!({
+            "api": "Fetch", "client_id": markup, "topic": null, "shard": 2, "ended_ms": 9_000,
+            "total_seconds": 0.02,
+            "stage_seconds": {
+                "throttle": 0.0, "queue": 0.0, "mesh": 0.0, "wait": 0.0, "disk": 0.0,
+                "earlier_responses": 0.0, "socket": 0.02,
+            },
+        });
+        assert_eq!(requests[0], expected);
+    }
+}
