@@ -1,5 +1,7 @@
 //! Scrapes a local Thalweg's `/metrics` at the start and end of the measured phase.
 
+mod stages;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{Read, Write};
@@ -7,6 +9,8 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use stages::{StageMeans, StageTotals};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -19,7 +23,10 @@ pub struct MetricsUrl {
 
 /// Every shard's counters at one moment, at most 0.1 s old.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct MetricsSample(BTreeMap<u16, Shard>);
+pub struct MetricsSample {
+    shards: BTreeMap<u16, Shard>,
+    stages: StageTotals,
+}
 
 /// One shard's cumulative metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -56,6 +63,9 @@ pub struct ShardsReport {
     /// Mean size of a write group including padding, or `None` if nothing was written.
     #[serde(default)]
     pub mean_group_bytes: Option<f64>,
+    /// Where Produce and Fetch requests spent their time in the broker.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stages: Vec<StageMeans>,
 }
 
 impl MetricsUrl {
@@ -94,7 +104,7 @@ impl MetricsUrl {
             return Err(fail(format!("HTTP status {status:?}")));
         }
         let sample = MetricsSample::parse(body);
-        if sample.0.is_empty() {
+        if sample.shards.is_empty() {
             Err(fail("these are not the metrics of a Thalweg".to_owned()))
         } else {
             Ok(sample)
@@ -118,13 +128,15 @@ impl MetricsUrl {
 }
 
 impl MetricsSample {
-    /// Parses the Prometheus text format, skipping samples without a shard label.
+    /// Parses the Prometheus text format, skipping the series that the report does not use.
     fn parse(text: &str) -> Self {
         let mut shards: BTreeMap<u16, Shard> = BTreeMap::new();
+        let mut stages = StageTotals::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let Some((name, labels, value)) = parts(line) else {
                 continue;
             };
+            stages.add(name, labels, value);
             let Some(Ok(id)) = label(labels, "shard").map(str::parse) else {
                 continue;
             };
@@ -144,7 +156,7 @@ impl MetricsSample {
                 _ => {}
             }
         }
-        Self(shards)
+        Self { shards, stages }
     }
 }
 
@@ -155,10 +167,21 @@ fn parts(line: &str) -> Option<(&str, &str, f64)> {
     Some((name, labels, value.trim().parse().ok()?))
 }
 
-fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
-    let mut pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
-    let found = pairs.find(|(key, _)| *key == name);
-    found.map(|(_, value)| value.trim_matches('"'))
+/// Returns a label's value, still escaped. The name of a group can contain any character.
+fn label<'a>(mut labels: &'a str, name: &str) -> Option<&'a str> {
+    loop {
+        let (key, rest) = labels.split_once("=\"")?;
+        let mut is_escaped = false;
+        let end = rest.bytes().position(|byte| {
+            let is_end = byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            is_end
+        })?;
+        if key.trim_start_matches(',') == name {
+            return Some(&rest[..end]);
+        }
+        labels = &rest[end + 1..];
+    }
 }
 
 impl ShardsReport {
@@ -166,9 +189,9 @@ impl ShardsReport {
     pub fn between(before: &MetricsSample, after: &MetricsSample, acknowledgements: f64) -> Self {
         let none = Shard::default();
         let pairs = || {
-            let earlier = |id| before.0.get(id).unwrap_or(&none);
+            let earlier = |id| before.shards.get(id).unwrap_or(&none);
             after
-                .0
+                .shards
                 .iter()
                 .map(move |(id, value)| (*id, earlier(id), value))
         };
@@ -190,6 +213,7 @@ impl ShardsReport {
             flushes_per_acknowledgement: (acknowledgements > 0.0)
                 .then(|| flushes / acknowledgements),
             mean_group_bytes: (groups > 0.0).then(|| grown(|it| it.group_bytes) / groups),
+            stages: after.stages.means_since(&before.stages),
         }
     }
 
@@ -220,6 +244,7 @@ impl ShardsReport {
             let kib = bytes / 1024.0;
             let _ = writeln!(out, "    its writes   {kib:.1} KiB each, by the mean");
         }
+        self.stages.iter().for_each(|it| it.write(out));
     }
 }
 
@@ -361,6 +386,18 @@ mod tests {
         );
         let gone = url.read().unwrap_err();
         assert!(gone.starts_with("http://127.0.0.1:"), "{gone}");
+    }
+
+    #[test]
+    fn a_name_in_a_label_is_never_taken_for_another_label() {
+        let line = r#"thalweg_group_members{group="a, {b} \",shard=\"7\"} 1\\",topic="t"} 3"#;
+
+        let (name, labels, value) = parts(line).unwrap();
+
+        assert_eq!((name, value), ("thalweg_group_members", 3.0));
+        assert_eq!(label(labels, "shard"), None);
+        assert_eq!(label(labels, "topic"), Some("t"));
+        assert_eq!(MetricsSample::parse(line), MetricsSample::default());
     }
 
     #[test]

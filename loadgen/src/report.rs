@@ -484,7 +484,7 @@ fn used<T: Copy>(before: Option<T>, after: Option<T>, of: impl Fn(&T) -> f64) ->
     Some(of(&after?) - of(&before?))
 }
 
-fn time(microseconds: f64) -> String {
+pub fn time(microseconds: f64) -> String {
     match microseconds {
         us if us < 1_000.0 => format!("{us:.0} us"),
         us if us < 1e6 => format!("{:.2} ms", us / 1e3),

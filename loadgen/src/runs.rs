@@ -76,7 +76,7 @@ pub struct RunArguments {
     #[arg(long)]
     pub broker_data: Option<PathBuf>,
     /// Where a local Thalweg serves metrics, such as http://127.0.0.1:9644/metrics: the longest
-    /// stall of each shard and the share of steered requests are reported
+    /// stall of each shard, the share of steered requests and their time per stage are reported
     #[arg(long, value_name = "URL", value_parser = MetricsUrl::parse)]
     pub broker_metrics: Option<MetricsUrl>,
     /// Output of `loadgen limits --json`, to print results relative to those limits. Otherwise,
