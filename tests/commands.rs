@@ -7,6 +7,8 @@ mod support;
 mod access;
 #[path = "commands/durability.rs"]
 mod durability;
+#[path = "commands/figures.rs"]
+mod figures;
 #[path = "commands/members.rs"]
 mod members;
 #[path = "commands/secured.rs"]

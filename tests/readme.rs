@@ -131,6 +131,10 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "text" if block.text.starts_with("# Changes") => {}
             // A line of the audit log.
             "text" if block.text.starts_with("{\"time\"") => {}
+            // tests/nodes/prometheus.py evaluates the queries.
+            "text" if block.text.contains("(thalweg_") => {}
+            // tests/nodes/alert_rules.py checks Prometheus' configuration.
+            "yaml" if block.text.contains("scrape_configs") => {}
             "properties" => examples.properties.push(block.text.clone()),
             "python" | "java" => examples
                 .programs
@@ -271,7 +275,7 @@ fn inline_commands_use_only_valid_arguments() {
     let mut checked = 0;
     let (blocks, text) = split(&readme());
     let lines = classify(&blocks).expect("known blocks").unexecuted;
-    let commands = lines.iter().flat_map(|line| line.split(['&', '|']));
+    let commands = lines.iter().flat_map(|line| line.split(['&', '|', '>']));
 
     for span in spans(&text).iter().map(String::as_str).chain(commands) {
         let args: Vec<&str> = span.split_whitespace().collect();

@@ -27,6 +27,8 @@ mod late_listeners;
 mod listeners;
 #[path = "serve/loggers.rs"]
 mod loggers;
+#[path = "serve/monitoring.rs"]
+mod monitoring;
 #[path = "serve/output.rs"]
 mod output;
 #[path = "serve/ports.rs"]

@@ -12,6 +12,7 @@ use super::elect::Elect;
 use super::group::Group;
 use super::inspect::Inspect;
 use super::manual::Shell;
+use super::monitoring::Metrics;
 use super::paths;
 use super::recover::Recover;
 use super::secure::Secure;
@@ -98,6 +99,12 @@ pub enum Command {
     /// Show the contents of a stopped broker's data directory, and report corruption.
     #[command(after_help = "Example:\n  thalweg inspect ./thalweg-data --verify")]
     Inspect(Inspect),
+    /// Print a Grafana dashboard or Prometheus alert rules for the broker's metrics.
+    #[command(
+        subcommand,
+        after_help = "Example:\n  thalweg metrics rules > thalweg-rules.yml"
+    )]
+    Metrics(Metrics),
     /// Print completions for a shell.
     #[command(after_help = "Example:\n  thalweg completions bash > \\\n      \
         ~/.local/share/bash-completion/completions/thalweg")]
@@ -278,7 +285,7 @@ pub enum Topic {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Show the partitions, leaders, id and durability of one topic or of all topics.
+    /// Show the id, durability, leaders, offsets and sizes of one topic or of all topics.
     #[command(after_help = "Example:\n  thalweg topic describe orders")]
     Describe {
         name: Option<String>,

@@ -57,6 +57,8 @@ fn every_client_command_defaults_to_localhost_9092() {
         "doctor",
         "inspect",
         "manual",
+        "metrics dashboard",
+        "metrics rules",
         "secure add",
         "secure init",
         "secure renew",

@@ -196,6 +196,11 @@ impl Client {
         response
     }
 
+    /// Returns the `HOST:PORT` that this client has connected to.
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Returns true if the connection is reusable: still open, and without unread bytes.
     pub fn is_open(&self) -> bool {
         self.connection.is_open()

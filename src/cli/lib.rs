@@ -21,6 +21,7 @@ pub mod consume;
 pub mod coordinator;
 pub mod data_dir;
 pub mod demo;
+mod disk_space;
 pub mod doctor;
 pub mod driver;
 mod durability;
@@ -34,7 +35,9 @@ pub mod listeners;
 pub mod logs;
 pub mod manual;
 pub mod metrics;
+pub mod monitoring;
 mod node_numbers;
+mod partition_stats;
 pub mod paths;
 pub mod peers;
 pub mod produce;
@@ -165,6 +168,7 @@ fn run(command: Command) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),
+        Command::Metrics(command) => monitoring::run(command),
         Command::Completions { shell } => {
             manual::print_completions(command_line::definition(), shell).map(|()| 0)
         }

@@ -1,7 +1,7 @@
 //! `thalweg topic`: create, list, describe, alter, delete. `replicate` has a file of its own.
 
 use std::io::{IsTerminal, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::protocol::Request;
 use serde_json::json;
@@ -21,6 +21,7 @@ use super::client::{Client, NEWEST, check, shown, text};
 use super::config::{self, Changes, Resource};
 use super::durability::{self, Durability};
 use super::node_numbers::NodeNumbers;
+use super::partition_stats::{Figures, Leaders, cell};
 use super::table::Table;
 use super::{Failure, print_line, replicate};
 
@@ -218,6 +219,21 @@ fn list(broker: &Broker) -> Result<(), Failure> {
     }
 }
 
+/// What the leaders report about their partitions' logs.
+struct Logs {
+    starts: Figures,
+    ends: Figures,
+    sizes: Figures,
+}
+
+impl Logs {
+    /// Returns a partition's start offset, end offset and size in bytes, where known.
+    fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
+        let partition = (topic.name.clone().unwrap_or_default(), index);
+        [&self.starts, &self.ends, &self.sizes].map(|figures| figures.get(&partition).copied())
+    }
+}
+
 fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
     // `topic describe | grep` should not print a line for every topic.
     let shows_durability = name.is_some() || std::io::stdout().is_terminal();
@@ -234,6 +250,7 @@ fn describe_with(
     broker: &Broker,
     shows_durability: bool,
 ) -> Result<(), Failure> {
+    let started = Instant::now();
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let mut reply = fetch_metadata(name, &mut client)?;
     let numbers = client.node_numbers();
@@ -252,11 +269,17 @@ fn describe_with(
     let described = (shows_durability || broker.output == Output::Json)
         .then(|| durability::describe(reply.topics.iter().filter_map(name_of), &mut client));
     let durability_of = |topic| described.as_ref()?.get(name_of(topic)?).copied();
+    let mut leaders = Leaders::connect(&reply, vec![client], started);
+    let logs = Logs {
+        starts: leaders.start_offsets(),
+        ends: leaders.end_offsets(),
+        sizes: leaders.sizes(),
+    };
     let mut topics = reply.topics.iter().map(|it| (it, durability_of(it)));
     match broker.output {
-        Output::Text => topics.try_for_each(|it| print_topic(it.0, it.1, numbers)),
+        Output::Text => topics.try_for_each(|it| print_topic(it.0, it.1, &logs, numbers)),
         Output::Json => {
-            let topics: Vec<_> = topics.map(|it| json_topic(it.0, it.1)).collect();
+            let topics: Vec<_> = topics.map(|it| json_topic(it.0, it.1, &logs)).collect();
             print_line(json!(topics))
         }
     }
@@ -281,9 +304,14 @@ fn fetch_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataRes
 fn print_topic(
     topic: &MetadataResponseTopic,
     durability: Option<Durability>,
+    logs: &Logs,
     numbers: NodeNumbers,
 ) -> Result<(), Failure> {
-    let ids = |nodes: &[BrokerId]| numbers.join(nodes.iter().map(|id| id.0), ",");
+    let ids = |nodes: &[BrokerId]| match nodes {
+        // After an empty cell, a script would take an offset for a node.
+        [] => "-".to_owned(),
+        _ => numbers.join(nodes.iter().map(|id| id.0), ","),
+    };
     print_line(format_args!(
         "Topic: {}  Id: {}  Partitions: {}",
         name_of(topic).unwrap_or(""),
@@ -291,37 +319,50 @@ fn print_topic(
         topic.partitions.len()
     ))?;
     if let Some(durability) = durability {
-        // Scripts count the lines and fields of standard output, so nothing is added there.
+        // Scripts count the lines of standard output, so none is added there.
         let _ = writeln!(std::io::stderr(), "Durability: {}", durability.name());
     }
-    let mut table = Table::new(&["partition", "leader", "epoch", "replicas", "in sync"]);
+    let placement = ["partition", "leader", "epoch", "replicas", "in sync"];
+    let mut table = Table::new(&[&placement[..], &["start", "end", "bytes"]].concat());
     for partition in &topic.partitions {
         let leader = match partition.leader_id.0 {
             -1 => "none".to_owned(),
             id => numbers.of(id).to_string(),
         };
+        let [start, end, bytes] = logs.of(topic, partition.partition_index).map(cell);
         table.row(vec![
             partition.partition_index.to_string(),
             leader,
             partition.leader_epoch.to_string(),
             ids(&partition.replica_nodes),
             ids(&partition.isr_nodes),
+            start,
+            end,
+            bytes,
         ]);
     }
     print_line(table)
 }
 
-fn json_topic(topic: &MetadataResponseTopic, durability: Option<Durability>) -> serde_json::Value {
+fn json_topic(
+    topic: &MetadataResponseTopic,
+    durability: Option<Durability>,
+    logs: &Logs,
+) -> serde_json::Value {
     let partitions: Vec<_> = topic
         .partitions
         .iter()
         .map(|partition| {
+            let [start, end, bytes] = logs.of(topic, partition.partition_index);
             json!({
                 "partition": partition.partition_index,
                 "leader": partition.leader_id.0,
                 "leader_epoch": partition.leader_epoch,
                 "replicas": partition.replica_nodes.iter().map(|id| id.0).collect::<Vec<_>>(),
                 "in_sync": partition.isr_nodes.iter().map(|id| id.0).collect::<Vec<_>>(),
+                "start_offset": start,
+                "end_offset": end,
+                "size_bytes": bytes,
             })
         })
         .collect();

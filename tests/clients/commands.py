@@ -132,6 +132,7 @@ GROUP = [
     ("group reset-offsets audit --topic ledger:0 --shift-by -2 --execute", ""),
     ("group reset-offsets audit --topic ledger --to-offset 99 --execute --output json", ""),
     ("group reset-offsets audit --topic ledger --to-datetime 0 --execute", ""),
+    ("group list", ""),
     ("consume ledger --group audit --until-end", ""),
     ("group reset-offsets audit --topic ledger:0,1 --to-latest --execute", ""),
     ("group reset-offsets audit --topic ledger:1 --to-current --output json", ""),
@@ -159,7 +160,7 @@ def run(address, command, text):
 def without(value):
     """JSON without what differs between any two brokers."""
     if isinstance(value, dict):
-        varies = {"id", "leader", "replicas", "in_sync", "timestamp", "leader_epoch"}
+        varies = {"id", "leader", "replicas", "in_sync", "timestamp", "leader_epoch", "size_bytes"}
         return {key: without(one) for key, one in value.items() if key not in varies}
     if isinstance(value, list):
         return [without(one) for one in value]
@@ -176,8 +177,9 @@ def plain(command, text):
     text = re.sub(r"\bbroker \d+", "broker ID", text)
     text = re.sub(r"(?<=; there are )(\d+( \(node \d+\))?(, )?)+", "IDS", text)
     if "topic describe" in command and "json" not in command:
-        # partition, leader, epoch, replicas, in sync
-        text = re.sub(r"(?m)^( +\d+) +\d+ +\d+ +[\d,]+ +[\d,]+$", r"\1", text)
+        # partition, leader, epoch, replicas, in sync, start, end, bytes
+        row = r"(?m)^( +\d+) +\d+ +\d+ +[\d,]+ +[\d,]+ +(\d+) +(\d+) +\d+$"
+        text = re.sub(row, r"\1 \2 \3", text)
         text = re.sub(r"(?m)^ +partition +leader.*$", "", text)
     if command.startswith("cluster"):
         # How many brokers a node is shown as, and what each has, is its own affair.

@@ -13,7 +13,7 @@ fn check(address: &str, name: &str, flags: &str, expected: &str) {
     assert_eq!(json(&topics)[0]["durability"], expected, "{flags}");
     assert_eq!(text.stderr, format!("Durability: {expected}\n"), "{flags}");
     let fields = text.stdout.lines().map(|it| it.split_whitespace().count());
-    assert_eq!(fields.collect::<Vec<_>>(), [6, 6, 5], "{text:?}");
+    assert_eq!(fields.collect::<Vec<_>>(), [6, 9, 8], "{text:?}");
 }
 
 #[test]

@@ -37,6 +37,8 @@ fn a_share_group_shows_members_and_lag_and_can_be_reset_only_when_empty() {
         "topic": "t", "partition": 0, "start": null, "end": 3, "lag": null, "member": "m",
     });
     assert_eq!(at, &nothing_read);
+    let listed_lag = || json(&run_ok(&address, "group list --output json", ""))[0]["lag"].clone();
+    assert_eq!(listed_lag(), json!(null));
 
     let move_it = "group reset-offsets g --topic t --to-offset 1 --execute";
     let refused = run(&address, move_it, "");
@@ -62,5 +64,6 @@ fn a_share_group_shows_members_and_lag_and_can_be_reset_only_when_empty() {
         ]
     );
     assert_eq!(rows[2], ["t", "0", "1", "3", "2", "-", "-", "-"]);
+    assert_eq!(listed_lag(), 2);
     assert_eq!(broker.stop().0, Some(0));
 }

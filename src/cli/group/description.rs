@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::offsets::PartitionOf;
+use crate::partition_stats::cell;
 use crate::table::Table;
 use crate::{Failure, print_line};
 
@@ -83,7 +84,6 @@ impl GroupDescription {
             headings.push("instance");
         }
         let mut table = Table::new(&headings);
-        let number = |value: Option<i64>| value.map_or_else(|| "-".to_owned(), |it| it.to_string());
         let mut row = |prefix: [String; 5], member: Option<&Member>| {
             let member = member.map(Member::cells).unwrap_or_default();
             let cells = prefix.into_iter().chain(member);
@@ -91,7 +91,7 @@ impl GroupDescription {
             table.row(cells.take(headings.len()).collect());
         };
         for (at, position) in positions {
-            let numbers = [position.offset, position.end, position.lag].map(number);
+            let numbers = [position.offset, position.end, position.lag].map(cell);
             let [offset, end, lag] = numbers;
             let prefix = [at.0.clone(), at.1.to_string(), offset, end, lag];
             let mut owners = self.owners(at);

@@ -2,11 +2,12 @@
 //!
 //! `member` implements a group member for `consume --group`, with `heartbeat`, `shutdown` and
 //! `assignor`. `reset` changes committed offsets, `streams` and `shares` describe streams groups
-//! and share groups, and `description` prints a group of any type.
+//! and share groups, and `description` prints a group of any type. `list` prints all groups.
 
 mod assignor;
 mod description;
 mod heartbeat;
+mod list;
 pub mod member;
 pub mod offsets;
 mod reset;
@@ -24,8 +25,7 @@ use serde_json::json;
 
 use super::arguments::{Broker, Output};
 use super::client::{NEWEST, check, shown};
-use super::coordinator::{Coordinator, call_each};
-use super::table::Table;
+use super::coordinator::Coordinator;
 use super::{Failure, print_line};
 use description::{GroupDescription, Member, Position, Positions};
 use offsets::PartitionOf;
@@ -33,13 +33,12 @@ pub use reset::Reset;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::describe_groups_response::DescribedGroupMember;
 use thalweg_wire::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
-    TopicName,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, TopicName,
 };
 
 #[derive(Debug, Subcommand)]
 pub enum Group {
-    /// List groups.
+    /// List groups, with their lag in records.
     #[command(after_help = "Example:\n  thalweg group list --output json")]
     List {
         #[command(flatten)]
@@ -71,48 +70,12 @@ pub enum Group {
 /// Runs a `group` subcommand.
 pub fn run(command: &Group) -> Result<u8, Failure> {
     match command {
-        Group::List { broker } => list(broker),
+        Group::List { broker } => list::run(broker),
         Group::Describe { group, broker } => describe(group, broker),
         Group::ResetOffsets(reset) => reset.run(),
         Group::Delete { groups, broker } => delete_all(groups, broker),
     }
     .map(|()| 0)
-}
-
-fn list(broker: &Broker) -> Result<(), Failure> {
-    let request = ListGroupsRequest::default();
-    let mut groups = BTreeMap::new();
-    for result in call_each(&broker.bootstrap_server, &request, |reply| reply.error_code)? {
-        let (_, reply) = result?;
-        for group in reply.groups {
-            groups.insert(group.group_id.0.to_string(), group);
-        }
-    }
-    match broker.output {
-        Output::Text => {
-            let mut table = Table::new(&["group", "state", "type", "protocol"]);
-            for (name, group) in &groups {
-                table.row(vec![
-                    name.clone(),
-                    group.group_state.to_string(),
-                    group.group_type.to_string(),
-                    group.protocol_type.to_string(),
-                ]);
-            }
-            print_line(table)
-        }
-        Output::Json => {
-            let groups = groups.iter().map(|(name, group)| {
-                json!({
-                    "group": name,
-                    "state": group.group_state.as_str(),
-                    "type": group.group_type.as_str(),
-                    "protocol": group.protocol_type.as_str(),
-                })
-            });
-            print_line(json!(groups.collect::<Vec<_>>()))
-        }
-    }
 }
 
 fn describe(group: &str, broker: &Broker) -> Result<(), Failure> {
