@@ -19,6 +19,7 @@ is_available() { # a need of a step
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
         eslint) [ -d "$CACHE/eslint" ] && have node ;;
         postgres) compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
+        prometheus) have "$PROMETHEUS/promtool" || { have prometheus && have promtool; } ;;
         *) have "$1" ;;
     esac
 }
@@ -38,6 +39,7 @@ step_packages() {
         javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
         return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
+    install_prometheus || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" &&
         together '' install_python install_java install_kafkajs install_eslint install_go &&
         build_clients
@@ -149,6 +151,21 @@ install_postgres() {
     status=$?
     rm -f "$settings"
     return $status
+}
+
+# Installing the package would enable and start a service, so its programs are only unpacked.
+install_prometheus() {
+    local packages=(prometheus) file
+    ! is_available prometheus || return 0
+    is_root || skip 'needs root for: apt-get update, to download prometheus' || return
+    twice apt-get -q update
+    # Older distributions have promtool in the same package.
+    ! apt-cache show promtool 2>/dev/null | grep -q '^Package' || packages+=(promtool)
+    (cd "$SCRATCH" && twice apt-get -q download "${packages[@]}") || return 1
+    for file in "$SCRATCH"/prom*.deb; do
+        dpkg-deb -x "$file" "$SCRATCH/prometheus" || return 1
+    done
+    mkdir -p "$PROMETHEUS" && mv "$SCRATCH"/prometheus/usr/bin/{prometheus,promtool} "$PROMETHEUS"
 }
 
 # An install step depends on the network; one more try, and its own message if that fails too.

@@ -1,0 +1,317 @@
+"""A real Prometheus scrapes three nodes: their figures are right, every query of the dashboard has
+results, and alerts fire in staged faults.
+
+usage: prometheus.py THALWEG FOLDER
+
+The rules are those of `thalweg metrics rules` without their delays, which alert_rules.py tests.
+A group is stalled only after a minute, so that fault is staged only if THALWEG_LONG is set.
+"""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import ProxyHandler, build_opener
+
+from alert_rules import MANUAL
+from confluent_kafka import Consumer, Producer, TopicPartition
+from loopback import TIMEOUT_S, Cluster, free_ports
+from secured_keys import Keys
+
+HOST = "127.0.0.1"
+POLL_S = 0.25
+PARTITIONS, RECORDS = 6, 50
+#: The records of a partition are this far apart, so that the lag of a wrong one is noticed.
+SPACING_S = 20
+#: Where the consumer stops in each partition. The oldest record that it leaves is 10 minutes old.
+COMMITS = [45, 20, 50, 33, 50, 21]
+LAG_ERROR_MAX_S = 6
+#: These depend on the machine, or on the elections of a start.
+MAY_ALWAYS_FIRE = {"DiskSpaceLow", "ProduceSlow", "EventLoopSlow", "LeadersFlapping"}
+VARIABLES = {"$job": "thalweg", "$topic": ".*", "$group": ".*", "$__rate_interval": "5m"}
+
+http = build_opener(ProxyHandler({}))
+
+
+class Nodes(Cluster):
+    """Each node also has a metrics port, and a TLS listener with a certificate of its own."""
+
+    def __init__(self, thalweg: str, folder: str) -> None:
+        secret = Path(folder, "secret")
+        secret.touch(mode=0o600)
+        secret.write_text("only these nodes know it\n")
+        super().__init__(thalweg, folder, 3, ["--shards", "2", "--peer-secret-file", str(secret)])
+        taken = f"{self.servers},{self.peers}".split(",")
+        free = [it for port in free_ports(13) if (it := f"{HOST}:{port}") not in taken]
+        self.metrics, self.tls = dict(zip(self.nodes, free)), dict(zip(self.nodes, free[3:]))
+        self.prometheus = free[6]
+        self.keys = Keys(f"{folder}/keys")
+        for node in self.nodes:
+            self.keys.issue(f"n{node}", "broker")
+
+    def node_options(self, node: int) -> list[str]:
+        return ["--node-id", str(node), "--data-dir", self.data(node), "--peers", self.peers,
+                "--listen", f"PLAINTEXT://{self.addresses[node]},SSL://{self.tls[node]}",
+                "--metrics", self.metrics[node],
+                f"--override=ssl.key.location={self.keys.key(f'n{node}')}",
+                f"--override=ssl.certificate.location={self.keys.certificate(f'n{node}')}"]
+
+    def run(self, line: str) -> str:
+        servers = ",".join(self.addresses[node] for node in self.processes)
+        return subprocess.check_output([self.thalweg, *line.split(), "--bootstrap-server", servers],
+                                       text=True, timeout=TIMEOUT_S)
+
+    def client_settings(self) -> dict:
+        return {"bootstrap.servers": self.servers, "log_level": 0}
+
+    def printed(self, what: str) -> str:
+        return subprocess.check_output([self.thalweg, "metrics", what], text=True)
+
+
+def await_equal(what: str, find: Callable[[], object], expected: object) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while (found := find()) != expected:
+        assert time.monotonic() < deadline, f"{what}: {found}, not {expected}"
+        time.sleep(POLL_S)
+    print(f"{what}: {expected}", flush=True)
+
+
+class Prometheus:
+    def __init__(self, address: str) -> None:
+        self.url = f"http://{address}"
+
+    def is_ready(self) -> bool:
+        with contextlib.suppress(OSError), http.open(f"{self.url}/-/ready", timeout=TIMEOUT_S):
+            return True
+        return False
+
+    def get(self, path: str, **parameters: object) -> dict:
+        url = f"{self.url}/api/v1/{path}?{urlencode(parameters)}"
+        try:
+            with http.open(url, timeout=TIMEOUT_S) as response:
+                return json.load(response)["data"]
+        except HTTPError as error:
+            raise AssertionError(f"{parameters}: {error.read()}") from error
+
+    def values(self, query: str) -> list[float]:
+        return [float(it["value"][1]) for it in self.get("query", query=query)["result"]]
+
+    def await_values(self, query: str, *expected: float) -> None:
+        await_equal(query, lambda: self.values(query), list(expected))
+
+    def firing(self) -> dict[str, str]:
+        """Returns the summary of each alert that fires."""
+        alerts = [it for it in self.get("alerts")["alerts"] if it["state"] == "firing"]
+        found = {it["labels"]["alertname"].removeprefix("Thalweg"): it["annotations"]["summary"]
+                 for it in alerts}
+        # A template that fails, or names a missing label, leaves these traces.
+        assert not any(re.search(r"<|%!|^ |  | \.", it) for it in found.values()), found
+        return found
+
+    def await_alerts(self, *names: str) -> dict[str, str]:
+        await_equal("firing", lambda: sorted(self.firing().keys() & names), sorted(names))
+        return self.firing()
+
+    def await_silence(self) -> None:
+        await_equal("firing", lambda: sorted(self.firing().keys() - MAY_ALWAYS_FIRE), [])
+
+
+@contextlib.contextmanager
+def start_prometheus(nodes: Nodes) -> Iterator[Prometheus]:
+    folder = Path(nodes.folder)
+    rules = re.sub(r"(?m)^ +for: .*\n", "", nodes.printed("rules"))
+    # An open transaction cannot be backdated, as records can.
+    rules = rules.replace("transaction_seconds) > 300", "transaction_seconds) > 1")
+    (folder / "undelayed.yml").write_text(rules)
+    (folder / "prometheus.yml").write_text(json.dumps({
+        "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
+        "rule_files": ["undelayed.yml"],
+        "scrape_configs": [{"job_name": "thalweg",
+                            "static_configs": [{"targets": list(nodes.metrics.values())}]}]}))
+    with open(folder / "prometheus.log", "wb") as log:
+        process = subprocess.Popen(
+            ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
+             f"--web.listen-address={nodes.prometheus}"],
+            cwd=folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    try:
+        yield Prometheus(nodes.prometheus)
+    finally:
+        process.kill()
+        process.wait()
+
+
+def produce(nodes: Nodes) -> float:
+    """Fills the topic `orders`, and returns the timestamp of each partition's first record."""
+    first_s = int(time.time()) - RECORDS * SPACING_S
+    # Lag follows a batch's newest timestamp, and no real batch spans minutes.
+    producer = Producer(nodes.client_settings()
+                        | {"enable.idempotence": True, "batch.num.messages": 1})
+    for offset in range(RECORDS):
+        for partition in range(PARTITIONS):
+            producer.produce("orders", b"record", partition=partition,
+                             timestamp=(first_s + offset * SPACING_S) * 1_000)
+    assert producer.flush(TIMEOUT_S) == 0
+    return first_s
+
+
+def consume(nodes: Nodes, offsets: list[int]) -> None:
+    """Commits these offsets as a consumer of the group `billing`, which then stops."""
+    consumer = Consumer(nodes.client_settings()
+                        | {"group.id": "billing", "enable.auto.commit": False})
+    consumer.assign([TopicPartition("orders", 0, 0)])
+    assert consumer.poll(TIMEOUT_S).error() is None
+    consumer.commit(offsets=[TopicPartition("orders", *it) for it in enumerate(offsets)],
+                    asynchronous=False)
+    consumer.close()
+
+
+def listed_lags(nodes: Nodes) -> dict[str, int | None]:
+    # The command fails while a node that it asks still lists a killed one.
+    with contextlib.suppress(subprocess.CalledProcessError):
+        return {it["group"]: it["lag"] for it in json.loads(nodes.run("group list --output json"))}
+    return {}
+
+
+def end_offsets(nodes: Nodes, topic: str) -> list[int | None]:
+    [described] = json.loads(nodes.run(f"topic describe {topic} --output json"))
+    return [it["end_offset"] for it in described["partitions"]]
+
+
+def check_stopped_consumer(nodes: Nodes, prometheus: Prometheus, first_s: float) -> None:
+    consume(nodes, COMMITS)
+
+    records = PARTITIONS * RECORDS - sum(COMMITS)
+    prometheus.await_values('thalweg_group_lag_records{group="billing",topic="orders"}', records)
+    await_equal("group list", lambda: listed_lags(nodes).get("billing"), records)
+    assert "billing" in prometheus.await_alerts("GroupLagging")["GroupLagging"]
+    series = 'thalweg_group_lag_seconds{group="billing",topic="orders"}'
+    oldest_s = first_s + min(COMMITS) * SPACING_S
+    # The timestamp is that of the scrape, so the time of the query does not matter.
+    error = f"abs({series} - (timestamp({series}) - {oldest_s}))"
+    prometheus.await_values(f"{error} <= bool {LAG_ERROR_MAX_S}", 1)
+
+
+def check_stalled_consumer(nodes: Nodes, prometheus: Prometheus) -> None:
+    consumer = Consumer(nodes.client_settings()
+                        | {"group.id": "billing", "enable.auto.commit": False})
+    consumer.subscribe(["orders"])
+    assert consumer.poll(TIMEOUT_S).error() is None
+
+    assert "billing" in prometheus.await_alerts("GroupStalled")["GroupStalled"]
+    consumer.close()
+
+
+def check_format(nodes: Nodes) -> None:
+    for address in nodes.metrics.values():
+        with http.open(f"http://{address}/metrics", timeout=TIMEOUT_S) as response:
+            subprocess.run(["promtool", "check", "metrics"], input=response.read(), check=True)
+
+
+def check_queries(nodes: Nodes, prometheus: Prometheus) -> None:
+    """Checks that no query is empty, as it would be with a wrong name or label."""
+    dashboard = nodes.printed("dashboard")
+    for variable, value in VARIABLES.items():
+        dashboard = dashboard.replace(variable, value)
+    dashboard = json.loads(dashboard)
+    queries = [it["expr"] for panel in dashboard["panels"] for it in panel.get("targets", [])]
+    queries += re.findall(r"```text\n([^`]*\(thalweg_[^`]*)```", MANUAL.read_text())
+    for variable in dashboard["templating"]["list"][1:]:
+        name, label = re.fullmatch(r"label_values\((\w+).*, (\w+)\)", variable["query"]).groups()
+        queries.append(f'{name}{{{label}!=""}}')
+    for group in prometheus.get("rules")["groups"]:
+        assert all(it["health"] != "err" for it in group["rules"]), group
+        # Without its limit, a rule selects every series that it watches. A group has a series only
+        # for its current status.
+        queries += [re.sub(r" [<>=!]=? [\d.]+$", "", it["query"]).replace('="stalled"', '!=""')
+                    for it in group["rules"]]
+    await_equal("empty queries", lambda: [it for it in queries if not prometheus.values(it)], [])
+
+
+def check_security_alerts(nodes: Nodes, prometheus: Prometheus) -> None:
+    nodes.keys.issue("n1", "broker", days_left=13)
+    Path(nodes.keys.certificate("n2")).write_text("not a certificate")
+    host, port = nodes.tls[3].split(":")
+    trusts_no_ca = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    for _ in range(15):
+        with (socket.create_connection((host, port), TIMEOUT_S) as client,
+              contextlib.suppress(ssl.SSLCertVerificationError)):
+            trusts_no_ca.wrap_socket(client, server_hostname=host)
+
+    firing = prometheus.await_alerts("CertificateExpiring", "CertificateReloadFailed",
+                                     "LoginsFailing")
+
+    assert nodes.metrics[1] in firing["CertificateExpiring"], firing
+    assert nodes.metrics[2] in firing["CertificateReloadFailed"], firing
+
+
+def check_open_transaction(nodes: Nodes, prometheus: Prometheus) -> None:
+    producer = Producer(nodes.client_settings()
+                        | {"transactional.id": "open", "transaction.timeout.ms": 600_000})
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    producer.produce("orders", b"uncommitted", partition=0)
+    producer.flush(TIMEOUT_S)
+
+    prometheus.await_alerts("TransactionOpen")
+
+
+def check_killed_nodes(nodes: Nodes, prometheus: Prometheus) -> None:
+    nodes.run("group reset-offsets audit --topic unreplicated --to-earliest --execute")
+    await_equal("lag", lambda: listed_lags(nodes).get("audit"), 0)
+    [topic] = json.loads(nodes.run("topic describe unreplicated --output json"))
+    # A broker id is the node's number times 1000, plus the shard.
+    leaders = [it["leader"] // 1_000 for it in topic["partitions"]]
+
+    nodes.end([leaders[0]], signal.SIGKILL)
+
+    firing = prometheus.await_alerts("NodeDown", "PartitionsOffline", "PartitionsUnderMinIsr",
+                                     "PartitionsUnderReplicated", "LeadersFlapping")
+    assert nodes.metrics[leaders[0]] in firing["NodeDown"], firing
+    await_equal("end offsets", lambda: end_offsets(nodes, "unreplicated"),
+                [None if it == leaders[0] else 0 for it in leaders])
+    await_equal("lag", lambda: listed_lags(nodes).get("audit", "unlisted"), None)
+
+    nodes.end([min(nodes.processes)], signal.SIGKILL)
+
+    prometheus.await_alerts("QuorumLost", "NoActiveController")
+
+
+def main(thalweg: str, folder: str) -> None:
+    with Nodes(thalweg, folder) as nodes, start_prometheus(nodes) as prometheus:
+        nodes.await_healthy()
+        nodes.run(f"topic create orders --partitions {PARTITIONS}")
+        nodes.run(f"topic create strict --partitions {PARTITIONS} --config min.insync.replicas=3")
+        nodes.run(f"topic create unreplicated --partitions {PARTITIONS} --replication-factor 1")
+        first_s = produce(nodes)
+        consume(nodes, [RECORDS] * PARTITIONS)
+        await_equal("Prometheus is ready", prometheus.is_ready, True)
+
+        prometheus.await_values("sum(up)", 3)
+        prometheus.await_values('sum(thalweg_topic_in_records_total{topic="orders"})',
+                                PARTITIONS * RECORDS)
+        await_equal("end offsets", lambda: end_offsets(nodes, "orders"), [RECORDS] * PARTITIONS)
+        prometheus.await_values("thalweg_group_lag_seconds", 0)
+        check_queries(nodes, prometheus)
+        check_format(nodes)
+        prometheus.await_silence()
+
+        check_stopped_consumer(nodes, prometheus, first_s)
+        check_open_transaction(nodes, prometheus)
+        check_security_alerts(nodes, prometheus)
+        if os.environ.get("THALWEG_LONG"):
+            check_stalled_consumer(nodes, prometheus)
+        check_killed_nodes(nodes, prometheus)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,14 @@
+# shellcheck shell=bash
+# The dashboard and the alert rules, in promtool and in a real Prometheus.
+
+step prometheus shared fast openssl,python,prometheus 'scraped figures are right, and alerts fire'
+
+step_prometheus() {
+    local script
+    for script in alert_rules prometheus; do
+        PATH=$PROMETHEUS:$PATH timeout -k 9 300 "$CACHE/venv/bin/python" -B \
+            "tests/nodes/$script.py" "$TARGET/tests/thalweg" "$SCRATCH" && continue
+        [ $script = alert_rules ] || log_ends "$SCRATCH"/*.log
+        return 1
+    done
+}
