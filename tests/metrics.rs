@@ -2,7 +2,7 @@
 
 mod support;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -64,6 +64,96 @@ fn metrics_count_the_requests_that_were_sent() {
     assert_eq!(broker.stop().0, Some(0));
 }
 
+#[test]
+fn topics_and_the_disk_have_series_of_their_own() {
+    let scratch = Scratch::new("metrics-topics");
+    let (broker, at) = start(&scratch);
+    let mut client = Client::try_connect(broker.address).expect("it listens");
+    let scrape = || get(at, "/metrics").expect("it answers").1;
+    client.create_topic("t", 2);
+    // A shard starts counting when it first publishes its metrics.
+    wait_for("both shards", || {
+        let is_published = |shard| format!("thalweg_partitions{{shard=\"{shard}\"}}");
+        [0, 1]
+            .iter()
+            .all(|it| scrape().contains(&is_published(it)))
+            .then_some(())
+    });
+    let batch = batch_of(&[b"one", b"two"]);
+
+    for partition in [0, 1, 0] {
+        client.produce("t", partition, Some(batch.clone()));
+    }
+    assert_eq!(client.read_all("t", 0).len(), 4);
+
+    let bytes = batch.len() as f64;
+    let expected = [6.0, 3.0 * bytes, 4.0, 2.0 * bytes, 3.0 * bytes];
+    let names = [
+        "in_records_total",
+        "in_bytes_total",
+        "out_records_total",
+        "out_bytes_total",
+        "stored_bytes",
+    ];
+    let text = wait_for("the topic's series", || {
+        let text = scrape();
+        let value = |name| sum(&text, &format!("thalweg_topic_{name}"), "{topic=\"t\"}");
+        (names.map(value) == expected).then_some(text)
+    });
+    let free = sum(&text, "thalweg_disk_free_bytes", "data\"");
+    assert!(
+        0.0 < free && free < sum(&text, "thalweg_disk_size_bytes", "data\""),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_delayed_flush_shows_in_the_stage_disk_and_among_the_slowest_requests() {
+    let scratch = Scratch::new("metrics-stages");
+    let (data, at) = (scratch.path("data"), free_ports(1).expect("one is free")[0]);
+    let flags = [
+        "--cores",
+        "1",
+        "--allow-buffered",
+        "--metrics",
+        &at.to_string(),
+    ];
+    let mut command = serve(&data, &flags);
+    // Without the feature, a flush takes only the time that the device needs.
+    let mut delay = 1e-9;
+    if cfg!(feature = "faults") {
+        command.env("THALWEG_FAULTS", "flush-delay-ms=50");
+        delay = 0.05;
+    }
+    let broker = Broker::start_command(&data, command);
+    let page = |path| get(at, path).expect("it answers").1;
+    let mut client = broker.connect();
+    client.create_topic("t", 1);
+    wait_for("the first metrics", || {
+        (sum(&page("/metrics"), "thalweg_partitions", "") > 0.0).then_some(())
+    });
+
+    assert_eq!(client.produce("t", 0, Some(batch_of(&[b"x"]))), (0, 0));
+
+    let disk = "api=\"Produce\",stage=\"disk\"";
+    let text = wait_for("the request's stages", || {
+        let text = page("/metrics");
+        (sum(&text, "thalweg_request_stage_seconds_count", disk) == 1.0).then_some(text)
+    });
+    let seconds = |labels| sum(&text, "thalweg_request_stage_seconds_sum", labels);
+    assert!(seconds(disk) >= delay, "{text}");
+    let slowest: serde_json::Value = serde_json::from_str(&page("/slowest")).expect("JSON");
+    let request = &slowest["requests"][0];
+    assert_eq!(request["topic"], "t", "{slowest}");
+    for (listed, labels) in [
+        (&request["stage_seconds"]["disk"], disk),
+        (&request["total_seconds"], "api=\"Produce\""),
+    ] {
+        let listed = listed.as_f64().expect("a number");
+        assert!((listed - seconds(labels)).abs() < 1e-9, "{slowest}{text}");
+    }
+}
+
 /// Checks the metrics after five sequential Produce requests of 1,000 bytes each.
 fn check_counts(text: &str) {
     let produced = sum(text, "thalweg_requests_total", "api=\"Produce\"");
@@ -106,11 +196,7 @@ fn readmes_table_of_metrics_equals_what_is_served() {
     });
 
     let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let served = names.filter_map(|line| line.split(' ').next()).map(|name| {
-        let mut samples = page.lines().filter(|line| line.starts_with(name));
-        let by_api = samples.any(|line| line.contains("api=\""));
-        format!("{name}{}", if by_api { "{api}" } else { "" })
-    });
+    let served = names.filter_map(|line| line.split(' ').next());
 
     let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/reference.md");
     let readme = std::fs::read_to_string(readme).expect("a README");
@@ -120,8 +206,27 @@ fn readmes_table_of_metrics_equals_what_is_served() {
     let (section, _) = section.split_once("\n## ").expect("its end");
     let code = section.split('`').skip(1).step_by(2);
     let documented = code.filter(|word| word.starts_with("thalweg_"));
-    let documented: BTreeSet<String> = documented.map(str::to_owned).collect();
-    assert_eq!(documented, served.collect());
+    let documented = documented.map(|word| word.split_once('{').unwrap_or((word, "")));
+    let documented: BTreeMap<&str, &str> = documented.collect();
+    assert_eq!(
+        documented.keys().copied().collect::<BTreeSet<_>>(),
+        served.collect()
+    );
+    for (name, labels) in documented {
+        let sample = |line: &&str| {
+            let rest = line.strip_prefix(name).unwrap_or("");
+            rest.starts_with('{') || rest.starts_with("_count{")
+        };
+        // Topics and groups have no samples yet.
+        let Some(sample) = page.lines().find(sample) else {
+            continue;
+        };
+        let served = sample
+            .split(['{', ','])
+            .filter_map(|it| it.split_once("=\""));
+        let served: Vec<&str> = served.map(|it| it.0).filter(|it| *it != "shard").collect();
+        assert_eq!(served.join(","), labels.trim_end_matches('}'), "{name}");
+    }
 }
 
 #[test]

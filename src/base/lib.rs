@@ -11,6 +11,7 @@
 pub mod limits;
 pub mod liveness;
 
+pub mod activity;
 pub mod address;
 pub mod by_name;
 pub mod chunked;
@@ -26,6 +27,7 @@ pub mod re2;
 pub mod reading;
 mod renamed;
 pub mod scale;
+pub mod stages;
 pub mod time;
 pub mod unit;
 pub mod varint;

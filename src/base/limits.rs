@@ -301,6 +301,10 @@ pub const TOPIC_SERIES_MAX: usize = 1_000;
 pub const GROUP_SERIES_MAX: usize = 1_000;
 pub const LAG_SERIES_MAX: usize = 5_000;
 
+/// The longest group id that gets series of its own. Every series repeats the id, which can have
+/// 32 KB, so this bounds the size of a scrape.
+pub const GROUP_LABEL_BYTES_MAX: usize = 255;
+
 /// The interval at which a coordinator measures its groups' lag, and how long it waits for a
 /// partition's leader. A stopped consumer's lag must be right within 6 s.
 pub const LAG_ROUND_WAIT: Span = Span::seconds(4);

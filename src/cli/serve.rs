@@ -20,6 +20,7 @@ use super::bind;
 use super::client::{Client, address_of};
 use super::config_file;
 use super::data_dir::{self, DataDir};
+use super::disk_space::DataDisks;
 use super::foreign_files;
 use super::metrics;
 use super::requirements::{self, Machine, Storage};
@@ -165,7 +166,9 @@ impl Startup<'_> {
         report_startup(stats.clone(), self.options, start, self.next_command());
         if let Some(listener) = metrics {
             let security = self.security.clone();
-            let served = console::serve_with(listener, stats.clone(), move || security.readings());
+            let disks = DataDisks::of(&homes);
+            let of_process = move || [security.readings(), disks.readings()].concat();
+            let served = console::serve_with(listener, stats.clone(), of_process);
             served.map_err(|error| Failure::unavailable(format!("metrics: {error}")))?;
         }
         let config = Config {

@@ -4,19 +4,25 @@
 //! Must not know: the internals of other modules; how a reading is computed.
 //! May use: `base`, `runtime` (its published readings). Used by: `cli`.
 //!
-//! `/metrics` reports every shard's readings. `/livez` responds while the process runs. `/readyz`
-//! returns 200 while every shard is serving, and otherwise the reasons. Each connection serves one
-//! request, so that none stays open for long.
+//! `/metrics` reports every shard's readings, and what the `collector` has summed by topic, group
+//! and request stage. `/slowest` lists the slowest requests. `/livez` responds while the process
+//! runs. `/readyz` returns 200 while every shard is serving, and otherwise the reasons. Each
+//! connection serves one request, so that none stays open for long.
 //! Start reading at `serve`.
 
+mod collector;
+mod groups;
 mod health;
+mod labels;
+mod stages;
 mod text;
+mod topics;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
 
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
@@ -25,16 +31,21 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 
-use thalweg_base::Reading;
+use collector::Collector;
 use thalweg_base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
+use thalweg_base::{Reading, WallMs};
 use thalweg_runtime::real::Stats;
 
 const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
 /// The content type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The backoff after a failed `accept` (out of descriptors, or the peer disconnected).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often the shards' reports are collected between scrapes, so that no queue fills up.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the HTTP server thread, which runs until the process exits. Returns its address.
 ///
@@ -53,6 +64,7 @@ pub fn serve_with(
     let sources = Sources {
         stats,
         of_process: Arc::new(of_process),
+        collector: Arc::default(),
     };
     spawn_server(listener, sources, CONSOLE_CONNECTIONS_MAX, wait)
 }
@@ -62,6 +74,21 @@ pub fn serve_with(
 struct Sources {
     stats: Arc<Stats>,
     of_process: Arc<dyn Fn() -> Vec<Reading> + Send + Sync>,
+    collector: Arc<Mutex<Collector>>,
+}
+
+impl Sources {
+    /// Applies the shards' queued reports, and returns the collector.
+    fn collected(&self) -> MutexGuard<'_, Collector> {
+        let mut collector = self.collector.lock().unwrap_or_else(|e| e.into_inner());
+        collector.collect(&self.stats, now());
+        collector
+    }
+}
+
+fn now() -> WallMs {
+    let since_1970 = SystemTime::UNIX_EPOCH.elapsed();
+    WallMs(since_1970.map_or(0, |it| it.as_millis() as i64))
 }
 
 /// Like `serve`, with an explicit connection limit and timeout; see `accept_loop`.
@@ -78,6 +105,7 @@ fn spawn_server(
         .build()?;
     sources.stats.will_be_read();
     let thread = std::thread::Builder::new().name("console".to_owned());
+    runtime.spawn(collect_loop(sources.clone()));
     thread.spawn(move || {
         let server = accept_loop(listener, sources, connections_max, wait);
         if let Err(error) = runtime.block_on(server) {
@@ -88,6 +116,13 @@ fn spawn_server(
         }
     })?;
     Ok(address)
+}
+
+async fn collect_loop(sources: Sources) {
+    loop {
+        tokio::time::sleep(COLLECT_INTERVAL).await;
+        drop(sources.collected());
+    }
 }
 
 /// Serves one request per connection and closes it after at most `wait`. At the connection limit,
@@ -149,15 +184,18 @@ fn page(path: &str, sources: &Sources) -> Option<Page> {
     let stats = &sources.stats;
     let ok = |kind, text| Some((StatusCode::OK, kind, text));
     match path {
-        "/" => ok(TEXT, "/metrics\n/livez\n/readyz\n".to_owned()),
+        "/" => ok(TEXT, "/metrics\n/livez\n/readyz\n/slowest\n".to_owned()),
         "/metrics" => {
             let shards = stats.all().map(|(id, stats)| (id, stats.readings()));
             let mut shards: Vec<_> = shards.collect();
             if let Some((_, readings)) = shards.first_mut() {
                 readings.extend((sources.of_process)());
             }
-            ok(PROMETHEUS, text::render(&shards))
+            let mut text = text::render(&shards);
+            sources.collected().render(now(), &mut text);
+            ok(PROMETHEUS, text)
         }
+        "/slowest" => ok(JSON, sources.collected().stages.slowest(now())),
         "/livez" => ok(TEXT, "ok\n".to_owned()),
         "/readyz" => Some(ready(stats)),
         _ => None,
@@ -191,6 +229,7 @@ mod tests {
         Sources {
             stats: Arc::new(Stats::new([ShardId(0)])),
             of_process: Arc::new(Vec::new),
+            collector: Arc::default(),
         }
     }
 

@@ -1,10 +1,13 @@
 //! Prometheus' text format, version 0.0.4.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use thalweg_base::reading::BUCKET_BOUNDS;
 use thalweg_base::{Metric, MetricKind, Reading, ReadingValue, ShardId, SpanHistogram};
+
+/// The label of the series that stand for all names without series of their own.
+pub(super) const OVERFLOW: &str = "overflow=\"true\"";
 
 /// Renders the readings of all shards, grouped by metric as the format requires.
 pub(super) fn render(shards: &[(ShardId, Vec<Reading>)]) -> String {
@@ -19,27 +22,47 @@ pub(super) fn render(shards: &[(ShardId, Vec<Reading>)]) -> String {
         }
     }
     let mut out = String::new();
-    for (name, (metric, lines)) in metrics {
-        let kind = match metric.kind {
-            MetricKind::Counter => "counter",
-            MetricKind::Gauge => "gauge",
-            MetricKind::Histogram => "histogram",
-        };
-        // Writing to a string does not fail.
-        let _ = write!(
-            out,
-            "# HELP {name} {}\n# TYPE {name} {kind}\n{lines}",
-            metric.help
-        );
+    for (metric, lines) in metrics.into_values() {
+        add_header(&mut out, metric);
+        out.push_str(&lines);
     }
     out
+}
+
+/// Appends the HELP and TYPE lines of a metric.
+pub(super) fn add_header(out: &mut String, metric: &Metric) {
+    let Metric { name, help, kind } = metric;
+    let kind = match kind {
+        MetricKind::Counter => "counter",
+        MetricKind::Gauge => "gauge",
+        MetricKind::Histogram => "histogram",
+    };
+    // Writing to a string does not fail.
+    let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
+}
+
+/// Appends a metric's header and its samples, each with its labels.
+pub(super) fn add_samples<'a>(
+    out: &mut String,
+    metric: &Metric,
+    samples: impl Iterator<Item = (&'a String, impl Display)>,
+) {
+    add_header(out, metric);
+    for (labels, value) in samples {
+        let _ = writeln!(out, "{}{{{labels}}} {value}", metric.name);
+    }
+}
+
+/// Formats one label. Its value may be any text.
+pub(super) fn label(name: &str, value: &str) -> String {
+    format!("{name}=\"{}\"", escaped(value))
 }
 
 fn add(out: &mut String, shard: ShardId, reading: &Reading) {
     let name = reading.metric.name;
     let mut labels = format!("shard=\"{}\"", shard.0);
-    if let Some((label, value)) = &reading.label {
-        let _ = write!(labels, ",{label}=\"{}\"", escaped(value));
+    if let Some((name, value)) = &reading.label {
+        let _ = write!(labels, ",{}", label(name, value));
     }
     let _ = match &reading.value {
         ReadingValue::Whole(value) => writeln!(out, "{name}{{{labels}}} {value}"),
@@ -53,7 +76,7 @@ fn add(out: &mut String, shard: ShardId, reading: &Reading) {
     };
 }
 
-fn add_histogram(out: &mut String, name: &str, labels: &str, spread: &SpanHistogram) {
+pub(super) fn add_histogram(out: &mut String, name: &str, labels: &str, spread: &SpanHistogram) {
     let mut below = 0;
     for (bound, count) in BUCKET_BOUNDS.iter().zip(spread.counts) {
         below += count;

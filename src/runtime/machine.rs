@@ -3,6 +3,7 @@
 use super::block::BlockPool;
 use super::disk::Directory;
 use super::event::{Actions, Event};
+use thalweg_base::activity::Activity;
 use thalweg_base::{Now, Reading, ShardId, Span};
 
 /// A deterministic state machine, such as a shard, that turns events into actions. It never blocks,
@@ -25,6 +26,13 @@ pub trait Machine {
 
     /// Appends the current metrics. Called at most a few times per second.
     fn readings(&self, _out: &mut Vec<Reading>) {}
+
+    /// Appends what has changed in topics, groups and requests since the last call, and returns
+    /// whether more remains. Called with `readings`, and only if metrics have a reader, so the
+    /// first call starts the tracking. One call reports at most `ACTIVITY_ROWS_MAX` of each kind.
+    fn take_activity(&mut self, _now: Now, _out: &mut Vec<Activity>) -> bool {
+        false
+    }
 
     /// Returns how long this state machine's core may be blocked before the real driver aborts the
     /// process, or `None` for no limit. Called once, before the first event.

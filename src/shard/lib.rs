@@ -53,6 +53,8 @@ mod share_partitions;
 
 mod view;
 
+mod lag;
+
 mod api;
 
 mod boot;

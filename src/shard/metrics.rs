@@ -6,9 +6,11 @@
 //! sums over all nodes are correct. Without a majority there is no controller, and one of the
 //! remaining nodes reports its local view.
 
-use thalweg_base::{Metric, NodeId, Reading};
+use thalweg_base::activity::Activity;
+use thalweg_base::{Metric, NodeId, Now, Reading};
 use thalweg_cluster::{Metadata, ReplicaSet};
 
+use super::lag::LagMonitor;
 use super::machine::Shard;
 
 static RECEIVED: Metric = Metric::counter("thalweg_received_bytes_total", "Bytes from clients.");
@@ -148,6 +150,16 @@ impl Shard {
         out.push(Reading::seconds(&OLDEST_TRANSACTION, oldest));
         self.owner.journal.readings(out);
         self.cluster_readings(out);
+    }
+
+    /// Reports what has changed in topics, groups and requests; see `Machine::take_activity`.
+    pub(super) fn collect_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
+        self.report_stages(now, out);
+        let topics = self.requests.topic_traffic.get_or_insert_default();
+        let mut has_more = topics.take_activity(now.ticks, &self.metadata, &self.owner, out);
+        let start = || Box::new(LagMonitor::start(&mut self.turn));
+        has_more |= self.lag.get_or_insert_with(start).take_activity(out);
+        has_more
     }
 
     /// Collects the cluster metrics. Does nothing on a standalone node.

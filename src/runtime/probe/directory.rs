@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use crate::block::BlockPool;
+use crate::disk::DiskSpace;
 use crate::system::{self, Errno};
 use thalweg_base::ByteCount;
 use thalweg_base::limits::ALIGN_BYTES;
@@ -43,10 +44,15 @@ pub enum DirectIo {
 /// # Errors
 /// The directory cannot be opened or queried.
 pub fn free(path: &Path) -> std::io::Result<ByteCount> {
-    let space = system::space_of(&fs::File::open(path)?);
-    space
-        .map(|space| space.usable)
-        .map_err(std::io::Error::from_raw_os_error)
+    Ok(space(path)?.usable)
+}
+
+/// Returns the capacity and the available bytes of the file system of `path`.
+///
+/// # Errors
+/// The directory cannot be opened or queried.
+pub fn space(path: &Path) -> std::io::Result<DiskSpace> {
+    system::space_of(&fs::File::open(path)?).map_err(std::io::Error::from_raw_os_error)
 }
 
 /// Probes the file system of the writable directory `path`.

@@ -11,7 +11,7 @@ mod process;
 mod queue;
 
 pub use device::{DeviceFinding, DeviceProbe, FlushRate, measure, share_reached};
-pub use directory::{DirectIo, DirectoryFinding, device_flushes, directory, free};
+pub use directory::{DirectIo, DirectoryFinding, device_flushes, directory, free, space};
 pub use gateway::container_gateways;
 pub use host::{HostFinding, host};
 pub use memory::{Headroom, Memory, headroom, memory};

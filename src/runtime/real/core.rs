@@ -32,7 +32,7 @@ pub(super) struct HostedShard<M: Machine> {
     pub(super) machine: M,
     pub(super) wake_at: Option<Ticks>,
     pub(super) stopped: Option<u8>,
-    /// Whether the shard has run since its metrics were published, and they have a reader.
+    /// Whether the shard has metrics to publish, and they have a reader.
     pub(super) metrics_stale: bool,
 }
 

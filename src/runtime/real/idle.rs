@@ -20,15 +20,14 @@ impl<M: Machine> Core<M> {
             let Some(stats) = self.stats.of(shard.id) else {
                 continue;
             };
-            let due = stats.due_at();
-            if due > now {
-                next = Some(next.map_or(due, |other: Ticks| other.min(due)));
-                continue;
+            if stats.due_at() <= now {
+                let mut readings = Vec::new();
+                shard.machine.readings(&mut readings);
+                stats.publish(now, readings);
+                shard.metrics_stale =
+                    stats.queue_activity(|out| shard.machine.take_activity(system::now(), out));
             }
-            let mut readings = Vec::new();
-            shard.machine.readings(&mut readings);
-            stats.publish(now, readings);
-            shard.metrics_stale = false;
+            next = Ticks::earliest([next, shard.metrics_stale.then(|| stats.due_at())]);
         }
         next
     }

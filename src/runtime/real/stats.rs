@@ -5,7 +5,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use super::send_stats::SendStats;
-use thalweg_base::limits::READINGS_WAIT;
+use thalweg_base::activity::Activity;
+use thalweg_base::limits::{ACTIVITY_QUEUE_MAX, READINGS_WAIT};
 use thalweg_base::reading::BUCKET_BOUNDS;
 use thalweg_base::{Metric, Reading, ShardId, Span, SpanHistogram, Ticks};
 
@@ -49,6 +50,8 @@ pub struct TurnStats {
     /// When `readings` was last published, or zero.
     read_at: AtomicU64,
     readings: Mutex<Vec<Reading>>,
+    /// The shard's reports that no reader has taken yet.
+    activity: Mutex<Vec<Activity>>,
 }
 
 impl TurnStats {
@@ -104,6 +107,21 @@ impl TurnStats {
         // Ignore poisoning, since readers only clone.
         let mut slot = self.readings.lock().unwrap_or_else(|e| e.into_inner());
         *slot = readings;
+    }
+
+    /// Lets `report` append to the queue of reports, and returns its result: whether more remain.
+    /// While the queue is full or its reader holds it, the reports stay with the shard, so none is
+    /// lost and the core does not wait.
+    pub(super) fn queue_activity(&self, report: impl FnOnce(&mut Vec<Activity>) -> bool) -> bool {
+        match self.activity.try_lock() {
+            Ok(mut queue) if queue.len() < ACTIVITY_QUEUE_MAX => report(&mut queue),
+            Ok(_) | Err(_) => true,
+        }
+    }
+
+    /// Returns the reports that the shard has queued since the last call, oldest first.
+    pub fn take_activity(&self) -> Vec<Activity> {
+        std::mem::take(&mut self.activity.lock().unwrap_or_else(|e| e.into_inner()))
     }
 
     /// Returns the driver's counters and the shard's metrics, which lag by at most `READINGS_WAIT`.

@@ -22,6 +22,7 @@ use super::metrics::RequestMetrics;
 use super::produce::call::ProduceCall;
 use super::produce::conversions::WaitingConversions;
 use super::shares::dead_letters::DeadLetterWrites;
+use super::topic_traffic::TopicTraffic;
 
 #[derive(Debug)]
 pub struct Requests {
@@ -44,6 +45,8 @@ pub struct Requests {
     pub producer_ids: ProducerIds,
     pub metadata_cache: MetadataCache,
     pub metrics: RequestMetrics,
+    /// The totals by topic, once the metrics have a reader.
+    pub topic_traffic: Option<TopicTraffic>,
     /// The changes that authorization makes to responses that are not ready yet.
     pub amendments: BTreeMap<(ConnectionId, Slot), Amendment>,
     /// Failed logins whose error is delayed.
@@ -66,6 +69,7 @@ impl Requests {
             producer_ids: ProducerIds::default(),
             metadata_cache: MetadataCache::default(),
             metrics: RequestMetrics::default(),
+            topic_traffic: None,
             amendments: BTreeMap::new(),
             failed_logins: BTreeMap::new(),
         }

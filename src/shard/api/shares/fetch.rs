@@ -24,6 +24,7 @@ use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
+use thalweg_base::activity::TopicCounts;
 use thalweg_base::{ByteCount, ShardId, Ticks};
 use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
@@ -309,6 +310,11 @@ impl Shard {
             let member = (&call.group, &call.member);
             return release_records(member, partitions, &self.metadata, &mut self.turn);
         }
+        if let Some(traffic) = &mut self.requests.topic_traffic {
+            for part in &call.parts {
+                traffic.add(&self.metadata, ("", part.id.0), part.counts());
+            }
+        }
         let lock = self.share_partitions.lock_duration(&call.group);
         self.send_reply(call.context, call.into_reply(lock));
     }
@@ -409,6 +415,20 @@ impl Part {
             ack_error: ack_error.or_else(|| fetch_error.clone().filter(|_| had_acks)),
             fetch_error: fetch_error.filter(|_| is_read),
             fetched: AcquiredPart::default(),
+        }
+    }
+
+    /// Returns the partition's traffic. Of its batches, only the acquired offsets count as records.
+    fn counts(&self) -> TopicCounts {
+        let (acquired, batches) = (&self.fetched.acquired, &self.fetched.batches);
+        TopicCounts {
+            out_records: acquired
+                .iter()
+                .map(|it| it.first.abs_diff(it.last) + 1)
+                .sum(),
+            out_bytes: batches.iter().map(|it| it.len() as u64).sum(),
+            errors: u64::from(self.fetch_error.is_some()),
+            ..TopicCounts::default()
         }
     }
 

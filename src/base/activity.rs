@@ -1,0 +1,118 @@
+//! What shards report about their topics, groups and requests, as plain data.
+//!
+//! A `Reading` is rebuilt whenever metrics are published, which does not scale to thousands of
+//! names. An `Activity` is reported only after it has changed, and replaces the same shard's last
+//! report of its subject.
+
+use std::ops::AddAssign;
+use std::sync::Arc;
+
+use super::stages::StageReport;
+use super::time::WallMs;
+
+/// One report of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Topic(TopicActivity),
+    /// The topic was deleted.
+    TopicRemoved(Arc<str>),
+    Group(GroupActivity),
+    /// The group was deleted, or another shard or node coordinates it now.
+    GroupRemoved(Arc<str>),
+    Stages(Box<StageReport>),
+}
+
+/// A shard's totals for one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicActivity {
+    pub name: Arc<str>,
+    pub counts: TopicCounts,
+    /// The bytes in all replicas on this shard, whether they lead or follow.
+    pub stored_bytes: u64,
+}
+
+/// The traffic of clients, without replication. The counts only increase while the topic exists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicCounts {
+    pub in_records: u64,
+    pub in_bytes: u64,
+    pub out_records: u64,
+    pub out_bytes: u64,
+    /// Partitions of Produce and Fetch requests that were answered with an error.
+    pub errors: u64,
+}
+
+impl TopicCounts {
+    /// Returns what was added after `earlier`. If a count has fallen, all have restarted from 0.
+    pub fn since(self, earlier: Self) -> Self {
+        let difference = || {
+            Some(Self {
+                in_records: self.in_records.checked_sub(earlier.in_records)?,
+                in_bytes: self.in_bytes.checked_sub(earlier.in_bytes)?,
+                out_records: self.out_records.checked_sub(earlier.out_records)?,
+                out_bytes: self.out_bytes.checked_sub(earlier.out_bytes)?,
+                errors: self.errors.checked_sub(earlier.errors)?,
+            })
+        };
+        difference().unwrap_or(self)
+    }
+}
+
+impl AddAssign for TopicCounts {
+    fn add_assign(&mut self, more: Self) {
+        self.in_records += more.in_records;
+        self.in_bytes += more.in_bytes;
+        self.out_records += more.out_records;
+        self.out_bytes += more.out_bytes;
+        self.errors += more.errors;
+    }
+}
+
+/// The state of a group, as its coordinator sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupActivity {
+    pub name: Arc<str>,
+    pub members: u32,
+    /// The rebalances since this shard became the coordinator.
+    pub rebalances: u64,
+    pub status: GroupStatus,
+    /// One entry for each topic whose lag is known, sorted by topic.
+    pub lags: Vec<TopicLag>,
+}
+
+/// A group's lag in one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicLag {
+    pub topic: Arc<str>,
+    /// The offsets that the group has not committed, summed over the partitions.
+    pub records: u64,
+    /// The timestamp of the oldest record that the group has not committed. It is not an age, so
+    /// that a stopped group needs no new report. `None` with `records` above 0 means unknown.
+    pub oldest: Option<WallMs>,
+}
+
+/// An assessment of a group's recent commits. Later variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupStatus {
+    Ok,
+    /// The group has recently committed an offset below an earlier one.
+    Rewound,
+    /// The group commits, but its lag keeps growing.
+    FallingBehind,
+    /// The group has lag and no members, and does not commit.
+    Stopped,
+    /// The group has lag and members, but its offsets do not advance.
+    Stalled,
+}
+
+impl GroupStatus {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Rewound => "rewound",
+            Self::FallingBehind => "falling_behind",
+            Self::Stopped => "stopped",
+            Self::Stalled => "stalled",
+        }
+    }
+}

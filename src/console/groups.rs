@@ -1,0 +1,209 @@
+//! The metrics of the groups that this node coordinates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thalweg_base::activity::{GroupActivity, GroupStatus, TopicLag};
+use thalweg_base::limits::{GROUP_LABEL_BYTES_MAX, GROUP_SERIES_MAX, LAG_SERIES_MAX};
+use thalweg_base::{Metric, ShardId, WallMs};
+
+use super::labels::Labels;
+use super::text::{OVERFLOW, add_samples, label};
+
+static MEMBERS: Metric = Metric::gauge("thalweg_group_members", "Members of the group.");
+static REBALANCES: Metric = Metric::counter(
+    "thalweg_group_rebalances_total",
+    "Rebalances of the group while this node has been its coordinator.",
+);
+static STATUS: Metric = Metric::gauge(
+    "thalweg_group_status",
+    "1 for the group's status: ok, rewound, falling_behind, stopped or stalled.",
+);
+static LAG_RECORDS: Metric = Metric::gauge(
+    "thalweg_group_lag_records",
+    "Offsets that the group has not committed, summed over the topic's partitions.",
+);
+static LAG_SECONDS: Metric = Metric::gauge(
+    "thalweg_group_lag_seconds",
+    "Age of the oldest record that the group has not committed, or 0 if there is none.",
+);
+
+/// The groups of this node.
+#[derive(Debug)]
+pub(super) struct Groups {
+    /// The report that is shown for each group, and its rebalances since it got its series.
+    groups: BTreeMap<Arc<str>, (GroupActivity, u64)>,
+    /// The last report of each group from each shard. When a share group replaces another kind of
+    /// group, or the reverse, two shards report the name for a moment, in any order.
+    reports: BTreeMap<Arc<str>, BTreeMap<ShardId, GroupActivity>>,
+    labels: Labels<Arc<str>>,
+    /// The pairs of group and topic whose lag has series of its own.
+    lag_labels: Labels<(Arc<str>, Arc<str>)>,
+    /// The rebalances of groups while they had no series of their own.
+    overflow_rebalances: u64,
+}
+
+impl Default for Groups {
+    fn default() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            labels: Labels::new(GROUP_SERIES_MAX),
+            lag_labels: Labels::new(LAG_SERIES_MAX),
+            overflow_rebalances: 0,
+        }
+    }
+}
+
+impl Groups {
+    pub fn update(&mut self, shard: ShardId, report: GroupActivity, now: WallMs) {
+        let reports = self.reports.entry(report.name.clone()).or_default();
+        reports.insert(shard, report.clone());
+        self.show(report, now);
+    }
+
+    pub fn remove(&mut self, shard: ShardId, name: &Arc<str>, now: WallMs) {
+        let mut reports = self.reports.remove(name).unwrap_or_default();
+        reports.remove(&shard);
+        match reports.values().next() {
+            Some(other) => {
+                self.show(other.clone(), now);
+                self.reports.insert(name.clone(), reports);
+            }
+            None => self.hide(name),
+        }
+    }
+
+    fn show(&mut self, report: GroupActivity, now: WallMs) {
+        let name = report.name.clone();
+        let last = self.groups.remove(&name);
+        // A group that is reported again has changed. A first report may follow a restart.
+        let active_at = (last.is_some() || report.members > 0).then_some(now);
+        let (mut rebalances, mut added) = (0, report.rebalances);
+        if let Some((last, counted)) = last {
+            (rebalances, added) = (counted, added.checked_sub(last.rebalances).unwrap_or(added));
+            for lag in last.lags {
+                if (report.lags.binary_search_by(|it| it.topic.cmp(&lag.topic))).is_err() {
+                    self.lag_labels.remove(&(name.clone(), lag.topic));
+                }
+            }
+        }
+        if name.len() <= GROUP_LABEL_BYTES_MAX {
+            self.admit(&report, active_at);
+        }
+        if self.labels.contains(&name) {
+            rebalances += added;
+        } else {
+            self.overflow_rebalances += added;
+        }
+        self.groups.insert(name, (report, rebalances));
+    }
+
+    /// Gives a group and its lags series of their own, as far as any are available.
+    fn admit(&mut self, report: &GroupActivity, active_at: Option<WallMs>) {
+        let evicted = self.labels.admit(&report.name, active_at);
+        if let Some((_, rebalances)) = evicted.and_then(|name| self.groups.get_mut(&name)) {
+            *rebalances = 0;
+        }
+        for lag in &report.lags {
+            let pair = (report.name.clone(), lag.topic.clone());
+            self.lag_labels.admit(&pair, active_at);
+        }
+    }
+
+    fn hide(&mut self, name: &Arc<str>) {
+        self.labels.remove(name);
+        let lags = self.groups.remove(name).map(|(group, _)| group.lags);
+        for lag in lags.unwrap_or_default() {
+            self.lag_labels.remove(&(name.clone(), lag.topic));
+        }
+    }
+
+    pub fn render(&self, now: WallMs, out: &mut String) {
+        self.render_groups(out);
+        self.render_lags(now, out);
+    }
+
+    /// Renders members, rebalances and status. The overflow has the number of groups by status.
+    fn render_groups(&self, out: &mut String) {
+        let with_status = |labels: &str, status: GroupStatus| {
+            format!("{labels},{}", label("status", status.name()))
+        };
+        let (mut rows, mut statuses) = (Vec::new(), Vec::new());
+        let (mut overflow_members, mut overflow) = (0, BTreeMap::new());
+        for (name, (group, rebalances)) in &self.groups {
+            if self.labels.contains(name) {
+                let labels = label("group", name);
+                statuses.push((with_status(&labels, group.status), 1));
+                rows.push((labels, u64::from(group.members), *rebalances));
+            } else {
+                overflow_members += u64::from(group.members);
+                *overflow.entry(group.status).or_insert(0_u64) += 1;
+            }
+        }
+        if !overflow.is_empty() || self.overflow_rebalances > 0 {
+            rows.push((
+                OVERFLOW.to_owned(),
+                overflow_members,
+                self.overflow_rebalances,
+            ));
+        }
+        statuses.extend(
+            overflow
+                .iter()
+                .map(|(it, count)| (with_status(OVERFLOW, *it), *count)),
+        );
+        add_samples(
+            out,
+            &MEMBERS,
+            rows.iter().map(|(labels, it, _)| (labels, it)),
+        );
+        add_samples(
+            out,
+            &REBALANCES,
+            rows.iter().map(|(labels, _, it)| (labels, it)),
+        );
+        add_samples(
+            out,
+            &STATUS,
+            statuses.iter().map(|(labels, it)| (labels, it)),
+        );
+    }
+
+    /// Renders the lags. The overflow has the largest lag in seconds, so that alerts still fire.
+    fn render_lags(&self, now: WallMs, out: &mut String) {
+        let mut rows = Vec::new();
+        let mut overflow = None;
+        for (name, (group, _)) in &self.groups {
+            for lag in &group.lags {
+                let age_ms = age_ms(lag, now);
+                if self.lag_labels.contains(&(name.clone(), lag.topic.clone())) {
+                    let labels = format!("{},{}", label("group", name), label("topic", &lag.topic));
+                    rows.push((labels, lag.records, age_ms));
+                } else {
+                    let (records, oldest_ms) = overflow.unwrap_or((0, None));
+                    overflow = Some((lag.records.saturating_add(records), age_ms.max(oldest_ms)));
+                }
+            }
+        }
+        rows.extend(overflow.map(|(records, age_ms)| (OVERFLOW.to_owned(), records, age_ms)));
+        add_samples(
+            out,
+            &LAG_RECORDS,
+            rows.iter().map(|(labels, it, _)| (labels, it)),
+        );
+        let known = rows
+            .iter()
+            .filter_map(|(labels, _, ms)| Some((labels, (*ms)? as f64 / 1e3)));
+        add_samples(out, &LAG_SECONDS, known);
+    }
+}
+
+/// Returns the age of the oldest uncommitted record, if it is known. A producer's clock may be
+/// ahead of the broker's, which gives 0.
+fn age_ms(lag: &TopicLag, now: WallMs) -> Option<i64> {
+    match lag.oldest {
+        Some(oldest) => Some(now.0.saturating_sub(oldest.0).max(0)),
+        None => (lag.records == 0).then_some(0),
+    }
+}

@@ -1,0 +1,151 @@
+//! The metrics of topics, summed over the shards of this node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use thalweg_base::activity::{TopicActivity, TopicCounts};
+use thalweg_base::limits::TOPIC_SERIES_MAX;
+use thalweg_base::{Metric, ShardId, WallMs};
+
+use super::labels::Labels;
+use super::text::{OVERFLOW, add_samples, label};
+
+type Counter = (Metric, fn(&TopicCounts) -> u64);
+
+static COUNTERS: [Counter; 5] = [
+    (
+        Metric::counter(
+            "thalweg_topic_in_records_total",
+            "Records that producers have written.",
+        ),
+        |it| it.in_records,
+    ),
+    (
+        Metric::counter(
+            "thalweg_topic_in_bytes_total",
+            "Bytes that producers have written.",
+        ),
+        |it| it.in_bytes,
+    ),
+    (
+        Metric::counter(
+            "thalweg_topic_out_records_total",
+            "Records sent to consumers.",
+        ),
+        |it| it.out_records,
+    ),
+    (
+        Metric::counter(
+            "thalweg_topic_out_bytes_total",
+            "Bytes of batches sent to consumers.",
+        ),
+        |it| it.out_bytes,
+    ),
+    (
+        Metric::counter(
+            "thalweg_topic_errors_total",
+            "Partitions of Produce, Fetch and ShareFetch requests that got an error.",
+        ),
+        |it| it.errors,
+    ),
+];
+static STORED: Metric = Metric::gauge(
+    "thalweg_topic_stored_bytes",
+    "Bytes of batches in the topic's replicas on this node.",
+);
+
+/// The topics of this node.
+#[derive(Debug)]
+pub(super) struct Topics {
+    topics: BTreeMap<Arc<str>, Topic>,
+    labels: Labels<Arc<str>>,
+    /// The traffic of topics while they had no series of their own.
+    overflow: TopicCounts,
+}
+
+#[derive(Debug, Default)]
+struct Topic {
+    /// The last counts and stored bytes from each shard.
+    shards: BTreeMap<ShardId, (TopicCounts, u64)>,
+    /// The traffic since the topic got its series. It is summed from differences, so that it does
+    /// not fall while the shards remove a deleted topic one after the other.
+    counts: TopicCounts,
+}
+
+impl Topic {
+    fn stored_bytes(&self) -> u64 {
+        self.shards.values().map(|(_, bytes)| bytes).sum()
+    }
+}
+
+impl Default for Topics {
+    fn default() -> Self {
+        Self {
+            topics: BTreeMap::new(),
+            labels: Labels::new(TOPIC_SERIES_MAX),
+            overflow: TopicCounts::default(),
+        }
+    }
+}
+
+impl Topics {
+    pub fn update(&mut self, shard: ShardId, report: TopicActivity, now: WallMs) {
+        let name = &report.name;
+        let topic = self.topics.entry(name.clone()).or_default();
+        let last = topic
+            .shards
+            .insert(shard, (report.counts, report.stored_bytes));
+        let added = report.counts.since(last.unwrap_or_default().0);
+        let is_active = added != TopicCounts::default();
+        let evicted = self.labels.admit(name, is_active.then_some(now));
+        if self.labels.contains(name) {
+            topic.counts += added;
+        } else {
+            self.overflow += added;
+        }
+        if let Some(topic) = evicted.and_then(|name| self.topics.get_mut(&name)) {
+            topic.counts = TopicCounts::default();
+        }
+    }
+
+    pub fn remove(&mut self, shard: ShardId, name: &Arc<str>) {
+        let Some(topic) = self.topics.get_mut(name) else {
+            return;
+        };
+        topic.shards.remove(&shard);
+        if topic.shards.is_empty() {
+            self.topics.remove(name);
+            self.labels.remove(name);
+        }
+    }
+
+    pub fn render(&self, out: &mut String) {
+        let mut rows = Vec::new();
+        let mut overflow_bytes = None;
+        for (name, topic) in &self.topics {
+            if self.labels.contains(name) {
+                rows.push((label("topic", name), topic.counts, topic.stored_bytes()));
+            } else {
+                *overflow_bytes.get_or_insert(0) += topic.stored_bytes();
+            }
+        }
+        if overflow_bytes.is_some() || self.overflow != TopicCounts::default() {
+            rows.push((
+                OVERFLOW.to_owned(),
+                self.overflow,
+                overflow_bytes.unwrap_or(0),
+            ));
+        }
+        for (metric, value) in &COUNTERS {
+            let samples = rows
+                .iter()
+                .map(|(labels, counts, _)| (labels, value(counts)));
+            add_samples(out, metric, samples);
+        }
+        add_samples(
+            out,
+            &STORED,
+            rows.iter().map(|(labels, _, bytes)| (labels, bytes)),
+        );
+    }
+}
