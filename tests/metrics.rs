@@ -2,12 +2,12 @@
 
 mod support;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
 use support::http::get;
+use support::metric_names::assert_documented;
 use support::{Broker, Client, Scratch, batch_of, run_failing, serve, system, wait_for};
 use thalweg::runtime::probe::free_ports;
 
@@ -195,38 +195,7 @@ fn readmes_table_of_metrics_equals_what_is_served() {
         (sum(&page, "thalweg_requests_total", "api=") > 0.0).then_some(page)
     });
 
-    let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let served = names.filter_map(|line| line.split(' ').next());
-
-    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/reference.md");
-    let readme = std::fs::read_to_string(readme).expect("a README");
-    let (_, section) = readme
-        .split_once("\n## Metrics and health\n")
-        .expect("a section");
-    let (section, _) = section.split_once("\n## ").expect("its end");
-    let code = section.split('`').skip(1).step_by(2);
-    let documented = code.filter(|word| word.starts_with("thalweg_"));
-    let documented = documented.map(|word| word.split_once('{').unwrap_or((word, "")));
-    let documented: BTreeMap<&str, &str> = documented.collect();
-    assert_eq!(
-        documented.keys().copied().collect::<BTreeSet<_>>(),
-        served.collect()
-    );
-    for (name, labels) in documented {
-        let sample = |line: &&str| {
-            let rest = line.strip_prefix(name).unwrap_or("");
-            rest.starts_with('{') || rest.starts_with("_count{")
-        };
-        // Topics and groups have no samples yet.
-        let Some(sample) = page.lines().find(sample) else {
-            continue;
-        };
-        let served = sample
-            .split(['{', ','])
-            .filter_map(|it| it.split_once("=\""));
-        let served: Vec<&str> = served.map(|it| it.0).filter(|it| *it != "shard").collect();
-        assert_eq!(served.join(","), labels.trim_end_matches('}'), "{name}");
-    }
+    assert_documented(&page, &["Metrics and health"]);
 }
 
 #[test]

@@ -12,49 +12,17 @@ use thalweg::wire::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use super::cluster::Nodes;
 use super::support::http::get;
+use super::support::metric_names::assert_documented;
 use super::support::wait_for;
 
-/// Returns the metric names on a page, with labels other than the shard, in the docs' notation.
-fn served(page: &str) -> BTreeSet<String> {
-    let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let names = names.filter_map(|line| line.split(' ').next());
-    let labelled = names.map(|name| {
-        let mut labels = ["api", "node"].into_iter();
-        let has = |label: &&str| {
-            let mut lines = page.lines();
-            lines.any(|line| line.starts_with(name) && line.contains(&format!(",{label}=\"")))
-        };
-        match labels.find(has) {
-            Some(label) => format!("{name}{{{label}}}"),
-            None => name.to_owned(),
-        }
-    });
-    labelled.collect()
-}
-
-/// Returns the metric names in one section of the reference.
-fn documented(heading: &str) -> BTreeSet<String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/docs/reference.md");
-    let text = std::fs::read_to_string(path).expect("a page");
-    let (_, section) = text
-        .split_once(&format!("\n## {heading}\n"))
-        .expect("a section");
-    let (section, _) = section.split_once("\n## ").expect("its end");
-    let code = section.split('`').skip(1).step_by(2);
-    let names = code.filter(|word| word.starts_with("thalweg_"));
-    names.map(str::to_owned).collect()
-}
-
 fn check_metrics(nodes: &Nodes) {
-    let mut expected = documented("Metrics and health");
-    expected.extend(documented("Cluster metrics"));
     let at = SocketAddr::from(([127, 0, 0, 1], nodes.ports[2][0]));
-    let names = wait_for("a page of metrics", || {
+    let page = wait_for("a page of metrics", || {
         let (_, page) = get(at, "/metrics").ok()?;
         // Per-API counters appear only after the first request.
-        page.contains("api=\"Metadata\"").then(|| served(&page))
+        page.contains("api=\"Metadata\"").then_some(page)
     });
-    assert_eq!(expected, names);
+    assert_documented(&page, &["Metrics and health", "Cluster metrics"]);
 }
 
 /// Checks that `doctor` compares the clocks of all nodes when given one broker's address.

@@ -185,9 +185,10 @@ report() {
     done
     for name in "${failed[@]}"; do
         printf '\n--- %s ended with:\n' "$name"
-        # Broker logs, stack frames and passed tests would push the error out of these lines.
-        grep -avE '^(\| | +[0-9]+: | +at |test .* ok$|test result: ok|running [0-9]| +Running |$)' \
-            "$RUN/$name/log" | tail -n 25
+        # Broker logs and stack frames would push the error message out of these lines.
+        grep -avE '^(\| | +[0-9]+: | +at )' "$RUN/$name/log" | tail -n 15
+        # Cargo goes on with other programs after a failed test, so its panic can be far back.
+        grep -a -A 3 ' panicked at ' "$RUN/$name/log" | cut -c 1-300 | tail -n 15
     done
     printf 'seconds:%s\n' "$(printf '%s\n' "${times[@]}" | sort -rn |
         awk '$1 > 9 { printf " %s %s", $2, $1 }')"

@@ -10,6 +10,7 @@ pub mod broker;
 pub mod client;
 pub mod honest;
 pub mod http;
+pub mod metric_names;
 pub mod skip;
 pub mod system;
 pub mod terminal;
