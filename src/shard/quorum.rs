@@ -125,8 +125,10 @@ impl Shard {
         // This check would mask the second planted bug.
         let bugs = ["an unsure leader judges", "old producer state judges"];
         status.is_unsure = !is_current && !bugs.into_iter().any(is_planted);
-        status.was_current =
-            self.metadata.quorum.was_current || is_current && status.voters.len() > 1;
+        // The second of two nodes does not vote, so the first alone can depose it.
+        let has_other_voter = status.voters.iter().any(|it| *it != self.config.node)
+            && (status.voters.len() > 1 || !is_planted("a single voter deposes nobody"));
+        status.was_current = self.metadata.quorum.was_current || is_current && has_other_voter;
         if status == self.metadata.quorum {
             return;
         }

@@ -20,7 +20,7 @@ pub struct QuorumStatus {
     pub is_held_up: bool,
     /// Whether this node keeps serving but may have missed leader changes; see `Peers::is_current`.
     pub is_unsure: bool,
-    /// Whether this node has ever been up to date in a quorum with other voters. Until then, as
+    /// Whether this node has ever been up to date while another node was a voter. Until then, as
     /// while a cluster forms, it cannot have missed an election.
     pub was_current: bool,
 }

@@ -15,6 +15,8 @@ use thalweg_wire::messages::txn_offset_commit_request::{
 };
 use thalweg_wire::messages::*;
 
+pub const WENT_BACK: &str = "the offset of a committed transaction went back";
+
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 pub struct TransactionalOffsets {
@@ -114,7 +116,7 @@ impl TransactionalOffsets {
         if transaction == Ok(Transaction::NotCommitted) {
             sim.violate("the offset of an aborted transaction was fetched", detail);
         } else if offset < self.committed {
-            sim.violate("the offset of a committed transaction went back", detail);
+            sim.violate(WENT_BACK, detail);
         }
         self.committed = self.committed.max(offset);
     }
