@@ -17,7 +17,7 @@ use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::{History, SetId};
 use super::resync::{CompactionState, Resync};
-use thalweg_base::{NodeId, Position, Ticks};
+use thalweg_base::{NodeId, Position, Ticks, is_planted};
 use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
 use thalweg_runtime::FileId;
 
@@ -348,8 +348,11 @@ impl Partitions {
     }
 
     /// Abandons the partition's resync, which its source cannot complete. The next attempt plans
-    /// another.
+    /// another, which also replaces the pieces that this one has copied.
     pub fn abandon_resync(&mut self, stream: StreamId) {
+        if let Some(compacted) = self.compacted.get_mut(&stream) {
+            compacted.is_mixed |= !is_planted("a resync ends with its damage");
+        }
         self.damage.ranges.retain(|(id, _), range| {
             *id != stream || range.resync.take().is_none_or(|it| !it.is_intact)
         });

@@ -118,6 +118,15 @@ impl Partitions {
         is_needed
     }
 
+    /// Returns whether a damaged range must be copied even if it has become readable, as it does
+    /// when compaction rewrites it from the cache. Only its repair completes an unfinished resync.
+    pub fn completes_resync(&self, stream: StreamId, range: &DamagedRange) -> bool {
+        let is_mixed = self.compacted.get(&stream).is_some_and(|it| it.is_mixed);
+        let is_unfinished = is_mixed || range.resync.is_some();
+        let may_have_copy = range.status != RepairStatus::Gap;
+        is_unfinished && may_have_copy && !is_planted("a resync ends with its damage")
+    }
+
     /// Records that `source` lacks a piece of the partition's resync. Returns false if it has
     /// failed before.
     pub fn note_failed_source(&mut self, stream: StreamId, source: NodeId) -> bool {

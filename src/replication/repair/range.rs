@@ -26,18 +26,17 @@ impl Repairer {
         let partitions = &mut *context.partitions;
         partitions.collect_damage(context.journal);
         let range = partitions.damaged_at(stream, from)?;
+        let must_copy = range.is_intact() || partitions.completes_resync(stream, &range);
         let (readable_until, lost_until) = match &result {
             // Compaction has left nothing of a range that is to be resynced.
-            Ok(entries) if entries.is_empty() && range.is_intact() => {
-                (Some(range.end.into()), None)
-            }
+            Ok(entries) if entries.is_empty() && must_copy => (Some(range.end.into()), None),
             Ok(entries) => (entries.last().map(|last| last.head.end()), None),
             Err(JournalError::Lost { first, end, .. }) => (Some(*first), Some(*end)),
             Err(_) => (None, None),
         };
         let readable_until = readable_until.map(Offset::from).filter(|it| *it > from);
         let until = match readable_until {
-            Some(until) if !range.is_intact() => {
+            Some(until) if !must_copy => {
                 partitions.note_readable(stream, (range.first, until));
                 return None;
             }

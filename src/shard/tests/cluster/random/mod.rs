@@ -63,7 +63,7 @@ const REGRESSION_SEEDS: &[u64] = &[
     37183, 38281, 38381, 38453, 38563, 39415, 39750, 39802, 50298, 52381, 100050, 100721, 1000004,
     1000006, 1000010, 1000016, 1000041, 1000079, 1500006, 1500240, 1500246, 1500265, 1500511,
     1500584, 1600000, 1700000, 1700001, 1700002, 1700003, 1700004, 1700005, 1700006, 1700007,
-    1700008, 1700009, 1700010, 1700011, 1700028, 1700033, 1700034, 5004070,
+    1700008, 1700009, 1700010, 1700011, 1700028, 1700033, 1700034, 3100028, 5004070,
 ];
 
 #[test]
@@ -150,6 +150,30 @@ fn a_transaction_whose_first_batch_was_deleted_aborts_under_a_new_leader() {
     let is_refused = |event: &String| event.ends_with("transaction: failed: Produce: 45");
     assert!(outcome.events.iter().any(is_refused));
     assert!(outcome.violations.is_empty(), "{:?}", outcome.violations);
+}
+
+/// Asserts that a seed passes, and that it fails `check` if `bug` is planted.
+fn check_seed_depends_on(seed: u64, bug: &'static str, check: &str) {
+    let violations = run(seed).violations;
+    assert!(violations.is_empty(), "{violations:?}");
+
+    let _planted = plant(bug);
+    assert!(
+        run(seed).violations.contains_key(check),
+        "not noticed: {bug}"
+    );
+}
+
+#[test]
+fn a_resync_is_completed_although_compaction_has_rewritten_the_damaged_batch() {
+    let bug = "a resync ends with its damage";
+    check_seed_depends_on(1_500_394, bug, tombstones::KEY_IS_BACK);
+}
+
+#[test]
+fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
+    let bug = "a single voter deposes nobody";
+    check_seed_depends_on(3_100_028, bug, transactional_offsets::WENT_BACK);
 }
 
 #[test]
