@@ -101,6 +101,10 @@ def librdkafka_settings(case):
 
 def confluent_settings(case):
     def on_error(error):
+        # OpenSSL rejects an empty host name before it sends anything. librdkafka seems to pass one
+        # when it drops a coordinator during a reconnect, and then looks the coordinator up again.
+        if "ssl3 ext invalid servername" in error.str():
+            return
         if not case.persistent and re.search("SSL|SASL", error.str()):
             raise ClientError(error)
 
