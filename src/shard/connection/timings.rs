@@ -130,10 +130,7 @@ impl Timings {
         timing.spans[Stage::Throttle] = throttled;
         timing.set_topic("", Uuid::nil());
         self.in_flight.push_back((slot, timing));
-        let mut length = client_id.len().min(CLIENT_ID_BYTES_MAX);
-        while !client_id.is_char_boundary(length) {
-            length -= 1;
-        }
+        let length = client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX);
         self.client_id.clear();
         self.client_id.push_str(&client_id[..length]);
     }
