@@ -7,6 +7,7 @@
 use std::ops::AddAssign;
 use std::sync::Arc;
 
+use super::id::NodeId;
 use super::stages::StageReport;
 use super::time::WallMs;
 
@@ -20,6 +21,67 @@ pub enum Activity {
     /// The group was deleted, or another shard or node coordinates it now.
     GroupRemoved(Arc<str>),
     Stages(Box<StageReport>),
+    /// The first shard reports every topic of the cluster, whether this node hosts it or not.
+    TopicShape(TopicShape),
+    Client(Box<ClientActivity>),
+    /// The connection with this id was closed, or has moved to another shard.
+    ClientRemoved(u64),
+    Denial(Box<Denial>),
+    /// What another node has passed to `Machine::share_summary`.
+    Summary(NodeId, Arc<[u8]>),
+}
+
+/// A topic as the metadata describes it. `Activity::TopicRemoved` of the first shard ends it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicShape {
+    pub name: Arc<str>,
+    pub partitions: u32,
+    /// The number of replicas of the first partition.
+    pub replication_factor: u16,
+    pub is_internal: bool,
+}
+
+/// A client connection's totals since it came to this shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientActivity {
+    /// The connection, which is unique within the shard.
+    pub id: u64,
+    /// The principal's name, such as `ANONYMOUS`.
+    pub user: Arc<str>,
+    pub client_id: Arc<str>,
+    /// The client's IP address.
+    pub host: Arc<str>,
+    /// The name and version from ApiVersions (KIP-511), or empty.
+    pub software: Arc<str>,
+    pub counts: ClientCounts,
+    /// Some topics that the connection has recently produced to.
+    pub produces: Vec<Arc<str>>,
+    /// Some topics that the connection has recently fetched from.
+    pub consumes: Vec<Arc<str>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientCounts {
+    pub requests: u64,
+    pub in_bytes: u64,
+    pub out_bytes: u64,
+    /// The time for which quotas have throttled the connection.
+    pub throttled_ms: u64,
+    /// Parts of Produce and Fetch requests whose partitions are on the connection's shard.
+    pub routed_own: u64,
+    /// Parts that crossed the mesh to another shard.
+    pub routed_mesh: u64,
+}
+
+/// An operation that the ACLs have denied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Denial {
+    pub at: WallMs,
+    pub user: String,
+    pub host: String,
+    pub operation: &'static str,
+    pub resource_type: &'static str,
+    pub resource: String,
 }
 
 /// A shard's totals for one topic.
@@ -72,10 +134,14 @@ impl AddAssign for TopicCounts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupActivity {
     pub name: Arc<str>,
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub kind: &'static str,
     pub members: u32,
     /// The rebalances since this shard became the coordinator.
     pub rebalances: u64,
     pub status: GroupStatus,
+    /// Short sentences about what holds or threatens the group. They change rarely.
+    pub notes: Vec<String>,
     /// One entry for each topic whose lag is known, sorted by topic.
     pub lags: Vec<TopicLag>,
 }

@@ -291,6 +291,9 @@ pub const READINGS_WAIT: Span = Span::millis(100);
 pub const ACTIVITY_ROWS_MAX: usize = 1_000;
 pub const ACTIVITY_QUEUE_MAX: usize = 10 * ACTIVITY_ROWS_MAX;
 
+/// The largest summary that a node's console shares with the other nodes.
+pub const SUMMARY_BYTES_MAX: ByteCount = ByteCount::kib(64);
+
 /// The shortest interval between two sums of the topics' stored bytes, and the partitions that are
 /// summed at once.
 pub const SIZE_SWEEP_WAIT: Span = Span::seconds(2);

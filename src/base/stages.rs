@@ -130,6 +130,8 @@ pub struct StageReport {
     /// Indexed by `TimedApi`. A request counts in every stage of its API, even one that took no
     /// time, so the means of the stages add up to the mean of the totals.
     pub histograms: [ByStage<SpanHistogram>; TimedApi::ALL.len()],
+    /// The `delay` of each request, indexed by `TimedApi`.
+    pub totals: [SpanHistogram; TimedApi::ALL.len()],
     /// The requests of the last minute with the largest `delay`, slowest first.
     pub slowest: Vec<SlowRequest>,
 }

@@ -1,6 +1,6 @@
 //! Journal metrics.
 
-use thalweg_base::{Metric, Reading};
+use thalweg_base::{Metric, Reading, Span, SpanHistogram};
 
 use super::journal::Journal;
 
@@ -11,6 +11,10 @@ static GROUPS: Metric = Metric::counter(
 static FLUSHES: Metric = Metric::counter(
     "thalweg_journal_flushes_total",
     "Flushes and durable writes that the journal issued.",
+);
+static FLUSH_TIME: Metric = Metric::histogram(
+    "thalweg_journal_flush_seconds",
+    "How long the device took to make a write group durable: its write and its flush.",
 );
 static FLUSH_LIMIT: Metric = Metric::gauge(
     "thalweg_journal_flush_rate_limit",
@@ -68,7 +72,35 @@ static DAMAGED_READS: Metric = Metric::counter(
     "Reads that failed because records on this disk are damaged or missing.",
 );
 
+/// The device's times for durable writes, and for flushes together with the write before them.
+#[derive(Debug, Default)]
+pub struct FlushTimes {
+    histogram: SpanHistogram,
+    /// The time of the last write, if it still needs a flush.
+    unflushed: Span,
+}
+
+impl FlushTimes {
+    pub fn on_written(&mut self, took: Span, is_durable: bool) {
+        if is_durable {
+            self.histogram.note(took);
+        } else {
+            self.unflushed = took;
+        }
+    }
+
+    pub fn on_flushed(&mut self, took: Span) {
+        let write = std::mem::take(&mut self.unflushed);
+        self.histogram.note(Span(write.0 + took.0));
+    }
+}
+
 impl Journal {
+    /// Starts to measure `thalweg_journal_flush_seconds`, unless that has begun.
+    pub fn time_flushes(&mut self) {
+        self.writer.flush_times.get_or_insert_default();
+    }
+
     /// Appends the journal's current metric values to `out`.
     pub fn readings(&self, out: &mut Vec<Reading>) {
         let mut whole = |metric, value| out.push(Reading::whole(metric, value));
@@ -89,5 +121,7 @@ impl Journal {
         whole(&SCRUBBED, self.scrub.read_bytes);
         whole(&SCRUB_PASSES, self.scrub.passes);
         whole(&DAMAGED_READS, self.reads.damaged);
+        let times = self.writer.flush_times.as_ref().map(|it| it.histogram);
+        out.push(Reading::spread(&FLUSH_TIME, times.unwrap_or_default()));
     }
 }

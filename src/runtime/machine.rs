@@ -1,5 +1,7 @@
 //! The state machine interface that drivers run.
 
+use std::sync::Arc;
+
 use super::block::BlockPool;
 use super::disk::Directory;
 use super::event::{Actions, Event};
@@ -33,6 +35,10 @@ pub trait Machine {
     fn take_activity(&mut self, _now: Now, _out: &mut Vec<Activity>) -> bool {
         false
     }
+
+    /// Takes the node's newest summary, which `Stats::share_summary` has passed to the first shard.
+    /// Called between turns, and followed by `Event::Wake`.
+    fn share_summary(&mut self, _summary: Arc<[u8]>) {}
 
     /// Returns how long this state machine's core may be blocked before the real driver aborts the
     /// process, or `None` for no limit. Called once, before the first event.

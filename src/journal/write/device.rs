@@ -50,6 +50,7 @@ impl Writer {
                 at,
                 length,
                 began: now.ticks,
+                durable,
             };
             self.pacer.on_write(now.ticks, self.counts.entries);
             let ticket = self.track(purpose, tickets);
@@ -107,7 +108,8 @@ impl Writer {
             return;
         }
         while let Some((ticket, file)) = self.appender.unflushed.next_flush(|| tickets.allocate()) {
-            self.in_flight.insert(ticket, Purpose::Flush);
+            let began = now.ticks;
+            self.in_flight.insert(ticket, Purpose::Flush { began });
             self.counts.flushes += 1;
             disk.push(DiskOp::Flush { ticket, file });
         }
@@ -226,13 +228,22 @@ impl Writer {
                 at,
                 length,
                 began,
+                durable,
             } => {
+                if let Some(times) = &mut self.flush_times {
+                    times.on_written(now.since(began), durable);
+                }
                 if length.as_usize() <= PACED_BYTES_MAX {
                     self.pacer.on_written(began, now);
                 }
                 self.on_group_written(sequence, (file, at), count == length);
             }
-            Purpose::Flush => self.appender.flushed_by(ticket),
+            Purpose::Flush { began } => {
+                if let Some(times) = &mut self.flush_times {
+                    times.on_flushed(now.since(began));
+                }
+                self.appender.flushed_by(ticket);
+            }
             Purpose::Superblock { version } if count.0 == UNIT as u64 => {
                 self.version = version;
                 self.on_superblock_written();

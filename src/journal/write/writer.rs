@@ -8,6 +8,7 @@ use crate::format::superblock::Superblock;
 use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use crate::index::segment::SegmentIndex;
+use crate::metrics::FlushTimes;
 use crate::requests::Settings;
 use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
 use thalweg_base::{ByteCount, IdMap, Now, Position, Span, Ticks};
@@ -31,8 +32,11 @@ pub(super) enum Purpose {
         at: Position,
         length: ByteCount,
         began: Ticks,
+        durable: bool,
     },
-    Flush,
+    Flush {
+        began: Ticks,
+    },
     Superblock {
         version: u16,
     },
@@ -100,6 +104,8 @@ pub struct Writer {
     pub(super) groups_in_flight: usize,
     pub(super) writes_durable: bool,
     pub(super) counts: Counts,
+    /// `None` while metrics have no reader.
+    pub flush_times: Option<Box<FlushTimes>>,
     /// Whether the newest sealed group holds rows, so that an empty seal group must still follow.
     pub(super) unsealed: bool,
     /// When the last turn ended.
@@ -164,6 +170,7 @@ impl Writer {
             groups_in_flight: JOURNAL_GROUPS_IN_FLIGHT,
             writes_durable: JOURNAL_WRITES_DURABLE,
             counts: Counts::default(),
+            flush_times: None,
             unsealed: false,
             now: now.ticks,
             idle_since: now.ticks,

@@ -122,6 +122,7 @@ impl<M: Machine> Core<M> {
                     outcome,
                 } => self.dialled(local, ticket, outcome),
                 Envelope::Step(step) => self.net.on_step(&mut self.ring, &mut self.inboxes, step),
+                Envelope::Summary => self.pass_summary(),
                 Envelope::Stop => {
                     for local in 0..self.shards.len() {
                         self.inboxes.put(local, Event::Stop);
@@ -130,6 +131,14 @@ impl<M: Machine> Core<M> {
             }
         }
         any
+    }
+
+    /// Passes the newest summary to the first shard, and schedules a turn in which to send it.
+    fn pass_summary(&mut self) {
+        if let Some(summary) = self.stats.take_summary() {
+            self.shards[0].machine.share_summary(summary);
+            self.inboxes.put(0, Event::Wake);
+        }
     }
 
     pub(super) fn deliver(&mut self, from: ShardId, to: ShardId, message: M::Message) {

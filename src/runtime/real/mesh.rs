@@ -37,6 +37,8 @@ pub(super) enum Envelope<M> {
     },
     /// A step of a TLS handshake that a background thread has run.
     Step(Box<Step>),
+    /// A notice to the first shard's core that `Stats` has a new summary.
+    Summary,
     /// A shutdown request for all shards.
     Stop,
 }

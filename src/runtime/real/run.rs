@@ -117,6 +117,8 @@ where
     crate::faults::current().map_err(RunError::Faults)?;
     let (stopper, stats) = (config.stopper.clone(), config.stats.clone());
     let (plans, mailboxes) = plan::<M>(driver, zero_copy, config)?;
+    let first = mailboxes[0].clone();
+    stats.on_summary(move || first.put(Envelope::Summary));
     let factory = Arc::new(factory);
     let (ready, reports) = channel();
     let mut threads = Vec::new();

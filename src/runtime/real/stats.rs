@@ -1,12 +1,13 @@
 //! Per-shard statistics: turn durations, lifecycle phase, and the metrics that the shard publishes.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::send_stats::SendStats;
 use thalweg_base::activity::Activity;
-use thalweg_base::limits::{ACTIVITY_QUEUE_MAX, READINGS_WAIT};
+use thalweg_base::limits::{ACTIVITY_QUEUE_MAX, READINGS_WAIT, SUMMARY_BYTES_MAX};
 use thalweg_base::reading::BUCKET_BOUNDS;
 use thalweg_base::{Metric, Reading, ShardId, Span, SpanHistogram, Ticks};
 
@@ -148,6 +149,20 @@ fn add(counter: &AtomicU64, more: u64) {
     counter.store(counter.load(Ordering::Relaxed) + more, Ordering::Relaxed);
 }
 
+/// The node's newest summary, until the first shard takes it.
+#[derive(Default)]
+struct SummarySlot {
+    newest: Option<Arc<[u8]>>,
+    /// Wakes the first shard's core. `None` until the cores are set up.
+    notify: Option<Box<dyn Fn() + Send>>,
+}
+
+impl fmt::Debug for SummarySlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SummarySlot").finish_non_exhaustive()
+    }
+}
+
 /// The statistics of all shards of a process.
 #[derive(Debug, Default)]
 pub struct Stats {
@@ -157,6 +172,7 @@ pub struct Stats {
     /// Number of shards that have started serving.
     serving: Mutex<usize>,
     one_more_serves: Condvar,
+    summary: Mutex<SummarySlot>,
 }
 
 impl Stats {
@@ -175,6 +191,38 @@ impl Stats {
 
     pub(super) fn is_read(&self) -> bool {
         self.is_read.load(Ordering::Relaxed)
+    }
+
+    /// Sends this node's summary to the other nodes, which report it as `Activity::Summary`. It
+    /// replaces one that the first shard has not taken yet. Delivery is not guaranteed, and a
+    /// summary above `SUMMARY_BYTES_MAX` (64 KiB) is dropped.
+    pub fn share_summary(&self, summary: Arc<[u8]>) {
+        if summary.len() > SUMMARY_BYTES_MAX.as_usize() {
+            return;
+        }
+        let mut slot = self.summary_slot();
+        if slot.newest.replace(summary).is_none()
+            && let Some(notify) = &slot.notify
+        {
+            notify();
+        }
+    }
+
+    /// Sets what is called when there is a summary to take.
+    pub(super) fn on_summary(&self, notify: impl Fn() + Send + 'static) {
+        let mut slot = self.summary_slot();
+        if slot.newest.is_some() {
+            notify();
+        }
+        slot.notify = Some(Box::new(notify));
+    }
+
+    pub(super) fn take_summary(&self) -> Option<Arc<[u8]>> {
+        self.summary_slot().newest.take()
+    }
+
+    fn summary_slot(&self) -> MutexGuard<'_, SummarySlot> {
+        self.summary.lock().unwrap_or_else(|e| e.into_inner())
     }
 
     /// Returns all shards with their counters.

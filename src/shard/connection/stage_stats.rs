@@ -23,8 +23,8 @@ const SPARE_MAX: usize = 1_024;
 /// The statistics of a shard. It exists only if metrics have a reader.
 #[derive(Debug, Default)]
 pub struct StageStats {
-    /// The completed requests of each API.
-    counts: [u64; TimedApi::ALL.len()],
+    /// The delays of each API's completed requests.
+    totals: [SpanHistogram; TimedApi::ALL.len()],
     /// Stages that took no time are left out until the report.
     histograms: [ByStage<SpanHistogram>; TimedApi::ALL.len()],
     /// The intervals of the last minute that had requests, oldest first.
@@ -80,7 +80,7 @@ impl StageStats {
     fn record(&mut self, mut timing: Box<Timing>, client_id: &str, now: Ticks) {
         timing.enter(Stage::Socket, now);
         debug_assert_eq!(timing.spans.sum(), timing.total(), "{timing:?}");
-        self.counts[timing.api as usize] += 1;
+        self.totals[timing.api as usize].note(timing.delay());
         let histograms = &mut self.histograms[timing.api as usize];
         for (histogram, span) in histograms.0.iter_mut().zip(&timing.spans.0) {
             if span.0 > 0 {
@@ -121,7 +121,7 @@ impl StageStats {
         for api in TimedApi::ALL {
             for stage in api.stages() {
                 let histogram = &mut histograms[api as usize][*stage];
-                histogram.counts[0] += self.counts[api as usize] - histogram.count();
+                histogram.counts[0] += self.totals[api as usize].count() - histogram.count();
             }
         }
         let expiry = |timing: &Timing| timing.until + SLOW_REQUESTS_WINDOW;
@@ -144,6 +144,7 @@ impl StageStats {
         });
         Some(Box::new(StageReport {
             histograms,
+            totals: self.totals,
             slowest: slowest.collect(),
         }))
     }

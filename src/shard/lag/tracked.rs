@@ -111,6 +111,8 @@ impl TrackedGroups {
         group.end_round(sums.partitions);
         let activity = GroupActivity {
             name: part.name.clone(),
+            kind: "classic",
+            notes: Vec::new(),
             members: u32::try_from(members).unwrap_or(u32::MAX),
             rebalances,
             status: (group.history).assess(sums.findings, sums.records(), members > 0, now),
