@@ -45,7 +45,7 @@ const MODULES: &[(&str, &str)] = &[
     ("server", "runtime shard"),
     ("client", "base wire access tls"),
     ("load", "base wire client"),
-    ("console", "base runtime"),
+    ("console", "base access tls runtime client"),
     (
         "cli",
         "base wire access tls runtime journal log cluster groups admin shard server client load \

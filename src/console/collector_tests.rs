@@ -29,6 +29,8 @@ fn group(name: &str, lags: &[(&str, u64, Option<i64>)]) -> Activity {
     };
     Activity::Group(GroupActivity {
         name: name.into(),
+        kind: "classic",
+        notes: Vec::new(),
         members: 2,
         rebalances: 3,
         status: GroupStatus::Stalled,

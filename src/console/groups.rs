@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_base::activity::{GroupActivity, GroupStatus, TopicLag};
+use thalweg_base::activity::{GroupActivity, GroupStatus};
 use thalweg_base::limits::{GROUP_LABEL_BYTES_MAX, GROUP_SERIES_MAX, LAG_SERIES_MAX};
 use thalweg_base::{Metric, ShardId, WallMs};
 
@@ -32,10 +32,10 @@ static LAG_SECONDS: Metric = Metric::gauge(
 #[derive(Debug)]
 pub(super) struct Groups {
     /// The report that is shown for each group, and its rebalances since it got its series.
-    groups: BTreeMap<Arc<str>, (GroupActivity, u64)>,
+    groups: BTreeMap<Arc<str>, (Arc<GroupActivity>, u64)>,
     /// The last report of each group from each shard. When a share group replaces another kind of
     /// group, or the reverse, two shards report the name for a moment, in any order.
-    reports: BTreeMap<Arc<str>, BTreeMap<ShardId, GroupActivity>>,
+    reports: BTreeMap<Arc<str>, BTreeMap<ShardId, Arc<GroupActivity>>>,
     labels: Labels<Arc<str>>,
     /// The pairs of group and topic whose lag has series of its own.
     lag_labels: Labels<(Arc<str>, Arc<str>)>,
@@ -57,6 +57,7 @@ impl Default for Groups {
 
 impl Groups {
     pub fn update(&mut self, shard: ShardId, report: GroupActivity, now: WallMs) {
+        let report = Arc::new(report);
         let reports = self.reports.entry(report.name.clone()).or_default();
         reports.insert(shard, report.clone());
         self.show(report, now);
@@ -74,7 +75,11 @@ impl Groups {
         }
     }
 
-    fn show(&mut self, report: GroupActivity, now: WallMs) {
+    pub fn get(&self, name: &str) -> Option<&GroupActivity> {
+        self.groups.get(name).map(|(report, _)| &**report)
+    }
+
+    fn show(&mut self, report: Arc<GroupActivity>, now: WallMs) {
         let name = report.name.clone();
         let last = self.groups.remove(&name);
         // A group that is reported again has changed. A first report may follow a restart.
@@ -82,9 +87,9 @@ impl Groups {
         let (mut rebalances, mut added) = (0, report.rebalances);
         if let Some((last, counted)) = last {
             (rebalances, added) = (counted, added.checked_sub(last.rebalances).unwrap_or(added));
-            for lag in last.lags {
+            for lag in &last.lags {
                 if (report.lags.binary_search_by(|it| it.topic.cmp(&lag.topic))).is_err() {
-                    self.lag_labels.remove(&(name.clone(), lag.topic));
+                    self.lag_labels.remove(&(name.clone(), lag.topic.clone()));
                 }
             }
         }
@@ -113,9 +118,9 @@ impl Groups {
 
     fn hide(&mut self, name: &Arc<str>) {
         self.labels.remove(name);
-        let lags = self.groups.remove(name).map(|(group, _)| group.lags);
-        for lag in lags.unwrap_or_default() {
-            self.lag_labels.remove(&(name.clone(), lag.topic));
+        let removed = self.groups.remove(name);
+        for lag in removed.iter().flat_map(|(group, _)| &group.lags) {
+            self.lag_labels.remove(&(name.clone(), lag.topic.clone()));
         }
     }
 
@@ -176,17 +181,18 @@ impl Groups {
         let mut overflow = None;
         for (name, (group, _)) in &self.groups {
             for lag in &group.lags {
-                let age_ms = age_ms(lag, now);
+                let seconds = lag_seconds(lag.records, lag.oldest, now);
                 if self.lag_labels.contains(&(name.clone(), lag.topic.clone())) {
                     let labels = format!("{},{}", label("group", name), label("topic", &lag.topic));
-                    rows.push((labels, lag.records, age_ms));
+                    rows.push((labels, lag.records, seconds));
                 } else {
-                    let (records, oldest_ms) = overflow.unwrap_or((0, None));
-                    overflow = Some((lag.records.saturating_add(records), age_ms.max(oldest_ms)));
+                    let (records, largest) = overflow.unwrap_or((0, None));
+                    let largest = seconds.into_iter().chain(largest).reduce(f64::max);
+                    overflow = Some((lag.records.saturating_add(records), largest));
                 }
             }
         }
-        rows.extend(overflow.map(|(records, age_ms)| (OVERFLOW.to_owned(), records, age_ms)));
+        rows.extend(overflow.map(|(records, seconds)| (OVERFLOW.to_owned(), records, seconds)));
         add_samples(
             out,
             &LAG_RECORDS,
@@ -194,16 +200,16 @@ impl Groups {
         );
         let known = rows
             .iter()
-            .filter_map(|(labels, _, ms)| Some((labels, (*ms)? as f64 / 1e3)));
+            .filter_map(|(labels, _, seconds)| Some((labels, (*seconds)?)));
         add_samples(out, &LAG_SECONDS, known);
     }
 }
 
 /// Returns the age of the oldest uncommitted record, if it is known. A producer's clock may be
 /// ahead of the broker's, which gives 0.
-fn age_ms(lag: &TopicLag, now: WallMs) -> Option<i64> {
-    match lag.oldest {
-        Some(oldest) => Some(now.0.saturating_sub(oldest.0).max(0)),
-        None => (lag.records == 0).then_some(0),
+pub(super) fn lag_seconds(records: u64, oldest: Option<WallMs>, now: WallMs) -> Option<f64> {
+    match oldest {
+        Some(oldest) => Some(now.0.saturating_sub(oldest.0).max(0) as f64 / 1e3),
+        None => (records == 0).then_some(0.0),
     }
 }

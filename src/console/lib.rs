@@ -10,7 +10,9 @@
 //! connection serves one request, so that none stays open for long.
 //! Start reading at `serve`.
 
+pub mod api;
 mod collector;
+mod figures;
 mod groups;
 mod health;
 mod labels;
@@ -32,9 +34,15 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 
 use collector::Collector;
+pub use figures::Figures;
 use thalweg_base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
 use thalweg_base::{Reading, WallMs};
 use thalweg_runtime::real::Stats;
+
+/// Returns the error for a request without a valid session.
+pub fn login_required() -> api::ApiError {
+    api::ApiError::new(401, "login_required", "log in first")
+}
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
@@ -195,7 +203,7 @@ fn page(path: &str, sources: &Sources) -> Option<Page> {
             sources.collected().render(now(), &mut text);
             ok(PROMETHEUS, text)
         }
-        "/slowest" => ok(JSON, sources.collected().stages.slowest(now())),
+        "/slowest" => ok(JSON, serde_json::json!({"requests": sources.collected().stages.slowest(now())}).to_string()),
         "/livez" => ok(TEXT, "ok\n".to_owned()),
         "/readyz" => Some(ready(stats)),
         _ => None,

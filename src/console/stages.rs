@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::text::{add_header, add_histogram};
 use thalweg_base::stages::{
-    SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, StageReport, TimedApi,
+    SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, Stage, StageReport, TimedApi,
 };
 use thalweg_base::{Metric, ShardId, Span, SpanHistogram, WallMs};
 
@@ -26,19 +26,28 @@ impl Stages {
         self.0.insert(shard, report);
     }
 
+    /// Returns the histogram of a stage, or of whole requests without the wait that they asked for.
+    pub(super) fn sum(&self, api: TimedApi, stage: Option<Stage>) -> SpanHistogram {
+        let mut sum = SpanHistogram::default();
+        for report in self.0.values() {
+            let histogram = match stage {
+                Some(stage) => &report.histograms[api as usize][stage],
+                None => &report.totals[api as usize],
+            };
+            for (all, count) in sum.counts.iter_mut().zip(histogram.counts) {
+                *all += count;
+            }
+            sum.sum_ns = sum.sum_ns.saturating_add(histogram.sum_ns);
+        }
+        sum
+    }
+
     /// Appends the histograms, summed over the shards, in Prometheus' text format.
     pub(super) fn render(&self, out: &mut String) {
         add_header(out, &STAGE_SECONDS);
         for api in TimedApi::ALL {
             for stage in api.stages() {
-                let mut sum = SpanHistogram::default();
-                for report in self.0.values() {
-                    let histogram = &report.histograms[api as usize][*stage];
-                    for (all, count) in sum.counts.iter_mut().zip(histogram.counts) {
-                        *all += count;
-                    }
-                    sum.sum_ns = sum.sum_ns.saturating_add(histogram.sum_ns);
-                }
+                let sum = self.sum(api, Some(*stage));
                 let labels = format!("api=\"{}\",stage=\"{}\"", api.name(), stage.name());
                 add_histogram(out, STAGE_SECONDS.name, &labels, &sum);
             }
@@ -46,7 +55,7 @@ impl Stages {
     }
 
     /// Returns the slowest requests of the minute before `now` as JSON, slowest first.
-    pub(super) fn slowest(&self, now: WallMs) -> String {
+    pub(super) fn slowest(&self, now: WallMs) -> Vec<Value> {
         // An idle shard may not report that its requests have expired.
         let oldest = WallMs(now.0 - (SLOW_REQUESTS_WINDOW.0 / 1_000_000) as i64);
         let mut requests = Vec::new();
@@ -56,8 +65,7 @@ impl Stages {
         }
         requests.sort_by_key(|(_, request)| Reverse(request.delay()));
         let requests = requests.into_iter().take(SLOW_REQUESTS_MAX);
-        let requests: Vec<Value> = requests.map(|(shard, it)| to_json(shard, it)).collect();
-        format!("{:#}\n", json!({ "requests": requests }))
+        requests.map(|(shard, it)| to_json(shard, it)).collect()
     }
 }
 
@@ -80,7 +88,6 @@ fn to_json(shard: ShardId, request: &SlowRequest) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg_base::stages::Stage;
 
     /// Returns the report of a shard whose Fetch requests each spent some milliseconds in a stage.
     fn report(client_id: &str, ended: i64, requests: &[(Stage, u64)]) -> StageReport {
@@ -127,9 +134,8 @@ mod tests {
         stages.update(ShardId(1), report("idle", 9_000, &[(Stage::Wait, 500); 32]));
         stages.update(ShardId(2), report(markup, 9_000, &[(Stage::Socket, 20)]));
 
-        let page: Value = serde_json::from_str(&stages.slowest(WallMs(61_000))).unwrap();
+        let requests = stages.slowest(WallMs(61_000));
 
-        let requests = page["requests"].as_array().unwrap();
         assert_eq!(requests.len(), SLOW_REQUESTS_MAX);
         assert!(requests[1..].iter().all(|it| it["client_id"] == "idle"));
         let expected = json!({

@@ -89,7 +89,8 @@ impl Default for Topics {
 }
 
 impl Topics {
-    pub fn update(&mut self, shard: ShardId, report: TopicActivity, now: WallMs) {
+    /// Applies a shard's report, and returns the traffic since its last one.
+    pub fn update(&mut self, shard: ShardId, report: &TopicActivity, now: WallMs) -> TopicCounts {
         let name = &report.name;
         let topic = self.topics.entry(name.clone()).or_default();
         let last = topic
@@ -106,6 +107,16 @@ impl Topics {
         if let Some(topic) = evicted.and_then(|name| self.topics.get_mut(&name)) {
             topic.counts = TopicCounts::default();
         }
+        added
+    }
+
+    /// Returns `None` if no shard reports the topic.
+    pub fn stored_bytes(&self, name: &str) -> Option<u64> {
+        self.topics.get(name).map(Topic::stored_bytes)
+    }
+
+    pub fn all_stored_bytes(&self) -> u64 {
+        self.topics.values().map(Topic::stored_bytes).sum()
     }
 
     pub fn remove(&mut self, shard: ShardId, name: &Arc<str>) {

@@ -1,0 +1,244 @@
+//! The routes that list topics, groups and clients.
+
+use serde_json::{Value, json};
+
+use thalweg_base::activity::TopicShape;
+use thalweg_base::{NodeId, WallMs};
+
+use super::cluster::Coordinated;
+use super::history::{Step, Subject};
+use super::model::Model;
+use super::page::{Cell, matches, page};
+use super::rows::{ClientKey, ClientRow, Lag, TOPIC_RATES, TopicRow};
+use crate::api::{ApiError, ApiRequest, Visibility};
+
+/// The length of a row's sparkline.
+const RECENT_SECONDS: usize = 30;
+
+/// Returns `object` with the rates of `row` as further fields.
+pub(super) fn with_rates(mut object: Value, row: &TopicRow) -> Value {
+    for (name, rate) in TOPIC_RATES.into_iter().zip(row.rates.0) {
+        object[name] = ((rate * 100.0).round() / 100.0).into();
+    }
+    object
+}
+
+/// Converts points of the history, without the digits that widening them would invent.
+pub(super) fn points_to_json(points: Vec<f32>) -> Value {
+    let widened = |point: f32| point.to_string().parse::<f64>().ok();
+    points.into_iter().map(widened).collect()
+}
+
+fn recent(model: &Model, subject: &Subject) -> Value {
+    points_to_json(
+        model
+            .history
+            .points(subject, 0, Step::Second, RECENT_SECONDS),
+    )
+}
+
+pub(super) fn topics(
+    model: &Model,
+    request: &ApiRequest,
+    visibility: &Visibility,
+) -> Result<Value, ApiError> {
+    let with_internal = request.parameter("internal")?.unwrap_or(false);
+    let name = request.query.get("name");
+    let mut topics = model.cluster.topics();
+    topics.retain(|(shape, _)| {
+        name.map_or(with_internal || !shape.is_internal, |it| {
+            **it == *shape.name
+        }) && visibility.has_topic(&shape.name)
+            && matches(request, &[&shape.name])
+    });
+    page(request, &topics, topic_cell, |(shape, row)| {
+        let topic = json!({
+            "name": shape.name,
+            "partitions": shape.partitions,
+            "replication_factor": shape.replication_factor,
+            "is_internal": shape.is_internal,
+            "stored_bytes": row.stored_bytes,
+            "recent": recent(model, &Subject::Topic(shape.name.clone())),
+        });
+        with_rates(topic, row)
+    })
+}
+
+fn topic_cell<'a>((shape, row): &'a (&TopicShape, TopicRow), column: &str) -> Option<Cell<'a>> {
+    Some(match column {
+        "name" => Cell::Text(&shape.name),
+        "partitions" => Cell::of(shape.partitions.into()),
+        "replication_factor" => Cell::of(shape.replication_factor.into()),
+        "stored_bytes" => Cell::of(row.stored_bytes as f64),
+        _ => Cell::of(row.rates.0[TOPIC_RATES.iter().position(|it| *it == column)?]),
+    })
+}
+
+/// A group as one user may see it.
+pub(super) struct VisibleGroup<'a> {
+    group: Coordinated<'a>,
+    /// The lag in the topics that the user may describe.
+    lag_records: Option<u64>,
+    pub lag_seconds: Option<f64>,
+}
+
+impl<'a> VisibleGroup<'a> {
+    /// Returns `None` if the user may not describe the group. With a `topic`, only its lag counts,
+    /// and a group that does not consume it is left out.
+    pub fn of(
+        group: Coordinated<'a>,
+        visibility: &Visibility,
+        topic: Option<&str>,
+        now: WallMs,
+    ) -> Option<Self> {
+        let is_counted = |lag: &&Lag| {
+            visibility.has_topic(&lag.topic) && topic.is_none_or(|it| *it == *lag.topic)
+        };
+        let lag = Lag::total(group.row.lags.iter().filter(is_counted));
+        let is_listed = visibility.has_group(group.name) && (topic.is_none() || lag.is_some());
+        // Without its coordinator's summaries, a group that commits would seem to fall behind.
+        let lag = lag.filter(|_| !group.state.is_silent());
+        is_listed.then(|| Self {
+            group,
+            lag_records: lag.as_ref().map(|it| it.records),
+            lag_seconds: lag.and_then(|it| it.seconds(now)),
+        })
+    }
+
+    fn cell(&self, column: &str) -> Option<Cell<'_>> {
+        let row = self.group.row;
+        Some(match column {
+            "name" => Cell::Text(self.group.name),
+            "kind" => Cell::Text(&row.kind),
+            "status" => Cell::Text(&row.status),
+            "node" => Cell::of(self.group.node.0.into()),
+            "members" => Cell::of(row.members.into()),
+            "rebalances" => Cell::of(row.rebalances as f64),
+            "lag_records" => Cell::Number(self.lag_records.map(|it| it as f64)),
+            "lag_seconds" => Cell::Number(self.lag_seconds),
+            _ => return None,
+        })
+    }
+
+    fn to_json(&self, model: &Model, visibility: &Visibility, now: WallMs) -> Value {
+        let (name, row, state) = (self.group.name, self.group.row, self.group.state);
+        let is_shown = |lag: &&Lag| !lag.topic.is_empty() && visibility.has_topic(&lag.topic);
+        let topics = row.lags.iter().filter(is_shown).map(|lag| {
+            json!({
+                "topic": lag.topic,
+                "lag_records": lag.records.to_string(),
+                "lag_seconds": lag.seconds(now).filter(|_| !state.is_silent()),
+            })
+        });
+        let sees_all = sees_all_topics(&self.group, visibility);
+        // A note can name a transactional id, which the group's own permissions do not cover.
+        let has_notes = sees_all && visibility.has_cluster();
+        json!({
+            "name": name,
+            "kind": row.kind,
+            "members": row.members,
+            "rebalances": row.rebalances,
+            "status": row.status,
+            "notes": if has_notes { &row.notes[..] } else { &[] },
+            "node": self.group.node,
+            "is_silent": state.is_silent(),
+            "lag_records": self.lag_records.map(|it| it.to_string()),
+            "lag_seconds": self.lag_seconds,
+            "topics": topics.collect::<Value>(),
+            "recent": if sees_all { recent(model, &Subject::Group(name.clone())) } else { json!([]) },
+        })
+    }
+}
+
+/// Returns whether the user may describe every topic that the group's total lag includes.
+pub(super) fn sees_all_topics(group: &Coordinated<'_>, visibility: &Visibility) -> bool {
+    (group.row.lags.iter()).all(|lag| visibility.has_topic(&lag.topic))
+}
+
+pub(super) fn groups(
+    model: &Model,
+    request: &ApiRequest,
+    visibility: &Visibility,
+    now: WallMs,
+) -> Result<Value, ApiError> {
+    let all = match request.query.get("name") {
+        Some(name) => Vec::from_iter(model.cluster.group(&name.as_str().into())),
+        None => model.cluster.groups(),
+    };
+    let topic = request.query.get("topic").map(String::as_str);
+    let matching = all.into_iter().filter(|it| matches(request, &[it.name]));
+    let visible = matching.filter_map(|group| VisibleGroup::of(group, visibility, topic, now));
+    let groups: Vec<VisibleGroup<'_>> = visible.collect();
+    page(request, &groups, VisibleGroup::cell, |group| {
+        group.to_json(model, visibility, now)
+    })
+}
+
+type Client<'a> = (&'a ClientKey, (ClientRow, Vec<NodeId>));
+
+/// The fields of a client that are computed from its rates.
+const CLIENT_FIGURES: [&str; 5] = [
+    "requests_per_second",
+    "in_bytes_per_second",
+    "out_bytes_per_second",
+    "throttled_share",
+    "own_core_share",
+];
+
+fn client_figures(row: &ClientRow) -> [Option<f64>; 5] {
+    let [requests, in_bytes, out_bytes, throttled_ms, local, mesh] = row.rates.0;
+    let throttled = throttled_ms / 1e3 / f64::from(row.connections.max(1));
+    [
+        Some(requests),
+        Some(in_bytes),
+        Some(out_bytes),
+        Some(throttled.min(1.0)),
+        (local + mesh > 0.0).then(|| local / (local + mesh)),
+    ]
+}
+
+pub(super) fn clients(
+    model: &Model,
+    request: &ApiRequest,
+    visibility: &Visibility,
+) -> Result<Value, ApiError> {
+    let topic = request.query.get("topic");
+    let mut clients: Vec<Client<'_>> = model.cluster.clients().into_iter().collect();
+    clients.retain_mut(|(key, (row, _))| {
+        row.produces.retain(|it| visibility.has_topic(it));
+        row.consumes.retain(|it| visibility.has_topic(it));
+        let mut topics = row.produces.iter().chain(&row.consumes);
+        topic.is_none_or(|topic| topics.any(|it| **it == **topic))
+            && matches(
+                request,
+                &[&key.client_id, &key.user, &key.host, &row.software],
+            )
+    });
+    page(request, &clients, client_cell, |(key, (row, nodes))| {
+        let mut client = json!({
+            "user": key.user,
+            "client_id": key.client_id,
+            "host": key.host,
+            "software": row.software,
+            "nodes": nodes,
+            "connections": row.connections,
+            "produces": row.produces,
+            "consumes": row.consumes,
+        });
+        for (name, figure) in CLIENT_FIGURES.into_iter().zip(client_figures(row)) {
+            client[name] = figure.into();
+        }
+        client
+    })
+}
+
+fn client_cell<'a>((key, (row, _)): &'a Client<'_>, column: &str) -> Option<Cell<'a>> {
+    Some(match column {
+        "client_id" => Cell::Text(&key.client_id),
+        "user" => Cell::Text(&key.user),
+        "host" => Cell::Text(&key.host),
+        "software" => Cell::Text(&row.software),
+        "connections" => Cell::of(row.connections.into()),
+        _ => Cell::Number(client_figures(row)[CLIENT_FIGURES.iter().position(|it| *it == column)?]),
+    })
+}

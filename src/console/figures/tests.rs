@@ -1,0 +1,350 @@
+//! Tests of several nodes' figures together, through the routes of the API.
+
+use std::collections::{BTreeMap, HashSet};
+
+use thalweg_base::activity::{
+    Activity, ClientActivity, ClientCounts, GroupActivity, GroupStatus, TopicActivity, TopicCounts,
+    TopicLag, TopicShape,
+};
+use thalweg_base::random::Random;
+use thalweg_base::{Span, Ticks};
+
+use super::summary::SUMMARY_BYTES_MAX;
+use super::*;
+
+static PEER_UP: Metric = Metric::gauge("thalweg_peer_up", "");
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// Three nodes, whose summaries the test delivers.
+struct World {
+    nodes: Vec<(Collector, Model)>,
+    second: u64,
+}
+
+impl World {
+    fn new() -> Self {
+        let mut world = Self {
+            nodes: Vec::new(),
+            second: 10,
+        };
+        world.nodes = (0..3).map(|index| world.started(index)).collect();
+        world
+    }
+
+    fn started(&self, index: usize) -> (Collector, Model) {
+        let model = Model::new(NODES[index], self.ticks(), self.wall());
+        (Collector::default(), model)
+    }
+
+    fn ticks(&self) -> Ticks {
+        Ticks(0) + Span::seconds(self.second)
+    }
+
+    fn wall(&self) -> WallMs {
+        WallMs(self.second as i64 * 1_000)
+    }
+
+    fn report(&mut self, index: usize, report: Activity) {
+        let (clock, wall) = (Activity::Clock(self.ticks()), self.wall());
+        for report in [clock, report] {
+            self.nodes[index].0.update(ShardId(0), report, wall);
+        }
+    }
+
+    fn create_topic(&mut self, name: &str) {
+        let shape = TopicShape {
+            name: name.into(),
+            partitions: 4,
+            replication_factor: 3,
+            is_internal: false,
+        };
+        (0..3).for_each(|index| self.report(index, Activity::TopicShape(shape.clone())));
+    }
+
+    /// Runs a second in which the summaries of the nodes for which `is_delivered` holds arrive.
+    fn step(&mut self, mut is_delivered: impl FnMut(usize) -> bool) {
+        self.second += 1;
+        for (index, node) in NODES.into_iter().enumerate() {
+            let peers = NODES.iter().filter(|peer| **peer != node);
+            let up = |peer: &NodeId| {
+                Reading::whole(&PEER_UP, 1).of("node", peer.broker_id().to_string())
+            };
+            let sample = Sample {
+                shards: vec![(ShardId(0), peers.map(up).collect())],
+                is_ready: true,
+                ticks: self.ticks(),
+                wall: self.wall(),
+            };
+            let (collector, model) = &mut self.nodes[index];
+            let summary = model.update(collector, &sample).expect("it has peers");
+            assert!(summary.len() <= SUMMARY_BYTES_MAX, "{}", summary.len());
+            for other in (0..3).filter(|other| *other != index && is_delivered(index)) {
+                self.report(other, Activity::Summary(node, summary.clone().into()));
+            }
+        }
+    }
+
+    fn run(&mut self, seconds: usize) {
+        (0..seconds).for_each(|_| self.step(|_| true));
+    }
+
+    fn get_as(&mut self, index: usize, url: &str, user: &Visibility) -> Result<Value, ApiError> {
+        let (route, query) = url.split_once('?').unwrap_or((url, ""));
+        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+        let request = ApiRequest {
+            path: vec![route.to_owned()],
+            query: pairs.map(|(a, b)| (a.to_owned(), b.to_owned())).collect(),
+            ..ApiRequest::default()
+        };
+        let now = self.wall();
+        routes::respond(&mut self.nodes[index].1, &request, user, now).expect("a route")
+    }
+
+    fn get(&mut self, index: usize, url: &str) -> Value {
+        self.get_as(index, url, &Visibility::All).expect(url)
+    }
+}
+
+fn traffic(name: &str, in_records: u64) -> Activity {
+    let counts = TopicCounts {
+        in_records,
+        in_bytes: in_records * 10,
+        ..TopicCounts::default()
+    };
+    Activity::Topic(TopicActivity {
+        name: name.into(),
+        counts,
+        stored_bytes: 100,
+    })
+}
+
+fn group(name: &str, lags: &[(&str, u64)]) -> Activity {
+    let lag = |&(topic, records): &(&str, u64)| TopicLag {
+        topic: topic.into(),
+        records,
+        oldest: (records > 0).then_some(WallMs(1_000)),
+    };
+    Activity::Group(GroupActivity {
+        name: name.into(),
+        kind: "classic",
+        members: 1,
+        rebalances: 1,
+        status: GroupStatus::Ok,
+        notes: vec!["held by transaction secret-id".to_owned()],
+        lags: lags.iter().map(lag).collect(),
+    })
+}
+
+fn client(requests: u64) -> Activity {
+    Activity::Client(Box::new(ClientActivity {
+        client_id: "app".into(),
+        counts: ClientCounts {
+            requests,
+            ..ClientCounts::default()
+        },
+        produces: vec!["orders".into(), "secret".into()],
+        ..ClientActivity::default()
+    }))
+}
+
+/// Returns a cluster in which node `n` takes `n` hundred records and requests a second.
+fn busy_world() -> World {
+    let mut world = World::new();
+    world.create_topic("orders");
+    world.create_topic("secret");
+    world.report(1, group("billing", &[("orders", 1 << 60), ("secret", 1)]));
+    world.report(2, group("secret-group", &[("orders", 5)]));
+    for second in 0..8 {
+        for index in 0..3 {
+            let total = second * 100 * (index as u64 + 1);
+            world.report(index, traffic("orders", total));
+            world.report(index, client(total));
+        }
+        world.report(0, traffic("secret", second * 7));
+        world.run(1);
+    }
+    world
+}
+
+#[test]
+fn every_node_shows_the_sums_over_all_nodes() {
+    let mut world = busy_world();
+
+    for index in 0..3 {
+        let overview = world.get(index, "overview");
+        assert_eq!(overview["in_records_per_second"], 607.0, "{overview}");
+        assert_eq!(
+            (&overview["groups"], &overview["clients"]),
+            (&json!(2), &json!(1))
+        );
+        let topic = &world.get(index, "topics?sort=in_bytes_per_second&order=desc")["rows"][0];
+        assert_eq!(topic["in_records_per_second"], 600.0, "{topic}");
+        assert_eq!(topic["stored_bytes"], 300);
+        let group = &world.get(index, "groups?name=billing")["rows"][0];
+        assert_eq!(group["lag_records"], "1152921504606846977");
+        assert_eq!(
+            (&group["lag_seconds"], &group["node"]),
+            (&json!(17.0), &json!(2))
+        );
+        let client = &world.get(index, "clients?topic=orders")["rows"][0];
+        assert_eq!(client["requests_per_second"], 600.0, "{client}");
+        assert_eq!(client["nodes"], json!([1, 2, 3]));
+        let history = world.get(index, "history?of=topic&name=orders");
+        let rates = history["series"]["in_records_per_second"].as_array();
+        assert_eq!(rates.and_then(|it| it.last()), Some(&json!(600.0)));
+    }
+}
+
+#[test]
+fn rates_fall_to_zero_and_closed_connections_and_deleted_topics_disappear() {
+    let mut world = busy_world();
+
+    for index in 0..3 {
+        world.report(index, Activity::ClientRemoved(0));
+        world.report(index, Activity::TopicRemoved("secret".into()));
+    }
+    world.run(4);
+
+    let topics = world.get(0, "topics");
+    assert_eq!(topics["total"], 1);
+    assert_eq!(topics["rows"][0]["in_records_per_second"], 0.0);
+    assert_eq!(world.get(0, "clients")["total"], 0);
+}
+
+#[test]
+fn a_silent_node_is_marked_and_its_groups_have_no_lag_until_another_node_reports_them() {
+    let mut world = busy_world();
+
+    (0..5).for_each(|_| world.step(|sender| sender != 1));
+
+    assert_eq!(world.get(0, "overview")["silent_nodes"], json!([2]));
+    let node = &world.get(0, "nodes")["rows"][1];
+    assert_eq!(
+        (&node["is_silent"], &node["age_seconds"]),
+        (&json!(true), &json!(5))
+    );
+    let group_at = |world: &mut World| world.get(0, "groups?filter=BILL")["rows"][0].clone();
+    assert_eq!(group_at(&mut world)["lag_seconds"], Value::Null);
+
+    world.report(2, group("billing", &[("orders", 3)]));
+    (0..2).for_each(|_| world.step(|sender| sender != 1));
+
+    assert_eq!(group_at(&mut world)["lag_records"], "3");
+    assert_eq!(world.get(0, "groups")["total"], 2);
+}
+
+#[test]
+fn a_user_sees_only_what_the_broker_lets_it_describe() {
+    let mut world = busy_world();
+    let names = |name: &str| HashSet::from([name.to_owned()]);
+    let user = |cluster| Visibility::Only {
+        cluster,
+        topics: names("orders"),
+        groups: names("billing"),
+    };
+
+    let all = "overview topics?internal=true groups groups?topic=secret clients nodes latency";
+    for url in all.split(' ') {
+        let text = world.get_as(0, url, &user(true)).expect(url).to_string();
+        assert!(!text.contains("secret"), "{url}: {text}");
+    }
+    let overview = world
+        .get_as(0, "overview", &user(false))
+        .expect("permitted");
+    assert_eq!(overview["in_records_per_second"], 600.0);
+    assert_eq!(overview["nodes"], Value::Null);
+    for (status, urls) in [
+        (
+            403,
+            "nodes clients latency security history?of=cluster history?of=latency&name=Fetch",
+        ),
+        (
+            404,
+            "history?of=topic&name=secret history?of=group&name=secret-group",
+        ),
+        (
+            404,
+            "history?of=group&name=billing history?of=topic&name=absent",
+        ),
+        (
+            400,
+            "topics?limit=1001 topics?sort=x groups?order=up topics?offset=-1 history",
+        ),
+    ] {
+        for url in urls.split(' ') {
+            let error = world.get_as(0, url, &user(false)).expect_err(url);
+            assert_eq!(error.status, status, "{url}");
+        }
+    }
+}
+
+/// Returns the lag of each group that a node lists.
+fn listed_lags(world: &mut World, index: usize) -> BTreeMap<String, String> {
+    let mut lags = BTreeMap::new();
+    loop {
+        let page = world.get(index, &format!("groups?limit=1000&offset={}", lags.len()));
+        let text = |value: &Value| value.as_str().expect("text").to_owned();
+        let rows = page["rows"].as_array().expect("rows");
+        lags.extend(
+            rows.iter()
+                .map(|it| (text(&it["name"]), text(&it["lag_records"]))),
+        );
+        if page["total"] == lags.len() {
+            return lags;
+        }
+    }
+}
+
+#[test]
+fn all_nodes_agree_again_after_lost_summaries_and_restarts_with_more_rows_than_a_summary_holds() {
+    for seed in 0..3 {
+        let (mut world, mut random) = (World::new(), Random::with_seed(seed));
+        let mut expected = BTreeMap::new();
+        for _ in 0..20 {
+            for _ in 0..150 {
+                let (name, lag) = (format!("g{}", random.below(1_200)), random.below(1_000));
+                if lag < 200 {
+                    world.report(1, Activity::GroupRemoved(name.as_str().into()));
+                    expected.remove(&name);
+                } else {
+                    world.report(1, group(&name, &[("t", lag)]));
+                    expected.insert(name, lag.to_string());
+                }
+            }
+            match random.below(20) {
+                0 => world.nodes[0] = world.started(0),
+                1 => (world.nodes[1], expected) = (world.started(1), BTreeMap::new()),
+                _ => {}
+            }
+            world.step(|_| random.below(3) > 0);
+        }
+
+        world.run(16);
+
+        for index in 0..3 {
+            assert!(
+                listed_lags(&mut world, index) == expected,
+                "{seed}, {index}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_busiest_row_arrives_first_and_a_group_of_many_topics_keeps_its_total() {
+    let mut world = World::new();
+    for number in 0..2_000 {
+        world.report(1, group(&format!("g{number}"), &[("t", 1)]));
+    }
+    let topics: Vec<String> = (0..3_000).map(|number| format!("t{number}")).collect();
+    let lags: Vec<(&str, u64)> = topics.iter().map(|it| (it.as_str(), 2)).collect();
+    world.report(1, group("z", &lags));
+    world.report(1, group(&"long".repeat(8_000), &[("t", 1 << 40)]));
+
+    world.run(2);
+
+    let page = world.get(0, "groups?sort=lag_records&order=desc");
+    assert_eq!(page["rows"][0]["lag_records"], "6000");
+    assert!(page["total"].as_u64() < Some(1_000));
+}
