@@ -1,0 +1,195 @@
+// The cluster map: nodes, the links between them, their shards and their disks.
+
+import { meter } from "../charts.js";
+import { h } from "../dom.js";
+import { byteRate, bytes, duration, exact, latency, percent, plural, words } from "../format.js";
+import { load } from "../poll.js";
+import { badge, card, loaded, muted, notice, pageHeader } from "../widgets.js";
+
+/**
+ * What the cluster's status and the node's own summary say. Either may be missing.
+ * @typedef {{id: number, status?: NodeStatus, figures?: NodeRow, isController: boolean}} MapNode
+ */
+
+const BOX = { width: 164, height: 62 };
+/** With more nodes, only the links with a problem have a label. */
+const LABELLED_NODES_MAX = 3;
+
+/** @type {Page} */
+export const clusterPage = () => () => {
+  const [cluster, summaries] = [load("cluster"), load("nodes")];
+  const nodes = merge(cluster.data, summaries.data?.rows ?? []);
+  const summary = cluster.data && `${plural(nodes.length, "node")} · id ${cluster.data.cluster_id}`;
+  return [
+    pageHeader(["Cluster", cluster.data && health(cluster.data)], summary),
+    (cluster.data || cluster.error) && loaded(cluster, findings),
+    loaded(summaries, () => [
+      nodes.length > 1 &&
+        card("Map", map(nodes), muted("Links show what followers have yet to copy")),
+      h("div.nodes", {}, nodes.map(nodeCard)),
+    ]),
+  ];
+};
+
+/** @param {Cluster} cluster */
+export function health(cluster) {
+  return cluster.is_healthy ? badge("Healthy", "good") : badge("Needs attention", "bad");
+}
+
+/** Shows the findings of `thalweg cluster status`. @param {Cluster} cluster */
+export function findings(cluster) {
+  // Remedies quote commands in backticks.
+  const prose = (/** @type {string} */ text) =>
+    text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+  return cluster.findings.map(({ severity, message, remedy }) =>
+    notice(
+      { error: "bad", critical: "bad", info: "info" }[severity] ?? "warn",
+      h("b", {}, prose(message.charAt(0).toUpperCase() + message.slice(1))),
+      remedy && h("p", {}, prose(remedy)),
+    ),
+  );
+}
+
+/** @param {Cluster | undefined} cluster @param {NodeRow[]} rows @returns {MapNode[]} */
+function merge(cluster, rows) {
+  const ids = new Set([...(cluster?.nodes ?? []), ...rows].map((it) => it.node));
+  return [...ids]
+    .sort((a, b) => a - b)
+    .map((id) => {
+      const figures = rows.find((it) => it.node === id);
+      const isController = cluster ? cluster.controller === id : figures?.is_controller === true;
+      return { id, figures, isController, status: cluster?.nodes.find((it) => it.node === id) };
+    });
+}
+
+/** Returns a node's state and its tone. @param {MapNode} node */
+function stateOf({ status, figures }) {
+  if (status && status.state !== "up") {
+    return [words(status.state), status.state === "down" ? "bad" : "warn"];
+  }
+  if (figures?.is_silent) return ["Silent", "warn"];
+  return figures?.is_ready === false ? ["Not ready", "warn"] : ["Up", "good"];
+}
+
+/** Draws the nodes on an ellipse. @param {MapNode[]} nodes */
+function map(nodes) {
+  const radius = { x: 150 + 36 * nodes.length, y: nodes.length > 2 ? 34 * nodes.length : 0 };
+  const places = nodes.map((node, index) => {
+    const angle = 2 * Math.PI * (index / nodes.length) - (nodes.length > 2 ? Math.PI / 2 : Math.PI);
+    return { node, x: radius.x * Math.cos(angle), y: radius.y * Math.sin(angle) };
+  });
+  const links = places.flatMap((from, index) =>
+    places.slice(index + 1).map((to) => {
+      const { text, tone } = linkState(from.node, to.node);
+      const middle = { x: (from.x + to.x) / 2, y: (from.y + to.y) / 2 + 4 };
+      const hasLabel = tone !== "good" || nodes.length <= LABELLED_NODES_MAX;
+      const line = h("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y });
+      return h("g.link", { class: tone }, line, hasLabel && h("text", middle, text));
+    }),
+  );
+  const top = -radius.y - BOX.height / 2 - 4;
+  const height = Math.max(...places.map((it) => it.y)) + BOX.height / 2 + 4 - top;
+  const width = 2 * radius.x + BOX.width + 8;
+  const label = nodes.map((node) => `Node ${node.id}: ${stateOf(node)[0]}`).join(", ");
+  const frame = { viewBox: `${-width / 2} ${top} ${width} ${height}`, width, height };
+  return h("svg.map", { ...frame, role: "img", "aria-label": label }, links, places.map(mapBox));
+}
+
+/** @param {{node: MapNode, x: number, y: number}} place */
+function mapBox({ node, x, y }) {
+  const [state, tone] = stateOf(node);
+  const role = node.isController ? " · controller" : "";
+  const traffic = `${byteRate(node.figures?.in_bytes_per_second)} in`;
+  return h(
+    "g.box",
+    { class: tone, transform: `translate(${x - BOX.width / 2} ${y - BOX.height / 2})` },
+    h("rect", { ...BOX, rx: 10 }),
+    h("circle", { cx: 18, cy: 22, r: 4 }),
+    h("text.title", { x: 30, y: 27 }, `Node ${node.id}${role}`),
+    h("text", { x: 30, y: 46 }, tone === "good" ? traffic : state),
+  );
+}
+
+/** Combines both ends' reports of a link. @param {MapNode} a @param {MapNode} b */
+function linkState(a, b) {
+  const reports = [
+    [a, b],
+    [b, a],
+  ].flatMap(([from, to]) =>
+    from.figures && !from.figures.is_silent
+      ? from.figures.links.filter((it) => it.node === to.id)
+      : [],
+  );
+  if (reports.length === 0) return { text: "unknown", tone: "warn" };
+  if (reports.some((it) => !it.is_up)) return { text: "link down", tone: "bad" };
+  const lag = reports.reduce((sum, it) => sum + (it.lag_bytes ?? 0), 0);
+  const seconds = Math.max(...reports.map((it) => it.lag_seconds ?? 0));
+  if (seconds >= 2) return { text: `${bytes(lag)}, ${duration(seconds)} behind`, tone: "warn" };
+  return { text: lag > 0 ? bytes(lag) : "in sync", tone: "good" };
+}
+
+/** @param {MapNode} node */
+function nodeCard(node) {
+  const { status, figures } = node;
+  const [state, tone] = stateOf(node);
+  const roles = [
+    status?.address,
+    node.isController ? "controller" : status?.is_voter && "voter",
+    figures?.is_local && "serves this console",
+  ];
+  const isOld = figures?.is_silent;
+  const body = h(
+    "div.node",
+    {},
+    h("p.muted", {}, roles.filter(Boolean).join(" · ")),
+    isOld &&
+      notice(
+        "warn",
+        figures.age_seconds === null
+          ? "This node has sent no figures."
+          : `These figures are ${duration(figures.age_seconds)} old.`,
+      ),
+    figures ? nodeFigures(figures) : h("p.muted", {}, "This node has sent no figures."),
+  );
+  const mayStop =
+    status?.state === "up" && (status.may_stop ? badge("May stop") : badge("Do not stop", "warn"));
+  return card(`Node ${node.id}`, body, mayStop, badge(state, tone));
+}
+
+/** @param {NodeRow} it */
+function nodeFigures(it) {
+  const facts = [
+    ["In", byteRate(it.in_bytes_per_second)],
+    ["Out", byteRate(it.out_bytes_per_second)],
+    ["Flush time", latency(it.flush_mean_seconds)],
+    ["Leader of", exact(it.leader_partitions)],
+    ["Under-replicated", exact(it.under_replicated_partitions)],
+    ["Connections", exact(it.connections)],
+  ];
+  /** @param {string} label @param {number} share @param {string} text @param {string} title */
+  const gauge = (label, share, text, title) =>
+    h(
+      "div.gauge",
+      { title },
+      h("span", {}, label),
+      meter(share, `${label}: ${percent(share)}`, share > 0.9 ? "bad" : "first"),
+      muted(text),
+    );
+  const shards = it.shards.map(({ shard, load, partitions, connections }) =>
+    gauge(
+      `Shard ${shard}`,
+      load ?? 0,
+      `${percent(load)} busy`,
+      `${exact(partitions)} partitions, ${exact(connections)} connections`,
+    ),
+  );
+  const disks = it.disks.map(({ path, free_bytes: free, size_bytes: size }) =>
+    gauge("Disk", size > 0 ? 1 - free / size : 0, `${bytes(free)} free`, `${path}, ${bytes(size)}`),
+  );
+  const links = it.links.map(({ node, is_up: isUp, lag_bytes: lag, lag_seconds: seconds }) => {
+    const text = lag ? `${bytes(lag)}, ${duration(seconds)} behind` : "in sync";
+    return h("div.peer", {}, `To node ${node}`, isUp ? muted(text) : badge("Link down", "bad"));
+  });
+  const list = facts.map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value)));
+  return [h("dl.facts", {}, list), h("div.gauges", {}, shards, disks, links)];
+}

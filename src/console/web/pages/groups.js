@@ -1,0 +1,48 @@
+// The list of groups.
+
+import { session } from "../api.js";
+import { sparkline } from "../charts.js";
+import { h } from "../dom.js";
+import { duration, exact, plural, words } from "../format.js";
+import { load } from "../poll.js";
+import { filterBox, listing, numberColumn, pagedTable } from "../table.js";
+import { empty, groupStatus, link, loaded, pageHeader, topicLinks } from "../widgets.js";
+
+/** @type {Record<string, Column<GroupRow>>} */
+export const GROUP_COLUMNS = {
+  name: { label: "Group", sort: "name", cell: (it) => link("groups", it.name) },
+  status: { label: "Status", sort: "status", cell: groupStatus },
+  kind: { label: "Type", sort: "kind", kind: "optional", cell: (it) => words(it.kind) },
+  topics: {
+    label: "Topics",
+    kind: "optional",
+    cell: (it) => topicLinks(it.topics.map((lag) => lag.topic)),
+  },
+  members: numberColumn("Members", "members", exact, "optional"),
+  recent: { label: "Recent lag", kind: "optional", cell: (it) => sparkline(it.recent, "second") },
+  records: numberColumn("Lag in records", "lag_records", exact),
+  seconds: numberColumn("Lag in time", "lag_seconds", duration),
+};
+
+/** @type {Page} */
+export const groupsPage = () => () => {
+  const state = listing("name");
+  const groups = load("groups", state.query);
+  const body = loaded(groups, (list) => {
+    if (list.total > 0)
+      return pagedTable(Object.values(GROUP_COLUMNS), list, (it) => it.name, state);
+    return state.query.filter ? empty("No group matches", "Try a shorter filter.") : noGroups();
+  });
+  const meaning = "Lag in time is the age of the oldest record that a group has not committed";
+  return [
+    pageHeader("Groups", groups.data && `${plural(groups.data.total, "group")} · ${meaning}`),
+    h("section.card", {}, h("header", {}, filterBox("Filter groups", state)), body),
+  ];
+};
+
+export function noGroups() {
+  const line = "thalweg consume orders --group billing";
+  return session.login_required
+    ? empty("No groups to show", "There are none, or your ACLs hide them. To start one:", line)
+    : empty("No groups yet", "A group appears when its first consumer joins:", line);
+}

@@ -1,0 +1,104 @@
+// The dialog that resets a group's offsets. It applies only what it has previewed.
+
+import { call, session } from "../api.js";
+import { openForm } from "../dialog.js";
+import { h } from "../dom.js";
+import { UNKNOWN, exact, plural } from "../format.js";
+import { numberColumn, table } from "../table.js";
+import { field, input, notice, select } from "../widgets.js";
+
+const PREVIEW_ROWS_MAX = 200;
+
+const TARGETS = [
+  ["earliest", "Earliest offset"],
+  ["latest", "Latest offset"],
+  ["timestamp_ms", "Time"],
+  ["offset", "Offset"],
+  ["shift", "Shift by"],
+];
+
+/** @type {Column<ResetRow>[]} */
+const COLUMNS = [
+  { label: "Topic", cell: (it) => it.topic },
+  { label: "Partition", cell: (it) => it.partition },
+  numberColumn("Current", "current", exact),
+  numberColumn("New", "new", exact),
+  { label: "Effect", kind: "number", cell: effect },
+];
+
+/** @param {ResetRow} row */
+function effect(row) {
+  if (row.current === null) return UNKNOWN;
+  const change = BigInt(row.new) - BigInt(row.current);
+  if (change === 0n) return "none";
+  return change > 0n ? `skips ${exact(change)}` : `repeats ${exact(-change)}`;
+}
+
+/** @param {string} target */
+function amountField(target) {
+  const props = { key: target, required: true };
+  if (target === "timestamp_ms") {
+    return field("Local time", input("amount", { ...props, type: "datetime-local", step: 1 }));
+  }
+  if (target === "offset") return field("Offset", input("amount", { ...props, pattern: "\\d+" }));
+  const shift = { ...props, pattern: "-?\\d+", placeholder: "-100" };
+  return target === "shift" && field("Records", input("amount", shift));
+}
+
+/** @param {Group} group */
+export function openReset(group) {
+  const topics = [...new Set(group.offsets.map((it) => it.topic))];
+  let target = "earliest";
+  let edits = 0;
+  /** @type {ResetRow[] | undefined} */
+  let preview;
+  const mayApply = () => preview !== undefined && preview.length > 0 && !session.read_only;
+  openForm({
+    title: "Reset offsets",
+    verb: () => (mayApply() ? `Reset ${plural(preview?.length ?? 0, "partition")}` : "Preview"),
+    onChange(fields) {
+      [target, preview] = [fields("to"), undefined];
+      edits++;
+    },
+    body: () => [
+      group.members.length > 0 &&
+        notice("warn", "Stop the group's consumers first: it has members."),
+      session.read_only && notice("info", "This console is read-only, so it only shows a preview."),
+      h(
+        "div.fields",
+        {},
+        field("Topic", select("topic", [["", "All topics"], ...topics.map((it) => [it, it])])),
+        field("Move to", select("to", TARGETS)),
+        amountField(target),
+      ),
+      h(
+        "div.preview",
+        { role: "status" },
+        preview
+          ? previewTable(preview)
+          : h("p.muted", {}, "Nothing changes until you have seen the preview."),
+      ),
+    ],
+    async action(fields) {
+      const [execute, editsBefore] = [mayApply(), edits];
+      const text = fields("amount");
+      const amount = target === "timestamp_ms" ? String(new Date(text).getTime()) : text;
+      const to = text ? { [target]: amount } : target;
+      const body = { name: group.name, topic: fields("topic") || undefined, to, execute };
+      /** @type {{rows: ResetRow[]}} */
+      const { rows } = await call("POST", "group/reset", { body });
+      if (execute) return `Reset the offsets of ${plural(rows.length, "partition")}`;
+      if (edits === editsBefore) preview = rows;
+      return undefined;
+    },
+  });
+}
+
+/** @param {ResetRow[]} rows */
+function previewTable(rows) {
+  const more = rows.length - PREVIEW_ROWS_MAX;
+  return [
+    table(COLUMNS, rows.slice(0, PREVIEW_ROWS_MAX), (it) => `${it.topic} ${it.partition}`),
+    more > 0 && h("p.muted", {}, `and ${exact(more)} more`),
+  ];
+}

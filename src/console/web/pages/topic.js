@@ -1,0 +1,196 @@
+// One topic: rates, partitions, who produces and consumes, and configs.
+
+import { session } from "../api.js";
+import { meter } from "../charts.js";
+import { h } from "../dom.js";
+import { byteRate, bytes, exact, plural, rate } from "../format.js";
+import { load } from "../poll.js";
+import { href, parameter, route } from "../route.js";
+import { listing, localTable, numberColumn, table } from "../table.js";
+import {
+  badge,
+  breadcrumb,
+  card,
+  empty,
+  historyCard,
+  inAndOut,
+  loaded,
+  muted,
+  name,
+  pageHeader,
+  rangePicker,
+  stat,
+  toggle,
+} from "../widgets.js";
+import { CLIENT_COLUMNS, clientKey } from "./clients.js";
+import { GROUP_COLUMNS } from "./groups.js";
+
+/** @typedef {Partition & {rate: Figure, share: number}} PartitionRow */
+
+/** The rates of partitions are measured over this many polls. */
+const SAMPLES_MAX = 5;
+
+/** @type {Column<PartitionRow>[]} */
+const PARTITION_COLUMNS = [
+  { label: "Partition", sort: "partition", cell: (it) => it.partition },
+  { label: "Leader", sort: "leader", cell: (it) => it.leader ?? badge("No leader", "bad") },
+  { label: "Replicas", kind: "optional", cell: replicas },
+  numberColumn("Start offset", "start_offset", exact, "optional"),
+  numberColumn("End offset", "end_offset", exact),
+  numberColumn("Size", "size_bytes", bytes),
+  numberColumn("Records in", "rate", rate),
+  {
+    label: "Against the hottest",
+    kind: "optional",
+    cell: (it) => meter(it.share, `${Math.round(100 * it.share)}% of the hottest partition`),
+  },
+];
+
+/** @type {Column<Topic["configs"][number]>[]} */
+const CONFIG_COLUMNS = [
+  { label: "Name", cell: (it) => h("code", {}, it.name) },
+  { label: "Value", cell: (it) => h("code", {}, name(it.value)) },
+  { label: "Source", cell: (it) => (it.is_default ? muted("Default") : badge("Set", "info")) },
+];
+
+/** @type {Page} */
+export function topicPage(topic) {
+  /** @type {{atMs: number, ends: Map<number, Decimal | null>}[]} */
+  let samples = [];
+  return () => {
+    const described = load("topic", { name: topic });
+    const { data, receivedMs } = described;
+    if (!data) return [topicHeader(topic, ""), loaded(described, () => null)];
+    if (samples.at(-1)?.atMs !== receivedMs) {
+      const ends = new Map(data.partitions.map((it) => [it.partition, it.end_offset]));
+      samples = [...samples, { atMs: receivedMs, ends }].slice(-SAMPLES_MAX);
+    }
+    const rows = withRates(data.partitions, samples[0].ends, (receivedMs - samples[0].atMs) / 1000);
+    const state = listing("partition");
+    const sortByRate = () => state.change({ sort: "rate", order: "desc" });
+    const subject = { of: "topic", name: topic };
+    const row = load("topics", { name: topic }).data?.rows[0];
+    const copies = plural(rows[0]?.replicas.length ?? 0, "replica");
+    return [
+      topicHeader(topic, `${plural(rows.length, "partition")} · ${copies}`, rangePicker()),
+      stats(data, row),
+      row &&
+        h(
+          "div.columns",
+          {},
+          historyCard("Records", subject, inAndOut("records"), rate),
+          historyCard("Bytes", subject, inAndOut("bytes"), byteRate),
+        ),
+      h("div.columns", {}, groups(topic), session.may_describe_cluster && clients(topic)),
+      card(
+        "Partitions",
+        loaded(described, () => localTable(PARTITION_COLUMNS, rows, (it) => it.partition, state)),
+        h("button.small", { onclick: sortByRate }, "Hottest first"),
+      ),
+      configs(data),
+    ];
+  };
+}
+
+/** @param {string} topic @param {string} summary @param {Child[]} actions */
+export function topicHeader(topic, summary, ...actions) {
+  /** @param {string} label @param {string} tab @param {string} [key] */
+  const tab = (label, tab, key) =>
+    h(
+      "a",
+      {
+        href: href("topics", topic, tab),
+        "aria-current": route.tab === tab && "page",
+        "aria-keyshortcuts": key,
+      },
+      label,
+    );
+  return [
+    pageHeader(breadcrumb("topics", topic), summary, actions),
+    h("nav.tabs", { "aria-label": "Topic" }, tab("Details", ""), tab("Messages", "messages", "m")),
+  ];
+}
+
+/**
+ * @param {Partition[]} partitions
+ * @param {Map<number, Decimal | null>} earlier The end offsets of `seconds` ago.
+ * @param {number} seconds
+ * @returns {PartitionRow[]}
+ */
+function withRates(partitions, earlier, seconds) {
+  const rates = partitions.map(({ partition, end_offset: end }) => {
+    const before = earlier.get(partition);
+    if (!end || !before || seconds <= 0) return null;
+    return Math.max(0, Number(BigInt(end) - BigInt(before))) / seconds;
+  });
+  const hottest = rates.reduce((/** @type {number} */ most, it) => Math.max(most, it ?? 0), 0);
+  return partitions.map((it, index) => ({
+    ...it,
+    rate: rates[index],
+    share: (rates[index] ?? 0) / (hottest || 1),
+  }));
+}
+
+/** @param {Partition} it */
+function replicas(it) {
+  return it.replicas.map((node) =>
+    it.isr.includes(node) ? badge(String(node)) : badge(`${node} out of sync`, "warn"),
+  );
+}
+
+/** @param {Topic} topic @param {TopicRow} [row] */
+function stats({ partitions }, row) {
+  const isKnown = partitions.every((it) => it.start_offset && it.end_offset);
+  const offsets = partitions.reduce(
+    (sum, it) => sum + BigInt(it.end_offset ?? 0) - BigInt(it.start_offset ?? 0),
+    0n,
+  );
+  const lacking = partitions.filter((it) => it.isr.length < it.replicas.length).length;
+  return h(
+    "dl.stats",
+    {},
+    stat("Records in", rate(row?.in_records_per_second), byteRate(row?.in_bytes_per_second)),
+    stat("Records out", rate(row?.out_records_per_second), byteRate(row?.out_bytes_per_second)),
+    stat("Stored", bytes(row?.stored_bytes), `${exact(isKnown ? offsets : null)} offsets`),
+    stat("Errors", rate(row?.errors_per_second), "in Produce and Fetch"),
+    stat("Under-replicated", exact(lacking), `of ${plural(partitions.length, "partition")}`),
+  );
+}
+
+/** @param {string} topic */
+function groups(topic) {
+  const { name, status, records, seconds } = GROUP_COLUMNS;
+  const body = loaded(load("groups", { topic, sort: "name" }), ({ rows }) => {
+    if (rows.length === 0) return empty("No group consumes this topic");
+    return table([name, status, records, seconds], rows, (it) => it.name);
+  });
+  return card("Groups", body);
+}
+
+/** @param {string} topic */
+function clients(topic) {
+  /** @type {Column<ClientRow>} */
+  const role = {
+    label: "Role",
+    cell: (it) => [
+      it.produces.includes(topic) && badge("Producer", "info"),
+      it.consumes.includes(topic) && badge("Consumer"),
+    ],
+  };
+  const columns = [CLIENT_COLUMNS.client, CLIENT_COLUMNS.user, role];
+  const body = loaded(load("clients", { topic, sort: "client_id" }), ({ rows }) =>
+    rows.length > 0 ? table(columns, rows, clientKey) : empty("No client uses this topic now"),
+  );
+  return card("Clients", body);
+}
+
+/** @param {Topic} topic */
+function configs(topic) {
+  const rows = topic.configs.filter((it) => !it.is_default || parameter("defaults"));
+  const none =
+    topic.configs.length > 0
+      ? empty("Every config has its default")
+      : empty("No configs to show", "They need the permission DescribeConfigs on the topic.");
+  const body = rows.length > 0 ? table(CONFIG_COLUMNS, rows, (it) => it.name) : none;
+  return card("Configs", body, toggle("Show defaults", "defaults"));
+}

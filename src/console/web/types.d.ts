@@ -1,0 +1,290 @@
+// The types of the JSON API and of the views, for tsc. This file is not served.
+// A number that can exceed 2^53 is a decimal string, and an unknown figure is null.
+
+type Figure = number | null;
+type Decimal = string;
+type Query = Record<string, string | number | boolean | null | undefined>;
+type List<Row> = { total: number; rows: Row[] };
+
+interface Session {
+  login_required: boolean;
+  user: string | null;
+  read_only: boolean;
+  version: string;
+  node: number;
+  may_describe_cluster: boolean;
+}
+
+interface Rates {
+  in_records_per_second: Figure;
+  in_bytes_per_second: Figure;
+  out_records_per_second: Figure;
+  out_bytes_per_second: Figure;
+  errors_per_second: Figure;
+}
+
+interface Overview extends Rates {
+  topics: number;
+  partitions: number;
+  groups: number;
+  stored_bytes: Figure;
+  max_lag_seconds: Figure;
+  clients: Figure;
+  nodes: Figure;
+  silent_nodes: number[];
+  produce_p50_seconds: Figure;
+  produce_p99_seconds: Figure;
+  fetch_p99_seconds: Figure;
+}
+
+interface PeerLink {
+  node: number;
+  is_up: boolean;
+  lag_bytes: Figure;
+  lag_seconds: Figure;
+}
+
+interface NodeRow extends Rates {
+  node: number;
+  is_local: boolean;
+  age_seconds: Figure;
+  is_silent: boolean;
+  is_ready: boolean;
+  is_controller: boolean;
+  connections: Figure;
+  leader_partitions: Figure;
+  under_replicated_partitions: Figure;
+  flush_mean_seconds: Figure;
+  shards: { shard: number; load: Figure; partitions: Figure; connections: Figure }[];
+  disks: { path: string; free_bytes: number; size_bytes: number }[];
+  links: PeerLink[];
+}
+
+interface TopicRow extends Rates {
+  name: string;
+  partitions: number;
+  replication_factor: number;
+  is_internal: boolean;
+  stored_bytes: Figure;
+  recent: Figure[];
+}
+
+interface GroupRow {
+  name: string;
+  kind: string;
+  members: number;
+  rebalances: number;
+  status: string;
+  notes: string[];
+  is_silent: boolean;
+  node: number;
+  lag_records: Decimal | null;
+  lag_seconds: Figure;
+  topics: { topic: string; lag_records: Decimal | null; lag_seconds: Figure }[];
+  recent: Figure[];
+}
+
+interface ClientRow {
+  user: string | null;
+  client_id: string;
+  host: string;
+  software: string | null;
+  nodes: number[];
+  connections: number;
+  requests_per_second: Figure;
+  in_bytes_per_second: Figure;
+  out_bytes_per_second: Figure;
+  throttled_share: Figure;
+  own_core_share: Figure;
+  produces: string[];
+  consumes: string[];
+}
+
+interface ApiLatency {
+  api: string;
+  requests: number;
+  mean_seconds: Figure;
+  p50_seconds: Figure;
+  p99_seconds: Figure;
+  stages: { stage: string; mean_seconds: Figure; p99_seconds: Figure }[];
+}
+
+interface SlowRequest {
+  node: number;
+  shard: number;
+  api: string;
+  client_id: string;
+  topic: string | null;
+  ended_ms: number;
+  total_seconds: number;
+  stage_seconds: Record<string, number>;
+}
+
+interface Latency {
+  window_seconds: number;
+  flush_mean_seconds: Figure;
+  apis: ApiLatency[];
+  slowest: SlowRequest[];
+}
+
+interface Denial {
+  at_ms: number;
+  node: number;
+  user: string;
+  host: string;
+  operation: string;
+  resource_type: string;
+  resource: string;
+}
+
+interface Certificate {
+  node: number;
+  listener: string;
+  remaining_seconds: number;
+}
+
+interface Timeline {
+  step_seconds: number;
+  end_ms: number;
+  series: Record<string, Figure[] | undefined>;
+}
+
+interface NodeStatus {
+  node: number;
+  address: string | null;
+  state: string;
+  is_voter: boolean;
+  may_stop: boolean;
+}
+
+interface Cluster {
+  cluster_id: string;
+  controller: Figure;
+  is_healthy: boolean;
+  nodes: NodeStatus[];
+  findings: { severity: string; message: string; remedy: string | null }[];
+}
+
+interface Partition {
+  partition: number;
+  leader: Figure;
+  replicas: number[];
+  isr: number[];
+  start_offset: Decimal | null;
+  end_offset: Decimal | null;
+  size_bytes: Figure;
+}
+
+interface Topic {
+  name: string;
+  id: string;
+  partitions: Partition[];
+  configs: { name: string; value: string | null; is_default: boolean }[];
+}
+
+interface Member {
+  member_id: string;
+  client_id: string;
+  host: string;
+  partitions: { topic: string; partition: number }[];
+}
+
+interface Commit {
+  topic: string;
+  partition: number;
+  committed: Decimal | null;
+  end_offset: Decimal | null;
+  lag: Decimal | null;
+  member_id: string | null;
+}
+
+interface Group {
+  name: string;
+  kind: string;
+  state: string;
+  members: Member[];
+  offsets: Commit[];
+}
+
+interface ResetRow {
+  topic: string;
+  partition: number;
+  current: Decimal | null;
+  new: Decimal;
+}
+
+interface Acl {
+  principal: string;
+  host: string;
+  operation: string;
+  permission: string;
+  resource_type: string;
+  pattern_type: string;
+  resource: string;
+}
+
+type Payload = { text?: string; base64?: string; size: number; is_truncated?: boolean } | null;
+
+interface KafkaRecord {
+  partition: number;
+  offset: Decimal;
+  timestamp_ms: Decimal;
+  key: Payload;
+  value: Payload;
+  headers: { name: string; value: Payload }[];
+}
+
+interface RecordPage {
+  records: KafkaRecord[];
+  cursor: string;
+  is_complete: boolean;
+  skipped: Decimal;
+  scanned_records: number;
+  scanned_bytes: number;
+  progress: number;
+  unavailable_partitions: { partition: number; message: string }[];
+}
+
+/** The responses of the routes that pages poll. */
+interface Routes {
+  session: Session;
+  overview: Overview;
+  nodes: { rows: NodeRow[] };
+  topics: List<TopicRow>;
+  groups: List<GroupRow>;
+  clients: List<ClientRow>;
+  latency: Latency;
+  security: { denials: Denial[]; certificates: Certificate[] };
+  history: Timeline;
+  cluster: Cluster;
+  topic: Topic;
+  group: Group;
+  users: { rows: { name: string; mechanisms: string[] }[] };
+  acls: { is_enabled: boolean; rows: Acl[] };
+}
+
+/** The last response of a polled route, and the error of the last attempt. */
+interface Resource<Data> {
+  data?: Data;
+  error?: import("./api.js").ApiError;
+  /** When `data` arrived, by `performance.now`. */
+  receivedMs: number;
+}
+
+type Handler = (event: never) => unknown;
+type Props = Record<string, string | number | boolean | null | undefined | Handler>;
+type View = { selector: string; props: Props; children: Child[] };
+type Child = View | string | number | false | null | undefined | Child[];
+
+/** A page. Its requests end when `signal` is aborted. It returns the function that draws it. */
+type Page = (name: string, signal: AbortSignal) => () => Child;
+
+interface Column<Row> {
+  label: string;
+  cell: (row: Row) => Child;
+  /** The field of the row by which this column sorts. */
+  sort?: keyof Row & string;
+  /** Classes: `number` aligns right, and `optional` is hidden in a narrow window. */
+  kind?: string;
+  hint?: string;
+}
