@@ -4,18 +4,21 @@ results, and alerts fire in staged faults.
 usage: prometheus.py THALWEG FOLDER
 
 The rules are those of `thalweg metrics rules` without their delays, which alert_rules.py tests.
-A group is stalled only after a minute, so that fault is staged only if THALWEG_LONG is set.
+A group is stalled only after a minute, so that fault is staged only if THALWEG_LONG is set. Only
+root can stage a full disk.
 """
 
 import contextlib
 import json
 import os
 import re
+import resource
 import signal
 import socket
 import ssl
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -36,6 +39,14 @@ SPACING_S = 20
 #: Where the consumer stops in each partition. The oldest record that it leaves is 10 minutes old.
 COMMITS = [45, 20, 50, 33, 50, 21]
 LAG_ERROR_MAX_S = 6
+#: How long a starved node is stopped at a time: longer than a turn of its event loop may take.
+STOP_S = 0.03
+#: How long a slow follower is stopped: longer than a Produce may take.
+PAUSE_S = 0.8
+#: More than a shard has written, except for the one whose journal is to fail.
+SEARCHED_BYTES = 8 << 20
+#: The nodes in the order in which they are killed. The last one stays, and its disk gets full.
+FIRST, SECOND, LAST = 1, 2, 3
 #: These depend on the machine, or on the elections of a start.
 MAY_ALWAYS_FIRE = {"DiskSpaceLow", "ProduceSlow", "EventLoopSlow", "LeadersFlapping"}
 VARIABLES = {"$job": "thalweg", "$topic": ".*", "$group": ".*", "$__rate_interval": "5m"}
@@ -65,6 +76,13 @@ class Nodes(Cluster):
                 "--metrics", self.metrics[node],
                 f"--override=ssl.key.location={self.keys.key(f'n{node}')}",
                 f"--override=ssl.certificate.location={self.keys.certificate(f'n{node}')}"]
+
+    def replicas(self, topic: str) -> list[list[int]]:
+        """Returns the nodes of each partition's replicas, the leader first."""
+        [described] = json.loads(self.run(f"topic describe {topic} --output json"))
+        ids = [[it["leader"], *it["replicas"]] for it in described["partitions"]]
+        # A broker id is the node's number times 1000, plus a shard.
+        return [list(dict.fromkeys(broker // 1_000 for broker in it)) for it in ids]
 
     def run(self, line: str) -> str:
         servers = ",".join(self.addresses[node] for node in self.processes)
@@ -122,6 +140,13 @@ class Prometheus:
         await_equal("firing", lambda: sorted(self.firing().keys() & names), sorted(names))
         return self.firing()
 
+    def fires_on(self, name: str, instance: str) -> bool:
+        query = f'ALERTS{{alertname="Thalweg{name}",alertstate="firing",instance="{instance}"}}'
+        return bool(self.values(query)) and name in self.firing()
+
+    def await_alert_on(self, name: str, instance: str) -> None:
+        await_equal(name, lambda: self.fires_on(name, instance), True)
+
     def await_silence(self) -> None:
         await_equal("firing", lambda: sorted(self.firing().keys() - MAY_ALWAYS_FIRE), [])
 
@@ -132,6 +157,8 @@ def start_prometheus(nodes: Nodes) -> Iterator[Prometheus]:
     rules = re.sub(r"(?m)^ +for: .*\n", "", nodes.printed("rules"))
     # An open transaction cannot be backdated, as records can.
     rules = rules.replace("transaction_seconds) > 300", "transaction_seconds) > 1")
+    # Over five minutes, a short fault would not reach the 99th percentile.
+    rules = re.sub(r"(_seconds_bucket.*)\[5m\]", r"\1[10s]", rules)
     (folder / "undelayed.yml").write_text(rules)
     (folder / "prometheus.yml").write_text(json.dumps({
         "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
@@ -148,6 +175,21 @@ def start_prometheus(nodes: Nodes) -> Iterator[Prometheus]:
     finally:
         process.kill()
         process.wait()
+
+
+@contextlib.contextmanager
+def small_disk(folder: str) -> Iterator[Path | None]:
+    """Mounts a file system for the last node, and yields its path. Yields None without root."""
+    if os.geteuid() != 0:
+        yield None
+        return
+    path = Path(folder, f"n{LAST}")
+    path.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8g,mode=700", "none", path], check=True)
+    try:
+        yield path
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
 
 
 def produce(nodes: Nodes) -> float:
@@ -265,33 +307,160 @@ def check_open_transaction(nodes: Nodes, prometheus: Prometheus) -> None:
     prometheus.await_alerts("TransactionOpen")
 
 
-def check_killed_nodes(nodes: Nodes, prometheus: Prometheus) -> None:
+def check_starved_node(nodes: Nodes, prometheus: Prometheus) -> None:
+    """Lets a busy node run only for moments, as a small CPU quota would."""
+    node = nodes.replicas("local")[0][0]
+    process, has_fired = nodes.processes[node], threading.Event()
+    # The node has to decompress each batch, which keeps it busy for many turns.
+    producer = Producer(nodes.client_settings()
+                        | {"compression.type": "gzip", "message.max.bytes": 64 << 20})
+
+    def starve() -> None:
+        while not has_fired.is_set():
+            if len(producer) < 4:
+                producer.produce("local", bytes(16 << 20), partition=0)
+            process.send_signal(signal.SIGSTOP)
+            time.sleep(STOP_S)
+            process.send_signal(signal.SIGCONT)
+            producer.poll(0)
+            time.sleep(STOP_S / 50)
+
+    thread = threading.Thread(target=starve)
+    thread.start()
+    try:
+        prometheus.await_alert_on("EventLoopSlow", nodes.metrics[node])
+    finally:
+        has_fired.set()
+        thread.join()
+    assert producer.flush(TIMEOUT_S) == 0
+
+
+def check_slow_follower(nodes: Nodes, prometheus: Prometheus) -> None:
+    leader, follower, _ = nodes.replicas("strict")[0]
+    producer = Producer(nodes.client_settings())
+
+    def fires_after_pause() -> bool:
+        nodes.processes[follower].send_signal(signal.SIGSTOP)
+        producer.produce("strict", b"waits for the follower", partition=0)
+        producer.flush(PAUSE_S)
+        nodes.processes[follower].send_signal(signal.SIGCONT)
+        assert producer.flush(TIMEOUT_S) == 0
+        return prometheus.fires_on("ProduceSlow", nodes.metrics[leader])
+
+    # One pause is not enough if it is the first request of a series, which then has no rate.
+    await_equal("ProduceSlow", fires_after_pause, True)
+
+
+def check_full_disk(nodes: Nodes, prometheus: Prometheus, disk: Path | None) -> None:
+    if disk is None:
+        print("SKIPPED ThalwegDiskSpaceLow: only root can mount a file system", flush=True)
+        return
+    space = os.statvfs(disk)
+    used = (space.f_blocks - space.f_bfree) * space.f_frsize
+
+    subprocess.run(["mount", "-o", f"remount,size={used * 105 // 100}", disk], check=True)
+
+    prometheus.await_alert_on("DiskSpaceLow", nodes.metrics[LAST])
+
+
+def write(nodes: Nodes, topic: str, partition: int, values: list[bytes]) -> None:
+    errors = []
+    producer = Producer(nodes.client_settings())
+    for value in values:
+        producer.produce(topic, value, partition=partition,
+                         on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(TIMEOUT_S) == 0 and not any(errors), errors
+
+
+def locate(nodes: Nodes, node: int, value: bytes) -> tuple[Path, int]:
+    """Returns the file and the position at which a node has stored the record `value`."""
+    for path in filter(Path.is_file, Path(nodes.data(node)).rglob("*")):
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+            # The test has written little, so the rest of a segment is empty.
+            if (position := file.read(SEARCHED_BYTES).find(value)) >= 0:
+                return path, position
+    raise AssertionError(f"node {node} has not stored {value}")
+
+
+def damage(nodes: Nodes, node: int, value: bytes) -> None:
+    """Overwrites the record `value` on a node's disk, where the scrub will find it."""
+    path, position = locate(nodes, node, value)
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), value.upper(), position)
+        os.fsync(file.fileno())
+
+
+def damage_only_copy(nodes: Nodes) -> None:
+    write(nodes, "local", nodes.replicas("local").index([LAST]), [b"the only copy"])
+    nodes.run("config set --all-brokers log.scrub.interval.ms=1000")
+    damage(nodes, LAST, b"the only copy")
+
+
+def fail_journal(nodes: Nodes, node: int, partitions: list[int]) -> Producer:
+    """Makes the writes of a node's shard 1 fail, with a limit on the size of files. Shard 0 stays
+    below it, since the node stops if that journal fails."""
+    for partition in partitions:
+        value = f"finds the shard of partition {partition}".encode()
+        write(nodes, "local", partition, [value])
+        if "shard-1" in locate(nodes, node, value)[0].parts:
+            break
+    else:
+        raise AssertionError(f"none of the partitions {partitions} is on shard 1")
+    write(nodes, "local", partition, [bytes(SEARCHED_BYTES // 16)] * 16)
+    resource.prlimit(nodes.processes[node].pid, resource.RLIMIT_FSIZE, (SEARCHED_BYTES,) * 2)
+    producer = Producer(nodes.client_settings())
+    producer.produce("local", b"beyond the limit", partition=partition)
+    return producer
+
+
+def check_killed_node(nodes: Nodes, prometheus: Prometheus) -> None:
     nodes.run("group reset-offsets audit --topic unreplicated --to-earliest --execute")
     await_equal("lag", lambda: listed_lags(nodes).get("audit"), 0)
-    [topic] = json.loads(nodes.run("topic describe unreplicated --output json"))
-    # A broker id is the node's number times 1000, plus the shard.
-    leaders = [it["leader"] // 1_000 for it in topic["partitions"]]
+    leaders = [it[0] for it in nodes.replicas("unreplicated")]
 
-    nodes.end([leaders[0]], signal.SIGKILL)
+    nodes.end([FIRST], signal.SIGKILL)
 
     firing = prometheus.await_alerts("NodeDown", "PartitionsOffline", "PartitionsUnderMinIsr",
                                      "PartitionsUnderReplicated", "LeadersFlapping")
-    assert nodes.metrics[leaders[0]] in firing["NodeDown"], firing
+    assert nodes.metrics[FIRST] in firing["NodeDown"], firing
     await_equal("end offsets", lambda: end_offsets(nodes, "unreplicated"),
-                [None if it == leaders[0] else 0 for it in leaders])
+                [None if it == FIRST else 0 for it in leaders])
     await_equal("lag", lambda: listed_lags(nodes).get("audit", "unlisted"), None)
 
-    nodes.end([min(nodes.processes)], signal.SIGKILL)
 
+def check_failing_nodes_and_disks(nodes: Nodes, prometheus: Prometheus, disk: Path | None) -> None:
+    """Stages the faults that last. They overlap, because each takes seconds to show."""
+    partition = [set(it) for it in nodes.replicas("paired")].index({FIRST, SECOND})
+    write(nodes, "paired", partition, [b"one of two copies"])
+    of_second = [index for index, it in enumerate(nodes.replicas("local")) if it == [SECOND]]
+    damage_only_copy(nodes)
+    check_killed_node(nodes, prometheus)
+
+    damage(nodes, SECOND, b"one of two copies")
+    prometheus.await_alert_on("RepairWaiting", nodes.metrics[SECOND])
+    for name in "DamagedReads", "RecordsLost":
+        prometheus.await_alert_on(name, nodes.metrics[LAST])
+
+    producer = fail_journal(nodes, SECOND, of_second)
+    prometheus.await_alert_on("JournalFailed", nodes.metrics[SECOND])
+    producer.purge()
+
+    nodes.end([SECOND], signal.SIGKILL)
+    check_full_disk(nodes, prometheus, disk)
     prometheus.await_alerts("QuorumLost", "NoActiveController")
 
 
 def main(thalweg: str, folder: str) -> None:
-    with Nodes(thalweg, folder) as nodes, start_prometheus(nodes) as prometheus:
+    # The nodes inherit the mask, so that a write beyond RLIMIT_FSIZE fails instead of ending them.
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGXFSZ})
+    with (small_disk(folder) as disk, Nodes(thalweg, folder) as nodes,
+          start_prometheus(nodes) as prometheus):
         nodes.await_healthy()
         nodes.run(f"topic create orders --partitions {PARTITIONS}")
         nodes.run(f"topic create strict --partitions {PARTITIONS} --config min.insync.replicas=3")
         nodes.run(f"topic create unreplicated --partitions {PARTITIONS} --replication-factor 1")
+        nodes.run(f"topic create local --partitions {PARTITIONS} --replication-factor 1")
+        nodes.run(f"topic create paired --partitions {PARTITIONS} --replication-factor 2")
         first_s = produce(nodes)
         consume(nodes, [RECORDS] * PARTITIONS)
         await_equal("Prometheus is ready", prometheus.is_ready, True)
@@ -310,7 +479,9 @@ def main(thalweg: str, folder: str) -> None:
         check_security_alerts(nodes, prometheus)
         if os.environ.get("THALWEG_LONG"):
             check_stalled_consumer(nodes, prometheus)
-        check_killed_nodes(nodes, prometheus)
+        check_slow_follower(nodes, prometheus)
+        check_starved_node(nodes, prometheus)
+        check_failing_nodes_and_disks(nodes, prometheus, disk)
 
 
 if __name__ == "__main__":

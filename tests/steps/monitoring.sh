@@ -4,9 +4,11 @@
 step prometheus shared fast openssl,python,prometheus 'scraped figures are right, and alerts fire'
 
 step_prometheus() {
-    local script
+    local script private=()
+    # The test mounts a file system, which then ends with it.
+    is_root && private=(unshare --mount)
     for script in alert_rules prometheus; do
-        PATH=$PROMETHEUS:$PATH timeout -k 9 300 "$CACHE/venv/bin/python" -B \
+        PATH=$PROMETHEUS:$PATH timeout -k 9 300 "${private[@]}" "$CACHE/venv/bin/python" -B \
             "tests/nodes/$script.py" "$TARGET/tests/thalweg" "$SCRATCH" && continue
         [ $script = alert_rules ] || log_ends "$SCRATCH"/*.log
         return 1
