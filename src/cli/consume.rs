@@ -1,10 +1,11 @@
 //! `thalweg consume`: prints a topic's records to standard output.
 //!
 //! This file selects the partitions, directly or through a consumer group. `reader` resolves start
-//! offsets and fetches, `aborted` filters aborted transactions, `record` formats a record, and
-//! `tail` finds the start offsets for `--last`.
+//! offsets and sends the requests of `fetch`, `aborted` filters aborted transactions, `record`
+//! formats a record, and `tail` finds the start offsets for `--last`.
 
-mod aborted;
+pub(crate) mod aborted;
+pub(crate) mod fetch;
 mod newest;
 mod reader;
 mod record;

@@ -4,6 +4,7 @@
 
 mod input;
 mod lines;
+mod outgoing;
 mod sender;
 
 use std::io::IsTerminal;
@@ -16,6 +17,8 @@ use super::cluster::Cluster;
 use super::{Failure, hint, print_line};
 use input::{Input, InputWarnings, Line};
 use sender::Sender;
+
+pub(crate) use outgoing::Outgoing;
 
 /// acks=0: the broker sends no response, not even for errors.
 const ACKS_NONE: i16 = 0;
@@ -116,7 +119,31 @@ fn report(options: &Produce, sent: u64) -> Result<(), Failure> {
 
 /// Sends `lines` as values to `topic`; returns once all are acknowledged.
 pub fn send_lines(broker: &Broker, topic: &str, lines: &[&str]) -> Result<(), Failure> {
-    let options = Produce {
+    let options = default_options(broker.clone(), topic);
+    let mut cluster = Cluster::connect(&broker.bootstrap_server, topic, false)?;
+    let lines: Vec<Line> = (1..)
+        .zip(lines)
+        .map(|(number, line)| Line::split(number, line.as_bytes(), None))
+        .collect();
+    Sender::new(&options).send(&mut cluster, &lines)
+}
+
+/// Sends `records` to the cluster's topic; returns once all are acknowledged. A batch with an
+/// unknown outcome is not resent.
+pub(crate) fn send_records(
+    cluster: &mut Cluster,
+    records: &[impl Outgoing],
+) -> Result<(), Failure> {
+    let broker = Broker {
+        bootstrap_server: cluster.servers(),
+        output: Output::Json,
+    };
+    let options = default_options(broker, &cluster.topic);
+    Sender::for_one_send(&options).send(cluster, records)
+}
+
+fn default_options(broker: Broker, topic: &str) -> Produce {
+    Produce {
         topic: topic.to_owned(),
         key_separator: None,
         headers: Vec::new(),
@@ -124,12 +151,6 @@ pub fn send_lines(broker: &Broker, topic: &str, lines: &[&str]) -> Result<(), Fa
         acks: ACKS_ALL,
         partition: None,
         raw: false,
-        broker: broker.clone(),
-    };
-    let mut cluster = Cluster::connect(&broker.bootstrap_server, topic, false)?;
-    let lines: Vec<Line> = (1..)
-        .zip(lines)
-        .map(|(number, line)| Line::split(number, line.as_bytes(), None))
-        .collect();
-    Sender::new(&options).send(&mut cluster, &lines)
+        broker,
+    }
 }

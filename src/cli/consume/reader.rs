@@ -7,19 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::aborted::Aborted;
+use super::fetch::{fetch_request, whole_batches};
 use super::newest::Newest;
 use super::record::write_record;
 use crate::arguments::{Consume, Format, IsolationLevel, Output};
-use crate::client::{check, text};
+use crate::client::check;
 use crate::cluster::{Cluster, Round};
 use crate::group::offsets::{EARLIEST, LATEST, OffsetLookup};
 use crate::{Failure, hint, stdout_failure};
 use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::batch::{BatchHeader, records};
-use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::batch::records;
 use thalweg_wire::messages::fetch_response::PartitionData;
-use thalweg_wire::messages::{BrokerId, FetchRequest, FetchResponse, TopicName};
+use thalweg_wire::messages::{FetchRequest, FetchResponse};
 
 /// The total fetch wait of one round when no records are available.
 pub const FETCH_WAIT: Duration = Duration::from_millis(500);
@@ -241,25 +241,11 @@ impl<'a> Reader<'a> {
     }
 
     fn request(&self, cluster: &Cluster, partitions: &[i32], wait: Duration) -> FetchRequest {
-        let requested = partitions.iter().map(|partition| {
-            FetchPartition::default()
-                .with_partition(*partition)
-                .with_current_leader_epoch(-1)
-                .with_fetch_offset(self.next[partition])
-                .with_partition_max_bytes(1 << 20)
-        });
-        let topic = FetchTopic::default()
-            .with_topic(TopicName(text(&self.options.topic)))
-            .with_topic_id(cluster.topic_id)
-            .with_partitions(requested.collect());
-        FetchRequest::default()
-            .with_replica_id(BrokerId(-1))
+        let positions = partitions.iter().map(|it| (*it, self.next[it]));
+        fetch_request(cluster, positions, 1 << 20)
             .with_max_wait_ms(wait.as_millis() as i32)
-            .with_min_bytes(1)
             .with_max_bytes(16 << 20)
             .with_isolation_level(self.options.isolation_level as i8)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic])
     }
 
     fn print(
@@ -294,12 +280,7 @@ impl<'a> Reader<'a> {
     fn print_batches(&mut self, data: &PartitionData, out: &mut impl Write) -> Result<(), Failure> {
         let partition = data.partition_index;
         let mut aborted = Aborted::of(data);
-        let mut bytes = data.records.clone().unwrap_or_default();
-        while let Ok(header) = BatchHeader::parse(&bytes) {
-            let Some(size) = header.size().filter(|size| *size <= bytes.len()) else {
-                break;
-            };
-            let batch = bytes.split_to(size);
+        for (header, batch) in whole_batches(data) {
             if aborted.accept(&header, &batch) && !self.print_batch(partition, &batch, out)? {
                 break;
             }

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 
 use super::input::Line;
+use super::outgoing::Outgoing;
 use super::{ACKS_ALL, ACKS_NONE};
 use crate::Failure;
 use crate::arguments::{Compression, Produce};
@@ -44,25 +45,24 @@ enum Identity {
 }
 
 /// The unacknowledged lines of one partition, in order.
-#[derive(Debug, Default)]
-struct Queue<'a> {
-    lines: Vec<&'a Line>,
+#[derive(Debug)]
+struct Queue<'a, T> {
+    lines: Vec<&'a T>,
     /// The number of lines per batch. Shrinks only after `MESSAGE_TOO_LARGE`: a batch with an
     /// unknown outcome must be resent with the same records to be deduplicated.
     batch_lines: usize,
 }
 
-impl<'a> Queue<'a> {
-    fn batch(&self) -> &[&'a Line] {
+impl<'a, T> Queue<'a, T> {
+    fn batch(&self) -> &[&'a T] {
         &self.lines[..self.batch_lines.min(self.lines.len())]
     }
 }
 
-type Queues<'a> = BTreeMap<i32, Queue<'a>>;
+type Queues<'a, T = Line> = BTreeMap<i32, Queue<'a, T>>;
 
 pub struct Sender<'a> {
     options: &'a Produce,
-    headers: Vec<(&'a str, Option<&'a [u8]>)>,
     identity: Identity,
     /// The next sequence number of each partition. Advances on acknowledgement, so that a resent
     /// batch keeps its sequence.
@@ -77,11 +77,8 @@ pub struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     pub fn new(options: &'a Produce) -> Self {
-        let headers = options.headers.iter();
-        let headers = headers.map(|(key, value)| (key.as_str(), Some(value.as_bytes())));
         Self {
             options,
-            headers: headers.collect(),
             identity: Identity::Uninitialized,
             sequences: BTreeMap::new(),
             round_robin: 0,
@@ -90,15 +87,37 @@ impl<'a> Sender<'a> {
         }
     }
 
+    /// Creates a sender for a single `send`. It has no producer id, since the leaders would keep
+    /// the state of each one for a day. Records without a key go to an arbitrary partition.
+    pub fn for_one_send(options: &'a Produce) -> Self {
+        Self {
+            identity: Identity::NonIdempotent,
+            round_robin: now_ms() as usize,
+            ..Self::new(options)
+        }
+    }
+
     /// Returns an upper bound on the uncompressed size of `line` in a batch.
-    pub fn bytes_of(&self, line: &Line) -> usize {
-        let headers = self.options.headers.iter();
-        let headers = headers.map(|(key, value)| HEADER_FRAME_BYTES + key.len() + value.len());
-        RECORD_FRAME_BYTES + line.bytes() + headers.sum::<usize>()
+    pub fn bytes_of(&self, line: &impl Outgoing) -> usize {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let headers = self.headers_of(line);
+        let headers = headers.map(|(key, value)| HEADER_FRAME_BYTES + key.len() + length(value));
+        let record = line.record(0);
+        RECORD_FRAME_BYTES + length(record.key) + length(record.value) + headers.sum::<usize>()
+    }
+
+    fn headers_of<'l>(
+        &'l self,
+        line: &'l impl Outgoing,
+    ) -> impl Iterator<Item = (&'l str, Option<&'l [u8]>)> {
+        let common = self.options.headers.iter();
+        let common = common.map(|(key, value)| (key.as_str(), Some(value.as_bytes())));
+        let own = line.headers().iter();
+        common.chain(own.map(|(key, value)| (key.as_str(), value.as_deref())))
     }
 
     /// Sends `lines`, and returns once all are acknowledged (or written, with `--acks 0`).
-    pub fn send(&mut self, cluster: &mut Cluster, lines: &[Line]) -> Result<(), Failure> {
+    pub fn send(&mut self, cluster: &mut Cluster, lines: &[impl Outgoing]) -> Result<(), Failure> {
         cluster.freshen()?;
         let led = cluster.led();
         let keyless = led[self.round_robin % led.len()];
@@ -112,15 +131,24 @@ impl<'a> Sender<'a> {
     }
 
     /// Groups `lines` by partition. Lines without a key go to partition `keyless`.
-    fn queues<'l>(&self, partitions: &[i32], keyless: i32, lines: &'l [Line]) -> Queues<'l> {
+    fn queues<'l, T: Outgoing>(
+        &self,
+        partitions: &[i32],
+        keyless: i32,
+        lines: &'l [T],
+    ) -> Queues<'l, T> {
         let mut queues = Queues::new();
         for line in lines {
-            let partition = match (self.options.partition, &line.key) {
+            let chosen = line.partition().or(self.options.partition);
+            let partition = match (chosen, line.record(0).key) {
                 (Some(partition), _) => partition,
                 (None, Some(key)) => partitions[partition_of(key, partitions.len())],
                 (None, None) => keyless,
             };
-            let queue = queues.entry(partition).or_default();
+            let queue = queues.entry(partition).or_insert(Queue {
+                lines: Vec::new(),
+                batch_lines: 0,
+            });
             queue.lines.push(line);
             queue.batch_lines += 1;
         }
@@ -131,7 +159,7 @@ impl<'a> Sender<'a> {
     fn attempt(
         &mut self,
         cluster: &mut Cluster,
-        queues: &mut Queues<'_>,
+        queues: &mut Queues<'_, impl Outgoing>,
     ) -> Result<Round, Failure> {
         let mut round = Round::default();
         let partitions: Vec<i32> = queues.keys().copied().collect();
@@ -150,7 +178,7 @@ impl<'a> Sender<'a> {
         client: &mut Client,
         topic_id: uuid::Uuid,
         partitions: &[i32],
-        queues: &mut Queues<'_>,
+        queues: &mut Queues<'_, impl Outgoing>,
         round: &mut Round,
     ) -> Result<(), Failure> {
         if self.identity == Identity::Uninitialized {
@@ -199,7 +227,7 @@ impl<'a> Sender<'a> {
     fn on_response(
         &mut self,
         response: &PartitionProduceResponse,
-        queues: &mut Queues<'_>,
+        queues: &mut Queues<'_, impl Outgoing>,
     ) -> Result<Option<Failure>, Failure> {
         let partition = response.index;
         let Some(queue) = queues.get_mut(&partition) else {
@@ -216,15 +244,20 @@ impl<'a> Sender<'a> {
             // A duplicate sequence means that the leader has the batch but no longer knows its
             // offset.
             (ErrorCode::None | ErrorCode::DuplicateSequenceNumber, _) => {
+                if response.base_offset >= 0 {
+                    for (line, offset) in queue.batch().iter().zip(response.base_offset..) {
+                        line.on_acknowledged(partition, offset);
+                    }
+                }
                 self.complete_batch(partition, queues);
                 return Ok(None);
             }
             (ErrorCode::MessageTooLarge, [line]) => {
-                let bytes = self.batch(partition, &[line]).len();
-                what = format!("line {} for {what}, {bytes} bytes by itself", line.number);
+                let bytes = self.batch(partition, &[*line]).len();
+                what = format!("{} for {what}, {bytes} bytes by itself", line.name());
             }
             (ErrorCode::MessageTooLarge, batch) => {
-                let bytes: usize = batch.iter().map(|line| self.bytes_of(line)).sum();
+                let bytes: usize = batch.iter().map(|line| self.bytes_of(*line)).sum();
                 self.batch_bytes_max = self.batch_bytes_max.min(bytes / 2);
                 queue.batch_lines = batch.len() / 2;
                 return Ok(None);
@@ -237,7 +270,7 @@ impl<'a> Sender<'a> {
                 let wrong = response.record_errors.first();
                 let wrong = wrong.and_then(|error| batch.get(error.batch_index as usize));
                 if let Some(line) = wrong {
-                    what = format!("line {} for {what}", line.number);
+                    what = format!("{} for {what}", line.name());
                 }
             }
         }
@@ -254,7 +287,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Removes the first batch from the queue of `partition` and advances its sequence.
-    fn complete_batch(&mut self, partition: i32, queues: &mut Queues<'_>) {
+    fn complete_batch(&mut self, partition: i32, queues: &mut Queues<'_, impl Outgoing>) {
         let Some(queue) = queues.get_mut(&partition) else {
             return;
         };
@@ -265,18 +298,19 @@ impl<'a> Sender<'a> {
         *sequence = sequence_after(*sequence, count);
     }
 
-    fn batch(&self, partition: i32, lines: &[&Line]) -> Bytes {
+    fn batch(&self, partition: i32, lines: &[&impl Outgoing]) -> Bytes {
         let mut builder = BatchBuilder::new().codec(codec_of(self.options.compression));
         if let Identity::Producer { id, epoch } = self.identity {
             let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
             builder = builder.producer(id, epoch, sequence);
         }
+        let mut headers = Vec::new();
         for line in lines {
+            headers.clear();
+            headers.extend(self.headers_of(*line));
             builder.push(NewRecord {
-                timestamp: now_ms(),
-                key: line.key.as_deref(),
-                value: Some(&line.value),
-                headers: &self.headers,
+                headers: &headers,
+                ..line.record(now_ms())
             });
         }
         builder.build()
@@ -286,7 +320,7 @@ impl<'a> Sender<'a> {
         &self,
         topic_id: uuid::Uuid,
         partitions: &[i32],
-        queues: &Queues<'_>,
+        queues: &Queues<'_, impl Outgoing>,
     ) -> ProduceRequest {
         let data = partitions.iter().filter_map(|partition| {
             let batch = self.batch(*partition, queues.get(partition)?.batch());

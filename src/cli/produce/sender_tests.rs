@@ -49,7 +49,7 @@ fn a_batch_never_exceeds_its_estimated_size() {
 
             let size = sender.batch(0, &lines).len();
 
-            let counted: usize = lines.iter().map(|line| sender.bytes_of(line)).sum();
+            let counted: usize = lines.iter().map(|line| sender.bytes_of(*line)).sum();
             assert!(size <= BATCH_HEADER_BYTES + counted, "{size} {counted}");
         }
     }

@@ -1,0 +1,259 @@
+//! Formats records as JSON and CSV. Keys and values are opaque: text if UTF-8, else base64.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::page::Entry;
+use super::query::Format;
+use thalweg_console::api::ApiResponse;
+use thalweg_wire::batch::Record;
+
+const KEY_BYTES_MAX: usize = 64 << 10;
+/// The limit on all headers of a record together.
+const HEADERS_BYTES_MAX: usize = 64 << 10;
+const HEADERS_MAX: usize = 256;
+/// An upper bound on the JSON around a record or a header.
+const FRAME_BYTES: usize = 256;
+const CSV_HEADING: &str =
+    "partition,offset,timestamp_ms,key,value,headers,key_encoding,value_encoding\r\n";
+/// A spreadsheet evaluates a cell that begins with one of these, or with its full-width form.
+const FORMULA_STARTS: &str = "=+-@\u{ff1d}\u{ff0b}\u{ff0d}\u{ff20}";
+
+/// A record's bytes, cut to size. They are copies, because a slice would keep the whole Fetch
+/// response in memory.
+#[derive(Debug)]
+pub struct Content {
+    key: Option<Field>,
+    value: Option<Field>,
+    headers: Vec<(String, Option<Field>)>,
+    omitted_headers: usize,
+}
+
+/// A key, a value, or the value of a header.
+#[derive(Debug)]
+struct Field {
+    encoded: String,
+    is_text: bool,
+    /// The size before it was cut.
+    size: usize,
+    is_truncated: bool,
+}
+
+impl Content {
+    pub fn of(record: &Record, value_bytes: usize) -> Self {
+        let mut headers = Vec::new();
+        let mut free = HEADERS_BYTES_MAX;
+        for (name, value) in record.headers.iter().take(HEADERS_MAX) {
+            let Some(left) = free.checked_sub(name.len()) else {
+                break;
+            };
+            free = left.saturating_sub(value.as_ref().map_or(0, Bytes::len));
+            let value = value.as_ref().map(|it| Field::of(it, left));
+            headers.push((String::from_utf8_lossy(name).into_owned(), value));
+        }
+        Self {
+            key: record.key.as_ref().map(|it| Field::of(it, KEY_BYTES_MAX)),
+            value: record.value.as_ref().map(|it| Field::of(it, value_bytes)),
+            omitted_headers: record.headers.len() - headers.len(),
+            headers,
+        }
+    }
+
+    /// Returns an upper bound on the size of the record in JSON.
+    pub fn encoded_bytes(&self) -> usize {
+        let escaped = |byte| match byte {
+            ..0x20 => 6,
+            b'"' | b'\\' => 2,
+            _ => 1,
+        };
+        let names = self.headers.iter().map(|(name, _)| name);
+        let texts = self.fields().map(|field| &field.encoded).chain(names);
+        let bytes: usize = texts.flat_map(|text| text.bytes()).map(escaped).sum();
+        bytes + FRAME_BYTES * (1 + self.headers.len())
+    }
+
+    fn is_truncated(&self) -> bool {
+        self.omitted_headers > 0 || self.fields().any(|field| field.is_truncated)
+    }
+
+    fn fields(&self) -> impl Iterator<Item = &Field> {
+        let of_headers = self.headers.iter().flat_map(|(_, value)| value);
+        self.key.iter().chain(&self.value).chain(of_headers)
+    }
+
+    fn headers_json(&self) -> Value {
+        let header = |(name, value): &(String, Option<Field>)| json!({ "name": name, "value": value.as_ref().map(Field::json) });
+        self.headers.iter().map(header).collect()
+    }
+}
+
+impl Field {
+    fn of(bytes: &[u8], bytes_max: usize) -> Self {
+        let kept = &bytes[..bytes.len().min(bytes_max)];
+        let is_truncated = kept.len() < bytes.len();
+        let text = match std::str::from_utf8(kept) {
+            // The cut has split a character.
+            Err(error) if is_truncated && error.error_len().is_none() => {
+                std::str::from_utf8(&kept[..error.valid_up_to()]).ok()
+            }
+            text => text.ok(),
+        };
+        Self {
+            encoded: text.map_or_else(|| BASE64_STANDARD.encode(kept), str::to_owned),
+            is_text: text.is_some(),
+            size: bytes.len(),
+            is_truncated,
+        }
+    }
+
+    fn encoding(&self) -> &'static str {
+        if self.is_text { "text" } else { "base64" }
+    }
+
+    fn json(&self) -> Value {
+        let mut field = json!({ self.encoding(): self.encoded, "size": self.size });
+        if self.is_truncated {
+            field["is_truncated"] = true.into();
+        }
+        field
+    }
+}
+
+pub fn json(entry: &Entry<Content>) -> Value {
+    let content = &entry.content;
+    let mut record = json!({
+        "partition": entry.partition,
+        "offset": entry.offset.to_string(),
+        "timestamp_ms": entry.timestamp.to_string(),
+        "key": content.key.as_ref().map(Field::json),
+        "value": content.value.as_ref().map(Field::json),
+        "headers": content.headers_json(),
+    });
+    if content.omitted_headers > 0 {
+        record["omitted_headers"] = content.omitted_headers.into();
+    }
+    record
+}
+
+/// Builds an attachment. Its name says if it lacks records that were requested, or a part of one.
+pub fn export(
+    format: Format,
+    topic: &str,
+    records: impl Iterator<Item = Entry<Content>>,
+    mut is_whole: bool,
+) -> ApiResponse {
+    let (content_type, extension, heading) = match format {
+        Format::Csv => ("text/csv; charset=utf-8", "csv", CSV_HEADING),
+        Format::Json | Format::Ndjson => ("application/x-ndjson", "ndjson", ""),
+    };
+    let mut text = heading.to_owned();
+    for entry in records {
+        is_whole &= !entry.content.is_truncated();
+        text += &match format {
+            Format::Csv => csv_row(&entry),
+            Format::Json | Format::Ndjson => format!("{}\n", json(&entry)),
+        };
+    }
+    let remark = if is_whole { "" } else { "-incomplete" };
+    ApiResponse::Download {
+        content_type,
+        file_name: format!("{topic}{remark}.{extension}"),
+        bytes: text.into_bytes(),
+    }
+}
+
+fn csv_row(entry: &Entry<Content>) -> String {
+    let Content { key, value, .. } = &entry.content;
+    let text = |field: &Option<Field>| csv_cell(field.as_ref().map_or("", |it| &it.encoded));
+    let encoding = |field: &Option<Field>| match field {
+        Some(field) if field.is_truncated => format!("truncated {}", field.encoding()),
+        Some(field) => field.encoding().to_owned(),
+        None => "null".to_owned(),
+    };
+    let timestamp = (entry.timestamp >= 0).then(|| entry.timestamp.to_string());
+    let cells = [
+        entry.partition.to_string(),
+        entry.offset.to_string(),
+        timestamp.unwrap_or_default(),
+        text(key),
+        text(value),
+        csv_cell(&entry.content.headers_json().to_string()),
+        encoding(key),
+        encoding(value),
+    ];
+    cells.join(",") + "\r\n"
+}
+
+/// Quotes a cell (RFC 4180), with an apostrophe before text that a spreadsheet would evaluate.
+fn csv_cell(text: &str) -> String {
+    let visible = text.trim_start_matches(|it: char| it.is_whitespace() || it.is_control());
+    let is_formula = visible.starts_with(|first| FORMULA_STARTS.contains(first));
+    let apostrophe = if is_formula { "'" } else { "" };
+    format!("\"{apostrophe}{}\"", text.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_cell_begins_a_formula() {
+        for formula in [
+            "=1",
+            "+1",
+            "-1",
+            "@A",
+            "\t=1",
+            "\r\n -1",
+            "\0=1",
+            "\u{ff1d}1",
+        ] {
+            assert_eq!(csv_cell(formula), format!("\"'{formula}\""));
+        }
+        assert_eq!(csv_cell("a=\",=1"), "\"a=\"\",=1\"");
+    }
+
+    #[test]
+    fn text_that_is_cut_within_a_character_stays_text() {
+        let field = |bytes: &[u8]| Field::of(bytes, 3).json();
+
+        let cut = json!({ "text": "gr", "size": 5, "is_truncated": true });
+        assert_eq!(field("gr\u{fc}n".as_bytes()), cut);
+        assert_eq!(field(b"gr\xc3"), json!({ "base64": "Z3LD", "size": 3 }));
+    }
+
+    #[test]
+    fn a_record_of_any_shape_has_a_bounded_and_known_size() {
+        let zeros = |count| Bytes::from(vec![0; count]);
+        let header = |name, value| (zeros(name), Some(zeros(value)));
+        for headers in [
+            vec![header(0, 0); 10_000],
+            vec![header(1, 50_000); 10],
+            vec![header(100_000, 0)],
+        ] {
+            let record = Record {
+                offset: i64::MAX,
+                timestamp: i64::MIN,
+                key: Some(zeros(100_000)),
+                value: Some(zeros(100_000)),
+                headers,
+            };
+            let content = Content::of(&record, 10);
+            let entry = Entry {
+                partition: i32::MAX,
+                offset: record.offset,
+                timestamp: record.timestamp,
+                bytes: content.encoded_bytes(),
+                content,
+            };
+
+            let encoded = json(&entry);
+
+            assert!(encoded["omitted_headers"].is_u64());
+            assert!(encoded.to_string().len() <= entry.bytes);
+            assert!(entry.bytes < 1 << 20);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The console's routes that read and write records, through the Kafka protocol as the caller.
+//!
+//! `query` parses a read, and `read` runs it: `starts` finds where each partition begins, `scanner`
+//! fetches, `filter` selects, `page` keeps a bounded result, and `encode` formats it. The server
+//! keeps nothing between reads: `cursor` has the positions. `produce` writes records.
+
+mod cursor;
+mod encode;
+mod field;
+mod filter;
+mod page;
+mod produce;
+mod query;
+mod read;
+mod scanner;
+mod slots;
+mod starts;
+
+use std::thread;
+use std::time::Duration;
+
+use super::caller::run_as;
+use query::Query;
+use slots::Slots;
+use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Caller, Method};
+
+/// The searches and exports that may run at a time, for all users together.
+static SEARCHES: Slots = Slots::new(2);
+/// How long a search waits for a slot. A filtered tail holds one for a moment each second.
+const SLOT_WAIT: Duration = Duration::from_secs(1);
+
+/// Answers a request for `topics/TOPIC/records`. It blocks for up to the 30 s of a search.
+pub fn respond(
+    request: &ApiRequest,
+    caller: &Caller,
+    topic: &str,
+) -> Result<ApiResponse, ApiError> {
+    match request.method {
+        Method::Get => get(&Query::parse(request)?, caller, topic),
+        Method::Post => run_as(Some(caller), || {
+            produce::respond(&request.body, caller, topic)
+        }),
+        Method::Delete => Err(ApiError::not_found("records cannot be deleted here")),
+    }
+}
+
+fn get(query: &Query, caller: &Caller, topic: &str) -> Result<ApiResponse, ApiError> {
+    let busy = || {
+        let message = "two searches or exports are running: try again when one has ended";
+        ApiError::new(429, "too_many_searches", message)
+    };
+    let slot = query
+        .is_search_or_export()
+        .then(|| SEARCHES.acquire(SLOT_WAIT));
+    let _slot = slot.map(|slot| slot.ok_or_else(busy)).transpose()?;
+    // The thread is new, because an unprivileged one cannot raise its priority again.
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().name("console-read".to_owned());
+        let thread = builder.spawn_scoped(scope, || {
+            thalweg_runtime::lower_priority();
+            run_as(Some(caller), || read::respond(query, caller, topic))
+        });
+        let no_thread = |error| ApiError::unavailable(format!("cannot start a thread: {error}"));
+        let ended = thread.map_err(no_thread)?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

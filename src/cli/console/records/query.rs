@@ -1,0 +1,188 @@
+//! The parameters of a read, and their limits.
+
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use super::cursor::Cursor;
+use super::filter::Criteria;
+use crate::arguments::IsolationLevel;
+use thalweg_console::api::{ApiError, ApiRequest};
+
+const RECORDS_DEFAULT: usize = 50;
+const RECORDS_MAX: usize = 1_000;
+const EXPORT_RECORDS_MAX: usize = 10_000;
+/// The limits on the encoded records of a response. Its first record is sent whatever its size.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+const EXPORT_BYTES_MAX: usize = 16 << 20;
+const VALUE_BYTES_DEFAULT: usize = 64 << 10;
+/// Twice the default of `max.message.bytes`.
+const VALUE_BYTES_MAX: usize = 2 << 20;
+const LAST_RECORDS_MAX: usize = 10_000;
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time limit of a tail, and of reads that take no search slot.
+const BROWSE_TIME_MAX: Duration = Duration::from_secs(5);
+
+const PARAMETERS: &str = "partition from cursor limit contains regex header field isolation tail \
+    format budget_ms value_bytes";
+
+/// Where a read without a cursor begins, in each partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    Earliest,
+    Latest,
+    /// At the newest records of all partitions together.
+    Last(usize),
+    Offset(i64),
+    TimeMs(i64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    Json,
+    Ndjson,
+    Csv,
+}
+
+#[derive(Debug)]
+pub struct Query {
+    pub partition: Option<i32>,
+    pub start: Start,
+    pub cursor: Option<Cursor>,
+    pub limit: usize,
+    pub criteria: Criteria,
+    pub isolation: IsolationLevel,
+    pub is_tail: bool,
+    pub format: Format,
+    /// The length at which a value is cut.
+    pub value_bytes: usize,
+    /// The time after which the caller wants a response.
+    pub budget: Duration,
+}
+
+impl Query {
+    pub fn parse(request: &ApiRequest) -> Result<Self, ApiError> {
+        let request = &given_parameters(request)?;
+        let format = request.parameter("format")?.unwrap_or(Format::Json);
+        let (records, records_max, value_bytes) = match format {
+            Format::Json => (RECORDS_DEFAULT, RECORDS_MAX, VALUE_BYTES_DEFAULT),
+            _ => (EXPORT_RECORDS_MAX, EXPORT_RECORDS_MAX, VALUE_BYTES_MAX),
+        };
+        let is_tail = request.parameter("tail")?.unwrap_or(false);
+        let start = if is_tail {
+            Start::Latest
+        } else {
+            Start::Earliest
+        };
+        let cursor = request.query.get("cursor");
+        let budget = request.parameter("budget_ms")?.map(Duration::from_millis);
+        Ok(Self {
+            partition: request.parameter("partition")?,
+            start: request.parameter("from")?.unwrap_or(start),
+            cursor: cursor.map(|text| Cursor::decode(text)).transpose()?,
+            limit: within(request, "limit", 1..=records_max)?.unwrap_or(records),
+            criteria: Criteria::parse(request)?,
+            isolation: isolation(request)?,
+            is_tail,
+            format,
+            value_bytes: within(request, "value_bytes", 0..=VALUE_BYTES_MAX)?
+                .unwrap_or(value_bytes),
+            budget: budget.unwrap_or(SEARCH_TIME_MAX),
+        })
+    }
+
+    pub fn is_search_or_export(&self) -> bool {
+        !self.criteria.is_empty() || self.format != Format::Json
+    }
+
+    /// Returns the time limit, which `budget` can only lower.
+    pub fn time_max(&self) -> Duration {
+        if self.is_search_or_export() && !self.is_tail {
+            SEARCH_TIME_MAX
+        } else {
+            BROWSE_TIME_MAX
+        }
+    }
+
+    pub fn page_bytes_max(&self) -> usize {
+        match self.format {
+            Format::Json => PAGE_BYTES_MAX,
+            Format::Ndjson | Format::Csv => EXPORT_BYTES_MAX,
+        }
+    }
+}
+
+/// Drops empty parameters, as forms send them. Refuses unknown ones: a search with a misspelt
+/// filter would seem to match every record.
+fn given_parameters(request: &ApiRequest) -> Result<ApiRequest, ApiError> {
+    let known: Vec<&str> = PARAMETERS.split(' ').collect();
+    if let Some(name) = (request.query.keys()).find(|name| !known.contains(&name.as_str())) {
+        return Err(ApiError::bad_request(format!(
+            "parameter {name} is unknown; there are {}",
+            known.join(", ")
+        )));
+    }
+    let mut given = request.clone();
+    given.query.retain(|_, value| !value.is_empty());
+    Ok(given)
+}
+
+fn within(
+    request: &ApiRequest,
+    name: &str,
+    range: RangeInclusive<usize>,
+) -> Result<Option<usize>, ApiError> {
+    match request.parameter(name)? {
+        Some(number) if !range.contains(&number) => Err(ApiError::bad_request(format!(
+            "parameter {name} must be from {} to {}",
+            range.start(),
+            range.end()
+        ))),
+        number => Ok(number),
+    }
+}
+
+fn isolation(request: &ApiRequest) -> Result<IsolationLevel, ApiError> {
+    let Some(name) = request.query.get("isolation") else {
+        return Ok(IsolationLevel::ReadCommitted);
+    };
+    let choices = "parameter isolation: it must be read_committed or read_uncommitted";
+    IsolationLevel::from_str(name, false).map_err(|_| ApiError::bad_request(choices))
+}
+
+impl FromStr for Start {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (kind, number) = text.split_once(':').unwrap_or((text, ""));
+        let natural = || number.parse::<i64>().ok().filter(|it| *it >= 0);
+        let count = || number.parse().ok().filter(|it| *it <= LAST_RECORDS_MAX);
+        let start = match kind {
+            "earliest" if text == kind => Some(Self::Earliest),
+            "latest" if text == kind => Some(Self::Latest),
+            "last" => count().map(Self::Last),
+            "offset" => natural().map(Self::Offset),
+            "time" => natural().map(Self::TimeMs),
+            _ => None,
+        };
+        start.ok_or(format!(
+            "it must be earliest, latest, last:N with N up to {LAST_RECORDS_MAX}, offset:N, or \
+             time:MS in milliseconds since 1970"
+        ))
+    }
+}
+
+impl FromStr for Format {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "json" => Ok(Self::Json),
+            "ndjson" => Ok(Self::Ndjson),
+            "csv" => Ok(Self::Csv),
+            _ => Err("it must be json, ndjson or csv"),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Runs one read: a page of a browse or search, a poll of a tail, or an export.
+
+use serde_json::{Value, json};
+
+use super::cursor::Cursor;
+use super::encode::{self, Content};
+use super::filter::Filter;
+use super::page::{Keep, Page};
+use super::query::{Format, Query, Start};
+use super::scanner::{Ranges, Scanner, Sink};
+use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after};
+use crate::Failure;
+use crate::cluster::Cluster;
+use crate::console::api_error;
+use thalweg_client::EARLIEST;
+use thalweg_console::api::{ApiError, ApiResponse, Caller};
+use thalweg_wire::batch::Record;
+
+struct Outcome {
+    page: Page<Content>,
+    /// The offsets that were deleted before they were read, or that a tail has left out.
+    skipped: u64,
+    /// The offsets after the cursor, in the available partitions.
+    remaining: u64,
+}
+
+pub fn respond(query: &Query, caller: &Caller, topic: &str) -> Result<ApiResponse, ApiError> {
+    let filter = query.criteria.compile()?;
+    let cluster = Cluster::connect(&caller.bootstrap, topic, false).map_err(api_error)?;
+    let mut cursor = cursor_of(query, &cluster)?;
+    let mut scanner = Scanner::new(cluster, query.isolation, query.time_max());
+    let outcome = read(query, &filter, &mut cursor, &mut scanner).map_err(api_error)?;
+    let is_complete = outcome.remaining == 0 && scanner.unavailable.is_empty();
+    if query.format != Format::Json {
+        let has_all = outcome.page.has_all_records() && scanner.unavailable.is_empty();
+        let records = outcome.page.into_oldest_first();
+        return Ok(encode::export(
+            query.format,
+            topic,
+            records,
+            is_complete || has_all,
+        ));
+    }
+    let records = outcome.page.into_oldest_first().map(|it| encode::json(&it));
+    let unavailable = scanner.unavailable.iter();
+    let unavailable = unavailable.map(|it| json!({ "partition": it.0, "message": it.1 }));
+    let progress = match outcome.remaining {
+        0 => 1.0,
+        remaining => cursor.covered as f64 / (cursor.covered as f64 + remaining as f64),
+    };
+    let mut response = json!({
+        "cursor": cursor.encode(),
+        "is_complete": is_complete,
+        "skipped": outcome.skipped.to_string(),
+        "scanned_records": scanner.scanned_records,
+        "scanned_bytes": scanner.scanned_bytes,
+        "progress": progress,
+        "unavailable_partitions": unavailable.collect::<Value>(),
+    });
+    // The macro would copy them.
+    response["records"] = records.collect();
+    Ok(ApiResponse::Json(response))
+}
+
+/// Reads from `cursor` on, and advances it.
+fn read(
+    query: &Query,
+    filter: &Filter<'_>,
+    cursor: &mut Cursor,
+    scanner: &mut Scanner,
+) -> Result<Outcome, Failure> {
+    let (mut ranges, mut skipped) = first_ranges(query, cursor, scanner)?;
+    let offsets = offsets_in(&ranges);
+    let is_search = !query.criteria.is_empty();
+    // A filtered tail reads everything, or it would miss matches.
+    if query.is_tail && !is_search {
+        keep_newest(&mut ranges, query.limit, scanner)?;
+        skipped = skipped.saturating_add(offsets - offsets_in(&ranges));
+    }
+    let keep = if query.is_tail {
+        Keep::Newest
+    } else {
+        Keep::Oldest
+    };
+    let mut page = Page::new(keep, query.limit, query.page_bytes_max());
+    let select = |record: &Record| {
+        let content = filter
+            .matches(record)
+            .then(|| Content::of(record, query.value_bytes))?;
+        let bytes = content.encoded_bytes();
+        Some((content, bytes))
+    };
+    let mut sink = Sink {
+        page: &mut page,
+        select: &select,
+        ends_when_full: is_search && !query.is_tail,
+    };
+    // The caller's budget counts only now, since no cursor can resume the search for the starts.
+    scanner.time_max = scanner.time_max.min(query.budget);
+    (scanner.scanned_records, scanner.scanned_bytes) = (0, 0);
+    scanner.scan(&mut ranges, &mut sink)?;
+    if query.is_tail {
+        skipped = skipped.saturating_add(page.dropped_count);
+    }
+    for (partition, range) in &mut ranges {
+        range.start = page.closed_at(*partition).unwrap_or(range.start);
+        cursor.positions.insert(*partition, Some(range.start));
+    }
+    let remaining = offsets_in(&ranges);
+    cursor.covered = cursor.covered.saturating_add(offsets - remaining);
+    Ok(Outcome {
+        page,
+        skipped,
+        remaining,
+    })
+}
+
+/// Returns the offsets from the query's start on, and how many more were deleted.
+fn first_ranges(
+    query: &Query,
+    cursor: &Cursor,
+    scanner: &mut Scanner,
+) -> Result<(Ranges, u64), Failure> {
+    let (Start::Last(count), None) = (query.start, &query.cursor) else {
+        return ranges_after(cursor, scanner);
+    };
+    let whole = Cursor {
+        timestamp: EARLIEST,
+        ..cursor.clone()
+    };
+    let (mut ranges, _) = ranges_after(&whole, scanner)?;
+    keep_newest(&mut ranges, count, scanner)?;
+    Ok((ranges, 0))
+}
