@@ -65,6 +65,11 @@ fn left_in(dir: &Path) -> Vec<PathBuf> {
 
 /// Starts a demo, signals it once it prints `marker`, and checks that it leaves nothing behind.
 fn check_cleanup(flags: &[&str], marker: &str, send_signal: fn(u32)) {
+    check_cleanup_after(flags, marker, |_| {}, send_signal);
+}
+
+/// Like `check_cleanup`, and calls `inspect` with the demo's output before the signal.
+fn check_cleanup_after(flags: &[&str], marker: &str, inspect: fn(&[String]), send_signal: fn(u32)) {
     let scratch = Scratch::new("demo-end");
     let dir = scratch.path("");
     // Merge stderr into the output, to show why a demo exited early.
@@ -82,6 +87,7 @@ fn check_cleanup(flags: &[&str], marker: &str, send_signal: fn(u32)) {
     if address.is_some() {
         assert_eq!(left_in(&dir).len(), 1, "its scratch directory");
     }
+    inspect(&seen);
 
     send_signal(child.id());
 
@@ -100,6 +106,29 @@ fn check_cleanup(flags: &[&str], marker: &str, send_signal: fn(u32)) {
             refused.is_some(),
             "its broker still listens; the demo ended with {status}"
         );
+    }
+}
+
+/// Checks that the console whose address is in `output` shows a group that reads, and one behind.
+fn check_console(output: &[String]) {
+    let url = output
+        .iter()
+        .find_map(|it| it.strip_prefix("The console is at http://"));
+    let address = url.and_then(|it| it.trim_end_matches('/').parse().ok());
+    let address: SocketAddr = address.expect("the console's address");
+    let sum = |group: &str, field: &str| {
+        let path = format!("/api/v1/group?name={group}");
+        let (_, body) = support::http::get(address, &path).ok()?;
+        let found: Value = serde_json::from_str(&body).ok()?;
+        let offsets = found["offsets"].as_array()?.iter();
+        let numbers = offsets.map(|it| it[field].as_str()?.parse::<u64>().ok());
+        numbers.sum::<Option<u64>>()
+    };
+    for (group, field) in [("shipping", "committed"), ("analytics", "lag")] {
+        wait_for(group, || {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            sum(group, field).filter(|it| *it > 100)
+        });
     }
 }
 
@@ -142,8 +171,9 @@ fn ctrl_c_ends_a_demo_that_stays() {
 }
 
 #[test]
-fn a_signal_ends_a_demo_that_stays() {
-    check_cleanup(&["--quick", "--stay"], "until Ctrl-C", system::terminate);
+fn a_demo_that_stays_has_a_load_in_its_console_and_a_signal_ends_it() {
+    let flags = ["--quick", "--stay"];
+    check_cleanup_after(&flags, "until Ctrl-C", check_console, system::terminate);
 }
 
 #[test]
@@ -166,7 +196,7 @@ fn a_demo_of_three_brokers_that_is_killed_leaves_nothing_either() {
 #[test]
 fn a_signal_ends_what_stays_of_three_brokers() {
     let flags = ["--nodes", "3", "--quick", "--stay"];
-    check_cleanup(&flags, "until Ctrl-C", system::terminate);
+    check_cleanup_after(&flags, "until Ctrl-C", check_console, system::terminate);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use strsim::osa_distance;
 use thalweg_log::config_table::{Bounds, ConfigKind};
 
 use super::broker_table::BROKER_CONFIGS;
+use super::console_table::CONSOLE_CONFIGS;
 use super::group_bounds::GROUP_BOUNDS;
 use super::ignored_keys::{IGNORED_KEYS, is_remote_storage_key};
 use super::listener_key::{ListenerKey, is_of_a_listener};
@@ -76,6 +77,7 @@ impl BrokerKey {
     pub fn all() -> impl Iterator<Item = &'static Self> {
         BROKER_CONFIGS
             .iter()
+            .chain(CONSOLE_CONFIGS)
             .chain(GROUP_BOUNDS)
             .chain(STREAMS_CONFIGS)
             .chain(NO_OP_CONFIGS)
@@ -136,7 +138,7 @@ impl BrokerKey {
 
     /// Returns whether Kafka has this key too.
     pub fn is_kafkas(&self) -> bool {
-        !THALWEG_KEYS.contains(&self.name)
+        !THALWEG_KEYS.contains(&self.name) && !CONSOLE_CONFIGS.contains(self)
     }
 }
 
@@ -232,6 +234,7 @@ mod tests {
     #[test]
     fn the_table_is_sorted_and_every_key_is_found_by_both_its_names() {
         assert!(BROKER_CONFIGS.is_sorted_by_key(|key| key.name));
+        assert!(CONSOLE_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(GROUP_BOUNDS.is_sorted_by_key(|key| key.name));
         assert!(NO_OP_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(STREAMS_CONFIGS.is_sorted_by_key(|key| key.name));

@@ -18,6 +18,7 @@ use super::recover::Recover;
 use super::secure::Secure;
 use super::status::HealthFlags;
 use super::time::parse_time;
+use super::top::Top;
 use super::transaction::Transaction;
 use super::user::User;
 use super::verify::Verify;
@@ -99,6 +100,9 @@ pub enum Command {
     /// Show the contents of a stopped broker's data directory, and report corruption.
     #[command(after_help = "Example:\n  thalweg inspect ./thalweg-data --verify")]
     Inspect(Inspect),
+    /// Watch the nodes, topics, groups and clients of a cluster, through its console.
+    #[command(after_help = "Examples:\n  thalweg top\n  thalweg top --only groups --output json")]
+    Top(Top),
     /// Print a Grafana dashboard or Prometheus alert rules for the broker's metrics.
     #[command(
         subcommand,
@@ -448,7 +452,7 @@ pub struct Demo {
     /// Number of brokers, 1 or 3. With 3, kill a broker under load and count lost records.
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_nodes)]
     pub nodes: u16,
-    /// Keep the broker running at the end, until Ctrl-C.
+    /// Keep the broker running at the end, with a light load to see in the console, until Ctrl-C.
     #[arg(long)]
     pub stay: bool,
     /// Run the load for 2 seconds instead of 15 (10 with 3 nodes).

@@ -1,6 +1,7 @@
 //! The commands' connection to a broker: `thalweg_client`, with errors worded for the user.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use kafka_protocol::protocol::Request;
 
 use thalweg_base::NodeId;
 use thalweg_client::coordinator::{FIND_VERSION_MAX, KeyType, Lookup};
-use thalweg_client::{ClientError, ClientSecurity, Connection, ConnectionConfig, first_answer};
+use thalweg_client::{ClientError, Connection, ConnectionConfig, first_answer};
+use thalweg_console::api::Caller;
 use thalweg_shard::{AWAITED_TAG, Awaited, OWN_SOFTWARE};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::BROKER_IDS_OF_NODES;
@@ -18,6 +20,8 @@ use thalweg_wire::messages::{FindCoordinatorRequest, MetadataRequest, MetadataRe
 
 use super::Failure;
 use super::command_config::missing_acl;
+use super::console::caller;
+use super::console::pool::{self, Pooled};
 use super::node_numbers::NodeNumbers;
 use thalweg_base::address::HostPort;
 
@@ -31,12 +35,33 @@ const CONFIG: ConnectionConfig = ConnectionConfig {
     connect_timeout: CONNECT_TIMEOUT,
     timeout: REQUEST_TIMEOUT,
 };
+/// The console's workers are few, so a frozen node must not hold one for long.
+const CONSOLE_CONFIG: ConnectionConfig = ConnectionConfig {
+    client_id: "thalweg-console",
+    software: OWN_SOFTWARE,
+    connect_timeout: Duration::from_secs(2),
+    timeout: Duration::from_secs(15),
+};
+
+thread_local! {
+    static COMMAND_CONFIG: Cell<ConnectionConfig> = const { Cell::new(CONFIG) };
+}
+
+/// Sets the client id of the connections that this thread opens from now on.
+pub(super) fn set_client_id(client_id: &'static str) {
+    COMMAND_CONFIG.set(ConnectionConfig {
+        client_id,
+        ..CONFIG
+    });
+}
 
 /// A connection to a broker.
 #[derive(Debug)]
 pub struct Client {
-    connection: Connection,
+    connection: Pooled,
     address: String,
+    /// The user of the console for whom it is open, or `None` in a command.
+    caller: Option<Caller>,
 }
 
 impl Client {
@@ -44,16 +69,44 @@ impl Client {
     /// ApiVersions. An unresponsive server delays the next attempt by 1 s, and is still used if it
     /// responds first. If all fail, returns the first server's error.
     pub fn connect(bootstrap_servers: &str) -> Result<Self, Failure> {
-        let reach = |server: String| {
+        let reach = |server: &str| {
             let remedy = "start one with 'thalweg serve', or name another with --bootstrap-server \
                         HOST:PORT";
-            Self::connect_ready(&server, remedy)
+            Self::connect_ready(server, remedy)
         };
-        let found = first_answer(split_servers(bootstrap_servers), reach, |it| {
+        let found = Self::connect_first(split_servers(bootstrap_servers), reach, |it| {
             !it.is_retriable()
         });
         let nowhere = "--bootstrap-server is empty; write it as HOST:PORT";
         found.unwrap_or_else(|| Err(Failure::usage(nowhere)))
+    }
+
+    /// Runs `first_answer`, whose threads connect as this one would.
+    pub(super) fn connect_first(
+        servers: Vec<String>,
+        connect: fn(&str) -> Result<Self, Failure>,
+        is_final: fn(&Failure) -> bool,
+    ) -> Option<Result<Self, Failure>> {
+        let attempts = servers
+            .into_iter()
+            .map(|it| (it, caller::current(), connect));
+        first_answer(
+            attempts.collect(),
+            |(server, caller, connect)| caller::run_as(caller.as_ref(), || connect(&server)),
+            is_final,
+        )
+    }
+
+    /// Connects to this node as a user of the console.
+    pub(crate) fn connect_as(caller: &Caller) -> Result<Self, Failure> {
+        let connect =
+            || Self::connect_ready(&caller.bootstrap, "this node is starting or stopping");
+        caller::run_as(Some(caller), connect)
+    }
+
+    /// Connects to the broker that advertises `address`, as the same user as this connection.
+    pub(crate) fn connect_beside(&self, address: &str) -> Result<Self, Failure> {
+        caller::run_as(self.caller.as_ref(), || Self::connect_advertised(address))
     }
 
     /// Connects to a broker at its advertised address.
@@ -87,7 +140,7 @@ impl Client {
                 ids.join(", ")
             )));
         };
-        Self::connect_advertised(&address_of(found.host.as_str(), found.port))
+        self.connect_beside(&address_of(found.host.as_str(), found.port))
     }
 
     /// Returns the nodes that the first responding server is waiting for before it serves clients,
@@ -117,26 +170,38 @@ impl Client {
     /// Connects to a broker that must be ready. `remedy` is appended to a connection error.
     fn connect_ready(address: &str, remedy: &str) -> Result<Self, Failure> {
         let client = Self::open(address, remedy)?;
-        match client.awaited_nodes() {
-            None => Ok(client),
-            Some(awaited) => Err(Failure::try_again(waits(address, &awaited))),
-        }
+        let Some(awaited) = client.awaited_nodes() else {
+            return Ok(client);
+        };
+        client.close();
+        Err(Failure::try_again(waits(address, &awaited)))
     }
 
     fn open(address: &str, remedy: &str) -> Result<Self, Failure> {
-        let at = HostPort::parse(address, "--bootstrap-server")?;
+        let (caller, security) = (caller::current(), caller::security());
+        let key = caller.as_ref().map(|caller| pool::Key {
+            address: address.to_owned(),
+            security: caller.security.clone(),
+        });
+        let (config, target) = match caller {
+            Some(_) => (CONSOLE_CONFIG, pool::reachable(address)),
+            None => (COMMAND_CONFIG.get(), address),
+        };
+        let client = |connection| Self {
+            connection,
+            address: address.to_owned(),
+            caller,
+        };
+        if let Some(connection) = key.as_ref().and_then(Pooled::take) {
+            return Ok(client(connection));
+        }
+        let at = HostPort::parse(target, "--bootstrap-server")?;
         let unreachable =
             |error: Error| Failure::try_again(format!("no broker at {address}: {error}; {remedy}"));
         let mut last = Error::from(ErrorKind::NotFound);
         for resolved in at.resolve().map_err(unreachable)? {
-            match Connection::open_with(resolved, &at.host, CONFIG, ClientSecurity::installed()) {
-                Ok(connection) => {
-                    let address = address.to_owned();
-                    return Ok(Self {
-                        connection,
-                        address,
-                    });
-                }
+            match Connection::open_with(resolved, &at.host, config, security.clone()) {
+                Ok(connection) => return Ok(client(Pooled::new(connection, key))),
                 Err(ClientError::Unreachable(_, error)) => last = error,
                 Err(error) => {
                     let starting = Self::open_if_starting(address, resolved, &error);
@@ -152,16 +217,18 @@ impl Client {
     fn open_if_starting(address: &str, resolved: SocketAddr, error: &ClientError) -> Option<Self> {
         let is_closed = matches!(error, ClientError::Io(error)
             if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset));
-        if !is_closed || ClientSecurity::installed().tls.is_none() {
+        if !is_closed || caller::security().tls.is_none() {
             return None;
         }
         let config = ConnectionConfig {
             timeout: CONNECT_TIMEOUT,
             ..CONFIG
         };
+        let connection = Connection::open_with(resolved, "", config, Arc::default()).ok()?;
         let client = Self {
-            connection: Connection::open_with(resolved, "", config, Arc::default()).ok()?,
+            connection: Pooled::new(connection, None),
             address: address.to_owned(),
+            caller: caller::current(),
         };
         client.awaited_nodes().map(|_| client)
     }
@@ -190,15 +257,21 @@ impl Client {
         max_version: i16,
         timeout: Duration,
     ) -> Result<(i16, R::Response), Failure> {
+        let usual = self.connection.timeout();
         self.with_connection(|it| it.set_timeout(timeout))?;
         let response = self.call_at_most(request, max_version);
-        self.with_connection(|it| it.set_timeout(REQUEST_TIMEOUT))?;
+        self.with_connection(|it| it.set_timeout(usual))?;
         response
     }
 
     /// Returns the `HOST:PORT` that this client has connected to.
     pub(super) fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Closes the connection, even if the console could reuse it.
+    pub(super) fn close(mut self) {
+        self.connection.discard();
     }
 
     /// Returns true if the connection is reusable: still open, and without unread bytes.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use thalweg_client::{Leaders, first_answer, metadata_request};
+use thalweg_client::{Leaders, metadata_request};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
 
@@ -255,8 +255,8 @@ impl Cluster {
     fn is_reachable(&mut self) -> bool {
         if !self.reached {
             let advertised = self.leaders.brokers.values().cloned().collect();
-            let reach = |address: String| Client::connect_advertised(&address);
-            self.reached = matches!(first_answer(advertised, reach, |_| false), Some(Ok(_)));
+            let found = Client::connect_first(advertised, Client::connect_advertised, |_| false);
+            self.reached = matches!(found, Some(Ok(_)));
         }
         self.reached
     }

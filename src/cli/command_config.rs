@@ -112,7 +112,7 @@ impl CommandConfig {
 /// Adds the flag to `command` and to those of its subcommands that connect to a broker.
 pub(super) fn add_flag(command: clap::Command) -> clap::Command {
     let is_server = |flag: &Arg| flag.get_long() == Some("bootstrap-server");
-    if command.get_name() != "doctor" && !command.get_arguments().any(is_server) {
+    if !["doctor", "top"].contains(&command.get_name()) && !command.get_arguments().any(is_server) {
         return command.mut_subcommands(add_flag);
     }
     let flag = Arg::new(FLAG).long(FLAG).value_name("FILE");
@@ -168,7 +168,7 @@ fn parse_file(path: &Path) -> Result<ClientProperties, String> {
 
 /// Words a denial by the broker's authorizer, with what the running command needs.
 pub(super) fn missing_acl() -> String {
-    let security = ClientSecurity::installed();
+    let security = super::console::caller::security();
     let who = security.user().map_or("this client".to_owned(), |user| {
         format!("user {}", super::client::shown(user))
     });

@@ -6,7 +6,7 @@ use clap::{CommandFactory, Error, FromArgMatches};
 
 use super::arguments::{Arguments, Command};
 use super::command_config::{self, CommandConfig};
-use super::durability;
+use super::{console, durability};
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -15,9 +15,11 @@ pub(super) struct CommandLine {
     pub config: CommandConfig,
 }
 
-/// Returns the definition of `Arguments` with `--command-config` and `topic create --durability`.
+/// Returns the definition of `Arguments` with `--command-config`, `topic create --durability` and
+/// the console's flags.
 pub(super) fn definition() -> clap::Command {
-    durability::add_flag(command_config::add_flag(Arguments::command()))
+    let command = command_config::add_flag(Arguments::command());
+    console::flags::add(durability::add_flag(command))
 }
 
 /// Parses a command line. The client properties may supply the default bootstrap servers.
@@ -32,5 +34,6 @@ pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, Error> {
     }
     let mut command = Arguments::from_arg_matches(&matches)?.command;
     durability::expand(&matches, &mut command)?;
+    console::flags::expand(&matches, &mut command);
     Ok(CommandLine { command, config })
 }

@@ -29,7 +29,7 @@ const DELETE: i8 = 1;
 const TOPIC_SOURCE: i8 = 1;
 const BROKER_SOURCE: i8 = 2;
 const ALL_BROKERS_SOURCE: i8 = 3;
-const DEFAULT_SOURCE: i8 = 5;
+pub(super) const DEFAULT_SOURCE: i8 = 5;
 /// The first version of DescribeCluster that can list fenced brokers (KIP-1073).
 const FENCED_BROKERS_SINCE: i16 = 2;
 /// How long to wait for a config change to be visible. Kafka responds before brokers apply it.

@@ -17,6 +17,7 @@ pub mod command_config;
 mod command_line;
 pub mod config;
 pub mod config_file;
+mod console;
 pub mod consume;
 pub mod coordinator;
 pub mod data_dir;
@@ -52,6 +53,7 @@ pub mod settings;
 pub mod status;
 pub mod table;
 pub mod time;
+pub mod top;
 pub mod topic;
 pub mod transaction;
 pub mod user;
@@ -117,9 +119,9 @@ fn program() -> String {
     )
 }
 
-/// Prints a hint to standard error, only if that is a terminal.
+/// Prints a hint to standard error, only if that is a terminal and the user sits at it.
 fn hint(message: &str) {
-    if std::io::stderr().is_terminal() {
+    if std::io::stderr().is_terminal() && console::caller::current().is_none() {
         eprintln!("{message}");
     }
 }
@@ -168,6 +170,7 @@ fn run(command: Command) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),
+        Command::Top(options) => top::run(options).map(|()| 0),
         Command::Metrics(command) => monitoring::run(command),
         Command::Completions { shell } => {
             manual::print_completions(command_line::definition(), shell).map(|()| 0)

@@ -13,12 +13,14 @@ pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
     };
     let addresses = at.resolve_own("--metrics")?;
     let reachable = addresses.iter().find(|address| !address.ip().is_loopback());
+    // With a login, `console::Servers` decides.
     if let Some(address) = reachable
+        && !settings.broker.is_on("metrics.login")
         && !settings.metrics_allow_remote
     {
         return Err(Failure::config(format!(
             "--metrics {}:{}: {address} is reachable from other machines, and metrics have no \
-             authentication; use localhost, or add --metrics-allow-remote",
+             authentication; use localhost, or add --metrics-login or --metrics-allow-remote",
             at.host, at.port
         )));
     }

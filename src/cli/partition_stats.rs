@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::protocol::Request;
 
 use super::client::{Client, NEWEST, address_of};
+use super::console::caller;
 use thalweg_client::{EARLIEST, LATEST};
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -47,9 +48,10 @@ impl Leaders {
         }
         let (sender, receiver) = channel();
         for (address, partitions) in led {
-            let sender = sender.clone();
+            let (sender, caller) = (sender.clone(), caller::current());
             thread::spawn(move || {
-                if let Ok(client) = Client::connect_advertised(&address) {
+                let connect = || Client::connect_advertised(&address);
+                if let Ok(client) = caller::run_as(caller.as_ref(), connect) {
                     // The send fails, harmlessly, after the deadline.
                     let _ = sender.send((client, partitions));
                 }
@@ -132,7 +134,8 @@ fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (TopicName, Vec<i3
     topics.map(|topic| (topic[0].0.clone(), topic.iter().map(|it| it.1).collect()))
 }
 
-fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -> Figures {
+/// Builds a ListOffsets request for `timestamp`. The partitions of a topic must be adjacent.
+pub(super) fn list_offsets_request(partitions: &[Partition], timestamp: i64) -> ListOffsetsRequest {
     let partition = |index| {
         ListOffsetsPartition::default()
             .with_partition_index(index)
@@ -144,9 +147,13 @@ fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -
             .with_name(name)
             .with_partitions(indexes.into_iter().map(partition).collect())
     });
-    let request = ListOffsetsRequest::default()
+    ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
-        .with_topics(topics.collect());
+        .with_topics(topics.collect())
+}
+
+fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -> Figures {
+    let request = list_offsets_request(partitions, timestamp);
     let mut offsets = Figures::new();
     let response = try_call(client, &request, NEWEST).unwrap_or_default();
     for topic in response.topics {

@@ -3,10 +3,13 @@
 use std::time::{Duration, Instant};
 
 use super::Failure;
+use super::console::caller;
 
 /// Default retry timeout. Covers a failover (Kafka's broker.session.timeout.ms is 9 s) and,
 /// usually, log recovery after a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The console's workers are few, and its pages repeat a request by themselves.
+const CONSOLE_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// A fixed backoff with a timeout that runs from the first consecutive failure.
@@ -18,7 +21,7 @@ pub struct RetryPolicy {
 
 impl Default for RetryPolicy {
     fn default() -> Self {
-        Self::new(RETRY_TIMEOUT)
+        Self::new(caller::current().map_or(RETRY_TIMEOUT, |_| CONSOLE_RETRY_TIMEOUT))
     }
 }
 

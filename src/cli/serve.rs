@@ -1,7 +1,7 @@
 //! `thalweg serve`: from flags to a running broker.
 
 use std::io::Write;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +10,6 @@ use serde_json::json;
 
 use thalweg_admin::Loggers;
 use thalweg_base::{ByteCount, ShardId};
-use thalweg_console as console;
 use thalweg_runtime::Watched;
 use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
 use thalweg_shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, ShardConfig};
@@ -19,6 +18,7 @@ use super::arguments::{BOOTSTRAP_SERVER, Output, Serve};
 use super::bind;
 use super::client::{Client, address_of};
 use super::config_file;
+use super::console::Servers;
 use super::data_dir::{self, DataDir};
 use super::disk_space::DataDisks;
 use super::foreign_files;
@@ -57,6 +57,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let metrics = metrics::bind(&settings)?;
     let peers = settings.peers.as_ref();
     let peers = peers.map(|list| list.bind(cores)).transpose()?;
+    let servers = Servers::bind(&settings, &security, &addresses, metrics)?;
     // From here on, a signal must trigger a clean shutdown.
     let stopper = stopper(options)?;
     let new = wanted(&settings, cores);
@@ -83,10 +84,10 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
             security: &security,
             cluster,
         };
-        plan.print_summary(&listeners, metrics.as_ref());
+        plan.print_summary(&listeners, &servers);
         let others = peers.map(|peers| peers.listeners);
         let listeners = Listeners::join([listeners].into_iter().chain(others).collect());
-        plan.drive(listeners, metrics, stopper, started)
+        plan.drive(listeners, servers, stopper, started)
     };
     let code = serve();
     if options.until_input_ends {
@@ -155,7 +156,7 @@ impl Startup<'_> {
     fn drive(
         &self,
         listeners: Listeners,
-        metrics: Option<TcpListener>,
+        servers: Servers,
         stopper: Stopper,
         started: Instant,
     ) -> Result<u8, Failure> {
@@ -164,13 +165,10 @@ impl Startup<'_> {
         let peers = self.settings.peers.as_ref();
         let start = (started, peers.map(|_| self.plaintext_address()));
         report_startup(stats.clone(), self.options, start, self.next_command());
-        if let Some(listener) = metrics {
-            let security = self.security.clone();
-            let disks = DataDisks::of(&homes);
-            let of_process = move || [security.readings(), disks.readings()].concat();
-            let served = console::serve_with(listener, stats.clone(), of_process);
-            served.map_err(|error| Failure::unavailable(format!("metrics: {error}")))?;
-        }
+        let (security, disks) = (self.security.clone(), DataDisks::of(&homes));
+        let of_process = move || [security.readings(), disks.readings()].concat();
+        let served = servers.start(stats.clone(), self.data_dir.manifest.node, of_process);
+        served.map_err(|error| Failure::unavailable(format!("console and metrics: {error}")))?;
         let config = Config {
             cores: self.machine.cores.clone(),
             pin: self.machine.pin,
@@ -233,15 +231,13 @@ impl Startup<'_> {
     }
 
     /// Prints the startup summary, before the first client can connect.
-    fn print_summary(&self, listeners: &Listeners, metrics: Option<&TcpListener>) {
+    fn print_summary(&self, listeners: &Listeners, servers: &Servers) {
         let mode = self.durability();
         let state = if self.data_dir.is_new { "new" } else { "found" };
         let shards = self.data_dir.manifest.shards.len();
         let cores = self.machine.cores.len();
-        let metrics = metrics.and_then(|socket| socket.local_addr().ok());
-        let metrics = metrics.map(|address| format!("http://{address}/metrics"));
-        let clients = self.advertised();
-        let shown = clients.join(" and ");
+        let metrics = servers.metrics_url();
+        let shown = self.advertised().join(" and ");
         let notes = self.settings.notes.iter().chain(&self.machine.notes);
         let notes: Vec<&String> = notes.chain(&self.storage.notes).collect();
         if self.options.output == Output::Json {
@@ -260,6 +256,8 @@ impl Startup<'_> {
                 "devices": self.storage.devices,
                 "cache_bytes": self.cache_bytes().0,
                 "metrics": metrics,
+                "console": servers.console_url(),
+                "console_notes": servers.remarks(),
                 "notes": notes,
             });
             return print_line(&summary.to_string());
@@ -284,6 +282,7 @@ impl Startup<'_> {
             );
         }
         lines.extend(metrics.map(|address| format!("  metrics      {address}")));
+        lines.extend((servers.console_line()).map(|line| format!("  console      {line}")));
         lines.extend(notes.iter().map(|note| format!("  note         {note}")));
         print_line(&lines.join("\n"));
     }

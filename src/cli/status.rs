@@ -3,6 +3,7 @@
 
 mod health;
 mod remedies;
+mod report;
 mod unhealthy;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use super::{Failure, print_line};
 use unhealthy::UnhealthyPartitions;
 
 pub use health::{HealthFlags, run_with};
+pub(crate) use report::report;
 
 /// `endpoint_type` of DescribeCluster.
 const BROKERS: i8 = 1;

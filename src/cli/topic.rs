@@ -43,7 +43,11 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
                 partitions: partitions.unwrap_or(-1),
                 replication_factor: replication_factor.unwrap_or(-1),
             };
-            create(name, counts, configs, broker)
+            create_topic(name, counts, configs, broker)?;
+            match broker.output {
+                Output::Text => print_line(format_args!("Created topic {name}.")),
+                Output::Json => print_line(json!({ "created": name })),
+            }
         }
         Topic::List { broker } => list(broker),
         Topic::Describe { name, broker } => describe(name.as_deref(), broker),
@@ -75,12 +79,12 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
 
 /// The partition and replica counts of a new topic; -1 means the broker's default.
 #[derive(Clone, Copy)]
-struct TopicCounts {
-    partitions: i32,
-    replication_factor: i16,
+pub(super) struct TopicCounts {
+    pub partitions: i32,
+    pub replication_factor: i16,
 }
 
-fn create(
+pub(super) fn create_topic(
     name: &str,
     counts: TopicCounts,
     configs: &[(String, String)],
@@ -109,10 +113,7 @@ fn create(
             &shown(name),
         )?;
     }
-    match broker.output {
-        Output::Text => print_line(format_args!("Created topic {name}.")),
-        Output::Json => print_line(json!({ "created": name })),
-    }
+    Ok(())
 }
 
 /// Alters a topic. Validates configs before adding partitions, which is irreversible, so that a
@@ -220,15 +221,25 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 }
 
 /// What the leaders report about their partitions' logs.
-struct Logs {
+pub(super) struct Logs {
     starts: Figures,
     ends: Figures,
     sizes: Figures,
 }
 
 impl Logs {
+    /// Queries the leaders of all partitions in `metadata`; see `Leaders::connect`.
+    pub fn fetch(metadata: &MetadataResponse, client: Client, started: Instant) -> Self {
+        let mut leaders = Leaders::connect(metadata, vec![client], started);
+        Self {
+            starts: leaders.start_offsets(),
+            ends: leaders.end_offsets(),
+            sizes: leaders.sizes(),
+        }
+    }
+
     /// Returns a partition's start offset, end offset and size in bytes, where known.
-    fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
+    pub fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
         let partition = (topic.name.clone().unwrap_or_default(), index);
         [&self.starts, &self.ends, &self.sizes].map(|figures| figures.get(&partition).copied())
     }
@@ -269,12 +280,7 @@ fn describe_with(
     let described = (shows_durability || broker.output == Output::Json)
         .then(|| durability::describe(reply.topics.iter().filter_map(name_of), &mut client));
     let durability_of = |topic| described.as_ref()?.get(name_of(topic)?).copied();
-    let mut leaders = Leaders::connect(&reply, vec![client], started);
-    let logs = Logs {
-        starts: leaders.start_offsets(),
-        ends: leaders.end_offsets(),
-        sizes: leaders.sizes(),
-    };
+    let logs = Logs::fetch(&reply, client, started);
     let mut topics = reply.topics.iter().map(|it| (it, durability_of(it)));
     match broker.output {
         Output::Text => topics.try_for_each(|it| print_topic(it.0, it.1, &logs, numbers)),
@@ -289,7 +295,10 @@ pub(super) fn metadata(name: Option<&str>, broker: &Broker) -> Result<MetadataRe
     fetch_metadata(name, &mut Client::connect(&broker.bootstrap_server)?)
 }
 
-fn fetch_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataResponse, Failure> {
+pub(super) fn fetch_metadata(
+    name: Option<&str>,
+    client: &mut Client,
+) -> Result<MetadataResponse, Failure> {
     let wanted = name.map(|name| {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
         vec![topic]

@@ -12,24 +12,26 @@ use serde_json::json;
 
 use super::arguments::{Broker, Output};
 use super::client::{Client, check, shown, text};
+use super::console::caller;
 use super::table::Table;
 use super::{Failure, hint, paths, print_line};
 use thalweg_access::Secret;
 use thalweg_access::sasl::{ITERATIONS, Mechanism, ScramMechanism};
-use thalweg_client::ClientSecurity;
 use thalweg_runtime::read_hidden_line;
 use thalweg_tls::random_bytes;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use thalweg_wire::messages::describe_user_scram_credentials_response::CredentialInfo;
+use thalweg_wire::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
 use thalweg_wire::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
 
 /// The longest password, so that a wrong file or an endless input is not read to its end.
-const PASSWORD_BYTES_MAX: usize = 1_024;
+pub(super) const PASSWORD_BYTES_MAX: usize = 1_024;
 
 #[derive(Debug, Subcommand)]
 pub enum User {
@@ -91,34 +93,15 @@ pub fn run(command: &User) -> Result<u8, Failure> {
 
 fn add(options: &AddUser) -> Result<(), Failure> {
     let (name, broker) = (&options.name, &options.broker);
-    // `thalweg acl` reads this prefix as the type of the principal.
-    if let Some(bare) = name.strip_prefix("User:") {
-        let message = format!("leave out the prefix `User:`, as in {}", shown(bare));
-        return Err(Failure::usage(message));
-    }
+    check_name(name)?;
     // Connect first, so that an unreachable broker is reported before the password prompt.
     let mut client = Client::connect(&broker.bootstrap_server)?;
     let password = password(options)?;
     if !client.is_open() {
         client = Client::connect(&broker.bootstrap_server)?;
     }
-    let mut mechanisms = own_mechanism_last().to_vec();
-    mechanisms.retain(|it| options.mechanism.is_none_or(|wanted| wanted == *it));
-    for mechanism in &mechanisms {
-        let salt = random_bytes::<32>();
-        let salted = mechanism.salted_password(&password, &salt, options.iterations);
-        let upsertion = ScramCredentialUpsertion::default()
-            .with_name(text(name))
-            .with_mechanism(mechanism.code())
-            .with_iterations(options.iterations as i32)
-            .with_salt(Bytes::copy_from_slice(&salt))
-            .with_salted_password(salted.into());
-        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
-        alter(&mut client, &request, name)?;
-    }
-    mechanisms.sort_unstable();
-    let names = mechanisms.iter().map(|it| Mechanism::Scram(*it).name());
-    let names: Vec<&str> = names.collect();
+    let (only, iterations) = (options.mechanism, options.iterations);
+    let names = set_password(&mut client, name, &password, only, iterations)?;
     let generated = options.generate_password.then(|| password.expose());
     if broker.output == Output::Json {
         return print_line(json!({"user": name, "mechanisms": names, "password": generated}));
@@ -134,27 +117,74 @@ fn add(options: &AddUser) -> Result<(), Failure> {
     Ok(())
 }
 
-fn list(broker: &Broker) -> Result<(), Failure> {
+/// Refuses the prefix that `thalweg acl` reads as the type of the principal.
+pub(super) fn check_name(name: &str) -> Result<(), Failure> {
+    if let Some(bare) = name.strip_prefix("User:") {
+        let message = format!("leave out the prefix `User:`, as in {}", shown(bare));
+        return Err(Failure::usage(message));
+    }
+    Ok(())
+}
+
+/// Sets a user's password for both mechanisms, or `only` one. Returns the mechanisms' names.
+pub(super) fn set_password(
+    client: &mut Client,
+    name: &str,
+    password: &Secret,
+    only: Option<ScramMechanism>,
+    iterations: u32,
+) -> Result<Vec<&'static str>, Failure> {
+    let mut mechanisms = own_mechanism_last().to_vec();
+    mechanisms.retain(|it| only.is_none_or(|wanted| wanted == *it));
+    for mechanism in &mechanisms {
+        let salt = random_bytes::<32>();
+        let salted = mechanism.salted_password(password, &salt, iterations);
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(text(name))
+            .with_mechanism(mechanism.code())
+            .with_iterations(iterations as i32)
+            .with_salt(Bytes::copy_from_slice(&salt))
+            .with_salted_password(salted.into());
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        alter(client, &request, name)?;
+    }
+    mechanisms.sort_unstable();
+    let names = mechanisms.iter().map(|it| Mechanism::Scram(*it).name());
+    Ok(names.collect())
+}
+
+/// Returns all users by name, each with its credentials by mechanism.
+pub(super) fn describe(
+    broker: &Broker,
+) -> Result<Vec<DescribeUserScramCredentialsResult>, Failure> {
     let request = DescribeUserScramCredentialsRequest::default().with_users(None);
     let (_, mut reply) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
     let message = reply.error_message.as_deref();
     check(reply.error_code, message, "the users")?;
     (reply.results).sort_by(|left, right| left.user.cmp(&right.user));
-    let name_of = |it: &CredentialInfo| {
-        let known = ScramMechanism::of_code(it.mechanism);
-        known.map_or("unknown", |it| Mechanism::Scram(it).name())
-    };
-    let mut table = Table::new(&["user", "mechanisms"]);
-    let mut users = Vec::new();
     for user in &mut reply.results {
         let name = shown(&user.user);
         check(user.error_code, user.error_message.as_deref(), &name)?;
         user.credential_infos.sort_by_key(|it| it.mechanism);
+    }
+    Ok(reply.results)
+}
+
+pub(super) fn mechanism_name(credential: &CredentialInfo) -> &'static str {
+    let known = ScramMechanism::of_code(credential.mechanism);
+    known.map_or("unknown", |it| Mechanism::Scram(it).name())
+}
+
+fn list(broker: &Broker) -> Result<(), Failure> {
+    let mut table = Table::new(&["user", "mechanisms"]);
+    let mut users = Vec::new();
+    for user in describe(broker)? {
+        let name = shown(&user.user);
         let all = || user.credential_infos.iter();
-        let names: Vec<&str> = all().map(name_of).collect();
+        let names: Vec<&str> = all().map(mechanism_name).collect();
         table.row(vec![name.into_owned(), names.join(", ")]);
         let credentials =
-            all().map(|it| json!({"mechanism": name_of(it), "iterations": it.iterations}));
+            all().map(|it| json!({"mechanism": mechanism_name(it), "iterations": it.iterations}));
         let credentials: Vec<_> = credentials.collect();
         users.push(json!({"user": user.user.as_str(), "credentials": credentials}));
     }
@@ -165,8 +195,22 @@ fn list(broker: &Broker) -> Result<(), Failure> {
 }
 
 fn remove(name: &str, broker: &Broker) -> Result<(), Failure> {
+    delete(name, broker)?;
+    let user = shown(name);
+    match broker.output {
+        Output::Text => print_line(format_args!("Removed user {user}."))?,
+        Output::Json => print_line(json!({"removed": name}))?,
+    }
+    hint(&format!(
+        "Its ACLs remain: thalweg acl revoke --user {user} --all"
+    ));
+    Ok(())
+}
+
+/// Deletes all credentials of a user other than the caller.
+pub(super) fn delete(name: &str, broker: &Broker) -> Result<(), Failure> {
     // The caller may be the only super user, whose removal would lock out all administration.
-    if ClientSecurity::installed().user() == Some(name) {
+    if caller::security().user() == Some(name) {
         return Err(Failure::usage(format!(
             "this command logs in as {}; remove that user as another administrator",
             shown(name)
@@ -187,20 +231,13 @@ fn remove(name: &str, broker: &Broker) -> Result<(), Failure> {
             "there is no user {user}; `thalweg user list` shows the existing users"
         )));
     }
-    match broker.output {
-        Output::Text => print_line(format_args!("Removed user {user}."))?,
-        Output::Json => print_line(json!({"removed": name}))?,
-    }
-    hint(&format!(
-        "Its ACLs remain: thalweg acl revoke --user {user} --all"
-    ));
     Ok(())
 }
 
 /// Returns both mechanisms, that of this command's login last: when users change themselves, the
 /// broker may close the connection once that credential has changed.
 fn own_mechanism_last() -> [ScramMechanism; 2] {
-    let in_use = ClientSecurity::installed().mechanism();
+    let in_use = caller::security().mechanism();
     let mut all = ScramMechanism::ALL;
     all.sort_by_key(|it| Some(Mechanism::Scram(*it)) == in_use);
     all

@@ -3,7 +3,7 @@
 //! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
 //! leaders, coordinators, the classic group protocol.
 //! Must not know: the broker's modules, flags, exit codes.
-//! May use: `base`, `wire`, `access`, `tls`. Used by: `cli`, `load`.
+//! May use: `base`, `wire`, `access`, `tls`. Used by: `cli`, `console`, `load`.
 //!
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.
@@ -36,6 +36,7 @@ pub use bootstrap::first_answer;
 pub use connection::{Connection, ConnectionConfig};
 pub use error::ClientError;
 pub use leaders::{Leaders, metadata_request};
+pub use login::LOGIN_FAILED;
 pub use retry::Retry;
 pub use security::{ClientSecurity, remember_host_name};
 pub use stream::Stream;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use crate::lock;
-use thalweg_access::sasl::{ClientLogin, Mechanism, SaltedPassword};
+use thalweg_access::sasl::{ClientLogin, Mechanism, SaltedPassword, ScramMechanism};
 use thalweg_access::{Secret, jaas};
 use thalweg_tls::TlsSettings;
 use thalweg_tls::rustls::ClientConfig;
@@ -86,6 +86,36 @@ impl ClientSecurity {
         })
     }
 
+    /// Creates the settings for a SCRAM login without TLS.
+    pub fn scram(mechanism: ScramMechanism, user: &str, password: Secret) -> Self {
+        let user = user.to_owned();
+        let credentials = Credentials {
+            mechanism: Mechanism::Scram(mechanism),
+            source: Source::Password { user, password },
+            salted: Mutex::default(),
+        };
+        Self {
+            tls: None,
+            sasl: Some(Arc::new(credentials)),
+        }
+    }
+
+    /// Returns settings that have the key which the last SCRAM login derived, but no password. They
+    /// work until the user's credential changes. `None` if no such login has succeeded.
+    pub fn without_password(&self) -> Option<Self> {
+        let (sasl, user) = (self.sasl.as_ref()?, self.user()?.to_owned());
+        let password = Secret::default();
+        let credentials = Credentials {
+            mechanism: sasl.mechanism,
+            source: Source::Password { user, password },
+            salted: Mutex::new(Some(lock(&sasl.salted).clone()?)),
+        };
+        Some(Self {
+            tls: self.tls.clone(),
+            sasl: Some(Arc::new(credentials)),
+        })
+    }
+
     /// Makes these the settings of all connections that this process opens from now on.
     pub fn install(self: Arc<Self>) {
         *lock(&INSTALLED) = self;
@@ -105,6 +135,14 @@ impl ClientSecurity {
     pub fn user(&self) -> Option<&str> {
         match &self.sasl.as_ref()?.source {
             Source::Password { user, .. } => Some(user),
+            Source::TokenFile(_) => None,
+        }
+    }
+
+    /// Returns the password of a login with one.
+    pub fn password(&self) -> Option<&Secret> {
+        match &self.sasl.as_ref()?.source {
+            Source::Password { password, .. } => Some(password),
             Source::TokenFile(_) => None,
         }
     }

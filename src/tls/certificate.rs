@@ -43,7 +43,7 @@ pub struct CertificateInfo {
     pub not_before: WallMs,
     pub not_after: WallMs,
     /// The server's certificate, then its issuers. Never empty.
-    chain: Vec<Certificate>,
+    pub(crate) chain: Vec<Certificate>,
     chain_problem: Option<String>,
 }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use rustls::client::WantsClientCert;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::{NoServerSessionStorage, ProducesTickets};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
 use thalweg_base::WallMs;
 
 use crate::certificate::CertificateInfo;
@@ -94,10 +95,43 @@ impl TlsSettings {
     /// # Errors
     /// If a store is unreadable, or the key does not match its certificate.
     pub fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        let builder = self.client_builder(None)?;
+        Ok(Arc::new(match &self.key {
+            Some(key) => {
+                let identity = Identity::load(key, self.chain.as_ref())?;
+                builder.with_client_cert_resolver(identity.resolver())
+            }
+            None => builder.with_no_client_auth(),
+        }))
+    }
+
+    /// Builds the configuration with which a broker connects to the listener of these settings, on
+    /// any node. It also trusts the chain of `certificate`, which the listener has on this node. It
+    /// presents no certificate, so that the connection lacks the broker's identity.
+    ///
+    /// # Errors
+    /// If the trust store is unreadable.
+    pub fn client_of_listener(
+        &self,
+        certificate: &CertificateInfo,
+    ) -> Result<Arc<ClientConfig>, TlsError> {
+        let builder = self.client_builder(Some(certificate))?;
+        Ok(Arc::new(builder.with_no_client_auth()))
+    }
+
+    fn client_builder(
+        &self,
+        local: Option<&CertificateInfo>,
+    ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
         let trust = self.trust.as_ref().map(Trust::load).transpose()?;
+        let trust = trust.unwrap_or_else(Trust::of_system);
         let verifier = ServerVerifier {
-            trust: trust.unwrap_or_else(Trust::of_system),
+            trust: match local {
+                Some(local) => trust.with(&local.chain),
+                None => trust,
+            },
             verifies_host: self.verifies_host,
+            pinned: local.map(|it| it.chain[0].der.clone()),
         };
         let mut provider = self.provider();
         // In TLS 1.2, a server with a P-384 certificate needs this group in the client's list.
@@ -106,13 +140,7 @@ impl TlsSettings {
             .with_protocol_versions(&self.versions)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(Arc::new(match &self.key {
-            Some(key) => {
-                let identity = Identity::load(key, self.chain.as_ref())?;
-                builder.with_client_cert_resolver(identity.resolver())
-            }
-            None => builder.with_no_client_auth(),
-        }))
+        Ok(builder)
     }
 
     fn provider(&self) -> CryptoProvider {

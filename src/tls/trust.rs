@@ -35,6 +35,8 @@ pub struct Trust {
 pub struct ServerVerifier {
     pub trust: Trust,
     pub verifies_host: bool,
+    /// A certificate that is accepted under any name: that of a listener of this process.
+    pub pinned: Option<CertificateDer<'static>>,
 }
 
 /// Verifies clients, for a server.
@@ -65,6 +67,11 @@ impl Trust {
         let found = rustls_native_certs::load_native_certs().certs;
         let parsed = found.iter().filter_map(|der| Certificate::parse(der));
         Self::new(parsed.collect())
+    }
+
+    /// Trusts `more` too.
+    pub fn with(self, more: &[Certificate]) -> Self {
+        Self::new([&self.certificates[..], more].concat())
     }
 
     fn new(certificates: Vec<Certificate>) -> Self {
@@ -178,6 +185,9 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.pinned.as_ref().is_some_and(|it| it[..] == leaf[..]) {
+            return Ok(ServerCertVerified::assertion());
+        }
         let trust = &self.trust;
         if !trust.lists(leaf, now)? {
             let (parsed, algorithms) = (ParsedCertificate::try_from(leaf)?, trust.algorithms.all);

@@ -9,14 +9,14 @@ use std::path::Path;
 /// Prefixes of lines that only some machines print: device notes and the flush rate.
 const OPTIONAL_LINES: [&str; 2] = ["  note", "  flushes/s of the disk"];
 /// Prefixes of lines with machine-specific text. The last applies only without direct I/O.
-const MACHINE_SPECIFIC: [&str; 3] = ["  device", "  driver", "  durability"];
+const MACHINE_SPECIFIC: [&str; 4] = ["  console", "  device", "  driver", "  durability"];
 
 /// Describes the first line that differs after normalization, or returns `None` if all match.
 pub fn difference(transcript: &str, output: &str) -> Option<String> {
     let by_machine = if output.contains("page cache and fdatasync") {
         &MACHINE_SPECIFIC[..]
     } else {
-        &MACHINE_SPECIFIC[..2]
+        &MACHINE_SPECIFIC[..3]
     };
     let shape = |text: &str| -> Vec<String> {
         let lines = text.trim_end().lines();

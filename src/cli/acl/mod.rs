@@ -97,6 +97,11 @@ pub fn run(command: &AclCommand) -> Result<u8, Failure> {
 
 fn grant(selection: &Selection, broker: &Broker) -> Result<(), Failure> {
     let acls = selection.acls()?;
+    create(&acls, broker)?;
+    print(Some("Added"), &acls, broker.output)
+}
+
+pub(super) fn create(acls: &[Acl], broker: &Broker) -> Result<(), Failure> {
     let creations = acls.iter().map(|acl| {
         AclCreation::default()
             .with_resource_type(acl.resource.code())
@@ -109,17 +114,22 @@ fn grant(selection: &Selection, broker: &Broker) -> Result<(), Failure> {
     });
     let request = CreateAclsRequest::default().with_creations(creations.collect());
     let (_, reply) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
-    for (result, acl) in reply.results.iter().zip(&acls) {
+    for (result, acl) in reply.results.iter().zip(acls) {
         let message = result.error_message.as_deref();
         check(result.error_code, message, &format!("adding {acl}"))?;
     }
-    print(Some("Added"), &acls, broker.output)
+    Ok(())
 }
 
 fn list(user: Option<&str>, resources: &Resources, broker: &Broker) -> Result<(), Failure> {
     let mut acls = describe(&resources.patterns(), broker)?;
     acls.retain(|acl| user.is_none_or(|user| [user, "User:*"].contains(&&*acl.principal)));
     print(None, &acls, broker.output)
+}
+
+/// Returns all ACLs, sorted.
+pub(super) fn describe_all(broker: &Broker) -> Result<Vec<Acl>, Failure> {
+    describe(&[], broker)
 }
 
 /// Returns the ACLs that apply to any of the resources, or all if none is given, sorted.
@@ -187,6 +197,17 @@ fn revoked(selection: &Selection, all: bool) -> Result<Vec<AclFilter>, Failure> 
 }
 
 fn revoke(filters: &[AclFilter], broker: &Broker) -> Result<(), Failure> {
+    let acls = delete(filters, broker)?;
+    if acls.is_empty() {
+        return Err(Failure::failed(
+            "no ACL matches, so none was removed; `thalweg acl list` shows the existing ACLs",
+        ));
+    }
+    print(Some("Removed"), &acls, broker.output)
+}
+
+/// Deletes the ACLs that match any filter, and returns them, sorted.
+pub(super) fn delete(filters: &[AclFilter], broker: &Broker) -> Result<Vec<Acl>, Failure> {
     let filters = filters.iter().map(|filter| {
         DeleteAclsFilter::default()
             .with_resource_type_filter(filter.resource.map_or(ANY, ResourceType::code))
@@ -216,14 +237,9 @@ fn revoke(filters: &[AclFilter], broker: &Broker) -> Result<(), Failure> {
             )?);
         }
     }
-    if acls.is_empty() {
-        return Err(Failure::failed(
-            "no ACL matches, so none was removed; `thalweg acl list` shows the existing ACLs",
-        ));
-    }
     acls.sort_unstable();
     acls.dedup();
-    print(Some("Removed"), &acls, broker.output)
+    Ok(acls)
 }
 
 /// Yields each of `values`, or one `None`, which matches anything in a filter, if there are none.

@@ -52,6 +52,7 @@ impl BrokerProcess {
         let output = BrokerOutput {
             pid: child.id(),
             directory: directory.clone(),
+            console: None,
             lines: child.stdout.take().map(BufReader::new),
         };
         let running = Self {
@@ -103,6 +104,8 @@ pub fn code_of(status: ExitStatus) -> u8 {
 pub struct BrokerOutput {
     pub pid: u32,
     pub directory: PathBuf,
+    /// The URL of its console, once it has started.
+    pub console: Option<String>,
     lines: Option<BufReader<ChildStdout>>,
 }
 
@@ -129,6 +132,9 @@ impl BrokerOutput {
                 ));
             }
             on_line(&line)?;
+            if let ["console", url, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
+                self.console = url.starts_with("http").then(|| url.to_owned());
+            }
             if let Some(found) = line.trim().strip_prefix("listens on") {
                 address = found.trim().parse().ok();
             }

@@ -4,13 +4,14 @@
 //! start command, then the report. Progress messages go to standard error.
 //! The scenario runs on its own thread so that a signal can interrupt it at any time; the main
 //! thread waits until the broker has exited and its directory is removed. Start reading at `run`;
-//! `failover` is the cluster demo.
+//! `failover` is the cluster demo, and `showcase` the load of `--stay`.
 
 mod broker;
 mod disk_budget;
 mod failover;
 mod monitor;
 mod report;
+mod showcase;
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -150,6 +151,9 @@ fn run_scenario(
         }
     }
     if options.stay {
+        let server = address.to_string();
+        showcase::create_topics(&server)?;
+        printer.print(&showcase::start(&server, broker.console.as_deref()))?;
         printer.print(&format!("\nThe broker stays at {address} until Ctrl-C.\n"))?;
         hint(&format!(
             "In another terminal: {} consume {TOPIC} --from-beginning --bootstrap-server {address}",

@@ -10,7 +10,9 @@ use crate::table::Table;
 use crate::{Failure, print_line};
 
 /// A group, as its coordinator describes it.
-pub(super) struct GroupDescription {
+pub(crate) struct GroupDescription {
+    /// The group's type, as ListGroups names it.
+    pub kind: &'static str,
     pub state: String,
     /// The name of the partition assignor.
     pub assignor: String,
@@ -19,7 +21,7 @@ pub(super) struct GroupDescription {
     pub is_shared: bool,
 }
 
-pub(super) struct Member {
+pub(crate) struct Member {
     pub id: String,
     pub client: String,
     /// The client's host in Kafka's format, with a leading slash.
@@ -31,7 +33,7 @@ pub(super) struct Member {
 
 /// A group's offset, the log end offset and the lag in one partition, where known.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// The committed offset, or a share group's start offset.
     pub offset: Option<i64>,
     pub end: Option<i64>,
@@ -39,7 +41,7 @@ pub(super) struct Position {
 }
 
 /// The position in every partition that has an offset or is assigned to a member.
-pub(super) type Positions = BTreeMap<PartitionOf, Position>;
+pub(crate) type Positions = BTreeMap<PartitionOf, Position>;
 
 /// Returns the heading for a group's offsets. Share groups have start offsets, not committed ones.
 pub(super) fn offset_name(is_shared: bool) -> &'static str {
@@ -164,6 +166,7 @@ mod tests {
 
     fn rows(members: Vec<Member>) -> Vec<String> {
         let found = GroupDescription {
+            kind: "classic",
             state: "Stable".to_owned(),
             assignor: String::new(),
             members,

@@ -29,6 +29,7 @@ use super::coordinator::Coordinator;
 use super::{Failure, print_line};
 use description::{GroupDescription, Member, Position, Positions};
 use offsets::PartitionOf;
+pub(crate) use reset::ALL_TOPICS;
 pub use reset::Reset;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::describe_groups_response::DescribedGroupMember;
@@ -79,6 +80,18 @@ pub fn run(command: &Group) -> Result<u8, Failure> {
 }
 
 fn describe(group: &str, broker: &Broker) -> Result<(), Failure> {
+    let (found, positions) = gather(group, broker)?;
+    match broker.output {
+        Output::Text => found.print(group, &positions),
+        Output::Json => found.print_json(group, &positions),
+    }
+}
+
+/// Returns a group's members, and its position in each partition.
+pub(crate) fn gather(
+    group: &str,
+    broker: &Broker,
+) -> Result<(GroupDescription, Positions), Failure> {
     let mut coordinator = Coordinator::connect(&broker.bootstrap_server, group)?;
     let found = describe_any(&mut coordinator, group)?;
     let mut positions = if found.is_shared {
@@ -97,10 +110,7 @@ fn describe(group: &str, broker: &Broker) -> Result<(), Failure> {
         positions.entry(at.clone()).or_default();
     }
     find_ends(&mut positions, !found.is_shared, broker);
-    match broker.output {
-        Output::Text => found.print(group, &positions),
-        Output::Json => found.print_json(group, &positions),
-    }
+    Ok((found, positions))
 }
 
 /// Fills in the log end offsets and, if `computes_lag`, the lag as end minus offset.
@@ -151,6 +161,7 @@ fn classic(
         &shown(group),
     )?;
     Ok(Some(GroupDescription {
+        kind: "classic",
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
         members: found.members.iter().map(classic_member).collect(),
@@ -172,6 +183,7 @@ fn consumer(
         |it| (it.error_code, it.error_message.as_deref()),
     )?;
     Ok(found.map(|found| GroupDescription {
+        kind: "consumer",
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         members: (found.members.iter())

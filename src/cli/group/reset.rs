@@ -59,12 +59,25 @@ pub struct Reset {
 }
 
 /// The `--topic` value for all of the group's topics. It is not a legal topic name.
-const ALL_TOPICS: &str = "*";
+pub(crate) const ALL_TOPICS: &str = "*";
 
 type Offsets = BTreeMap<PartitionOf, i64>;
 
+/// A group's offsets before and after a reset.
+pub(crate) struct ResetOffsets {
+    pub current: Offsets,
+    pub targets: Offsets,
+    is_shared: bool,
+}
+
 impl Reset {
     pub fn run(&self) -> Result<(), Failure> {
+        let done = self.perform()?;
+        self.print(&done.targets, &done.current, offset_name(done.is_shared))
+    }
+
+    /// Computes the new offsets, and with `execute` commits them.
+    pub(crate) fn perform(&self) -> Result<ResetOffsets, Failure> {
         let named = (self.topic != ALL_TOPICS).then(|| parse_partitions(&self.topic));
         let named = named.transpose()?;
         let mut coordinator = Coordinator::connect(&self.broker.bootstrap_server, &self.group)?;
@@ -89,7 +102,11 @@ impl Reset {
                 check(code, None, &what)?;
             }
         }
-        self.print(&targets, &current, offset_name(is_shared))
+        Ok(ResetOffsets {
+            current,
+            targets,
+            is_shared,
+        })
     }
 
     /// Returns the named partitions, or else those in which the group has offsets.

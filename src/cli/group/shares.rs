@@ -28,6 +28,7 @@ pub(super) fn described(
         |it| (it.error_code, it.error_message.as_deref()),
     )?;
     Ok(found.map(|found| GroupDescription {
+        kind: "share",
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         members: found.members.iter().map(member).collect(),

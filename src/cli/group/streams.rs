@@ -28,6 +28,7 @@ pub(super) fn described(
     let topology = topology.unwrap_or_default();
     let members = found.members.iter().map(|info| member(info, &topology));
     Ok(Some(GroupDescription {
+        kind: "streams",
         state: found.group_state.to_string(),
         assignor: found.assignor_name.unwrap_or_default().to_string(),
         members: members.collect(),

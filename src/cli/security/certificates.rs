@@ -52,7 +52,7 @@ pub struct CertificateCheck {
 /// The TLS configuration of one listener.
 pub(super) struct Certificates {
     pub listener: String,
-    settings: TlsSettings,
+    pub settings: TlsSettings,
     client_auth: ClientAuth,
     /// The host that clients verify, if the configuration names one.
     hosts: Vec<String>,

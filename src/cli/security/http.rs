@@ -35,27 +35,32 @@ struct TlsTransport {
     buffers: LazyBuffers,
 }
 
+/// Creates an agent that uses no proxy and follows no redirect. An `https:` URL needs `tls`.
+pub(crate) fn agent(tls: Option<Arc<ClientConfig>>) -> Agent {
+    let config = Agent::config_builder()
+        .timeout_global(Some(TIMEOUT))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .max_idle_connections(0)
+        .proxy(None)
+        .user_agent(concat!("thalweg/", env!("CARGO_PKG_VERSION")))
+        .build();
+    let (tcp, resolver) = (
+        ().chain(TcpConnector::default()),
+        DefaultResolver::default(),
+    );
+    match tls {
+        Some(tls) => Agent::with_parts(config, tcp.chain(TlsConnector(tls)), resolver),
+        None => Agent::with_parts(config, tcp, resolver),
+    }
+}
+
 impl Http {
     /// Creates the client. An `https:` URL needs `tls`.
     pub fn new(url: &str, tls: Option<Arc<ClientConfig>>) -> Result<Self, String> {
         let url = url.parse::<Uri>().ok().filter(|url| url.host().is_some());
         let url = url.ok_or("it is not a valid URL")?;
-        let config = Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .max_idle_connections(0)
-            .proxy(None)
-            .user_agent(concat!("thalweg/", env!("CARGO_PKG_VERSION")))
-            .build();
-        let (tcp, resolver) = (
-            ().chain(TcpConnector::default()),
-            DefaultResolver::default(),
-        );
-        let agent = match tls {
-            Some(tls) => Agent::with_parts(config, tcp.chain(TlsConnector(tls)), resolver),
-            None => Agent::with_parts(config, tcp, resolver),
-        };
+        let agent = agent(tls);
         Ok(Self { agent, url })
     }
 

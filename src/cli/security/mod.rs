@@ -8,7 +8,8 @@
 mod audit;
 mod authorizer;
 mod certificates;
-mod http;
+mod console;
+pub(crate) mod http;
 mod jwks;
 mod keys;
 mod oauth;
@@ -34,6 +35,7 @@ use certificates::Certificates;
 use keys::Keys;
 
 pub use certificates::{CertificateCheck, check_certificates};
+pub(crate) use console::ConsoleListener;
 pub(crate) use keys::JAAS_FILE;
 
 const AUDIT_FILE: &str = "audit.log.file";

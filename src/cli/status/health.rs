@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Status, gather, print, query};
+use super::{Node, Status, gather, print, query};
 use crate::Failure;
 use crate::arguments::Broker;
 use crate::client::Client;
@@ -69,38 +69,77 @@ fn most_critical_view(mut status: Status) -> Status {
     status
 }
 
+/// A health problem of the cluster.
+pub(super) struct Finding {
+    pub message: String,
+    /// Whether some requests fail because of it.
+    pub is_outage: bool,
+    pub remedy: Option<String>,
+}
+
 impl Status {
     /// Returns the cluster's health problems; empty if it is healthy.
     pub(super) fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
+        self.findings().into_iter().map(|it| it.message).collect()
+    }
+
+    /// Like `problems`, with what the operator can do.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
         if self.has_no_controller {
-            problems.push("there is no controller".to_owned());
+            let remedy = || Some("Start a majority of the nodes.".to_owned());
+            findings.push(Finding {
+                message: "there is no controller".to_owned(),
+                is_outage: true,
+                remedy: self.recovery_remedy().or_else(remedy),
+            });
         }
+        findings.extend(self.nodes.values().filter_map(|it| self.finding_of(it)));
+        if self.under_min_isr > 0 {
+            let count = self.under_min_isr;
+            findings.push(Finding {
+                message: format!("partitions that cannot be written with acks=all: {count}"),
+                is_outage: true,
+                remedy: self.election_remedy(),
+            });
+        }
+        if self.under_replicated > 0 {
+            let count = self.under_replicated;
+            findings.push(Finding {
+                message: format!("partitions that lack a replica in sync: {count}"),
+                is_outage: false,
+                remedy: self.sync_remedy(),
+            });
+        }
+        findings
+    }
+
+    fn finding_of(&self, node: &Node) -> Option<Finding> {
         // Voters are added two at a time, so with an even number of nodes one stays an observer.
         let without_vote = self.nodes.values().filter(|node| node.is_observer);
         let are_votes_due = without_vote.count() > 1 || self.voters.len().is_multiple_of(2);
-        for node in self.nodes.values() {
-            let faults = [
-                (node.is_empty, "has an empty disk"),
-                (!node.is_up, "is missing"),
-                (node.is_unreachable, "does not answer clients"),
-                (node.is_storage_offline, "has a disk that takes no records"),
-                (node.shards_needed.is_some(), "has too few shards"),
-                (node.is_observer && are_votes_due, "has no vote yet"),
-            ];
-            let fault = faults.into_iter().find(|(applies, _)| *applies);
-            let number = self.numbers.of(node.id);
-            problems.extend(fault.map(|(_, fault)| format!("node {number} {fault}")));
-        }
-        for (count, fault) in [
-            (self.under_min_isr, "that cannot be written with acks=all"),
-            (self.under_replicated, "that lack a replica in sync"),
-        ] {
-            if count > 0 {
-                problems.push(format!("partitions {fault}: {count}"));
-            }
-        }
-        problems
+        let start = "Start the node. If it is running, 'thalweg doctor --peers LIST' shows why it \
+                     cannot connect.";
+        let disk = "See the node's log: its disk is full or has failed.";
+        let shards = self.shards_remedy(node);
+        let faults = [
+            (node.is_empty, "has an empty disk", None),
+            (!node.is_up, "is missing", Some(start)),
+            (node.is_unreachable, "does not answer clients", None),
+            (
+                node.is_storage_offline,
+                "has a disk that takes no records",
+                Some(disk),
+            ),
+            (shards.is_some(), "has too few shards", shards.as_deref()),
+            (node.is_observer && are_votes_due, "has no vote yet", None),
+        ];
+        let (_, fault, remedy) = faults.into_iter().find(|(applies, ..)| *applies)?;
+        Some(Finding {
+            message: format!("node {} {fault}", self.numbers.of(node.id)),
+            is_outage: false,
+            remedy: remedy.map(str::to_owned),
+        })
     }
 
     fn verdict(&self) -> Result<(), Failure> {

@@ -1,50 +1,58 @@
 //! Faults that the cluster cannot repair by itself, and what the operator can do about them.
 
-use super::Status;
+use super::{Node, Status};
 
 impl Status {
     pub(super) fn write_remedies(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for node in self.nodes.values() {
-            if let Some(count) = node.shards_needed {
-                writeln!(
-                    f,
-                    "Node {} has fewer than the {count} shards that partitions are on, and gets no \
-                     replicas of those: start it with --cores {count}, and without --shards.",
-                    self.numbers.of(node.id)
-                )?;
-            }
-        }
-        if self.nodes.len() > 1 && !self.has_no_controller && self.named.has_leaderless() {
-            writeln!(
-                f,
-                "A partition gets a leader when a node with all of its records returns. If none \
-                 will, 'thalweg cluster elect' shows what an unclean election would lose."
-            )?;
-        }
-        if self.under_replicated > 0 && self.nodes.values().all(|node| node.is_up) {
-            writeln!(
-                f,
-                "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' with \
-                 each node's --peers and --node-id: the lists may differ."
-            )?;
-        }
+        let of_nodes = self.nodes.values().map(|node| self.shards_remedy(node));
+        let others = [
+            self.election_remedy(),
+            self.sync_remedy(),
+            self.recovery_remedy(),
+        ];
+        let mut remedies = of_nodes.chain(others).flatten();
+        remedies.try_for_each(|remedy| writeln!(f, "{remedy}"))
+    }
+
+    pub(super) fn shards_remedy(&self, node: &Node) -> Option<String> {
+        let count = node.shards_needed?;
+        Some(format!(
+            "Node {} has fewer than the {count} shards that partitions are on, and gets no \
+             replicas of those: start it with --cores {count}, and without --shards.",
+            self.numbers.of(node.id)
+        ))
+    }
+
+    pub(super) fn election_remedy(&self) -> Option<String> {
+        let remedy = "A partition gets a leader when a node with all of its records returns. If \
+                      none will, 'thalweg cluster elect' shows what an unclean election would \
+                      lose.";
+        let applies = self.nodes.len() > 1 && !self.has_no_controller;
+        (applies && self.named.has_leaderless()).then(|| remedy.to_owned())
+    }
+
+    pub(super) fn sync_remedy(&self) -> Option<String> {
+        let remedy = "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' \
+                      with each node's --peers and --node-id: the lists may differ.";
+        let applies = self.under_replicated > 0 && self.nodes.values().all(|node| node.is_up);
+        applies.then(|| remedy.to_owned())
+    }
+
+    pub(super) fn recovery_remedy(&self) -> Option<String> {
         let is_empty = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_empty);
         let empty = self.voters.iter().filter(is_empty).count();
-        if self.has_lost_majority() && empty * 2 >= self.voters.len() {
-            writeln!(
-                f,
+        (self.has_lost_majority() && empty * 2 >= self.voters.len()).then(|| {
+            format!(
                 "Most nodes have lost their data, and cannot rejoin automatically. Restore their \
                  disks; or stop node {}, and run 'thalweg cluster recover' on its data directory.",
                 self.numbers.of(self.reported_by)
-            )?;
-        }
-        Ok(())
+            )
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Node;
     use super::*;
     use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 

@@ -12,15 +12,15 @@ use super::compare::{Kind, Read};
 use super::name_of;
 use crate::client::{Client, address_of, text};
 use crate::command_config::missing_acl;
+use crate::partition_stats::list_offsets_request;
 use thalweg_base::NodeId;
 use thalweg_client::{EARLIEST, LATEST};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use thalweg_wire::messages::fetch_response::PartitionData;
-use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{FetchRequest, ListOffsetsRequest, MetadataResponse, TopicName};
+use thalweg_wire::messages::{FetchRequest, MetadataResponse, TopicName};
 
 /// The newest version of Fetch that has the replica id as a plain field (KIP-903).
 const VERSION_MAX: i16 = 14;
@@ -209,20 +209,9 @@ impl Nodes {
         partitions: &[(&str, i32)],
         timestamp: i64,
     ) -> Vec<(String, i32, i64)> {
-        let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|of_topic| {
-            let partitions = of_topic.iter().map(|(_, index)| {
-                ListOffsetsPartition::default()
-                    .with_partition_index(*index)
-                    .with_current_leader_epoch(-1)
-                    .with_timestamp(timestamp)
-            });
-            ListOffsetsTopic::default()
-                .with_name(TopicName(text(of_topic[0].0)))
-                .with_partitions(partitions.collect())
-        });
-        let request = ListOffsetsRequest::default()
-            .with_replica_id(DEBUGGING_REPLICA_ID.into())
-            .with_topics(topics.collect());
+        let named = partitions.iter().map(|it| (TopicName(text(it.0)), it.1));
+        let request = list_offsets_request(&named.collect::<Vec<_>>(), timestamp)
+            .with_replica_id(DEBUGGING_REPLICA_ID.into());
         let mut found = Vec::new();
         for topic in self
             .call(node, &request)

@@ -26,7 +26,7 @@ use thalweg_runtime::probe;
 use thalweg_runtime::real::Stopper;
 
 use super::report::Report;
-use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free};
+use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free, showcase};
 use nodes::{Nodes, StartedNode};
 use pace::{Ack, Pace};
 use producer::Producer;
@@ -89,6 +89,10 @@ fn run_scenario(
         output: options.output,
     };
     create_topic(&servers, &broker, printer)?;
+    if options.stay {
+        // Now, while all nodes can take a replica.
+        showcase::create_topics(&broker.bootstrap_server)?;
+    }
     let length = if options.quick { LOAD_QUICK } else { LOAD };
     printer.print(&format!(
         "\n{} s of load with acks=all: {PARTITIONS} producers, one for each partition.\n",
@@ -113,6 +117,8 @@ fn run_scenario(
     if options.stay {
         let left: Vec<String> = started.iter().map(StartedNode::server).collect();
         let left = left.join(",");
+        let console = started.iter().find_map(|it| it.output.console.as_deref());
+        printer.print(&showcase::start(&left, console))?;
         printer.print(&format!("\nThe others stay at {left} until Ctrl-C.\n"))?;
         started.iter_mut().for_each(StartedNode::await_end);
     }

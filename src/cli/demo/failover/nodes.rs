@@ -96,8 +96,10 @@ impl StartedNode {
     /// Waits until the node listens, and prints its address.
     pub fn await_start(&mut self, printer: Printer) -> Result<(), Failure> {
         self.address = Some(self.output.await_start(|_| Ok(()))?);
+        let console = self.output.console.as_ref();
+        let console = console.map_or_else(String::new, |url| format!(", console at {url}"));
         printer.print(&format!(
-            "node {}: process {}, serves clients at {}\n",
+            "node {}: process {}, serves clients at {}{console}\n",
             self.node,
             self.output.pid,
             self.server()

@@ -1,0 +1,136 @@
+//! The routes of users and ACLs.
+
+use serde_json::{Value, json};
+
+use thalweg_access::Secret;
+use thalweg_access::acl::{
+    Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
+};
+use thalweg_access::sasl::ITERATIONS;
+use thalweg_console::api::ApiError;
+use thalweg_wire::ErrorCode;
+
+use super::api_error;
+use super::body::{Body, invalid};
+use super::errors::has_error;
+use crate::arguments::Broker;
+use crate::client::Client;
+use crate::user::PASSWORD_BYTES_MAX;
+use crate::{acl, user};
+
+const ACL_FIELDS: [&str; 7] = [
+    "principal",
+    "host",
+    "operation",
+    "permission",
+    "resource_type",
+    "pattern_type",
+    "resource",
+];
+
+pub(super) fn users(broker: &Broker) -> Result<Value, ApiError> {
+    let users = user::describe(broker).map_err(api_error)?;
+    let rows = users.iter().map(|it| {
+        let mechanisms = it.credential_infos.iter().map(user::mechanism_name);
+        json!({"name": it.user.as_str(), "mechanisms": mechanisms.collect::<Value>()})
+    });
+    Ok(json!({"rows": rows.collect::<Value>()}))
+}
+
+pub(super) fn add_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+    body.allow_only(&["name", "password"])?;
+    let name = body.text("name")?;
+    let password = body.text("password").ok();
+    let password = password.filter(|it| it.len() <= PASSWORD_BYTES_MAX);
+    let expected = || invalid("password", &format!("1 to {PASSWORD_BYTES_MAX} bytes"));
+    let password = Secret::new(password.ok_or_else(expected)?);
+    let add = || {
+        user::check_name(name)?;
+        let mut client = Client::connect(&broker.bootstrap_server)?;
+        user::set_password(&mut client, name, &password, None, *ITERATIONS.start())
+    };
+    let mechanisms = add().map_err(api_error)?;
+    Ok(json!({"name": name, "mechanisms": mechanisms}))
+}
+
+pub(super) fn remove_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+    let name = body.text("name")?;
+    user::delete(name, broker).map_err(api_error)?;
+    Ok(json!({ "name": name }))
+}
+
+pub(super) fn acls(broker: &Broker) -> Result<Value, ApiError> {
+    let acls = match acl::describe_all(broker) {
+        Err(failure) if has_error(&failure.message, ErrorCode::SecurityDisabled) => None,
+        other => Some(other.map_err(api_error)?),
+    };
+    let rows: Value = acls.iter().flatten().map(row).collect();
+    Ok(json!({"is_enabled": acls.is_some(), "rows": rows}))
+}
+
+pub(super) fn add_acl(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+    let acl = parse_acl(body)?;
+    acl.validate().map_err(ApiError::bad_request)?;
+    acl::create(std::slice::from_ref(&acl), broker).map_err(api_error)?;
+    Ok(row(&acl))
+}
+
+/// Removes exactly one ACL: no field is a wildcard of the filter.
+pub(super) fn remove_acl(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+    let acl = parse_acl(body)?;
+    let filter = AclFilter {
+        resource: Some(acl.resource),
+        pattern: PatternFilter::Only(acl.pattern),
+        name: Some(acl.name),
+        principal: Some(acl.principal),
+        host: Some(acl.host),
+        operation: Some(acl.operation),
+        permission: Some(acl.permission),
+    };
+    let removed = acl::delete(&[filter], broker).map_err(api_error)?;
+    let absent = || ApiError::not_found("there is no such ACL");
+    removed.first().map(row).ok_or_else(absent)
+}
+
+fn row(acl: &Acl) -> Value {
+    json!({
+        "principal": &*acl.principal,
+        "host": &*acl.host,
+        "operation": acl.operation.name(),
+        "permission": acl.permission.name(),
+        "resource_type": acl.resource.name(),
+        "pattern_type": acl.pattern.name(),
+        "resource": &*acl.name,
+    })
+}
+
+fn parse_acl(body: &Body) -> Result<Acl, ApiError> {
+    body.allow_only(&ACL_FIELDS)?;
+    Ok(Acl {
+        resource: choice(
+            body,
+            "resource_type",
+            ResourceType::ALL,
+            ResourceType::of_name,
+        )?,
+        pattern: choice(body, "pattern_type", PatternType::ALL, PatternType::of_name)?,
+        name: body.text("resource")?.into(),
+        principal: body.text("principal")?.into(),
+        host: body.text("host")?.into(),
+        operation: choice(body, "operation", Operation::ALL, Operation::of_name)?,
+        permission: choice(body, "permission", Permission::ALL, Permission::of_name)?,
+    })
+}
+
+/// Reads a field whose value is the name of one of `all`.
+fn choice<T: ToString>(
+    body: &Body,
+    field: &str,
+    all: &[T],
+    of_name: fn(&str) -> Option<T>,
+) -> Result<T, ApiError> {
+    body.text(field).ok().and_then(of_name).ok_or_else(|| {
+        let names: Vec<String> = all.iter().map(T::to_string).collect();
+        invalid(field, &format!("one of {}", names.join(", ")))
+    })
+}

@@ -1,0 +1,191 @@
+//! Logs the console's users in to this node, and sends their requests to the brokers.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use thalweg_access::Secret;
+use thalweg_client::ClientSecurity;
+use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Caller, Method, Visibility};
+use thalweg_console::{Backend, Grant, login_required};
+use thalweg_shard::Listener;
+
+use super::body::{Body, checked_name};
+use super::cache::Cache;
+use super::{access, api_error, caller, groups, pool, records, topics, visibility};
+use crate::arguments::{Broker, Output};
+use crate::client::{Client, address_of};
+use crate::security::ConsoleListener;
+use crate::status;
+
+/// The user of connections without a login, as in Kafka.
+const ANONYMOUS: &str = "ANONYMOUS";
+
+pub(super) struct KafkaBackend {
+    pub listener: ConsoleListener,
+    /// The listener's address for this process.
+    bootstrap: String,
+    visibilities: Cache<Arc<Visibility>>,
+    clusters: Cache<Value>,
+    topics: Cache<Value>,
+}
+
+impl KafkaBackend {
+    /// `ports` is the number of consecutive ports that the listener has.
+    pub fn new(listener: ConsoleListener, ports: u16) -> Self {
+        let local = |index| local_address(&listener.listener, index);
+        let advertised = listener.listener.advertised.iter().flat_map(|it| {
+            let ports = (0..ports).zip(it.port..=u16::MAX);
+            ports.map(|(index, port)| (address_of(&it.host.to_string(), port), local(index)))
+        });
+        pool::set_local_addresses(advertised.collect());
+        Self {
+            bootstrap: local(0),
+            listener,
+            visibilities: Cache::new(Duration::from_secs(1)),
+            clusters: Cache::new(Duration::from_secs(1)),
+            topics: Cache::new(Duration::ZERO),
+        }
+    }
+
+    pub fn requires_login(&self) -> bool {
+        !self.listener.mechanisms.is_empty()
+    }
+
+    /// Adds the listener's TLS to `security`. The result shares no connection with another caller.
+    fn caller(&self, mut security: ClientSecurity) -> Result<Caller, ApiError> {
+        security.tls = self.listener.client_tls().map_err(ApiError::unavailable)?;
+        Ok(Caller {
+            bootstrap: self.bootstrap.clone(),
+            security: Arc::new(security),
+        })
+    }
+
+    /// Logs in on a new connection. An open one would outlast a change of the password.
+    fn check_login(&self, security: ClientSecurity) -> Result<Caller, ApiError> {
+        let caller = self.caller(security)?;
+        Client::connect_as(&caller).map_err(api_error)?.close();
+        Ok(caller)
+    }
+
+    fn visibility(&self, caller: &Caller) -> Result<Arc<Visibility>, ApiError> {
+        let (user, authorizer) = (user_of(caller), self.listener.authorizer.as_ref());
+        let principal = format!("User:{user}");
+        if authorizer.is_none_or(|it| it.is_log_only || it.super_users.contains(&principal)) {
+            return Ok(Arc::new(Visibility::All));
+        }
+        let query = || visibility::query(caller).map(|(it, items)| (Arc::new(it), items));
+        self.visibilities.get(user, "", query).map_err(api_error)
+    }
+
+    fn route(&self, request: &ApiRequest, caller: &Caller) -> Result<Value, ApiError> {
+        let broker = &Broker {
+            bootstrap_server: caller.bootstrap.clone(),
+            output: Output::Json,
+        };
+        let (user, body) = (user_of(caller), || Body::parse(&request.body));
+        match (request.method, &request.segments()[..]) {
+            (Method::Get, ["cluster"]) => {
+                let report = || status::report(Client::connect_as(caller)?);
+                self.clusters.get(user, "", report).map_err(api_error)
+            }
+            (Method::Get, ["topics", name]) => {
+                let describe = || topics::describe(name, broker);
+                let found = self.topics.get(user, checked_name(name)?, describe);
+                found.map_err(api_error)
+            }
+            (Method::Post, ["topics"]) => topics::create(&body()?, broker),
+            (Method::Get, ["group"]) => {
+                groups::describe(checked_name(&request.required::<String>("name")?)?, broker)
+            }
+            (Method::Post, ["group", "reset"]) => groups::reset(&body()?, broker),
+            (Method::Get, ["users"]) => access::users(broker),
+            (Method::Post, ["users"]) => access::add_user(&body()?, broker),
+            (Method::Delete, ["users"]) => access::remove_user(&body()?, broker),
+            (Method::Get, ["acls"]) => access::acls(broker),
+            (Method::Post, ["acls"]) => access::add_acl(&body()?, broker),
+            (Method::Delete, ["acls"]) => access::remove_acl(&body()?, broker),
+            _ => Err(ApiError::not_found(
+                "the API has no such path, or not with this method",
+            )),
+        }
+    }
+}
+
+impl Backend for KafkaBackend {
+    fn anonymous(&self) -> Option<Caller> {
+        // `authorize` adds TLS before the first connection.
+        (!self.requires_login()).then(|| Caller {
+            bootstrap: self.bootstrap.clone(),
+            security: Arc::default(),
+        })
+    }
+
+    fn login(&self, user: &str, password: Secret) -> Result<Caller, ApiError> {
+        // A user may have a credential for only one of the mechanisms.
+        for mechanism in &self.listener.mechanisms {
+            let security = ClientSecurity::scram(*mechanism, user, password.clone());
+            match self.check_login(security) {
+                Err(error) if error.status == 401 => {}
+                result => {
+                    let derived = result?.security.without_password();
+                    let unserved = || ApiError::unavailable("this node serves no clients now");
+                    return self.caller(derived.ok_or_else(unserved)?);
+                }
+            }
+        }
+        Err(login_required())
+    }
+
+    fn authorize(&self, caller: Caller) -> Result<Grant, ApiError> {
+        let security = ClientSecurity::clone(&caller.security);
+        let renewed = match self.requires_login() {
+            true => self.check_login(security)?,
+            false => self.caller(security)?,
+        };
+        // Keeps the caller, and so its pooled connections, unless the certificate was reloaded.
+        let tls = |it: &Caller| it.security.tls.as_ref().map(Arc::as_ptr);
+        let is_same = tls(&caller) == tls(&renewed);
+        let caller = if is_same { caller } else { renewed };
+        let visibility = self.visibility(&caller)?;
+        Ok(Grant { caller, visibility })
+    }
+
+    fn respond(&self, request: &ApiRequest, caller: &Caller) -> Result<ApiResponse, ApiError> {
+        caller::run_as(Some(caller), || {
+            if let ["topics", topic, "records"] = request.segments()[..] {
+                return records::respond(request, caller, checked_name(topic)?);
+            }
+            let answer = self.route(request, caller)?;
+            if request.method != Method::Get && answer["executed"] != false {
+                self.visibilities.clear();
+                self.clusters.clear();
+                self.topics.clear();
+            }
+            Ok(ApiResponse::Json(answer))
+        })
+    }
+
+    fn release_idle(&self) {
+        pool::close_idle();
+        self.visibilities.remove_expired();
+        self.clusters.remove_expired();
+        self.topics.remove_expired();
+    }
+}
+
+fn user_of(caller: &Caller) -> &str {
+    caller.security.user().unwrap_or(ANONYMOUS)
+}
+
+/// Returns the address at which this process reaches the listener's port number `index`.
+fn local_address(listener: &Listener, index: u16) -> String {
+    let ip = match listener.bound.first() {
+        Some(ip) if !ip.is_unspecified() => *ip,
+        Some(IpAddr::V6(_)) => Ipv6Addr::LOCALHOST.into(),
+        _ => Ipv4Addr::LOCALHOST.into(),
+    };
+    SocketAddr::new(ip, listener.port + index).to_string()
+}

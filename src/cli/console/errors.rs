@@ -1,0 +1,61 @@
+//! Turns the failures of the commands' code into the errors of the API.
+
+use thalweg_base::failure::{CONFIG, TRY_AGAIN};
+use thalweg_client::LOGIN_FAILED;
+use thalweg_console::api::ApiError;
+use thalweg_wire::ErrorCode;
+
+use crate::Failure;
+
+/// The errors of the broker that are no plain 400.
+const STATUSES: [(ErrorCode, u16, &str); 9] = [
+    (ErrorCode::TopicAuthorizationFailed, 403, "forbidden"),
+    (ErrorCode::GroupAuthorizationFailed, 403, "forbidden"),
+    (ErrorCode::ClusterAuthorizationFailed, 403, "forbidden"),
+    (ErrorCode::UnknownTopicOrPartition, 404, "not_found"),
+    (ErrorCode::UnknownTopicId, 404, "not_found"),
+    (ErrorCode::GroupIdNotFound, 404, "not_found"),
+    (ErrorCode::MessageTooLarge, 413, "too_large"),
+    (ErrorCode::KafkaStorageError, 503, "unavailable"),
+    (ErrorCode::UnknownServerError, 503, "unavailable"),
+];
+
+/// Chooses the status for a failure. A `Failure` has the broker's error only in its message, as
+/// `client::check` words it.
+pub(crate) fn api_error(failure: Failure) -> ApiError {
+    let Failure { message, code } = failure;
+    match code {
+        CONFIG if message.contains(LOGIN_FAILED) => return thalweg_console::login_required(),
+        CONFIG | TRY_AGAIN => return ApiError::unavailable(message),
+        _ => {}
+    }
+    match STATUSES.iter().find(|it| has_error(&message, it.0)) {
+        Some((_, status, code)) => ApiError::new(*status, code, message),
+        None if message.starts_with("there is no ") => ApiError::not_found(message),
+        None => ApiError::bad_request(message),
+    }
+}
+
+/// Returns whether a failure's message reports `error`.
+pub(super) fn has_error(message: &str, error: ErrorCode) -> bool {
+    message.contains(&format!(": {} ({})", error.name(), error.code()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::check;
+
+    #[test]
+    fn the_status_follows_the_error_of_the_broker() {
+        let status = |error: ErrorCode| {
+            let failure = check(error.code(), Some("why"), "orders").unwrap_err();
+            api_error(failure).status
+        };
+
+        assert_eq!(status(ErrorCode::GroupAuthorizationFailed), 403);
+        assert_eq!(status(ErrorCode::UnknownTopicOrPartition), 404);
+        assert_eq!(status(ErrorCode::NotLeaderOrFollower), 503);
+        assert_eq!(status(ErrorCode::InvalidPartitions), 400);
+    }
+}

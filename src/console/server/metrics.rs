@@ -1,0 +1,110 @@
+//! The server of metrics and health checks. Each connection serves one request.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, HeaderValue, WWW_AUTHENTICATE};
+use hyper::{HeaderMap, Method, Request};
+
+use thalweg_base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
+
+use super::gate::Gate;
+use super::listener::{Handler, Limits, Peer, accept_loop};
+use super::response::{self, JSON, Response, TEXT};
+use super::{Backend, Endpoint};
+use crate::Figures;
+use crate::api::ApiError;
+
+/// The content type of the Prometheus text format.
+const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+const PATHS: [&str; 5] = ["/", "/metrics", "/livez", "/readyz", "/slowest"];
+
+struct Metrics {
+    figures: Arc<Figures>,
+    gate: Option<Arc<Gate>>,
+}
+
+/// Starts the server's thread, which runs until the process exits. With `login`, the pages that
+/// contain names need a user with Describe on the cluster.
+///
+/// # Errors
+/// The thread cannot be started.
+pub fn serve_metrics(
+    endpoint: Endpoint,
+    figures: Arc<Figures>,
+    login: Option<Arc<dyn Backend>>,
+) -> io::Result<()> {
+    let limits = Limits {
+        connections_max: CONSOLE_CONNECTIONS_MAX,
+        scarce_connections_max: CONSOLE_CONNECTIONS_MAX,
+        idle_timeout: Duration::from_nanos(CONSOLE_WAIT.0),
+        keeps_alive: false,
+    };
+    let gate = login.map(Gate::new);
+    crate::spawn_server("metrics", async move {
+        if let Some(gate) = &gate {
+            tokio::spawn(gate.clone().release_loop());
+        }
+        accept_loop(endpoint, limits, Arc::new(Metrics { figures, gate })).await
+    })
+}
+
+impl Handler for Metrics {
+    async fn respond(self: Arc<Self>, request: Request<Incoming>, peer: Arc<Peer>) -> Response {
+        let (request, _) = request.into_parts();
+        let path = request.uri.path();
+        if !PATHS.contains(&path) {
+            return response::new(404, TEXT, "");
+        }
+        if !matches!(request.method, Method::GET | Method::HEAD) {
+            let mut response = response::new(405, TEXT, "");
+            (response.headers_mut()).insert(ALLOW, HeaderValue::from_static("GET,HEAD"));
+            return response;
+        }
+        if matches!(path, "/metrics" | "/slowest")
+            && let Err(error) = self.check_login(&request.headers, &peer).await
+        {
+            let mut response = response::new(error.status, TEXT, error.message + "\n");
+            if error.status == 401 {
+                let challenge = HeaderValue::from_static("Basic realm=\"thalweg\"");
+                response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            }
+            return response;
+        }
+        self.page(path)
+    }
+}
+
+impl Metrics {
+    /// Checks the login, if one is required. The connection stays evictable meanwhile, so that a
+    /// flood of logins cannot lock health checks out.
+    async fn check_login(&self, headers: &HeaderMap, peer: &Peer) -> Result<(), ApiError> {
+        let Some(gate) = &self.gate else {
+            return Ok(());
+        };
+        if gate
+            .admit(headers, peer.address)
+            .await?
+            .visibility
+            .has_cluster()
+        {
+            return Ok(());
+        }
+        Err(ApiError::forbidden("metrics need Describe on the cluster"))
+    }
+
+    fn page(&self, path: &str) -> Response {
+        match path {
+            "/metrics" => response::new(200, PROMETHEUS, self.figures.metrics()),
+            "/slowest" => response::new(200, JSON, self.figures.slowest()),
+            "/livez" => response::new(200, TEXT, "ok\n"),
+            "/readyz" => match &self.figures.not_ready_reasons()[..] {
+                [] => response::new(200, TEXT, "ready\n"),
+                reasons => response::new(503, TEXT, reasons.join("\n") + "\n"),
+            },
+            _ => response::new(200, TEXT, PATHS[1..].join("\n") + "\n"),
+        }
+    }
+}
