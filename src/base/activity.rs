@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use super::id::NodeId;
 use super::stages::StageReport;
-use super::time::WallMs;
+use super::time::{Ticks, WallMs};
 
 /// One report of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Activity {
+    /// The time at which the shard made the reports that follow, by the clock of `Stats::now`.
+    Clock(Ticks),
     Topic(TopicActivity),
     /// The topic was deleted.
     TopicRemoved(Arc<str>),
@@ -67,9 +69,9 @@ pub struct ClientCounts {
     pub out_bytes: u64,
     /// The time for which quotas have throttled the connection.
     pub throttled_ms: u64,
-    /// Parts of Produce and Fetch requests whose partitions are on the connection's shard.
+    /// Requests for a leader or coordinator whose partitions are all on the connection's shard.
     pub routed_own: u64,
-    /// Parts that crossed the mesh to another shard.
+    /// Requests that crossed the mesh to another shard.
     pub routed_mesh: u64,
 }
 

@@ -294,8 +294,27 @@ pub const ACTIVITY_QUEUE_MAX: usize = 10 * ACTIVITY_ROWS_MAX;
 /// The largest summary that a node's console shares with the other nodes.
 pub const SUMMARY_BYTES_MAX: ByteCount = ByteCount::kib(64);
 
-/// The shortest interval between two sums of the topics' stored bytes, and the partitions that are
-/// summed at once.
+/// A summary is dropped if this much waits for a link, or if no send has completed for this long.
+pub const SUMMARY_BACKLOG_MAX: ByteCount = ByteCount::mib(2);
+pub const SUMMARY_STALL_MAX: Span = Span::millis(500);
+
+/// The interval between two reports of a connection, and between two checks of changed metadata.
+pub const ACTIVITY_WAIT: Span = Span::seconds(1);
+
+/// The length to which a name that a client has chosen is cut in reports.
+pub const ACTIVITY_TEXT_BYTES_MAX: usize = 255;
+
+/// Maximum topics that are reported as a connection's, in each direction.
+pub const CLIENT_TOPICS_MAX: usize = 16;
+
+/// Maximum denials that a shard reports per second.
+pub const DENIALS_PER_SECOND_MAX: usize = 20;
+
+/// A journal remembers for at least this long that a stream has changed.
+pub const STREAM_CHANGES_SPAN: Span = Span::seconds(15);
+
+/// The shortest interval between two updates of the topics' stored bytes, and the partitions that
+/// are measured at once.
 pub const SIZE_SWEEP_WAIT: Span = Span::seconds(2);
 pub const SIZE_SWEEP_PARTITIONS_MAX: usize = 2_000;
 
@@ -314,15 +333,26 @@ pub const LAG_ROUND_WAIT: Span = Span::seconds(4);
 pub const LAG_QUERY_TIMEOUT: Span = Span::millis(1_500);
 const _: () = assert!(LAG_ROUND_WAIT.0 + LAG_QUERY_TIMEOUT.0 < Span::seconds(6).0);
 
-/// The committed offsets that one turn measures, and the pause before the next such turn. A group
-/// costs as much as `LAG_GROUP_COST` offsets besides its own.
+/// The committed offsets that one turn queries, and the pause before the next such turn.
 pub const LAG_SLICE_PARTITIONS_MAX: usize = 256;
 pub const LAG_SLICE_WAIT: Span = Span::millis(1);
-pub const LAG_GROUP_COST: usize = 4;
-const _: () = assert!(LAG_GROUP_COST < LAG_SLICE_PARTITIONS_MAX);
 
-/// Maximum transaction markers and compacted batches that a lag query skips after the committed
-/// offset, and before the high watermark. Each step back is a search of the index.
+/// The cost of an offset that is queried, and of a group that is measured. An offset that needs no
+/// query costs 1, as does a group that has not changed.
+pub const LAG_QUERY_COST: usize = 4;
+pub const LAG_GROUP_COST: usize = 16;
+const _: () = assert!(LAG_GROUP_COST < LAG_SLICE_PARTITIONS_MAX * LAG_QUERY_COST);
+
+/// Maximum changed partitions that a leader lists, and that a coordinator keeps of all leaders in
+/// one round. Beyond that, all of a leader's partitions count as changed.
+pub const LAG_CHANGES_PER_LEADER_MAX: usize = 4_096;
+pub const LAG_CHANGES_MAX: usize = 8 * LAG_CHANGES_PER_LEADER_MAX;
+
+/// Maximum aborted transactions that are searched for the one that a batch belongs to.
+pub const LAG_ABORTED_SEARCH_MAX: usize = 128;
+
+/// Maximum markers, aborted batches and compacted batches that a lag query skips after the
+/// committed offset, and before the high watermark. Each step back is a search of the index.
 pub const LAG_LEADING_ROWS_MAX: usize = 1_024;
 pub const LAG_TRAILING_ROWS_MAX: usize = 32;
 

@@ -23,6 +23,10 @@ impl Metadata {
     /// Counts the leaderless partitions that have no replica set.
     pub fn leaderless_alone(&self) -> u32 {
         let is_live = self.founder.is_none_or(|node| self.is_live(node));
+        // Metrics call this ten times a second, so it must not usually visit all topics.
+        if is_live && self.members.lost.is_empty() {
+            return 0;
+        }
         let is_led = |shard: &ShardId| is_live && !self.members.lost.contains(shard);
         let runs = self.topics().flat_map(|topic| &topic.runs);
         let unreplicated = runs.filter(|run| run.sets.is_empty());

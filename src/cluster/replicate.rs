@@ -45,6 +45,8 @@ pub const RELAXED_VERSION: u16 = 9;
 pub const ACCESS_VERSION: u16 = 10;
 /// The metadata version that adds the peer frames with which a coordinator measures lag.
 pub const BACKLOG_VERSION: u16 = 10;
+/// The metadata version that adds the peer frame for the console's summaries.
+pub const SUMMARY_VERSION: u16 = 10;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,

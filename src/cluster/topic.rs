@@ -153,6 +153,12 @@ impl Topic {
         })
     }
 
+    /// Returns the streams of all partitions, as ranges of consecutive ids.
+    pub fn stream_ranges(&self) -> impl Iterator<Item = std::ops::Range<StreamId>> + '_ {
+        let end = |run: &Run| StreamId(run.first_stream.0 + u64::from(run.count));
+        self.runs.iter().map(move |run| run.first_stream..end(run))
+    }
+
     /// Creates a topic with these config overrides and no partitions.
     #[cfg(any(test, feature = "testing"))]
     pub fn for_test(overrides: Overrides) -> Self {

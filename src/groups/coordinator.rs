@@ -55,6 +55,8 @@ pub struct Groups {
     expiry_due: Ticks,
     /// The next group of the expiration check, or `None` if no check is in progress.
     expiry_cursor: Option<GroupId>,
+    /// The number of groups that were created, modulo 2^31.
+    created: u32,
 }
 
 /// A split borrow of the coordinator: the groups and the operation context.
@@ -78,6 +80,7 @@ impl Groups {
             txn_groups: BTreeMap::new(),
             expiry_due: Ticks(0),
             expiry_cursor: None,
+            created: 0,
         }
     }
 
@@ -373,7 +376,9 @@ impl Groups {
         if self.groups.contains_key(id) {
             return;
         }
-        let group = Group::new(id.clone(), partition, Some(now.wall));
+        let mut group = Group::new(id.clone(), partition, Some(now.wall));
+        self.created = (self.created + 1) % (1 << 31);
+        group.offsets.set_incarnation(self.created);
         self.usage.add(group.base_bytes());
         self.groups.insert(id.clone(), group);
     }

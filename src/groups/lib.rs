@@ -72,5 +72,5 @@ pub use config::{
 pub use context::{Effects, Write, WriteId};
 pub use coordinator::Groups;
 pub use error::GroupError;
-pub use progress::CommittedOffset;
+pub use progress::{CommittedOffset, GroupProgress};
 pub use request::{Caller, GroupRequest, GroupResponse, TxnProducer};

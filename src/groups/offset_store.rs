@@ -79,6 +79,16 @@ struct PendingOffset {
 }
 
 impl Offsets {
+    /// Returns a number that changes whenever a visible offset may have changed.
+    pub fn version(&self) -> u64 {
+        self.last_record
+    }
+
+    /// Gives the offsets of a new group versions that no earlier group had.
+    pub fn set_incarnation(&mut self, incarnation: u32) {
+        self.last_record = u64::from(incarnation) << 32;
+    }
+
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
@@ -252,6 +262,7 @@ impl Offsets {
 
     /// Applies a producer's pending offsets on commit, or discards them on abort.
     pub fn complete_txn(&mut self, producer_id: i64, is_commit: bool, usage: &mut Usage) {
+        self.last_record += 1;
         for (key, offset) in self.in_txn.remove(&producer_id).unwrap_or_default() {
             usage.sub(offset.bytes());
             let topic = self.topics.get_mut(&key.0);

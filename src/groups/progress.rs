@@ -6,6 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::coordinator::Groups;
+use super::group::Group;
 use super::request::GroupId;
 use super::state::State;
 
@@ -19,6 +20,18 @@ pub struct CommittedOffset<'a> {
     pub offset: i64,
 }
 
+/// The state of a group, without its offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupProgress {
+    /// The group's type, as ListGroups names it.
+    pub kind: &'static str,
+    pub members: usize,
+    /// The completed rebalances.
+    pub rebalances: u64,
+    /// A number that changes with the offsets, or `None` if there is no such number.
+    pub offsets_version: Option<u64>,
+}
+
 impl Groups {
     /// Returns the first group id within the bound.
     pub fn first_id(&self, from: Bound<&str>) -> Option<&GroupId> {
@@ -26,18 +39,34 @@ impl Groups {
         groups.next().map(|(id, _)| id)
     }
 
-    /// Returns a group's members and completed rebalances, or `None` if it is not listed or its
-    /// partition is still loading.
-    pub fn members_and_rebalances(&self, id: &str) -> Option<(usize, u64)> {
-        let group = self.groups.get(id)?;
+    /// Returns a group's state, or `None` if it is not listed or its partition is still loading.
+    pub fn progress(&self, id: &str) -> Option<GroupProgress> {
+        self.progress_of(self.groups.get(id)?)
+    }
+
+    /// Iterates in order over the groups within the bound, each with its `progress`.
+    pub fn progress_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a GroupId, Option<GroupProgress>)> + use<'a> {
+        let groups = self.groups.range::<str, _>((from, Bound::Unbounded));
+        groups.map(|(id, group)| (id, self.progress_of(group)))
+    }
+
+    fn progress_of(&self, group: &Group) -> Option<GroupProgress> {
         let is_loaded = self.partitions.get(&group.partition)?.is_loaded;
-        let members = match (&group.consumer, &group.streams) {
-            (Some(group), _) => group.members.len(),
-            (None, Some(group)) => group.members.len(),
-            (None, None) => group.members.len(),
+        let (kind, members) = match (&group.consumer, &group.streams) {
+            (Some(group), _) => ("consumer", group.members.len()),
+            (None, Some(group)) => ("streams", group.members.len()),
+            (None, None) => ("classic", group.members.len()),
         };
         let is_listed = is_loaded && group.is_visible() && group.state != State::Dead;
-        is_listed.then_some((members, group.rebalances))
+        is_listed.then_some(GroupProgress {
+            kind,
+            members,
+            rebalances: group.rebalances,
+            offsets_version: Some(group.offsets.version()),
+        })
     }
 
     /// Counts a rebalance that `Effects::rebalanced` has reported.

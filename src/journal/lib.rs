@@ -56,6 +56,7 @@ mod tests;
 pub use damage::{Damage, LostRange};
 pub use entry::{Entry, EntryHead, Index, Note, Placed, Sequence, Slice, StreamId, Term};
 pub use error::JournalError;
+pub use index::changes::{ChangedStreams, Generation};
 pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts};
 pub use journal::Journal;
 pub use requests::{

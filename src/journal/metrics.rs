@@ -1,7 +1,9 @@
 //! Journal metrics.
 
-use thalweg_base::{Metric, Reading, Span, SpanHistogram};
+use thalweg_base::{Metric, Now, Reading};
 
+use super::entry::StreamId;
+use super::index::changes::{ChangedStreams, Generation, StreamChanges};
 use super::journal::Journal;
 
 static GROUPS: Metric = Metric::counter(
@@ -72,30 +74,26 @@ static DAMAGED_READS: Metric = Metric::counter(
     "Reads that failed because records on this disk are damaged or missing.",
 );
 
-/// The device's times for durable writes, and for flushes together with the write before them.
-#[derive(Debug, Default)]
-pub struct FlushTimes {
-    histogram: SpanHistogram,
-    /// The time of the last write, if it still needs a flush.
-    unflushed: Span,
-}
-
-impl FlushTimes {
-    pub fn on_written(&mut self, took: Span, is_durable: bool) {
-        if is_durable {
-            self.histogram.note(took);
-        } else {
-            self.unflushed = took;
-        }
-    }
-
-    pub fn on_flushed(&mut self, took: Span) {
-        let write = std::mem::take(&mut self.unflushed);
-        self.histogram.note(Span(write.0 + took.0));
-    }
-}
-
 impl Journal {
+    /// Lists the streams whose entries or size have changed from `since` on, in no order, if there
+    /// are at most `max`. The first call starts the tracking.
+    pub fn changed_since(&mut self, since: Generation, max: usize, now: Now) -> ChangedStreams {
+        let start = || Box::new(StreamChanges::new(now));
+        let changes = self.writer.catalog.changes.get_or_insert_with(start);
+        changes.since(since, max, now.ticks)
+    }
+
+    /// Returns false if no stream has changed from `since` on.
+    pub fn has_changed_since(&self, since: Generation) -> bool {
+        let changes = self.writer.catalog.changes.as_ref();
+        changes.is_none_or(|changes| changes.has_any_since(since))
+    }
+
+    /// Lets `changed_since` list a stream whose change is outside the journal.
+    pub fn note_change(&mut self, stream: StreamId) {
+        self.writer.catalog.note_change(stream);
+    }
+
     /// Starts to measure `thalweg_journal_flush_seconds`, unless that has begun.
     pub fn time_flushes(&mut self) {
         self.writer.flush_times.get_or_insert_default();

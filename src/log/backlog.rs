@@ -3,6 +3,7 @@
 use super::admit::{Role, decode_note};
 use super::offset::{LeaderEpoch, Offset};
 use super::partitions::Partitions;
+use super::transactions::Transactions;
 use thalweg_base::WallMs;
 use thalweg_base::limits::{LAG_LEADING_ROWS_MAX, LAG_TRAILING_ROWS_MAX};
 use thalweg_journal::{EntryHead, Index, Journal, StreamId};
@@ -22,16 +23,20 @@ pub struct BacklogQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
     pub epoch: LeaderEpoch,
+    pub log_start: Offset,
     /// The committed offset, but at least the log start offset and at most `end`.
     pub start: Offset,
     /// The high watermark.
     pub end: Offset,
     /// The end of the last batch that has records, or `start` if there is none. Only transaction
-    /// markers and compacted offsets follow. `None` if that part of the index is not in memory.
+    /// markers, aborted batches and compacted offsets follow. `None` if that part of the index is
+    /// not in memory.
     pub records_end: Option<Offset>,
     /// The largest timestamp of the first batch that has records, or `None` if there is no such
     /// batch, it is damaged, or its part of the index is not in memory.
     pub oldest: Option<WallMs>,
+    /// The producer whose open transaction hides that batch from `read_committed` consumers.
+    pub held_by: Option<i64>,
 }
 
 /// The lookups for one query.
@@ -39,6 +44,8 @@ struct Lookup<'a> {
     journal: &'a mut Journal,
     stream: StreamId,
     may_load: bool,
+    transactions: Option<&'a Transactions>,
+    high_watermark: Offset,
 }
 
 impl Backlog {
@@ -51,7 +58,8 @@ impl Backlog {
     /// Fills in what is unknown from an earlier answer, as far as that is about the same batches.
     #[must_use]
     pub fn or_earlier(mut self, earlier: Self) -> Self {
-        if (self.epoch, self.start) == (earlier.epoch, earlier.start) {
+        if (self.epoch, self.start, self.held_by) == (earlier.epoch, earlier.start, earlier.held_by)
+        {
             let records_end = earlier.records_end.filter(|_| self.end == earlier.end);
             self.records_end = self.records_end.or(records_end);
             let is_empty = self.records_end == Some(self.start);
@@ -59,11 +67,31 @@ impl Backlog {
         }
         self
     }
+
+    /// Returns the current answer to the query that this one is for, given a current answer for any
+    /// offset of the same partition. Returns `None` unless only the end has moved. The partition
+    /// must not be compacted.
+    pub fn extended_to(self, current: Self) -> Option<Self> {
+        let has_same_first = self.epoch == current.epoch
+            && current.log_start <= self.start
+            && self.oldest.is_some()
+            && self.held_by.is_none();
+        let is_end = |end: &Offset| *end > current.start.max(self.start);
+        let records_end = current.records_end.filter(is_end)?;
+        has_same_first.then_some(Self {
+            log_start: current.log_start,
+            end: current.end,
+            records_end: Some(records_end),
+            ..self
+        })
+    }
 }
 
 impl Partitions {
     /// Answers a query without waiting. Parts of the index that it lacks are loaded for the next
     /// one. Returns `None` unless this replica leads the partition and knows its high watermark.
+    ///
+    /// An answer holds until `Journal::changed_since` lists the stream, or its leader changes.
     pub fn backlog(&self, journal: &mut Journal, query: BacklogQuery) -> Option<Backlog> {
         let partition = self.find(query.stream)?;
         self.check_complete(query.stream).ok()?;
@@ -78,20 +106,31 @@ impl Partitions {
             stream: query.stream,
             // Compaction can remove the batch that an earlier answer was about.
             may_load: !query.is_repeated || partition.config.cleanup.compact,
+            transactions: partition.transactions.as_deref(),
+            high_watermark: end,
         };
         let mut backlog = Backlog {
             epoch: partition.epoch,
+            log_start: partition.log_start,
             start,
             end,
             records_end: lookup.records_end(start, end),
             oldest: None,
+            held_by: None,
         };
         if backlog.records_end != Some(start) {
             let (first, oldest) = lookup.first_batch(start, end);
             backlog.oldest = oldest;
             if first >= end {
                 backlog.records_end = Some(start);
+            } else if let Some(transactions) = lookup.transactions {
+                backlog.held_by = transactions.undecided_at(first, end);
             }
+        }
+        // In both cases the answer changes without another row in the journal.
+        let is_loading = partition.config.cleanup.compact && !backlog.is_complete();
+        if end < partition.end || is_loading {
+            journal.note_change(query.stream);
         }
         Some(backlog)
     }
@@ -113,7 +152,7 @@ impl Lookup<'_> {
                 self.load(last);
                 return None;
             }
-            match found.filter(|head| head.first <= last && has_no_records(head)) {
+            match found.filter(|head| head.first <= last && self.has_no_records(head)) {
                 Some(head) => end = head.first.into(),
                 None => break,
             }
@@ -130,12 +169,13 @@ impl Lookup<'_> {
             if head.first > next || head.is_gap_marker() {
                 return false;
             }
-            if !has_no_records(&head) {
+            // At the limit, the time of a skipped batch is a lower bound.
+            if rows == LAG_LEADING_ROWS_MAX || !self.has_no_records(&head) {
                 time = Some(WallMs(head.time_max));
                 return false;
             }
             (next, rows) = (head.end(), rows + 1);
-            next < end.into() && rows < LAG_LEADING_ROWS_MAX
+            next < end.into()
         });
         if !is_in_memory {
             self.load(next);
@@ -148,14 +188,21 @@ impl Lookup<'_> {
             self.journal.load_index(self.stream, from);
         }
     }
-}
 
-/// Returns true for a transaction marker, and for what compaction leaves of a removed batch.
-/// Damaged records count as records, because a consumer does not get past them.
-fn has_no_records(head: &EntryHead) -> bool {
-    let role = decode_note(&head.note, head.count, head.time_max).role;
-    let is_empty = head.length as usize <= BATCH_HEADER_BYTES;
-    !head.is_gap_marker() && (is_empty || matches!(role, Role::Marker { .. }))
+    /// Returns true for a transaction marker, for an aborted batch, which a `read_committed`
+    /// consumer need not commit, and for what compaction leaves of a removed batch. Damaged records
+    /// count as records, because a consumer does not get past them.
+    fn has_no_records(&self, head: &EntryHead) -> bool {
+        let batch = decode_note(&head.note, head.count, head.time_max);
+        let is_hidden = match (batch.role, batch.claim, self.transactions) {
+            (Role::Marker { .. }, ..) => true,
+            (Role::Transactional, Some(claim), Some(transactions)) => {
+                transactions.is_aborted(claim.id, head.first.into(), self.high_watermark)
+            }
+            (Role::Plain | Role::Transactional, ..) => false,
+        };
+        !head.is_gap_marker() && (is_hidden || head.length as usize <= BATCH_HEADER_BYTES)
+    }
 }
 
 #[cfg(test)]

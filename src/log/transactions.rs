@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use super::offset::Offset;
 use thalweg_base::is_planted;
+use thalweg_base::limits::LAG_ABORTED_SEARCH_MAX;
 
 /// An ongoing transaction with records in this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +114,24 @@ impl Transactions {
             found.sort_unstable_by_key(|one| one.first);
         }
         found
+    }
+
+    /// Returns whether the producer's batch at `offset` was aborted by a marker below `until`. The
+    /// search is bounded, so it misses a transaction that has outlasted very many aborted ones.
+    pub fn is_aborted(&self, producer: i64, offset: Offset, until: Offset) -> bool {
+        let begin = self.aborted.partition_point(|one| one.last < offset);
+        let mut later = self.aborted[begin..].iter().take(LAG_ABORTED_SEARCH_MAX);
+        let next = later.find(|one| one.producer == producer);
+        next.is_some_and(|one| one.first <= offset && one.last < until)
+    }
+
+    /// Returns the producer of the oldest transaction that starts at or before `offset`, and has no
+    /// marker below `high_watermark`.
+    pub fn undecided_at(&self, offset: Offset, high_watermark: Offset) -> Option<i64> {
+        let open = self.open.iter().map(|one| (one.first, one.producer));
+        let ended = self.ended.iter().filter(|one| one.marker >= high_watermark);
+        let oldest = open.chain(ended.map(|one| (one.first, one.producer))).min();
+        oldest.filter(|it| it.0 <= offset).map(|it| it.1)
     }
 
     /// Drops the aborted transactions that end below the new log start offset.

@@ -25,6 +25,7 @@ mod prefault;
 pub mod probe;
 mod raw;
 pub mod real;
+mod screen;
 pub mod shadow;
 mod stack;
 mod system;
@@ -51,7 +52,8 @@ pub use event::{
 };
 pub use machine::{Boot, Machine};
 pub use prefault::{Prefaulter, Urgency};
-pub use system::{end_with_closed_pipe, keep_freed_memory};
+pub use screen::{Screen, ScreenSize};
+pub use system::{end_with_closed_pipe, keep_freed_memory, lower_priority};
 pub use terminal::read_hidden_line;
 pub use tls::{Secure, Secured, TlsFailure, TlsProfile, TlsProvider};
 pub use watched::Watched;

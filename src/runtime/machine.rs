@@ -30,8 +30,9 @@ pub trait Machine {
     fn readings(&self, _out: &mut Vec<Reading>) {}
 
     /// Appends what has changed in topics, groups and requests since the last call, and returns
-    /// whether more remains. Called with `readings`, and only if metrics have a reader, so the
-    /// first call starts the tracking. One call reports at most `ACTIVITY_ROWS_MAX` of each kind.
+    /// whether more remains, now or later. Called with `readings`, and only if metrics have a
+    /// reader, so the first call starts the tracking. One call reports at most `ACTIVITY_ROWS_MAX`
+    /// of each kind.
     fn take_activity(&mut self, _now: Now, _out: &mut Vec<Activity>) -> bool {
         false
     }

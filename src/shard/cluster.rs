@@ -4,12 +4,15 @@
 //! links also carry Raft messages; its other quorum duties are in `quorum`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
-use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, Topic};
+use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
 use thalweg_journal::Journal;
 use thalweg_replication::{
     FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
@@ -69,6 +72,8 @@ pub struct ClusterState {
     pub(super) membership_log: MembershipLog,
     /// The promotion of learners to voters, while this node leads the quorum.
     pub(super) growth: Growth,
+    /// Each node's newest summary until it is reported, or `None` while metrics have no reader.
+    pub(super) summaries: Option<BTreeMap<NodeId, Arc<[u8]>>>,
 }
 
 impl ClusterState {
@@ -99,6 +104,7 @@ impl ClusterState {
             rejoin_sent_at: Ticks(0),
             admitted: BTreeMap::new(),
             growth: Growth::default(),
+            summaries: None,
         }))
     }
 
@@ -181,6 +187,29 @@ impl ClusterState {
         for (node, pieces) in self.repairer.take_frames() {
             self.peers
                 .send_to(node, PeerMessage::Repair(pieces), now.ticks);
+        }
+    }
+
+    /// Sends the console's summary to each node whose link has capacity for it.
+    pub(super) fn share_summary(&mut self, summary: Arc<[u8]>, known: &Metadata, now: Ticks) {
+        if known.metadata_version() < SUMMARY_VERSION {
+            return;
+        }
+        // A process that has not registered yet may run an older release.
+        let registered = self.peers.contacts().filter(|(node, contact)| {
+            (known.member(*node)).is_some_and(|it| it.process == contact.process)
+        });
+        let mut nodes: Vec<NodeId> = registered.map(|(node, _)| node).collect();
+        nodes.retain(|node| !self.peers.is_congested(*node, now));
+        let message = PeerMessage::Summary(Bytes::from_owner(summary));
+        for node in nodes {
+            self.peers.send_to(node, message.clone(), now);
+        }
+    }
+
+    fn on_summary(&mut self, from: NodeId, summary: &[u8]) {
+        if let Some(summaries) = &mut self.summaries {
+            summaries.insert(from, summary.into());
         }
     }
 
@@ -424,6 +453,7 @@ impl Shard {
                 }
             }
             PeerMessage::Joined => peers.has_joined(from),
+            PeerMessage::Summary(summary) => nodes.on_summary(from, &summary),
             PeerMessage::Request((token, part), request) => {
                 let local = self.turn.next_token();
                 pending.on_received(local, Requester::Peer(from, token));

@@ -1,5 +1,7 @@
 //! The state of a shard, and its event loop: events in, actions out.
 
+use std::sync::Arc;
+
 use crate::api::requests::Requests;
 use crate::api::security::control::AccessControl;
 use crate::clients::Clients;
@@ -161,6 +163,12 @@ impl Machine for Shard {
 
     fn take_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
         self.collect_activity(now, out)
+    }
+
+    fn share_summary(&mut self, summary: Arc<[u8]>) {
+        if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) {
+            nodes.share_summary(summary, known, self.turn.now.ticks);
+        }
     }
 
     /// A standalone node has no limit, since no other node could take over.

@@ -196,8 +196,8 @@ pub enum Message {
 pub enum RelayMessage {
     Request(NodeId, PeerRequest),
     Response(PeerResponse),
-    /// Lag queries about the receiver's own partitions. `Response` follows.
-    Backlogs(Vec<thalweg_log::BacklogQuery>),
+    /// `Backlogs` or `Changes`, about the receiver's own partitions. `Response` follows.
+    Lag(PeerRequest),
 }
 
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use thalweg_base::activity::Activity;
 use thalweg_base::{Metric, NodeId, Now, Reading};
 use thalweg_cluster::{Metadata, ReplicaSet};
 
+use super::api::topic_traffic::TopicTraffic;
 use super::lag::LagMonitor;
 use super::machine::Shard;
 
@@ -155,8 +156,15 @@ impl Shard {
     /// Reports what has changed in topics, groups and requests; see `Machine::take_activity`.
     pub(super) fn collect_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
         self.report_stages(now, out);
-        let topics = self.requests.topic_traffic.get_or_insert_default();
-        let mut has_more = topics.take_activity(now.ticks, &self.metadata, &self.owner, out);
+        let topics = &mut self.requests.topic_traffic;
+        let topics = topics.get_or_insert_with(|| TopicTraffic::new(self.id));
+        let mut has_more = topics.take_activity(now, &self.metadata, &mut self.owner, out);
+        has_more |= self.clients.take_activity(now.ticks, out);
+        (self.access.recent_denials.get_or_insert_default()).take_activity(out);
+        if let Some(nodes) = &mut self.nodes {
+            let summaries = nodes.summaries.replace(Default::default()).into_iter();
+            out.extend(summaries.flatten().map(|it| Activity::Summary(it.0, it.1)));
+        }
         let start = || Box::new(LagMonitor::start(&mut self.turn));
         has_more |= self.lag.get_or_insert_with(start).take_activity(out);
         has_more

@@ -10,6 +10,7 @@ use crate::format::pages::{Footer, PAGES_PER_READ, PageId, RunId};
 use thalweg_base::Ticks;
 use thalweg_runtime::FileId;
 
+use super::changes::StreamChanges;
 use super::parts::{Change, NONE, Part};
 use super::segment::SegmentIndex;
 use super::streams::{Stream, Streams};
@@ -103,6 +104,8 @@ pub struct Catalog {
     pub unresolved: BTreeSet<StreamId>,
     /// Memory that the indexes of sealed segments take.
     pub index_bytes: u64,
+    /// `None` until metrics have asked for changes.
+    pub changes: Option<Box<StreamChanges>>,
 }
 
 impl Catalog {
@@ -116,6 +119,7 @@ impl Catalog {
             fragmented: BTreeSet::new(),
             unresolved: BTreeSet::new(),
             index_bytes: 0,
+            changes: None,
         }
     }
 
@@ -126,12 +130,20 @@ impl Catalog {
         let last = stream.map_or(NONE, |stream| stream.last_run(segment, row.kind));
         let run = self.index_mut(segment).push(*row, at, last);
         self.apply_row(segment, row, run);
+        self.note_change(row.stream);
         if row.kind.is_data()
             && let Some(stream) = self.streams.get_mut(row.stream)
         {
             stream.set_last_run(segment, row.kind, run);
         } else if row.kind == Kind::Truncate {
             self.truncate_runs(segment, row);
+        }
+    }
+
+    #[inline]
+    pub fn note_change(&mut self, stream: StreamId) {
+        if let Some(changes) = &mut self.changes {
+            changes.note(stream);
         }
     }
 
@@ -259,6 +271,7 @@ impl Catalog {
 
     /// Replaces one part of the stream with the pieces that it was split into.
     pub fn replace(&mut self, stream: StreamId, number: usize, pieces: Vec<Part>) {
+        self.note_change(stream);
         let (segments, due) = (&mut self.segments, &mut self.sweep_due);
         if let Some(stream) = self.streams.get_mut(stream) {
             stream.replace(number, pieces, |change| *due |= apply(segments, change));
@@ -267,10 +280,11 @@ impl Catalog {
 
     /// Returns the stream, creating it if needed. Recovery of a new stream starts in `segment`.
     pub fn get_or_create(&mut self, segment: u32, stream: StreamId) -> &mut Stream {
-        if self.streams.slot(stream).is_none() {
-            self.streams.get_or_create(stream);
-            self.mark_saved(stream, segment);
+        if let Some(slot) = self.streams.slot(stream) {
+            return self.streams.get_or_create_at(slot, stream);
         }
+        self.streams.get_or_create(stream);
+        self.mark_saved(stream, segment);
         self.streams.get_or_create(stream)
     }
 

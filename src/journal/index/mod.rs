@@ -9,6 +9,7 @@
 
 pub mod cache;
 pub mod catalog;
+pub mod changes;
 pub mod parts;
 pub mod rescan;
 pub mod runs;

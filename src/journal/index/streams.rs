@@ -336,6 +336,12 @@ impl Streams {
                 slot
             }
         };
+        self.get_or_create_at(slot, id)
+    }
+
+    /// Like `get_or_create`, for a caller that has looked up the stream's slot.
+    #[inline]
+    pub fn get_or_create_at(&mut self, slot: u32, id: StreamId) -> &mut Stream {
         self.slots[slot as usize].get_or_insert_with(|| Stream::new(id))
     }
 

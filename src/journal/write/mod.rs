@@ -16,6 +16,7 @@ pub mod writer;
 
 mod appender;
 mod device;
+pub mod flush_times;
 mod footer;
 mod pacer;
 mod relaxed;

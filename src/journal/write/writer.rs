@@ -8,7 +8,6 @@ use crate::format::superblock::Superblock;
 use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use crate::index::segment::SegmentIndex;
-use crate::metrics::FlushTimes;
 use crate::requests::Settings;
 use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
 use thalweg_base::{ByteCount, IdMap, Now, Position, Span, Ticks};
@@ -17,6 +16,7 @@ use thalweg_runtime::{BlockPool, DiskError, FileId, Ticket};
 use super::appender::{Appender, AppenderConfig, Fit};
 use super::buffer::{CopyNumber, WriteBuffer};
 use super::checkpoint::Checkpoints;
+use super::flush_times::FlushTimes;
 use super::footer::Footers;
 use super::pacer::Pacer;
 

@@ -24,8 +24,8 @@ impl<M: Machine> Core<M> {
                 let mut readings = Vec::new();
                 shard.machine.readings(&mut readings);
                 stats.publish(now, readings);
-                shard.metrics_stale =
-                    stats.queue_activity(|out| shard.machine.take_activity(system::now(), out));
+                let report = |out: &mut _| shard.machine.take_activity(system::now(), out);
+                shard.metrics_stale = stats.queue_activity(now, report);
             }
             next = Ticks::earliest([next, shard.metrics_stale.then(|| stats.due_at())]);
         }

@@ -65,6 +65,8 @@ mod conformance_tests;
 #[cfg(test)]
 mod net_tests;
 #[cfg(test)]
+mod stats_tests;
+#[cfg(test)]
 mod tls_tests;
 #[cfg(test)]
 mod watchdog_tests;

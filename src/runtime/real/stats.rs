@@ -113,11 +113,19 @@ impl TurnStats {
     /// Lets `report` append to the queue of reports, and returns its result: whether more remain.
     /// While the queue is full or its reader holds it, the reports stay with the shard, so none is
     /// lost and the core does not wait.
-    pub(super) fn queue_activity(&self, report: impl FnOnce(&mut Vec<Activity>) -> bool) -> bool {
-        match self.activity.try_lock() {
-            Ok(mut queue) if queue.len() < ACTIVITY_QUEUE_MAX => report(&mut queue),
-            Ok(_) | Err(_) => true,
-        }
+    pub(super) fn queue_activity(
+        &self,
+        now: Ticks,
+        report: impl FnOnce(&mut Vec<Activity>) -> bool,
+    ) -> bool {
+        let queue = self.activity.try_lock().ok();
+        let Some(mut queue) = queue.filter(|it| it.len() < ACTIVITY_QUEUE_MAX) else {
+            return true;
+        };
+        queue.push(Activity::Clock(now));
+        let has_more = report(&mut queue);
+        queue.pop_if(|last| matches!(last, Activity::Clock(_)));
+        has_more
     }
 
     /// Returns the reports that the shard has queued since the last call, oldest first.
@@ -182,6 +190,11 @@ impl Stats {
             shards: shards.map(|shard| (shard, TurnStats::default())).collect(),
             ..Self::default()
         }
+    }
+
+    /// Returns the time by the clock of `Activity::Clock`.
+    pub fn now() -> Ticks {
+        crate::system::ticks()
     }
 
     /// Enables the publishing of shard metrics.

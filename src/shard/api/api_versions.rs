@@ -66,6 +66,9 @@ impl Shard {
             response.error_code = ErrorCode::InvalidRequest.code();
             response.api_keys.clear();
         } else if let Some(connection) = self.clients.connections.get_mut(context.connection) {
+            if let Some(timings) = connection.timings.as_mut().filter(|_| !name.is_empty()) {
+                timings.client.set_software(&name, &version);
+            }
             let id = client_id.as_deref().unwrap_or_default();
             let library = if context.to.version >= 3 {
                 Library::of_software(&name, &version)

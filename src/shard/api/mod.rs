@@ -40,7 +40,7 @@ mod peer_requests;
 pub mod produce;
 mod queries;
 mod stages;
-mod topic_traffic;
+pub mod topic_traffic;
 mod topics;
 pub mod transactions;
 mod update_features;

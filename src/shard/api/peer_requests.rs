@@ -62,7 +62,7 @@ impl Shard {
                 self.send_to_peer(to, (token, id.1), request);
             }
             RelayMessage::Response(response) => self.complete_request(id, response),
-            RelayMessage::Backlogs(queries) => self.answer_backlogs(from, id, &queries),
+            RelayMessage::Lag(request) => self.answer_lag_request(from, id, request),
         }
     }
 
@@ -108,7 +108,12 @@ impl Shard {
                 }
             }
             PeerRequest::EndOffsets(of) => return self.query_local_end_offsets(id, &of),
-            PeerRequest::Backlogs(shard, all) => return self.query_backlogs(id, shard, all),
+            PeerRequest::Backlogs(shard, _) | PeerRequest::Changes(shard, _) => {
+                if self.config.shards.contains(&shard) {
+                    let message = Box::new(RelayMessage::Lag(request));
+                    return self.turn.send(shard, Message::Relay(id, message));
+                }
+            }
         }
         // The two nodes' metadata disagree about the leader.
         self.complete_request(id, refusal);
@@ -154,6 +159,11 @@ impl Shard {
                     lag.on_response((token, part), backlogs, turn);
                 }
             }
+            PeerResponse::Changes(changes) => {
+                if let Some(lag) = &mut self.lag {
+                    lag.on_changes((token, part), changes, turn);
+                }
+            }
         }
     }
 }
@@ -172,5 +182,6 @@ fn refusal_of(request: &PeerRequest) -> PeerResponse {
         }
         PeerRequest::EndOffsets(_) => PeerResponse::Share(ShareResponse::Ends(Vec::new())),
         PeerRequest::Backlogs(..) => PeerResponse::Backlogs(Vec::new()),
+        PeerRequest::Changes(..) => PeerResponse::Changes(None),
     }
 }

@@ -157,6 +157,8 @@ impl Connections {
         if let Some(connection) = self.map.get_mut(&id) {
             let bytes = connection.note_sent(now);
             if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
+                timings.client.activity.counts.out_bytes += bytes as u64;
+                stats.clients.note(id, &mut timings.client);
                 stats.on_sent(timings, now);
             }
             self.reply_memory.release(bytes);
@@ -174,6 +176,9 @@ impl Connections {
     /// Removes a connection that is closed or migrates, and releases its memory.
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
         let mut connection = self.map.remove(&id)?;
+        if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
+            stats.clients.on_removed(id, &mut timings.client);
+        }
         self.request_memory
             .release(std::mem::take(&mut connection.reserved_bytes));
         self.reply_memory

@@ -49,6 +49,11 @@ impl Clients {
         let Some(connection) = self.connections.get_mut(id) else {
             return false;
         };
+        if let Some(timings) = &mut connection.timings {
+            let counts = &mut timings.client.activity.counts;
+            counts.routed_own += u64::from(owner == Some(local));
+            counts.routed_mesh += u64::from(owner != Some(local));
+        }
         if !migrates || connection.migrate_to.is_some() {
             return false;
         }

@@ -14,6 +14,7 @@ pub mod login;
 pub mod migration;
 pub mod quotas;
 
+mod activity;
 mod admission;
 mod budget;
 mod rate_limiter;

@@ -47,6 +47,7 @@ impl Clients {
             let is_paused = connection.access.throttled_until.is_some();
             let timings = connection.timings.get_or_insert_default();
             timings.on_received(now, is_paused);
+            timings.client.activity.counts.in_bytes += count as u64;
         }
         connection.receiving = false;
         connection.eof |= count == 0;

@@ -16,6 +16,7 @@ impl Clients {
         if let Some((stats, timings)) = self.connections.timed(context.connection)
             && let Some(slot) = context.slot
         {
+            stats.clients.note(context.connection, &mut timings.client);
             stats.on_decoded(timings, slot, context.to.api, client_id.unwrap_or_default());
         }
     }

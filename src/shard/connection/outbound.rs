@@ -69,6 +69,11 @@ impl Outbound {
         self.sends.len()
     }
 
+    /// Returns the bytes of the sends in flight.
+    pub fn bytes(&self) -> usize {
+        self.sends.iter().sum()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.sends.is_empty()
     }

@@ -10,6 +10,7 @@ use thalweg_base::{Now, Span, SpanHistogram, Ticks, WallMs};
 use thalweg_cluster::Uuid;
 use thalweg_wire::ApiKey;
 
+use super::client_row::ChangedClients;
 use super::slots::Slot;
 use super::timings::{Timing, Timings};
 
@@ -23,6 +24,7 @@ const SPARE_MAX: usize = 1_024;
 /// The statistics of a shard. It exists only if metrics have a reader.
 #[derive(Debug, Default)]
 pub struct StageStats {
+    pub clients: ChangedClients,
     /// The delays of each API's completed requests.
     totals: [SpanHistogram; TimedApi::ALL.len()],
     /// Stages that took no time are left out until the report.
@@ -45,6 +47,7 @@ struct Interval {
 impl StageStats {
     /// Starts to time a request that was just decoded, if it is a Produce or a Fetch.
     pub fn on_decoded(&mut self, timings: &mut Timings, slot: Slot, api: ApiKey, client_id: &str) {
+        timings.client.on_request(client_id);
         let has_capacity = timings.on_decoded();
         let api = match api {
             ApiKey::Produce if has_capacity => TimedApi::Produce,
@@ -52,28 +55,28 @@ impl StageStats {
             _ => return,
         };
         let timing = self.spare.pop_back().unwrap_or_default();
-        timings.begin(slot, api, client_id, timing);
+        timings.begin(slot, api, timing);
     }
 
     /// Counts the requests whose responses a completed send has finished.
     pub fn on_sent(&mut self, timings: &mut Timings, now: Ticks) {
         timings.on_send_completed();
         while let Some(timing) = timings.pop_sent() {
-            self.record(timing, &timings.client_id, now);
+            self.record(timing, &timings.client.activity.client_id, now);
         }
     }
 
     /// Counts a completed request that gets no response (acks=0).
     pub fn on_appended(&mut self, timings: &mut Timings, slot: Slot, now: Ticks) {
         if let Some(timing) = timings.remove(slot) {
-            self.record(timing, &timings.client_id, now);
+            self.record(timing, &timings.client.activity.client_id, now);
         }
     }
 
     /// Counts the requests whose responses were ready when their connection closed.
     pub fn on_closed(&mut self, timings: &mut Timings, now: Ticks) {
         while let Some(timing) = timings.pop_unsent() {
-            self.record(timing, &timings.client_id, now);
+            self.record(timing, &timings.client.activity.client_id, now);
         }
     }
 

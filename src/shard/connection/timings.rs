@@ -9,13 +9,11 @@ use thalweg_base::stages::{ByStage, Stage, TimedApi};
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::Uuid;
 
+use super::client_row::ClientRow;
 use super::slots::Slot;
 
 /// Requests are not timed while this many responses of their connection wait for the socket.
 const SENDING_MAX: usize = 1_024;
-
-/// A client id can have 32 KB, and is cut to this length.
-const CLIENT_ID_BYTES_MAX: usize = 255;
 
 /// The stages of one request so far. Instances are reused, so that a request allocates nothing.
 #[derive(Debug, Default)]
@@ -70,8 +68,8 @@ impl Timing {
 /// The timed requests of a connection. It exists only if metrics have a reader.
 #[derive(Debug, Default)]
 pub struct Timings {
-    /// The client id of the last timed request.
-    pub(super) client_id: String,
+    /// The connection's totals. They are here so that a request needs one check for both.
+    pub client: ClientRow,
     /// The start of the requests in the receive buffer, and their time in `Stage::Throttle`.
     buffered: (Ticks, Span),
     /// The time from which the current pause for a quota is not accounted for.
@@ -97,10 +95,12 @@ impl Timings {
 
     pub fn on_paused(&mut self, now: Ticks) {
         self.paused_since = Some(now);
+        self.client.set_paused(true, now);
     }
 
     /// Records the end of a pause for a quota. `has_request` means that a whole one is buffered.
     pub fn on_resumed(&mut self, now: Ticks, has_request: bool) {
+        self.client.set_paused(false, now);
         let pause = now.since(self.paused_since.take().unwrap_or(now));
         if has_request {
             self.buffered.1.0 += pause.0;
@@ -116,13 +116,7 @@ impl Timings {
     }
 
     /// Starts to time the request that was just decoded, in `Stage::Queue`.
-    pub(super) fn begin(
-        &mut self,
-        slot: Slot,
-        api: TimedApi,
-        client_id: &str,
-        mut timing: Box<Timing>,
-    ) {
+    pub(super) fn begin(&mut self, slot: Slot, api: TimedApi, mut timing: Box<Timing>) {
         let (start, throttled) = self.buffered;
         (timing.api, timing.stage) = (api, Stage::Queue);
         (timing.start, timing.until) = (start, start + throttled);
@@ -130,9 +124,6 @@ impl Timings {
         timing.spans[Stage::Throttle] = throttled;
         timing.set_topic("", Uuid::nil());
         self.in_flight.push_back((slot, timing));
-        let length = client_id.floor_char_boundary(CLIENT_ID_BYTES_MAX);
-        self.client_id.clear();
-        self.client_id.push_str(&client_id[..length]);
     }
 
     pub fn get_mut(&mut self, slot: Slot) -> Option<&mut Timing> {

@@ -5,13 +5,18 @@
 //! Must not know: requests, how a query reaches a leader.
 //! May use: `coordinator`, `view`, `message`, `turn`, `timers`.
 //!
-//! A round visits all groups in the order of their names, one `Slice` per turn. A slice's queries
-//! go to the partitions' leaders, which keep no state and answer at once. Slices are sent without
-//! waiting for earlier ones, and applied in order when they are answered or have timed out. Every
-//! round queries everything, so no lost message or missed event outlasts it.
+//! A round first asks the partitions' leaders what has changed (`changes`). It then visits the
+//! groups in the order of their names, one `Slice` per turn. It skips a group if neither its
+//! offsets nor its partitions have changed, and queries a leader only for what earlier answers do
+//! not tell. Slices are sent without waiting for earlier ones, and applied in order when they are
+//! answered or have timed out. Leaders keep no state for a coordinator, and answer at once. After a
+//! lost message the lag is unknown, and is queried again.
 //!
-//! Start reading at `LagMonitor`, then `slice`, then `tracked`. `status` assesses a group.
+//! Start reading at `LagMonitor`, then `slice`, then `tracked`. `status` and `notes` assess a
+//! group.
 
+mod changes;
+mod notes;
 mod slice;
 mod status;
 mod tracked;
@@ -24,11 +29,13 @@ use crate::message::PartIndex;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use crate::view::BrokerView;
-use thalweg_base::Ticks;
 use thalweg_base::activity::Activity;
 use thalweg_base::limits::{LAG_QUERY_TIMEOUT, LAG_ROUND_WAIT, LAG_SLICE_WAIT};
+use thalweg_base::{Now, Ticks};
+use thalweg_journal::{ChangedStreams, Generation};
 use thalweg_log::Backlog;
 
+use changes::{Changes, Leader};
 use slice::{Cursor, Slice};
 use tracked::TrackedGroups;
 
@@ -42,7 +49,11 @@ pub struct LagMonitor {
     cursor: Option<Cursor>,
     /// The slices that are not applied yet, oldest first, each with its token and deadline.
     in_flight: VecDeque<(Token, Ticks, Slice)>,
+    changes: Changes,
     groups: TrackedGroups,
+    /// The groups that were measured and the offsets that were queried, since the start.
+    #[cfg(test)]
+    pub work: (usize, usize),
 }
 
 impl LagMonitor {
@@ -53,7 +64,10 @@ impl LagMonitor {
             next_round: Ticks(0),
             cursor: None,
             in_flight: VecDeque::new(),
+            changes: Changes::default(),
             groups: TrackedGroups::default(),
+            #[cfg(test)]
+            work: (0, 0),
         };
         monitor.set_alarm(turn);
         monitor
@@ -65,37 +79,74 @@ impl LagMonitor {
         self.set_alarm(turn);
     }
 
-    /// Handles `Timer::Lag`: applies the oldest slice if it is finished, or starts a round that is
-    /// due. Returns false for a superseded timer. Otherwise the caller continues with `next_slice`
-    /// and `set_alarm`.
-    pub fn wake(&mut self, now: Ticks) -> bool {
-        if !self.alarm.take_due(now) {
+    /// Handles `Timer::Lag`: applies the oldest slice if it is finished, or ends the poll of the
+    /// leaders. Returns false for a superseded timer. Otherwise the caller continues with
+    /// `next_slice` or else `begin_if_due`, and with `set_alarm`.
+    pub fn wake(&mut self, now: Now) -> bool {
+        if !self.alarm.take_due(now.ticks) {
             return false;
         }
-        if self.cursor.is_none() && self.in_flight.is_empty() && now >= self.next_round {
-            self.next_round = now + LAG_ROUND_WAIT;
+        if (self.changes.poll_ends_at()).is_some_and(|end| end <= now.ticks) {
+            self.changes.end_poll();
             self.cursor = Some(Cursor::Start);
         }
         let is_finished = |(_, deadline, slice): &mut (Token, Ticks, Slice)| {
-            slice.is_answered() || now >= *deadline
+            slice.is_answered() || now.ticks >= *deadline
         };
         if let Some((.., slice)) = self.in_flight.pop_front_if(is_finished) {
             for part in slice.parts {
+                #[cfg(test)]
+                {
+                    self.work.0 += 1;
+                    self.work.1 += part.commits.iter().filter(|it| it.is_queried).count();
+                }
                 self.groups.apply(part, now);
             }
         }
         true
     }
 
+    /// Starts a round if one is due. Returns the requests for `on_changes`, which must have
+    /// `token`, and their index as the part.
+    pub fn begin_if_due(
+        &mut self,
+        token: Token,
+        may_query_peers: bool,
+        now: Ticks,
+    ) -> Vec<(Leader, Generation)> {
+        let is_running = self.changes.poll_ends_at().is_some() || !self.in_flight.is_empty();
+        if is_running || now < self.next_round {
+            return Vec::new();
+        }
+        self.next_round = now + LAG_ROUND_WAIT;
+        self.groups.begin_round();
+        self.changes.begin(token, may_query_peers, now)
+    }
+
+    /// Handles a leader's list of changed partitions.
+    pub fn on_changes(
+        &mut self,
+        id: (Token, PartIndex),
+        changes: Option<ChangedStreams>,
+        turn: &mut Turn,
+    ) {
+        self.changes.on_response(id, changes);
+        self.set_alarm(turn);
+    }
+
     /// Collects the round's next slice, if it has one. The caller passes it to `on_sent`.
     pub fn next_slice(&self, view: &BrokerView<'_>, coordinators: &Coordinators) -> Option<Slice> {
         let cursor = self.cursor.clone()?;
-        Some(Slice::collect(cursor, view, coordinators, &self.groups))
+        let state = (&self.groups, &self.changes);
+        Some(Slice::collect(cursor, view, coordinators, state))
     }
 
     /// Keeps a slice until it is applied. Its requests have `token`, and their index as the part.
     pub fn on_sent(&mut self, token: Token, mut slice: Slice, now: Ticks) {
         self.cursor = slice.next.take();
+        for leader in std::mem::take(&mut slice.unlisted) {
+            self.changes.note_needed(leader);
+        }
         let deadline = now + LAG_QUERY_TIMEOUT;
         self.in_flight.push_back((token, deadline, slice));
     }
@@ -120,7 +171,7 @@ impl LagMonitor {
             _ if self.cursor.is_some() => soon,
             Some((.., slice)) if slice.is_answered() => soon,
             Some((_, deadline, _)) => *deadline,
-            None => self.next_round,
+            None => self.changes.poll_ends_at().unwrap_or(self.next_round),
         };
         self.alarm.set(Some(at.max(soon)), turn);
     }

@@ -1,23 +1,21 @@
 //! One turn's share of a round: some groups' offsets, and the queries for their partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use crate::coordinator::Coordinators;
 use crate::message::PartIndex;
 use crate::view::BrokerView;
-use thalweg_base::limits::{LAG_GROUP_COST, LAG_SLICE_PARTITIONS_MAX};
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::limits::{LAG_GROUP_COST, LAG_QUERY_COST, LAG_SLICE_PARTITIONS_MAX};
 use thalweg_cluster::{BACKLOG_VERSION, Metadata, PartitionLocation, Topic, Uuid};
-use thalweg_groups::OFFSETS_TOPIC;
-use thalweg_log::{Backlog, BacklogQuery, Offset};
+use thalweg_groups::{GroupProgress, OFFSETS_TOPIC};
+use thalweg_journal::StreamId;
+use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset, TopicConfig};
 use thalweg_shares::SHARES_TOPIC;
 
+use super::changes::{Answer, Changes, Leader};
 use super::tracked::{Commit, GroupPart, TrackedGroup, TrackedGroups};
-
-/// The node of a partition's leader, or `None` for this node, and the owning shard.
-type Leader = (Option<NodeId>, ShardId);
 
 /// A position in a round.
 #[derive(Clone, Debug)]
@@ -44,6 +42,8 @@ pub struct Slice {
     pub(super) next: Option<Cursor>,
     /// The requests to send.
     pub requests: Vec<(Leader, Vec<BacklogQuery>)>,
+    /// The leaders that the groups need, but that have listed no changes in this round.
+    pub(super) unlisted: BTreeSet<Leader>,
     /// For each request until it is answered, the part and the commit that each query is for.
     unanswered: Vec<Vec<(usize, usize)>>,
 }
@@ -53,9 +53,11 @@ struct Collector<'a> {
     view: &'a BrokerView<'a>,
     known: &'a Metadata,
     coordinators: &'a Coordinators,
+    groups: &'a TrackedGroups,
+    changes: &'a Changes,
     /// Whether all nodes can decode the queries.
     may_query_peers: bool,
-    /// The remaining number of offsets.
+    /// The remaining work, in the unit of `LAG_QUERY_COST`.
     budget: usize,
     /// The index in `Slice::requests` of each leader's request.
     request_of: BTreeMap<Leader, usize>,
@@ -63,6 +65,8 @@ struct Collector<'a> {
     /// The offsets of the current group, and its state from the last round.
     commits: Vec<Commit>,
     tracked: Option<&'a TrackedGroup>,
+    /// The effective config of the last topic.
+    config: Option<(Uuid, Arc<TopicConfig>)>,
 }
 
 impl Slice {
@@ -72,7 +76,7 @@ impl Slice {
         mut cursor: Cursor,
         view: &BrokerView<'_>,
         coordinators: &Coordinators,
-        tracked: &TrackedGroups,
+        (tracked, changes): (&TrackedGroups, &Changes),
     ) -> Self {
         let Some(known) = view.metadata.known() else {
             return Self::default();
@@ -81,15 +85,22 @@ impl Slice {
             view,
             known,
             coordinators,
+            groups: tracked,
+            changes,
             may_query_peers: known.metadata_version() >= BACKLOG_VERSION,
-            budget: LAG_SLICE_PARTITIONS_MAX,
+            budget: LAG_SLICE_PARTITIONS_MAX * LAG_QUERY_COST,
             request_of: BTreeMap::new(),
             slice: Self::default(),
             commits: Vec::new(),
             tracked: None,
+            config: None,
         };
         let first = OffsetKey::default();
         while collector.budget > 0 {
+            if let Some(last) = collector.skip_unchanged(&cursor) {
+                cursor = Cursor::After(last);
+                continue;
+            }
             let (from, key) = match &cursor {
                 Cursor::Start => (Bound::Unbounded, &first),
                 Cursor::After(name) => (Bound::Excluded(&**name), &first),
@@ -132,25 +143,55 @@ impl Slice {
 }
 
 impl Collector<'_> {
+    /// Skips the groups at `cursor` whose last result still holds. Returns the last of them.
+    fn skip_unchanged(&mut self, cursor: &Cursor) -> Option<Arc<str>> {
+        let from = match cursor {
+            _ if !self.changes.is_complete() => return None,
+            Cursor::Start => Bound::Unbounded,
+            Cursor::After(name) => Bound::Excluded(&**name),
+            Cursor::Within(..) => return None,
+        };
+        let share_group = self.coordinators.shares.state.first_id(from);
+        let (version, now) = (self.known.version(), self.view.now.ticks);
+        let current = self.coordinators.groups.state.groups.progress_from(from);
+        let pairs = current.zip(self.groups.iter_from(from)).take(self.budget);
+        let unchanged = pairs.take_while(|((id, progress), (name, tracked))| {
+            id == name
+                && share_group.is_none_or(|next| *id < next)
+                && progress.is_some_and(|it| tracked.is_unchanged((it, version), self.changes, now))
+                && self.view.local_coordinator(OFFSETS_TOPIC, id).is_ok()
+        });
+        let (count, ((last, _), _)) = (1..).zip(unchanged).last()?;
+        self.budget -= count;
+        Some(last.clone())
+    }
+
     /// Adds a group's offsets from `from` on. Returns the first that does not fit.
     fn add_group(&mut self, name: &Arc<str>, from: &OffsetKey) -> Option<OffsetKey> {
         self.budget = self.budget.saturating_sub(LAG_GROUP_COST);
         let (view, coordinators) = (self.view, self.coordinators);
         let is_here = |topic| view.local_coordinator(topic, name).is_ok();
-        let consumers = (coordinators.groups.state.groups).members_and_rebalances(name);
+        let consumers = coordinators.groups.state.groups.progress(name);
         // Earlier versions let a share group have the id of another group, which then hides it.
-        let (counts, rest) = match consumers.filter(|_| is_here(OFFSETS_TOPIC)) {
-            Some(counts) => (Some(counts), self.add_committed_offsets(name, from)),
+        let (progress, rest) = match consumers.filter(|_| is_here(OFFSETS_TOPIC)) {
+            Some(progress) => (Some(progress), self.add_committed_offsets(name, from)),
             None => match coordinators.shares.state.members_and_rebalances(name) {
-                Some(counts) if is_here(SHARES_TOPIC) => {
-                    (Some(counts), self.add_start_offsets(name, from))
+                Some((members, rebalances)) if is_here(SHARES_TOPIC) => {
+                    let progress = GroupProgress {
+                        kind: "share",
+                        members,
+                        rebalances,
+                        offsets_version: None,
+                    };
+                    (Some(progress), self.add_start_offsets(name, from))
                 }
                 Some(_) | None => (None, None),
             },
         };
         self.slice.parts.push(GroupPart {
             name: name.clone(),
-            members_and_rebalances: counts,
+            progress,
+            metadata_version: self.known.version(),
             commits: std::mem::take(&mut self.commits),
             is_last: rest.is_none(),
         });
@@ -208,36 +249,82 @@ impl Collector<'_> {
         let Some(location) = location.and_then(|partition| topic.partition(partition)) else {
             return;
         };
-        let (stream, offset) = (location.stream, Offset(offset));
-        if let Some(leader) = self.leader_of(location) {
-            let slice = &mut self.slice;
-            let request = *self.request_of.entry(leader).or_insert_with(|| {
-                slice.requests.push((leader, Vec::new()));
-                slice.unanswered.push(Vec::new());
-                slice.requests.len() - 1
-            });
-            slice.requests[request].1.push(BacklogQuery {
-                stream,
-                offset,
-                is_repeated: self.tracked.is_some_and(|it| it.knows(stream, offset)),
-            });
-            slice.unanswered[request].push((slice.parts.len(), self.commits.len()));
-        }
-        self.commits.push(Commit {
+        let config = match &mut self.config {
+            Some((id, config)) if *id == topic.id => config,
+            other => {
+                let config = self.view.metadata.topic_configs.of(topic);
+                &mut other.insert((topic.id, config)).1
+            }
+        };
+        let is_compacted = config.cleanup.compact;
+        let mut commit = Commit {
             topic: topic.name.clone(),
-            stream,
-            offset,
+            stream: location.stream,
+            offset: Offset(offset),
             finished,
+            retention_ms: config.retention_ms.filter(|_| config.cleanup.delete),
             backlog: None,
-        });
+            is_queried: false,
+        };
+        if let Some((leader, epoch)) = self.leader_of(location) {
+            self.find_backlog(&mut commit, (leader, epoch), is_compacted);
+        }
+        self.commits.push(commit);
     }
 
-    /// Returns a partition's leader, or `None` if it has none that can be queried.
-    fn leader_of(&self, location: PartitionLocation) -> Option<Leader> {
-        if self.view.metadata.is_led_here(location) {
-            return Some((None, location.shard));
+    /// Takes a commit's backlog from earlier answers if that is exact, and otherwise queries it.
+    fn find_backlog(
+        &mut self,
+        commit: &mut Commit,
+        (leader, epoch): (Leader, LeaderEpoch),
+        is_compacted: bool,
+    ) {
+        let (stream, offset) = (commit.stream, commit.offset);
+        let answer = self.changes.answer_of(leader);
+        if answer != Answer::Listed {
+            self.slice.unlisted.insert(leader);
         }
-        let (node, _) = self.known.leader_of(location)?;
-        self.may_query_peers.then_some((Some(node), location.shard))
+        let earlier = self.tracked.and_then(|it| it.backlog_at(stream, offset));
+        let of_epoch = earlier.filter(|it| it.epoch == epoch);
+        commit.backlog = match answer {
+            Answer::Missing => return,
+            Answer::Listed if !self.changes.lists_any(&(stream..=stream)) => of_epoch,
+            Answer::Listed | Answer::Unlisted if is_compacted => None,
+            Answer::Listed | Answer::Unlisted => of_epoch.and_then(|it| self.extend(stream, it)),
+        };
+        if commit.backlog.is_some() {
+            return;
+        }
+        commit.is_queried = true;
+        self.budget = self.budget.saturating_sub(LAG_QUERY_COST - 1);
+        let slice = &mut self.slice;
+        let request = *self.request_of.entry(leader).or_insert_with(|| {
+            slice.requests.push((leader, Vec::new()));
+            slice.unanswered.push(Vec::new());
+            slice.requests.len() - 1
+        });
+        slice.requests[request].1.push(BacklogQuery {
+            stream,
+            offset,
+            is_repeated: earlier.is_some(),
+        });
+        slice.unanswered[request].push((slice.parts.len(), self.commits.len()));
+    }
+
+    /// Moves a backlog to the end that another group's query has found in this round.
+    fn extend(&self, stream: StreamId, earlier: Backlog) -> Option<Backlog> {
+        // With other metadata, the topic may have been compacted.
+        let has_same_configs = self.tracked?.metadata_version() == self.known.version();
+        earlier.extended_to(self.groups.end_of(stream).filter(|_| has_same_configs)?)
+    }
+
+    /// Returns a partition's leader and its epoch, or `None` if it has none that can be queried.
+    fn leader_of(&self, location: PartitionLocation) -> Option<(Leader, LeaderEpoch)> {
+        let metadata = self.view.metadata;
+        if metadata.is_led_here(location) {
+            return Some(((None, location.shard), metadata.epoch_of(location)));
+        }
+        let (node, epoch) = self.known.leader_of(location)?;
+        (self.may_query_peers).then_some(((Some(node), location.shard), epoch))
     }
 }

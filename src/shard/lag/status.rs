@@ -20,6 +20,14 @@ const TREND_PERIOD: Span = Span::seconds(30);
 pub struct Findings {
     is_rewound: bool,
     is_stuck: bool,
+    /// The time at which the result may change although the offsets and the partitions do not.
+    pub changes_at: Option<Ticks>,
+}
+
+impl Findings {
+    pub fn may_change_at(&mut self, at: Option<Ticks>) {
+        self.changes_at = Ticks::earliest([self.changes_at, at]);
+    }
 }
 
 /// A group's recent commits in one partition.
@@ -62,8 +70,15 @@ impl PartitionHistory {
             // A leader election does not end a stall.
             None => since,
         };
-        let is_long = |since| now.since(since) >= STATUS_WAIT;
-        findings.is_stuck |= self.waiting_since.is_some_and(is_long);
+        findings.is_stuck |= self.has_waited(STATUS_WAIT, now, findings);
+    }
+
+    /// Returns whether there has been lag at this offset for `span`. If not yet, `findings` gets
+    /// the time at which there will have been.
+    pub fn has_waited(&self, span: Span, now: Ticks, findings: &mut Findings) -> bool {
+        let end = self.waiting_since.map(|since| since + span);
+        findings.may_change_at(end.filter(|end| now < *end));
+        end.is_some_and(|end| end <= now)
     }
 }
 
@@ -92,6 +107,17 @@ impl GroupHistory {
             }
             _ => GroupStatus::Ok,
         }
+    }
+
+    /// Returns when `assess` must be called again if the lag stays as it is.
+    pub fn changes_at(&self, now: Ticks) -> Option<Ticks> {
+        let rewind_ends = self.rewound_at.map(|at| at + STATUS_WAIT);
+        let period_ends = self.current.as_ref().and_then(|(start, lags)| {
+            let is_same = |period: &Option<_>| period.as_ref() == Some(lags);
+            let is_flat = lags.start() == lags.end() && self.periods.iter().all(is_same);
+            (!is_flat).then(|| *start + TREND_PERIOD)
+        });
+        Ticks::earliest([rewind_ends.filter(|end| now < *end), period_ends])
     }
 
     fn add_sample(&mut self, lag: u64, now: Ticks) {

@@ -1,15 +1,18 @@
 //! What is remembered of each group from one round to the next, and the reports that result.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, Range};
+use std::ops::{Bound, Range, RangeInclusive};
 use std::sync::Arc;
 
 use thalweg_base::activity::{Activity, GroupActivity, TopicLag};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
-use thalweg_base::{IdMap, Ticks, WallMs};
+use thalweg_base::{IdMap, Now, Ticks, WallMs};
+use thalweg_groups::GroupProgress;
 use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, Offset};
 
+use super::changes::Changes;
+use super::notes::{HELD_WAIT, Notes};
 use super::status::{Findings, GroupHistory, PartitionHistory};
 
 /// The offsets of one group within one slice.
@@ -17,7 +20,8 @@ use super::status::{Findings, GroupHistory, PartitionHistory};
 pub struct GroupPart {
     pub name: Arc<str>,
     /// `None` if this shard does not coordinate such a group.
-    pub members_and_rebalances: Option<(usize, u64)>,
+    pub progress: Option<GroupProgress>,
+    pub metadata_version: u64,
     pub commits: Vec<Commit>,
     /// Whether no offsets of the group follow in the next slice.
     pub is_last: bool,
@@ -32,8 +36,11 @@ pub struct Commit {
     pub offset: Offset,
     /// The later offsets that a share group has accepted or archived.
     pub finished: Vec<Range<i64>>,
-    /// The leader's answer, if there was one.
+    /// The topic's `retention.ms`, if it deletes by time.
+    pub retention_ms: Option<i64>,
+    /// The leader's answer, or what follows from earlier ones.
     pub backlog: Option<Backlog>,
+    pub is_queried: bool,
 }
 
 /// The groups that this shard has measured.
@@ -44,6 +51,8 @@ pub struct TrackedGroups {
     changed: BTreeSet<Arc<str>>,
     /// The sums of the group whose parts are being applied.
     sums: Sums,
+    /// This round's answers that show where a partition's records end.
+    ends: IdMap<StreamId, Backlog>,
 }
 
 #[derive(Debug, Default)]
@@ -55,6 +64,17 @@ pub struct TrackedGroup {
     history: GroupHistory,
     /// The result of the last round, or `None` until the first has ended.
     activity: Option<GroupActivity>,
+    basis: Basis,
+}
+
+/// What a group's result depends on. While none of it changes, rounds skip the group.
+#[derive(Debug, Default)]
+struct Basis {
+    progress: Option<GroupProgress>,
+    metadata_version: u64,
+    streams: Vec<RangeInclusive<StreamId>>,
+    /// The time at which the group must be measured in any case.
+    expires_at: Option<Ticks>,
 }
 
 #[derive(Debug, Default)]
@@ -71,6 +91,8 @@ struct Sums {
     topics: BTreeMap<Arc<str>, Option<Lag>>,
     partitions: usize,
     findings: Findings,
+    notes: Notes,
+    basis: Basis,
 }
 
 /// The lag in one or more partitions; see `TopicLag`.
@@ -91,31 +113,59 @@ impl TrackedGroups {
         self.groups.get(name)
     }
 
+    /// Iterates in order over the groups within the bound.
+    pub fn iter_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a TrackedGroup)> + use<'a> {
+        self.groups.range::<str, _>((from, Bound::Unbounded))
+    }
+
+    /// Returns an answer of this round about a partition, for `Backlog::extended_to`.
+    pub fn end_of(&self, stream: StreamId) -> Option<Backlog> {
+        self.ends.get(&stream).copied()
+    }
+
+    pub fn begin_round(&mut self) {
+        self.ends = IdMap::default();
+    }
+
     /// Applies the next part of a round.
-    pub fn apply(&mut self, part: GroupPart, now: Ticks) {
-        let Some((members, rebalances)) = part.members_and_rebalances else {
+    pub fn apply(&mut self, part: GroupPart, now: Now) {
+        let Some(progress) = part.progress else {
             self.sums = Sums::default();
             if self.groups.remove(&part.name).is_some() {
                 self.changed.insert(part.name);
             }
             return;
         };
+        // The first part counts, so that the next round notices a change between two parts.
+        if self.sums.basis.progress.is_none() {
+            self.sums.basis.progress = Some(progress);
+            self.sums.basis.metadata_version = part.metadata_version;
+        }
         let group = self.groups.entry(part.name.clone()).or_default();
         for commit in part.commits {
+            let shows_end = |it: &Backlog| commit.is_queried && it.records_end > Some(it.start);
+            if let Some(backlog) = commit.backlog.filter(shows_end) {
+                self.ends.insert(commit.stream, backlog);
+            }
             group.add(commit, &mut self.sums, now);
         }
         if !part.is_last {
             return;
         }
-        let sums = std::mem::take(&mut self.sums);
-        group.end_round(sums.partitions);
+        let mut sums = std::mem::take(&mut self.sums);
+        let (has_members, now) = (progress.members > 0, now.ticks);
+        let status = (group.history).assess(sums.findings, sums.records(), has_members, now);
+        group.end_round(&mut sums, now);
         let activity = GroupActivity {
             name: part.name.clone(),
-            kind: "classic",
-            notes: Vec::new(),
-            members: u32::try_from(members).unwrap_or(u32::MAX),
-            rebalances,
-            status: (group.history).assess(sums.findings, sums.records(), members > 0, now),
+            kind: progress.kind,
+            members: u32::try_from(progress.members).unwrap_or(u32::MAX),
+            rebalances: progress.rebalances,
+            status,
+            notes: sums.notes.sentences(),
             lags: sums.into_lags(),
         };
         if group.activity.as_ref() != Some(&activity) {
@@ -141,15 +191,34 @@ impl TrackedGroups {
 }
 
 impl TrackedGroup {
-    /// Returns whether the last round had a complete answer for this offset.
-    pub fn knows(&self, stream: StreamId, offset: Offset) -> bool {
-        self.partitions.get(&stream).is_some_and(|partition| {
-            let is_complete = partition.backlog.is_some_and(|it| it.is_complete());
-            is_complete && partition.history.offset() == offset
-        })
+    /// Returns whether measuring the group would give the last result. `changes` must be complete.
+    pub fn is_unchanged(
+        &self,
+        (progress, metadata_version): (GroupProgress, u64),
+        changes: &Changes,
+        now: Ticks,
+    ) -> bool {
+        let basis = &self.basis;
+        basis.progress == Some(progress)
+            && progress.offsets_version.is_some()
+            && basis.metadata_version == metadata_version
+            && basis.expires_at.is_none_or(|at| now < at)
+            && !basis.streams.iter().any(|range| changes.lists_any(range))
     }
 
-    fn add(&mut self, commit: Commit, sums: &mut Sums, now: Ticks) {
+    /// Returns the version of the metadata with which the group was last measured.
+    pub fn metadata_version(&self) -> u64 {
+        self.basis.metadata_version
+    }
+
+    /// Returns the last round's answer, if it is complete and for this offset.
+    pub fn backlog_at(&self, stream: StreamId, offset: Offset) -> Option<Backlog> {
+        let partition = self.partitions.get(&stream)?;
+        let is_same = partition.history.offset() == offset;
+        partition.backlog.filter(|it| is_same && it.is_complete())
+    }
+
+    fn add(&mut self, commit: Commit, sums: &mut Sums, now: Now) {
         let partition = self.partitions.entry(commit.stream).or_default();
         partition.round = self.rounds;
         partition.backlog = match (commit.backlog, partition.backlog) {
@@ -157,25 +226,52 @@ impl TrackedGroup {
             (backlog, _) => backlog,
         };
         let lag = (partition.backlog).and_then(|backlog| Lag::of(backlog, &commit.finished));
-        let records = lag.map(|lag| lag.records);
-        (partition.history).observe(commit.offset, records, now, &mut sums.findings);
-        let sum = sums.topics.entry(commit.topic);
-        let sum = sum.or_insert(Some(Lag::default()));
-        *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
-        sums.partitions += 1;
+        let (records, findings) = (lag.map(|lag| lag.records), &mut sums.findings);
+        (partition.history).observe(commit.offset, records, now.ticks, findings);
+        if !partition.backlog.is_some_and(|it| it.is_complete()) {
+            findings.may_change_at(Some(now.ticks));
+        }
+        if let Some(backlog) = partition.backlog {
+            let lost = (backlog.log_start.0 - commit.offset.0).max(0);
+            sums.notes.lost = sums.notes.lost.saturating_add(lost.unsigned_abs());
+            if backlog.held_by.is_some()
+                && partition.history.has_waited(HELD_WAIT, now.ticks, findings)
+            {
+                sums.notes.held_by = sums.notes.held_by.or(backlog.held_by);
+            }
+        }
+        if let Some((oldest, kept)) = lag.and_then(|lag| lag.oldest).zip(commit.retention_ms) {
+            findings.may_change_at(sums.notes.add_expiry(oldest, kept, now));
+        }
+        sums.add(commit, lag);
     }
 
-    /// Forgets the partitions that were not among the `count` of this round.
-    fn end_round(&mut self, count: usize) {
-        if self.partitions.len() > count {
+    /// Forgets the partitions that were not in this round, and keeps the basis of its result.
+    fn end_round(&mut self, sums: &mut Sums, now: Ticks) {
+        if self.partitions.len() > sums.partitions {
             self.partitions.retain(|_, it| it.round == self.rounds);
             self.partitions.shrink_to_fit();
         }
         self.rounds += 1;
+        sums.findings.may_change_at(self.history.changes_at(now));
+        self.basis = std::mem::take(&mut sums.basis);
+        self.basis.expires_at = sums.findings.changes_at;
     }
 }
 
 impl Sums {
+    fn add(&mut self, commit: Commit, lag: Option<Lag>) {
+        let stream = commit.stream;
+        match self.basis.streams.last_mut() {
+            Some(last) if last.end().0 + 1 == stream.0 => *last = *last.start()..=stream,
+            Some(_) | None => self.basis.streams.push(stream..=stream),
+        }
+        let sum = self.topics.entry(commit.topic);
+        let sum = sum.or_insert(Some(Lag::default()));
+        *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
+        self.partitions += 1;
+    }
+
     /// Returns the lag in all topics, or `None` if any is unknown.
     fn records(&self) -> Option<u64> {
         let mut lags = self.topics.values();

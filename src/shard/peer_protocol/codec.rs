@@ -8,13 +8,17 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 
-use super::backlogs::{put_backlogs, put_queries, take_backlogs, take_queries};
+use super::backlogs::{
+    put_backlogs, put_changes, put_queries, take_backlogs, take_changes, take_queries,
+};
 use super::kind::*;
 use super::request::{PeerRequest, PeerResponse};
 use crate::message::PartIndex;
 use crate::timers::Token;
+use thalweg_base::ShardId;
+use thalweg_base::limits::SUMMARY_BYTES_MAX;
 use thalweg_cluster::Uuid;
-use thalweg_journal::StreamId;
+use thalweg_journal::{Generation, StreamId};
 use thalweg_replication::Frame;
 use thalweg_txn::{Producer, TxnRequest};
 use thalweg_wire::batch::Marker;
@@ -32,6 +36,8 @@ pub enum PeerMessage {
     Raft(Bytes),
     /// Announces that the sender now has the cluster's metadata.
     Joined,
+    /// What the sender's console shares with the other nodes. Only a console decodes it.
+    Summary(Bytes),
     Request(RequestId, PeerRequest),
     Response(RequestId, PeerResponse),
     /// A client's batch, which nodes of metadata versions 4 to 7 forward to a partition's new
@@ -64,6 +70,7 @@ impl PeerMessage {
             }
             Self::Raft(message) => vec![Bytes::from_static(&[RAFT]), message],
             Self::Joined => vec![Bytes::from_static(&[JOINED])],
+            Self::Summary(summary) => vec![Bytes::from_static(&[SUMMARY]), summary],
             Self::Request(id, request) => vec![encode_request(id, &request).into()],
             Self::Response(id, response) => vec![encode_response(id, &response).into()],
             Self::ForwardedBatch(id) => vec![header(FORWARDED_BATCH, id).into()],
@@ -80,9 +87,11 @@ impl PeerMessage {
             REPAIR => Self::Repair(vec![frame.slice(1..)]),
             RAFT => Self::Raft(frame.slice(1..)),
             JOINED => Self::Joined,
+            SUMMARY if body.len() > SUMMARY_BYTES_MAX.as_usize() => return Err(MalformedFrame),
+            SUMMARY => Self::Summary(frame.slice(1..)),
             FORWARDED_BATCH => Self::ForwardedBatch(take_id(kind, body)?),
             FORWARDED_BATCH_RESPONSE => Self::BatchRejected(take_id(kind, body)?),
-            MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE => {
+            MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE | CHANGES_RESPONSE => {
                 Self::Response(take_id(kind, body)?, decode_response(kind, body)?)
             }
             _ => Self::Request(take_id(kind, body)?, decode_request(kind, body)?),
@@ -148,6 +157,12 @@ fn encode_request(id: RequestId, request: &PeerRequest) -> Vec<u8> {
         }
         PeerRequest::EndOffsets(partitions) => with_json(header(END_OFFSETS, id), partitions),
         PeerRequest::Backlogs(shard, queries) => put_queries(header(BACKLOGS, id), *shard, queries),
+        PeerRequest::Changes(shard, since) => {
+            let mut frame = header(CHANGES, id);
+            frame.put_u16(shard.0);
+            frame.put_u64(since.0);
+            frame
+        }
     }
 }
 
@@ -183,6 +198,10 @@ fn decode_request(kind: u8, mut body: &[u8]) -> Result<PeerRequest, MalformedFra
         BACKLOGS => {
             let (shard, queries) = take_queries(body)?;
             PeerRequest::Backlogs(shard, queries)
+        }
+        CHANGES => {
+            let shard = ShardId(body.try_get_u16()?);
+            PeerRequest::Changes(shard, Generation(body.try_get_u64()?))
         }
         _ => return Err(MalformedFrame),
     })
@@ -261,6 +280,9 @@ fn encode_response(id: RequestId, response: &PeerResponse) -> Vec<u8> {
         PeerResponse::Verified(code) => (header(VERIFIED, id), *code),
         PeerResponse::Share(response) => return with_json(header(SHARE_RESPONSE, id), response),
         PeerResponse::Backlogs(all) => return put_backlogs(header(BACKLOGS_RESPONSE, id), all),
+        PeerResponse::Changes(changes) => {
+            return put_changes(header(CHANGES_RESPONSE, id), changes.as_ref());
+        }
     };
     frame.put_u8(code);
     frame
@@ -273,6 +295,7 @@ fn decode_response(kind: u8, mut body: &[u8]) -> Result<PeerResponse, MalformedF
         },
         VERIFIED => PeerResponse::Verified(body.try_get_u8()?),
         BACKLOGS_RESPONSE => PeerResponse::Backlogs(take_backlogs(body)?),
+        CHANGES_RESPONSE => PeerResponse::Changes(take_changes(body)?),
         _ => PeerResponse::Share(json(body)?),
     })
 }

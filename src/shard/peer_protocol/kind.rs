@@ -28,9 +28,13 @@ pub const SHARE_RESPONSE: u8 = 97;
 pub const DEAD_LETTERS: u8 = 98;
 /// Supported from `END_OFFSETS_VERSION` on.
 pub const END_OFFSETS: u8 = 99;
-/// Supported from `BACKLOG_VERSION` on.
+/// This and the next three are supported from `BACKLOG_VERSION` on.
 pub const BACKLOGS: u8 = 100;
 pub const BACKLOGS_RESPONSE: u8 = 101;
+pub const CHANGES: u8 = 102;
+pub const CHANGES_RESPONSE: u8 = 103;
+/// Supported from `SUMMARY_VERSION` on.
+pub const SUMMARY: u8 = 104;
 pub const FORWARDED_BATCH: u8 = 112;
 pub const FORWARDED_BATCH_RESPONSE: u8 = 113;
 

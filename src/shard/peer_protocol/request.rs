@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use thalweg_base::ShardId;
 use thalweg_cluster::Uuid;
-use thalweg_journal::StreamId;
+use thalweg_journal::{ChangedStreams, Generation, StreamId};
 use thalweg_log::{Backlog, BacklogQuery};
 use thalweg_shares::request::TopicIdPartition;
 use thalweg_shares::{ShareRequest, ShareResponse};
@@ -39,6 +39,8 @@ pub enum PeerRequest {
     EndOffsets(Vec<TopicIdPartition>),
     /// To a partition leader: returns what follows committed offsets in partitions of one shard.
     Backlogs(ShardId, Vec<BacklogQuery>),
+    /// To a partition leader: returns the partitions of one shard whose backlogs may have changed.
+    Changes(ShardId, Generation),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,4 +53,6 @@ pub enum PeerResponse {
     Share(ShareResponse),
     /// The response to `Backlogs`, in the same order. Empty if the shard was not reached.
     Backlogs(Vec<Option<Backlog>>),
+    /// The response to `Changes`, or `None` if the shard was not reached.
+    Changes(Option<ChangedStreams>),
 }

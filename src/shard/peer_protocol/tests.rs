@@ -8,9 +8,10 @@ use super::pending::{PendingRequests, Requester};
 use super::request::{PeerRequest, PeerResponse};
 use crate::message::PartIndex;
 use crate::timers::Token;
+use thalweg_base::limits::SUMMARY_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_cluster::{SetId, Uuid};
-use thalweg_journal::{Sequence, StreamId};
+use thalweg_journal::{ChangedStreams, Generation, Sequence, StreamId};
 use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset};
 use thalweg_replication::Frame;
 use thalweg_shares::{ShareRequest, ShareResponse};
@@ -120,17 +121,50 @@ fn backlog_frames_keep_their_bytes() {
 
     let backlog = Backlog {
         epoch: LeaderEpoch(3),
+        log_start: Offset(2),
         start: Offset(6),
         end: Offset(9),
         records_end: None,
         oldest: Some(WallMs(50)),
+        held_by: Some(7),
     };
     let response = PeerResponse::Backlogs(vec![None, Some(backlog)]);
-    let entry = [&[1], THREE, &long(6), &long(9), &[0, 1], &long(50)].concat();
+    let offsets = [2, 6, 9].map(long).concat();
+    let entry = [&[1], THREE, &offsets, &[0, 1], &long(50), &[1], &long(7)].concat();
     let bytes = [&[101], TOKEN, THREE, &[0], &entry];
     check(PeerMessage::Response(SHARE_ID, response), &bytes, 13);
     let cut = Bytes::from(bytes.concat()).slice(..40);
     assert_eq!(PeerMessage::decode(&cut), Err(MalformedFrame));
+}
+
+#[test]
+fn frames_about_changed_partitions_keep_their_bytes() {
+    let (long, next) = (u64::to_be_bytes, Generation(8));
+    let request = PeerMessage::Request(SHARE_ID, PeerRequest::Changes(ShardId(2), next));
+    check(request, &[&[102], TOKEN, THREE, &[0, 2], &long(8)], 23);
+
+    let listed = |streams| Some(ChangedStreams { next, streams });
+    for (changes, body) in [
+        (None, Vec::new()),
+        (listed(None), [&long(8)[..], &[0]].concat()),
+        (
+            listed(Some(vec![StreamId(40)])),
+            [&long(8)[..], &[1], &long(40)].concat(),
+        ),
+    ] {
+        let response = PeerMessage::Response(SHARE_ID, PeerResponse::Changes(changes));
+        check(response, &[&[103], TOKEN, THREE, &body], 13);
+    }
+}
+
+#[test]
+fn a_summary_is_opaque_and_bounded() {
+    let largest = vec![7; SUMMARY_BYTES_MAX.as_usize()];
+    let summary = PeerMessage::Summary(largest.clone().into());
+    check(summary, &[&[104], &largest], 1);
+    let larger = Bytes::from([&[104, 7], &largest[..]].concat());
+    assert_eq!(PeerMessage::decode(&larger), Err(MalformedFrame));
+    assert!(!kind::is_control(kind::SUMMARY));
 }
 
 #[test]

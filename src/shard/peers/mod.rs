@@ -45,6 +45,7 @@ use crate::peer_protocol::codec::PeerMessage;
 use crate::peer_protocol::kind::{DUPLICATE_NODE, FRAGMENT, HEARTBEAT, is_control};
 use crate::timers::Timer;
 use crate::turn::Turn;
+use thalweg_base::limits::{SUMMARY_BACKLOG_MAX, SUMMARY_STALL_MAX};
 use thalweg_base::liveness::{HANDSHAKE_TIMEOUT, REDIAL_WAIT_MAX, REDIAL_WAIT_MIN};
 use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
 use thalweg_runtime::event::Receive;
@@ -397,6 +398,17 @@ impl Peers {
     #[inline]
     pub fn send_to(&mut self, node: NodeId, message: PeerMessage, now: Ticks) {
         self.send_frame(node, message.encode(), now);
+    }
+
+    /// Returns whether a frame that may be dropped would have to wait long for the link to a node.
+    pub fn is_congested(&self, node: NodeId, now: Ticks) -> bool {
+        let records = self.records_connection(node);
+        let Some(connection) = records.and_then(|id| self.connections.get(&id)) else {
+            return true;
+        };
+        let is_long = |since| now.since(since) >= SUMMARY_STALL_MAX;
+        connection.outbound.waiting_since().is_some_and(is_long)
+            || connection.outbound.bytes() >= SUMMARY_BACKLOG_MAX.as_usize()
     }
 
     fn send_to_all(&mut self, frame: &[Bytes], now: Ticks) {

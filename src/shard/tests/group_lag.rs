@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::groups::{commit_of, find_coordinator, join_of};
+use super::observer::Observer;
 use super::shares::{ACCEPT, Member, REJECT};
 use super::transactions::{self, Producer};
 use super::*;
-use thalweg_base::activity::{Activity, GroupActivity, GroupStatus};
+use thalweg_base::activity::{GroupActivity, GroupStatus};
 use thalweg_base::limits::{ACTIVITY_ROWS_MAX, LAG_SLICE_PARTITIONS_MAX};
-use thalweg_runtime::Machine;
 
 /// The time within which a lag must be right.
 pub const ACCURATE_WITHIN: Span = Span::seconds(6);
@@ -18,50 +18,6 @@ const TIME: i64 = 1_760_000_000_000;
 
 /// A topic, its lag in records, and the oldest timestamp less `TIME`.
 pub type Lag<'a> = (&'a str, u64, Option<i64>);
-
-/// The reader of one node's metrics.
-#[derive(Debug, Default)]
-pub struct Observer {
-    /// Each shard's last report of each group.
-    pub groups: BTreeMap<(Arc<str>, ShardId), GroupActivity>,
-    /// The number of reports about groups so far.
-    pub reports: usize,
-}
-
-impl Observer {
-    /// Takes the pending reports, and forgets those of a process that has ended.
-    pub fn read(&mut self, world: &mut World<Shard>) {
-        let now = world.clocks();
-        for shard in (0..world.disks().count() as u16).map(ShardId) {
-            let machine = world.machine_mut(shard);
-            if machine.as_ref().is_none_or(|it| it.lag.is_none()) {
-                self.groups.retain(|(_, of), _| *of != shard);
-            }
-            let Some(machine) = machine else { continue };
-            let mut has_more = true;
-            while has_more {
-                let (mut out, before) = (Vec::new(), self.reports);
-                has_more = machine.take_activity(now, &mut out);
-                out.into_iter().for_each(|it| self.apply(shard, it));
-                assert!(self.reports - before <= ACTIVITY_ROWS_MAX);
-            }
-        }
-    }
-
-    fn apply(&mut self, shard: ShardId, activity: Activity) {
-        match activity {
-            Activity::Group(group) => self.groups.insert((group.name.clone(), shard), group),
-            Activity::GroupRemoved(name) => self.groups.remove(&(name, shard)),
-            _ => return,
-        };
-        self.reports += 1;
-    }
-
-    /// Returns the reports of a group by all shards.
-    pub fn reports_of(&self, group: &str) -> impl Iterator<Item = &GroupActivity> {
-        self.groups.values().filter(move |it| *it.name == *group)
-    }
-}
 
 pub fn lags(group: &GroupActivity) -> Vec<Lag<'_>> {
     let lags = group.lags.iter();
@@ -132,6 +88,17 @@ impl Observed {
     fn members_and_rebalances(&mut self) -> (u32, u64) {
         let group = self.group();
         (group.members, group.rebalances)
+    }
+
+    /// Returns the groups that are measured and the offsets that are queried within `span`.
+    fn work_within(&mut self, span: Span) -> (usize, usize) {
+        let work = |observed: &Self| {
+            let shard = observed.broker.world.machine(ShardId::ZERO);
+            shard.and_then(|it| it.lag.as_ref()).expect("observed").work
+        };
+        let before = work(self);
+        self.advance(span);
+        (work(self).0 - before.0, work(self).1 - before.1)
     }
 
     fn tracked_partitions(&self) -> usize {
@@ -329,6 +296,7 @@ fn a_consumer_group_whose_member_does_not_commit_is_stalled() {
 
     assert_eq!(observed.members_and_rebalances(), (1, 1));
     assert_eq!(observed.group().status, GroupStatus::Stalled);
+    assert_eq!(observed.group().kind, "consumer");
 }
 
 #[test]
@@ -349,6 +317,7 @@ fn a_streams_group_reports_its_members_rebalances_and_lag() {
 
     assert_eq!(observed.members_and_rebalances(), (1, 1));
     assert_eq!(lags(observed.group()), [("lines", 1, Some(20))]);
+    assert_eq!(observed.group().kind, "streams");
 }
 
 #[test]
@@ -368,4 +337,113 @@ fn a_share_group_lags_by_its_unfinished_records() {
     observed.broker.delete("t", 0, 3);
     assert_eq!(lags(observed.group()), [("t", 1, Some(40))]);
     assert_eq!(observed.members_and_rebalances(), (1, 1));
+    assert_eq!(observed.group().kind, "share");
+}
+
+#[test]
+fn unchanged_groups_are_not_measured_and_stuck_ones_share_their_queries() {
+    const GROUPS: usize = 300;
+    let mut observed = Observed::start(1);
+    for topic in ["t", "u"] {
+        observed.broker.create_topic(topic, 2);
+        (0..2).for_each(|partition| observed.produce(topic, partition, &[10, 20]));
+    }
+    for number in 0..GROUPS {
+        observed.commit(
+            &format!("stuck-{number}"),
+            "t",
+            &[(0, number as i64 % 2), (1, 1)],
+        );
+    }
+    observed.commit("g", "u", &[(0, 0), (1, 0)]);
+    observed.advance(Span::seconds(150));
+    // Any change of the metadata, such as the retention clock's each minute, has all measured.
+    let mut works = (0..70).map(|_| observed.work_within(Span::seconds(1)));
+    assert_eq!(works.find(|it| it.0 > 0).map(|it| it.1), Some(0));
+    observed.advance(Span::seconds(1));
+    assert_eq!(observed.work_within(Span::seconds(12)), (0, 0));
+
+    observed.commit("g", "u", &[(0, 1)]);
+    assert_eq!(observed.work_within(ACCURATE_WITHIN), (1, 1));
+    observed.produce("u", 1, &[30]);
+    assert_eq!(observed.work_within(ACCURATE_WITHIN), (1, 1));
+    assert_eq!(lags(observed.group()), [("u", 4, Some(10))]);
+
+    observed.produce("t", 0, &[30]);
+    let (groups, queries) = observed.work_within(ACCURATE_WITHIN);
+    assert!(
+        groups >= GROUPS && queries < GROUPS / 5,
+        "{groups}, {queries}"
+    );
+    for number in 0..GROUPS {
+        let name = format!("stuck-{number}");
+        let group = observed
+            .observer
+            .reports_of(&name)
+            .next()
+            .expect("reported");
+        let expected = [("t", 4, Some(10)), ("t", 3, Some(20))][number % 2];
+        assert_eq!((lags(group), group.kind), (vec![expected], "classic"));
+    }
+}
+
+#[test]
+fn a_group_that_is_deleted_and_created_between_two_rounds_is_measured_again() {
+    let mut observed = Observed::start(1);
+    observed.broker.create_topic("t", 1);
+    observed.produce("t", 0, &[10, 20]);
+    observed.commit("g", "t", &[(0, 0)]);
+    observed.advance(Span::seconds(150));
+
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text("g"))]);
+    observed.broker.call(observed.socket, &request, 2);
+    observed.commit("g", "t", &[(0, 1)]);
+
+    assert_eq!(lags(observed.group()), [("t", 1, Some(20))]);
+}
+
+#[test]
+fn a_long_transaction_is_noted_and_leaves_no_lag_when_it_aborts() {
+    let mut observed = Observed::of(transactions::start(2));
+    observed.commit("g", "t", &[(0, 0)]);
+    let broker = &mut observed.broker;
+    let mut producer = Producer::init_with_timeout(broker, 600_000);
+    assert_eq!(producer.add(broker, &[0]), [0]);
+    assert_eq!(producer.send(broker, 0, b"a value"), 0);
+    assert_eq!(observed.group().notes, [""; 0]);
+
+    observed.advance(Span::seconds(10));
+    let id = producer.id;
+    let note = format!("Held by the open transaction of producer {id}, if it is read_committed.");
+    assert_eq!(observed.group().notes, [note]);
+
+    assert_eq!(producer.end(&mut observed.broker, false), 0);
+    observed.advance(Span::seconds(60));
+    let group = observed.group();
+    assert_eq!(lags(group), [("t", 0, None)]);
+    assert_eq!((group.status, group.notes.len()), (GroupStatus::Ok, 0));
+}
+
+#[test]
+fn retention_is_noted_before_and_after_it_overtakes_a_group() {
+    let mut observed = Observed::start(1);
+    let configs = [("retention.ms", "600000")];
+    observed.broker.create_topic_with("t", 1, &configs);
+    let now = observed.broker.world.clocks().wall.0 - TIME;
+    observed.produce("t", 0, &[now, now, now]);
+    observed.commit("g", "t", &[(0, 1)]);
+    observed.advance(Span::seconds(280));
+    assert_eq!(observed.group().notes, [""; 0]);
+
+    observed.advance(Span::seconds(120));
+    assert_eq!(
+        observed.group().notes,
+        ["Retention overtakes it in 3 minutes."]
+    );
+
+    observed.advance(Span::seconds(600));
+    let group = observed.group();
+    assert_eq!(lags(group), [("t", 0, None)]);
+    let note = "Retention or a deletion has removed 2 records that it had not committed.";
+    assert_eq!(group.notes, [note]);
 }

@@ -44,10 +44,14 @@ pub fn start(shards: u16) -> Broker {
 
 impl Producer {
     pub fn init(broker: &mut Broker) -> Self {
+        Self::init_with_timeout(broker, 10_000)
+    }
+
+    pub fn init_with_timeout(broker: &mut Broker, timeout_ms: i32) -> Self {
         let socket = broker.connect();
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(id()))
-            .with_transaction_timeout_ms(10_000);
+            .with_transaction_timeout_ms(timeout_ms);
         let initialized = call_when_loaded(broker, socket, &request, 4, |it| it.error_code);
         assert_eq!(initialized.error_code, 0, "{initialized:?}");
         Self {

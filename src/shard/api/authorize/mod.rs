@@ -66,6 +66,9 @@ impl Shard {
             };
             if let Some((prefix, why)) = prefix.zip(event.detail.as_ref()) {
                 self.access.counts.denials += 1;
+                if let Some(recent) = &mut self.access.recent_denials {
+                    recent.note(&event, self.turn.now);
+                }
                 let message = format!("{prefix} {}: {why}", event.via);
                 self.access.warn(event.host, &message, self.turn.now.ticks);
             }

@@ -195,7 +195,8 @@ impl Shard {
             .release(reply.reserved);
         let mut reply = reply.finish();
         if let Some(traffic) = &mut self.requests.topic_traffic {
-            traffic.count_fetch(&self.metadata, &reply);
+            let client = self.clients.client_row(context.connection);
+            traffic.count_fetch(&self.metadata, &reply, client);
         }
         let leaders = self.add_fetch_leader_hints(context.connection, &mut reply);
         let frame = fetch_reply::encode_with_endpoints(context.to, reply, &leaders);

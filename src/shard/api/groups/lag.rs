@@ -1,59 +1,89 @@
-//! Routes the queries of `lag` to the partitions' leaders, and answers them there.
+//! Routes the requests of `lag` to the partitions' leaders, and answers them there.
 
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RelayMessage};
 use crate::peer_protocol::codec::RequestId;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
-use thalweg_base::ShardId;
-use thalweg_log::BacklogQuery;
+use crate::timers::Token;
+use thalweg_base::limits::LAG_CHANGES_PER_LEADER_MAX;
+use thalweg_base::{NodeId, ShardId};
+use thalweg_cluster::BACKLOG_VERSION;
+use thalweg_journal::{ChangedStreams, Generation};
+use thalweg_log::{Backlog, BacklogQuery};
 
 impl Shard {
     /// Handles `Timer::Lag`.
     pub(crate) fn continue_lag_round(&mut self) {
-        let now = self.turn.now.ticks;
+        let now = self.turn.now;
         let is_stopping = self.lifecycle.stopping.is_some();
         if is_stopping || !self.lag.as_mut().is_some_and(|lag| lag.wake(now)) {
             return;
         }
+        let version = self.metadata.known().map_or(0, |it| it.metadata_version());
+        let may_query_peers = version >= BACKLOG_VERSION;
         let lag = self.lag.as_ref();
         let slice = lag.and_then(|lag| lag.next_slice(&self.view(), &self.coordinators));
         let Some(lag) = &mut self.lag else { return };
         let (token, mut requests) = (self.turn.next_token(), Vec::new());
         if let Some(mut slice) = slice {
-            requests = std::mem::take(&mut slice.requests);
-            lag.on_sent(token, slice, now);
+            for ((node, shard), queries) in std::mem::take(&mut slice.requests) {
+                requests.push((node, PeerRequest::Backlogs(shard, queries)));
+            }
+            lag.on_sent(token, slice, now.ticks);
+        } else {
+            for ((node, shard), since) in lag.begin_if_due(token, may_query_peers, now.ticks) {
+                requests.push((node, PeerRequest::Changes(shard, since)));
+            }
         }
         lag.set_alarm(&mut self.turn);
-        for (index, ((node, shard), queries)) in (0..).zip(requests) {
+        self.send_lag_requests(token, requests);
+    }
+
+    fn send_lag_requests(&mut self, token: Token, requests: Vec<(Option<NodeId>, PeerRequest)>) {
+        for (index, (node, request)) in (0..).zip(requests) {
             let id = (token, PartIndex(index));
             match node {
-                Some(node) => self.send_to_peer(node, id, PeerRequest::Backlogs(shard, queries)),
-                None => self.query_backlogs(id, shard, queries),
+                Some(node) => self.send_to_peer(node, id, request),
+                None => self.on_peer_request(id, request),
             }
         }
     }
 
-    /// Sends queries to a shard of this node. `complete_request` always follows.
-    pub(crate) fn query_backlogs(&mut self, id: RequestId, to: ShardId, all: Vec<BacklogQuery>) {
-        if !self.config.shards.contains(&to) {
-            return self.complete_request(id, PeerResponse::Backlogs(Vec::new()));
-        }
-        let message = Box::new(RelayMessage::Backlogs(all));
-        self.turn.send(to, Message::Relay(id, message));
+    /// Answers a request about this shard's partitions.
+    pub(crate) fn answer_lag_request(&mut self, from: ShardId, id: RequestId, it: PeerRequest) {
+        let response = match it {
+            PeerRequest::Backlogs(_, queries) => PeerResponse::Backlogs(self.backlogs(&queries)),
+            PeerRequest::Changes(_, since) => PeerResponse::Changes(Some(self.changes(since))),
+            other => unreachable!("{other:?} is not about lag"),
+        };
+        let response = Box::new(RelayMessage::Response(response));
+        self.turn.send(from, Message::Relay(id, response));
     }
 
     /// Answers the queries about partitions that this shard is sure to lead.
-    pub(crate) fn answer_backlogs(&mut self, from: ShardId, id: RequestId, all: &[BacklogQuery]) {
+    fn backlogs(&mut self, queries: &[BacklogQuery]) -> Vec<Option<Backlog>> {
         let owner = &mut self.owner;
         let is_serving = self.metadata.is_current && !owner.has_failed();
         let may_be_deposed = owner.may_be_deposed(self.turn.now.ticks);
-        let backlogs = all.iter().map(|query| {
+        let backlogs = queries.iter().map(|query| {
             if !is_serving || may_be_deposed && owner.partitions.is_shared(query.stream) {
                 return None;
             }
             owner.partitions.backlog(&mut owner.journal, *query)
         });
-        let response = RelayMessage::Response(PeerResponse::Backlogs(backlogs.collect()));
-        self.turn.send(from, Message::Relay(id, Box::new(response)));
+        backlogs.collect()
+    }
+
+    /// Lists the changed partitions, unless this shard may no longer lead the others.
+    fn changes(&mut self, since: Generation) -> ChangedStreams {
+        let (owner, now) = (&mut self.owner, self.turn.now);
+        let mut changes = (owner.journal).changed_since(since, LAG_CHANGES_PER_LEADER_MAX, now);
+        let is_serving = self.metadata.is_current && !owner.has_failed();
+        if !is_serving || owner.may_be_deposed(now.ticks) {
+            changes.streams = None;
+        }
+        // The coordinator then only has to merge the lists.
+        changes.streams.iter_mut().for_each(|it| it.sort_unstable());
+        changes
     }
 }

@@ -212,7 +212,8 @@ impl Shard {
             .request_memory
             .release(call.context.bytes);
         if let Some(traffic) = &mut self.requests.topic_traffic {
-            traffic.count_produce(&self.metadata, call);
+            let client = self.clients.client_row(call.context.connection);
+            traffic.count_produce(&self.metadata, call, client);
         }
         if call.context.slot.is_none() {
             let timed = self.clients.connections.timed(call.context.connection);

@@ -17,6 +17,8 @@ use thalweg_base::{Quoted, Span, Ticks, is_planted};
 use thalweg_cluster::Command;
 use thalweg_runtime::ConnectionId;
 
+use super::denials::RecentDenials;
+
 /// Within this time, a shard logs the same warning once, and at most `WARNINGS_MAX` different ones.
 const WARNING_INTERVAL: Span = Span::seconds(60);
 const WARNINGS_MAX: usize = 100;
@@ -35,6 +37,8 @@ pub struct AccessControl {
     /// Whether `Timer::QuotaUsage` is set.
     pub is_report_due: bool,
     pub counts: AccessCounts,
+    /// `None` while metrics have no reader.
+    pub recent_denials: Option<RecentDenials>,
     /// The warnings of the current interval, and its start.
     warned: (BTreeSet<String>, Ticks),
 }
@@ -59,6 +63,7 @@ impl AccessControl {
             relayed_usage: Vec::new(),
             is_report_due: false,
             counts: AccessCounts::default(),
+            recent_denials: None,
             warned: (BTreeSet::new(), Ticks(0)),
         }
     }

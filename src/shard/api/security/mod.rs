@@ -5,6 +5,7 @@ pub mod control;
 pub mod refusal;
 
 mod acls;
+mod denials;
 mod login;
 mod quotas;
 mod throttle;

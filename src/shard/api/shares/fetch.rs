@@ -312,7 +312,8 @@ impl Shard {
         }
         if let Some(traffic) = &mut self.requests.topic_traffic {
             for part in &call.parts {
-                traffic.add(&self.metadata, ("", part.id.0), part.counts());
+                let client = self.clients.client_row(client);
+                traffic.add(&self.metadata, ("", part.id.0), part.counts(), client);
             }
         }
         let lock = self.share_partitions.lock_duration(&call.group);

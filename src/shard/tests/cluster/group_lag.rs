@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::tests::group_lag::{ACCURATE_WITHIN, Lag, Observer, lags, record_at};
+use crate::tests::group_lag::{ACCURATE_WITHIN, Lag, lags, record_at};
 use crate::tests::groups::commit_of;
+use crate::tests::observer::Observer;
 use thalweg_base::activity::GroupActivity;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::{BACKLOG_VERSION, Command, Findings, Registration};
@@ -18,7 +19,7 @@ const PARTITIONS: i32 = 6;
 const LAG: Lag<'_> = (TOPIC, 2 * PARTITIONS as u64, Some(200));
 
 /// The readers of all nodes' metrics.
-pub struct Observers(Vec<Observer>);
+pub struct Observers(pub Vec<Observer>);
 
 impl Observers {
     pub fn new(nodes: usize) -> Self {

@@ -49,6 +49,7 @@ mod stalls;
 mod steady;
 mod steering;
 mod streams;
+mod summaries;
 mod transactional_offsets;
 mod transactions;
 mod unequal_shards;

@@ -3,6 +3,7 @@
 mod acls;
 mod login;
 mod quotas;
+mod reports;
 
 use std::sync::{Arc, LazyLock};
 
