@@ -6,6 +6,7 @@ step python_lint  idle fast python     'ruff accepts the newer Python files'
 step shell_lint   idle fast shellcheck 'shellcheck accepts the newer shell scripts'
 step go_lint      idle fast go         'go vet accepts the newer Go programs'
 step js_lint      idle fast eslint     'eslint accepts the newer JavaScript files'
+step js_types     idle fast browser_tools "tsc accepts the console's pages"
 step lints        idle fast -          'clippy has no warnings'
 step released_api idle fast -          "the last release's loadgen compiles against the library"
 
@@ -30,10 +31,16 @@ step_shell_lint() {
 step_go_lint() { (cd tests/clients/go && go_tool vet ./security); }
 
 step_js_lint() {
-    NODE_PATH=$CACHE/eslint/node_modules "$CACHE/eslint/node_modules/.bin/eslint" \
-        --config tests/clients/kafkajs/eslint.config.js \
-        tests/clients/kafkajs/{eslint.config,security}.js
+    run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js &&
+        run_eslint tests/browser tests/browser src/console/web
 }
+
+run_eslint() { # the folder of its config, and what to check
+    NODE_PATH=$CACHE/eslint/node_modules "$CACHE/eslint/node_modules/.bin/eslint" \
+        --config "$1/eslint.config.js" "${@:2}"
+}
+
+step_js_types() { "$CACHE/browser/node_modules/.bin/tsc" --project tests/browser; }
 
 step_lints() { cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings; }
 

@@ -18,6 +18,8 @@ is_available() { # a need of a step
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
         kafkajs) cmp -s tests/clients/kafkajs/package.json "$CACHE/kafkajs/package.json" ;;
         eslint) [ -d "$CACHE/eslint" ] && have node ;;
+        browser_tools) cmp -s tests/browser/package.json "$CACHE/browser/package.json" ;;
+        chromium) have "${CHROMIUM:-chromium}" ;;
         postgres) compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null ;;
         prometheus) have "$PROMETHEUS/promtool" || { have prometheus && have promtool; } ;;
         *) have "$1" ;;
@@ -38,10 +40,12 @@ step_packages() {
         systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl "${venv[@]}" \
         javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
         return 1
+    is_available chromium || install chromium || [ $? = "$SKIP" ] || return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
     install_prometheus || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" &&
-        together '' install_python install_java install_kafkajs install_eslint install_go &&
+        together '' install_python install_java install_kafkajs install_eslint install_go \
+            install_browser_tools &&
         build_clients
 }
 
@@ -89,14 +93,19 @@ install_java() {
     fi
 }
 
-# kafkajs has no dependencies, so its exact version is all that there is to lock.
-install_kafkajs() {
-    have npm && ! is_available kafkajs || return 0
-    rm -rf "$CACHE/kafkajs" "$CACHE/kafkajs.part"
-    mkdir "$CACHE/kafkajs.part" &&
-        cp tests/clients/kafkajs/package.json "$CACHE/kafkajs.part/" &&
-        twice npm install --prefix "$CACHE/kafkajs.part" --no-audit --no-fund --no-package-lock &&
-        mv "$CACHE/kafkajs.part" "$CACHE/kafkajs"
+install_kafkajs() { is_available kafkajs || npm_install tests/clients/kafkajs "$CACHE/kafkajs"; }
+
+install_browser_tools() {
+    is_available browser_tools || npm_install tests/browser "$CACHE/browser"
+}
+
+# These packages have no dependencies, so their exact versions are all that there is to lock.
+npm_install() { # what the package.json in a folder lists, to a folder
+    have npm || return 0
+    rm -rf "$2" "$2.part"
+    mkdir "$2.part" && cp "$1/package.json" "$2.part/" &&
+        twice npm install --prefix "$2.part" --no-audit --no-fund --no-package-lock \
+            --ignore-scripts && mv "$2.part" "$2"
 }
 
 install_eslint() {

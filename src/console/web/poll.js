@@ -38,7 +38,7 @@ export const polling = { isPaused: false };
 export function load(route, query = {}, slot = "") {
   const path = route === "topic" ? topicPath(String(query.name)) : route + queryString(query);
   const intervalMs = INTERVALS_MS.get(route) ?? 1000;
-  const fresh = { path: "", intervalMs, sentMs: 0, receivedMs: 0, isUsed: true };
+  const fresh = { path: "", intervalMs, sentMs: 0, isUsed: true };
   const poll = polls.get(route + slot) ?? fresh;
   polls.set(route + slot, poll);
   poll.isUsed = true;
@@ -87,7 +87,7 @@ async function request(poll) {
   try {
     const data = await call("GET", poll.path, { signal });
     if (signal.aborted) return;
-    Object.assign(poll, { data, error: undefined, receivedMs: performance.now() });
+    Object.assign(poll, { data, error: undefined });
   } catch (error) {
     if (signal.aborted) return;
     poll.error = toApiError(error);

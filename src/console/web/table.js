@@ -64,7 +64,12 @@ export function table(columns, rows, key, state) {
       columns.map((it) => heading(it, state)),
     ),
   );
-  return h("div.scroll", {}, h("table", {}, head, h("tbody", {}, body)));
+  // The keyboard can only scroll what has the focus or contains it.
+  return h(
+    "div.scroll",
+    { tabindex: state ? null : 0 },
+    h("table", {}, head, h("tbody", {}, body)),
+  );
 }
 
 /** @template Row @param {Column<Row>} column @param {Listing} [state] */

@@ -178,7 +178,10 @@ interface Partition {
 interface Topic {
   name: string;
   id: string;
+  /** When the offsets were read. */
+  at_ms: number;
   partitions: Partition[];
+  configs_error: string | null;
   configs: { name: string; value: string | null; is_default: boolean }[];
 }
 
@@ -267,8 +270,6 @@ interface Routes {
 interface Resource<Data> {
   data?: Data;
   error?: import("./api.js").ApiError;
-  /** When `data` arrived, by `performance.now`. */
-  receivedMs: number;
 }
 
 type Handler = (event: never) => unknown;

@@ -43,7 +43,7 @@ export function findings(cluster) {
     text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
   return cluster.findings.map(({ severity, message, remedy }) =>
     notice(
-      { error: "bad", critical: "bad", info: "info" }[severity] ?? "warn",
+      severity === "error" ? "bad" : "warn",
       h("b", {}, prose(message.charAt(0).toUpperCase() + message.slice(1))),
       remedy && h("p", {}, prose(remedy)),
     ),
@@ -65,7 +65,7 @@ function merge(cluster, rows) {
 /** Returns a node's state and its tone. @param {MapNode} node */
 function stateOf({ status, figures }) {
   if (status && status.state !== "up") {
-    return [words(status.state), status.state === "down" ? "bad" : "warn"];
+    return [words(status.state), status.state === "empty" ? "warn" : "bad"];
   }
   if (figures?.is_silent) return ["Silent", "warn"];
   return figures?.is_ready === false ? ["Not ready", "warn"] : ["Up", "good"];

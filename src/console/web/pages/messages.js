@@ -111,7 +111,7 @@ function searchForm(restart) {
       "form.search",
       { onsubmit, role: "search" },
       field("Start at", select("from", STARTS, { value: start, onchange: chooseStart })),
-      start === "offset" && startField(start),
+      startField(start),
       field(
         "Partition",
         input("partition", {

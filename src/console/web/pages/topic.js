@@ -3,7 +3,7 @@
 import { session } from "../api.js";
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, exact, plural, rate } from "../format.js";
+import { byteRate, bytes, exact, plural, rate, words } from "../format.js";
 import { load } from "../poll.js";
 import { href, parameter, route } from "../route.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
@@ -59,13 +59,13 @@ export function topicPage(topic) {
   let samples = [];
   return () => {
     const described = load("topic", { name: topic });
-    const { data, receivedMs } = described;
+    const { data } = described;
     if (!data) return [topicHeader(topic, ""), loaded(described, () => null)];
-    if (samples.at(-1)?.atMs !== receivedMs) {
+    if (samples.at(-1)?.atMs !== data.at_ms) {
       const ends = new Map(data.partitions.map((it) => [it.partition, it.end_offset]));
-      samples = [...samples, { atMs: receivedMs, ends }].slice(-SAMPLES_MAX);
+      samples = [...samples, { atMs: data.at_ms, ends }].slice(-SAMPLES_MAX);
     }
-    const rows = withRates(data.partitions, samples[0].ends, (receivedMs - samples[0].atMs) / 1000);
+    const rows = withRates(data.partitions, samples[0].ends, (data.at_ms - samples[0].atMs) / 1000);
     const state = listing("partition");
     const sortByRate = () => state.change({ sort: "rate", order: "desc" });
     const subject = { of: "topic", name: topic };
@@ -187,10 +187,9 @@ function clients(topic) {
 /** @param {Topic} topic */
 function configs(topic) {
   const rows = topic.configs.filter((it) => !it.is_default || parameter("defaults"));
-  const none =
-    topic.configs.length > 0
-      ? empty("Every config has its default")
-      : empty("No configs to show", "They need the permission DescribeConfigs on the topic.");
+  const none = topic.configs_error
+    ? empty("No configs to show", words(topic.configs_error))
+    : empty("Every config has its default");
   const body = rows.length > 0 ? table(CONFIG_COLUMNS, rows, (it) => it.name) : none;
   return card("Configs", body, toggle("Show defaults", "defaults"));
 }
