@@ -24,8 +24,8 @@ fn node_with_a_hundred_records() -> (Node, i64) {
     let first_ms = now() - 1_000;
     for (codec, first) in Codec::ALL.into_iter().zip((0..).step_by(20)) {
         for partition in 0..3 {
-            let own = (first..first + 20).filter(|number| (number % 5).min(2) == partition);
-            let batch = own.fold(BatchBuilder::new().codec(codec), |batch, number| {
+            let values = (first..first + 20).filter(|number| (number % 5).min(2) == partition);
+            let batch = values.fold(BatchBuilder::new().codec(codec), |batch, number| {
                 batch.value(first_ms + number, number.to_string().as_bytes())
             });
             node.append(partition as i32, batch.build());
@@ -304,7 +304,8 @@ fn records_need_the_permissions_of_the_user() {
     let plain = thalweg::runtime::probe::free_ports(1).unwrap()[0];
     let properties = format!(
         "listeners=SASL_PLAINTEXT://{listen},PLAINTEXT://{plain}\n\
-         sasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.initial.users.file={}\nsuper.users=User:admin\n\
+         sasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.initial.users.file={}\n\
+         super.users=User:admin\n\
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n",
         users.display()
     );

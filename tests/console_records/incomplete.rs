@@ -145,7 +145,8 @@ fn a_partition_without_a_leader_is_reported_and_read_once_it_has_one() {
             "off".to_owned()
         };
         let flags = format!(
-            "serve --dev --cores 1 --node-id {node} --listen {} --peers {peers} --console {console}",
+            "serve --dev --cores 1 --node-id {node} --listen {} --peers {peers} \
+             --console {console}",
             ports[node - 1]
         );
         let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));

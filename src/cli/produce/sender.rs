@@ -112,8 +112,8 @@ impl<'a> Sender<'a> {
     ) -> impl Iterator<Item = (&'l str, Option<&'l [u8]>)> {
         let common = self.options.headers.iter();
         let common = common.map(|(key, value)| (key.as_str(), Some(value.as_bytes())));
-        let own = line.headers().iter();
-        common.chain(own.map(|(key, value)| (key.as_str(), value.as_deref())))
+        let of_record = line.headers().iter();
+        common.chain(of_record.map(|(key, value)| (key.as_str(), value.as_deref())))
     }
 
     /// Sends `lines`, and returns once all are acknowledged (or written, with `--acks 0`).
@@ -244,11 +244,7 @@ impl<'a> Sender<'a> {
             // A duplicate sequence means that the leader has the batch but no longer knows its
             // offset.
             (ErrorCode::None | ErrorCode::DuplicateSequenceNumber, _) => {
-                if response.base_offset >= 0 {
-                    for (line, offset) in queue.batch().iter().zip(response.base_offset..) {
-                        line.on_acknowledged(partition, offset);
-                    }
-                }
+                report_offsets(queue.batch(), response);
                 self.complete_batch(partition, queues);
                 return Ok(None);
             }
@@ -335,6 +331,15 @@ impl<'a> Sender<'a> {
             .with_acks(self.options.acks)
             .with_timeout_ms(PRODUCE_TIMEOUT.as_millis() as i32)
             .with_topic_data(vec![topic])
+    }
+}
+
+/// Passes each record of an acknowledged batch its offset, if the leader has reported one.
+fn report_offsets(batch: &[&impl Outgoing], response: &PartitionProduceResponse) {
+    if response.base_offset >= 0 {
+        for (line, offset) in batch.iter().zip(response.base_offset..) {
+            line.on_acknowledged(response.index, offset);
+        }
     }
 }
 

@@ -84,7 +84,10 @@ impl Content {
     }
 
     fn headers_json(&self) -> Value {
-        let header = |(name, value): &(String, Option<Field>)| json!({ "name": name, "value": value.as_ref().map(Field::json) });
+        let header = |(name, value): &(String, Option<Field>)| {
+            let value = value.as_ref().map(Field::json);
+            json!({ "name": name, "value": value })
+        };
         self.headers.iter().map(header).collect()
     }
 }

@@ -32,7 +32,7 @@ pub fn cursor_of(query: &Query, cluster: &Cluster) -> Result<Cursor, ApiError> {
     }
     if partitions.len() > PARTITIONS_MAX {
         return Err(ApiError::bad_request(format!(
-            "the topic has over {PARTITIONS_MAX} partitions: choose one with the parameter partition"
+            "the topic has over {PARTITIONS_MAX} partitions: give the parameter partition"
         )));
     }
     let (position, timestamp) = match query.start {
