@@ -44,7 +44,7 @@ const FREE_BYTES_MIN: ByteCount = ByteCount::mib(4 << 10);
 /// How often the load's state and the free space are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs the cluster demo. With `--stay`, the surviving brokers run until Ctrl-C.
+/// Runs the cluster demo. With `--stay`, the killed broker returns, and all run until Ctrl-C.
 pub fn run(options: &Demo) -> Result<u8, Failure> {
     let printer = Printer(options.output);
     check_free(FREE_BYTES_MIN)?;
@@ -115,13 +115,32 @@ fn run_scenario(
         ));
     }
     if options.stay {
-        let left: Vec<String> = started.iter().map(StartedNode::server).collect();
-        let left = left.join(",");
-        let console = started.iter().find_map(|it| it.output.console.as_deref());
-        printer.print(&showcase::start(&left, console))?;
-        printer.print(&format!("\nThe others stay at {left} until Ctrl-C.\n"))?;
-        started.iter_mut().for_each(StartedNode::await_end);
+        stay(options.nodes, printer, nodes, started)?;
     }
+    Ok(())
+}
+
+/// Replaces the killed node, starts a light load, and waits until the brokers exit.
+fn stay(
+    count: u16,
+    printer: Printer,
+    nodes: &Nodes,
+    mut started: Vec<StartedNode>,
+) -> Result<(), Failure> {
+    if let Some(killed) = (1..=count).find(|node| started.iter().all(|it| it.node != *node)) {
+        printer.print(&format!(
+            "\nNode {killed} returns with an empty disk, and catches up.\n"
+        ))?;
+        let mut node = nodes.restart(killed, printer)?;
+        node.await_start(printer)?;
+        started.push(node);
+    }
+    let servers: Vec<String> = started.iter().map(StartedNode::server).collect();
+    let servers = servers.join(",");
+    let console = started.iter().find_map(|it| it.output.console.as_deref());
+    printer.print(&showcase::start(&servers, console))?;
+    printer.print(&format!("\nThe brokers stay at {servers} until Ctrl-C.\n"))?;
+    started.iter_mut().for_each(StartedNode::await_end);
     Ok(())
 }
 

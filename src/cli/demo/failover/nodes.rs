@@ -19,8 +19,13 @@ use super::TOPIC;
 /// The cache size of each broker. Most records are read back from disk, seconds after the write.
 const CACHE: &str = "64MiB";
 
-/// The running broker processes by node id. Killed and stopped nodes are removed.
-pub struct Nodes(Mutex<BTreeMap<u16, BrokerProcess>>);
+/// The demo's cluster.
+pub struct Nodes {
+    /// The running broker processes by node id. Killed and stopped nodes are removed.
+    running: Mutex<BTreeMap<u16, BrokerProcess>>,
+    /// The value of `--peers`.
+    peers: String,
+}
 
 /// A started broker: its node id, output and client address.
 pub struct StartedNode {
@@ -34,38 +39,59 @@ impl Nodes {
         let peers = probe::free_ports(count.into())
             .map_err(|error| Failure::unavailable(format!("no port is free: {error}")))?;
         let peers: Vec<String> = peers.iter().map(SocketAddr::to_string).collect();
-        let peers = peers.join(",");
-        let mut running = BTreeMap::new();
-        let mut started = Vec::new();
+        let nodes = Self {
+            running: Mutex::default(),
+            peers: peers.join(","),
+        };
+        let started = (1..=count).map(|node| nodes.spawn(&mut nodes.running(), node, printer));
+        let started = started.collect::<Result<_, _>>()?;
+        Ok((nodes, started))
+    }
+
+    /// Starts a killed node again, with an empty data directory.
+    pub fn restart(&self, node: u16, printer: Printer) -> Result<StartedNode, Failure> {
+        let mut running = self.running();
+        if running.is_empty() {
+            return Err(Failure::failed("the demo is stopping"));
+        }
+        self.spawn(&mut running, node, printer)
+    }
+
+    fn spawn(
+        &self,
+        running: &mut BTreeMap<u16, BrokerProcess>,
+        node: u16,
+        printer: Printer,
+    ) -> Result<StartedNode, Failure> {
         // Request more cores than exist to disable pinning, or every broker would pin to the first
         // CPU.
         let cores = (probe::processors().allowed.len() + 1).min(256);
-        for node in 1..=count {
-            let directory = format!("thalweg-demo-{}-{node}", std::process::id());
-            printer.print(&format!(
-                "$ thalweg serve --node-id {node} --peers {peers} --data-dir {directory}\n"
-            ))?;
-            let flags = [
-                ("--node-id", node.to_string()),
-                ("--peers", peers.clone()),
-                ("--cores", cores.to_string()),
-                ("--shards", "1".to_owned()),
-                ("--cache-bytes", CACHE.to_owned()),
-            ];
-            let flags = flags.map(|(name, value)| format!("{name}={value}"));
-            let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), &flags)?;
-            running.insert(node, process);
-            started.push(StartedNode {
-                node,
-                output,
-                address: None,
-            });
-        }
-        Ok((Self(Mutex::new(running)), started))
+        let (directory, peers) = (
+            format!("thalweg-demo-{}-{node}", std::process::id()),
+            &self.peers,
+        );
+        printer.print(&format!(
+            "$ thalweg serve --node-id {node} --peers {peers} --data-dir {directory}\n"
+        ))?;
+        let flags = [
+            ("--node-id", node.to_string()),
+            ("--peers", peers.clone()),
+            ("--cores", cores.to_string()),
+            ("--shards", "1".to_owned()),
+            ("--cache-bytes", CACHE.to_owned()),
+        ];
+        let flags = flags.map(|(name, value)| format!("{name}={value}"));
+        let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), &flags)?;
+        running.insert(node, process);
+        Ok(StartedNode {
+            node,
+            output,
+            address: None,
+        })
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<u16, BrokerProcess>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Kills a node with SIGKILL and removes its data directory.
