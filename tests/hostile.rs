@@ -171,10 +171,11 @@ impl Harness {
 
 /// Waits until the broker has no client connections, and returns its socket count.
 fn settled_sockets(pid: u32) -> usize {
-    // Once the readiness probe has disconnected, only one listener per core remains.
+    // Once the readiness probe has disconnected, only one listener per core remains, and the
+    // console's.
     wait_for("connections to be closed", || {
         let count = system::open_sockets(pid);
-        (count <= 2).then_some(count)
+        (count <= 3).then_some(count)
     })
 }
 

@@ -63,6 +63,7 @@ fn every_client_command_defaults_to_localhost_9092() {
         "secure init",
         "secure renew",
         "serve",
+        "top",
     ];
     assert_eq!(without, offline.map(|name| format!("thalweg {name}")));
     let parsed = Arguments::parse_from(["thalweg", "topic", "list"]);
@@ -126,7 +127,8 @@ fn every_flag_of_user_and_acl_is_tested_against_a_secured_broker() {
 fn every_command_that_connects_to_a_broker_takes_client_properties() {
     for (path, command) in leaves() {
         let has = |name| (command.get_arguments()).any(|flag| flag.get_long() == Some(name));
-        let connects = has("bootstrap-server") || path == "thalweg doctor";
+        let connects =
+            has("bootstrap-server") || ["thalweg doctor", "thalweg top"].contains(&&*path);
 
         assert_eq!(has("command-config"), connects, "{path}");
     }

@@ -115,13 +115,9 @@ pub(super) async fn accept_loop(
             true => limits.scarce_connections_max,
             false => limits.connections_max,
         };
+        while connections.len() >= connections_max && close_idlest(&mut connections) {}
         if connections.len() >= connections_max {
-            let all = connections.iter().enumerate();
-            let idle = all.filter_map(|(index, it)| Some((it.idle_since()?, index)));
-            let Some((_, oldest)) = idle.min() else {
-                continue;
-            };
-            connections.remove(oldest);
+            continue;
         }
         let peer = Arc::new(Peer {
             address: address.ip(),
@@ -133,6 +129,14 @@ pub(super) async fn accept_loop(
         // Lets an evicted connection close, and this one be read, before the next is accepted.
         tokio::task::yield_now().await;
     }
+}
+
+/// Closes the connection that has been idle for longest. Returns false if all are busy.
+fn close_idlest(connections: &mut Vec<Connection>) -> bool {
+    let all = connections.iter().enumerate();
+    let idle = all.filter_map(|(index, it)| Some((it.idle_since()?, index)));
+    let idlest = idle.min();
+    idlest.map(|(_, index)| connections.remove(index)).is_some()
 }
 
 /// Serves one connection. Its errors concern only its client.
