@@ -1,7 +1,7 @@
 //! The sentences that say what holds a group, and what retention does to its records.
 //!
 //! They name no topic and no transactional id, which a reader of the group may not be allowed to
-//! see. Times are rounded, so that a note seldom causes a report.
+//! see. Times are rounded, so that a note rarely causes a report.
 
 use thalweg_base::{Now, Span, Ticks, WallMs};
 
