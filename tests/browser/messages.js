@@ -130,6 +130,8 @@ module.exports = {
 
     await tab.shows(`Skipped ${300 - PAGE_RECORDS} records`, ".status");
     assert.equal(await newest(), "burst 299");
+    await tab.press("j", "Enter");
+    await tab.shows("Paused", ".status");
   },
 
   async "an offset reset changes nothing before its preview is confirmed"({ cluster, tab }) {

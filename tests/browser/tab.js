@@ -139,10 +139,11 @@ class Tab {
     await this.press(...Array(distance).fill("ArrowDown"));
   }
 
-  /** Moves to a field by keyboard, and types. */
+  /** Moves to a field by keyboard, and enters text. A final line break presses Enter. */
   async enter(label, text) {
     await this.tabTo(label);
-    await this.keyboard.type(text);
+    await this.keyboard.insertText(text.trimEnd());
+    if (text.endsWith("\n")) await this.press("Enter");
   }
 }
 

@@ -118,7 +118,7 @@ module.exports = {
 
     await lost.shows(/Node 2 does not respond[^]*ledger/);
     await tab.page.getByRole("img", { name: "Node 1: Up, Node 2: Down, Node 3: Up" }).waitFor();
-    await tab.shows(/These figures are \d+ s old/, card("Node 2"));
+    await tab.shows(/These figures are \d.* old/, card("Node 2"));
     await tab.shows(/Do not stop[^]*To node 2\s+Link down/, card("Node 1"));
     await tab.go("");
     await eventually(async () => {

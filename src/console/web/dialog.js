@@ -2,7 +2,7 @@
 
 import { toApiError } from "./api.js";
 import { find, h, patch, redraw } from "./dom.js";
-import { words } from "./format.js";
+import { sentence } from "./format.js";
 import { refresh } from "./poll.js";
 import { button, notice, toast } from "./widgets.js";
 
@@ -45,7 +45,7 @@ export function submission(action) {
   const state = {
     isBusy: false,
     error: "",
-    problem: () => state.error && notice("bad", words(state.error)),
+    problem: () => state.error && notice("bad", sentence(state.error)),
     /** @param {Event} event */
     async onsubmit(event) {
       event.preventDefault();

@@ -66,10 +66,11 @@ export function timestamp(ms) {
   return isDate ? localTime(Number(ms)) : ms === "-1" ? UNKNOWN : ms;
 }
 
+/** @param {string} text */
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
 /** Turns `falling_behind` into `Falling behind`. @param {string} name */
-export function words(name) {
-  return name.charAt(0).toUpperCase() + name.slice(1).replaceAll("_", " ");
-}
+export const words = (name) => sentence(name.replaceAll("_", " "));
 
 /** Escapes the characters that are invisible or reorder their neighbours. @param {string} text */
 export function printable(text) {

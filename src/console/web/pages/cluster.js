@@ -2,7 +2,17 @@
 
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, duration, exact, latency, percent, plural, words } from "../format.js";
+import {
+  byteRate,
+  bytes,
+  duration,
+  exact,
+  latency,
+  percent,
+  plural,
+  sentence,
+  words,
+} from "../format.js";
 import { load } from "../poll.js";
 import { badge, card, loaded, muted, notice, pageHeader } from "../widgets.js";
 
@@ -38,16 +48,13 @@ export function health(cluster) {
 
 /** Shows the findings of `thalweg cluster status`. @param {Cluster} cluster */
 export function findings(cluster) {
-  // Remedies quote commands in backticks.
   const prose = (/** @type {string} */ text) =>
-    text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
-  return cluster.findings.map(({ severity, message, remedy }) =>
-    notice(
-      severity === "error" ? "bad" : "warn",
-      h("b", {}, prose(message.charAt(0).toUpperCase() + message.slice(1))),
-      remedy && h("p", {}, prose(remedy)),
-    ),
+    text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
+  const lines = cluster.findings.map(({ message, remedy }) =>
+    h("p", {}, h("b", {}, sentence(message), ". "), remedy && prose(remedy)),
   );
+  const isOutage = cluster.findings.some((it) => it.severity === "error");
+  return lines.length > 0 && notice(isOutage ? "bad" : "warn", lines);
 }
 
 /** @param {Cluster | undefined} cluster @param {NodeRow[]} rows @returns {MapNode[]} */
@@ -135,7 +142,7 @@ function nodeCard(node) {
   const roles = [
     status?.address,
     node.isController ? "controller" : status?.is_voter && "voter",
-    figures?.is_local && "serves this console",
+    figures?.is_local && "this console",
   ];
   const isOld = figures?.is_silent;
   const body = h(
@@ -187,9 +194,9 @@ function nodeFigures(it) {
     gauge("Disk", size > 0 ? 1 - free / size : 0, `${bytes(free)} free`, `${path}, ${bytes(size)}`),
   );
   const links = it.links.map(({ node, is_up: isUp, lag_bytes: lag, lag_seconds: seconds }) => {
-    const text = lag ? `${bytes(lag)}, ${duration(seconds)} behind` : "in sync";
+    const text = lag ? `${bytes(lag)}, ${latency(seconds)} behind` : "in sync";
     return h("div.peer", {}, `To node ${node}`, isUp ? muted(text) : badge("Link down", "bad"));
   });
   const list = facts.map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value)));
-  return [h("dl.facts", {}, list), h("div.gauges", {}, shards, disks, links)];
+  return [h("dl.facts", {}, list), h("div.gauges", {}, shards, disks, !it.is_silent && links)];
 }

@@ -1,7 +1,7 @@
 // One group: lag over time, members and committed offsets.
 
 import { h } from "../dom.js";
-import { compact, duration, exact, plural, words } from "../format.js";
+import { compact, duration, exact, plural, sentence, words } from "../format.js";
 import { load } from "../poll.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
 import {
@@ -70,9 +70,7 @@ export const groupPage = (group) => () => {
       reset,
     ),
     row && [
-      [meaning, ...row.notes].map(
-        (note) => note && notice("warn", note.charAt(0).toUpperCase() + note.slice(1)),
-      ),
+      [meaning, ...row.notes].map((note) => note && notice("warn", sentence(note))),
       stats(row),
       h(
         "div.columns",

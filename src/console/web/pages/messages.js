@@ -194,7 +194,8 @@ function results(topic, reader) {
   if (records.length > 0) {
     return [
       problems,
-      recordTable(records),
+      // A running tail would push the expanded record out of sight.
+      recordTable(records, () => reader.isTail && reader.stop()),
       !reader.isNewestFirst && h("footer", {}, moreButton(reader)),
     ];
   }

@@ -12,8 +12,8 @@ const COLOURED_TOKENS_MAX = 5000;
 /** The details of expanded records, formatted once. @type {WeakMap<KafkaRecord, Child>} */
 const expanded = new WeakMap();
 
-/** @param {KafkaRecord[]} records */
-export function recordTable(records) {
+/** @param {KafkaRecord[]} records @param {() => unknown} onExpand */
+export function recordTable(records, onExpand) {
   const labels = ["Offset", "Partition", "Time", "Key", "Value"];
   const head = h(
     "tr",
@@ -23,15 +23,28 @@ export function recordTable(records) {
   return h(
     "div.scroll",
     {},
-    h("table.records", {}, h("thead", {}, head), h("tbody", {}, records.map(rows))),
+    h(
+      "table.records",
+      {},
+      h("thead", {}, head),
+      h(
+        "tbody",
+        {},
+        records.map((it) => rows(it, onExpand)),
+      ),
+    ),
   );
 }
 
-/** @param {KafkaRecord} record */
-function rows(record) {
+/** @param {KafkaRecord} record @param {() => unknown} onExpand */
+function rows(record, onExpand) {
   const key = `${record.partition} ${record.offset}`;
   const isOpen = expanded.has(record);
-  const toggle = () => (isOpen ? expanded.delete(record) : expanded.set(record, details(record)));
+  const toggle = () => {
+    if (expanded.delete(record)) return;
+    expanded.set(record, details(record));
+    onExpand();
+  };
   const onclick = (/** @type {Event} */ event) =>
     event.target instanceof HTMLButtonElement || String(getSelection()) || toggle();
   const cells = [

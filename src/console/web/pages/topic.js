@@ -3,7 +3,7 @@
 import { session } from "../api.js";
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, exact, plural, rate, words } from "../format.js";
+import { byteRate, bytes, exact, plural, rate, sentence } from "../format.js";
 import { load } from "../poll.js";
 import { href, parameter, route } from "../route.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
@@ -134,7 +134,7 @@ function withRates(partitions, earlier, seconds) {
 /** @param {Partition} it */
 function replicas(it) {
   return it.replicas.map((node) =>
-    it.isr.includes(node) ? badge(String(node)) : badge(`${node} out of sync`, "warn"),
+    it.isr.includes(node) ? badge(String(node)) : badge(`node ${node} out of sync`, "warn"),
   );
 }
 
@@ -188,7 +188,7 @@ function clients(topic) {
 function configs(topic) {
   const rows = topic.configs.filter((it) => !it.is_default || parameter("defaults"));
   const none = topic.configs_error
-    ? empty("No configs to show", words(topic.configs_error))
+    ? empty("No configs to show", sentence(topic.configs_error))
     : empty("Every config has its default");
   const body = rows.length > 0 ? table(CONFIG_COLUMNS, rows, (it) => it.name) : none;
   return card("Configs", body, toggle("Show defaults", "defaults"));
