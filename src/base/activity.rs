@@ -157,6 +157,9 @@ pub struct TopicLag {
     /// The timestamp of the oldest record that the group has not committed. It is not an age, so
     /// that a stopped group needs no new report. `None` with `records` above 0 means unknown.
     pub oldest: Option<WallMs>,
+    /// Set if `oldest` has changed since the previous measurement. The lag in seconds is then the
+    /// age at this time: a group that keeps up commits the record long before the next measurement.
+    pub measured_at: Option<WallMs>,
 }
 
 /// An assessment of a group's recent commits. Later variants are worse.

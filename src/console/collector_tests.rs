@@ -26,6 +26,7 @@ fn group(name: &str, lags: &[(&str, u64, Option<i64>)]) -> Activity {
         topic: topic.into(),
         records,
         oldest: age_ms.map(|age| WallMs(NOW.0 - age)),
+        measured_at: None,
     };
     Activity::Group(GroupActivity {
         name: name.into(),

@@ -181,7 +181,7 @@ impl Groups {
         let mut overflow = None;
         for (name, (group, _)) in &self.groups {
             for lag in &group.lags {
-                let seconds = lag_seconds(lag.records, lag.oldest, now);
+                let seconds = lag_seconds(lag.records, lag.oldest, lag.measured_at.unwrap_or(now));
                 if self.lag_labels.contains(&(name.clone(), lag.topic.clone())) {
                     let labels = format!("{},{}", label("group", name), label("topic", &lag.topic));
                     rows.push((labels, lag.records, seconds));

@@ -94,7 +94,7 @@ impl<'a> VisibleGroup<'a> {
         let is_counted = |lag: &&Lag| {
             visibility.has_topic(&lag.topic) && topic.is_none_or(|it| *it == *lag.topic)
         };
-        let lag = Lag::total(group.row.lags.iter().filter(is_counted));
+        let lag = Lag::total(group.row.lags.iter().filter(is_counted), now);
         let is_listed = visibility.has_group(group.name) && (topic.is_none() || lag.is_some());
         // Without its coordinator's summaries, a group that commits would seem to fall behind.
         let lag = lag.filter(|_| !group.state.is_silent());
@@ -130,22 +130,24 @@ impl<'a> VisibleGroup<'a> {
                 "lag_seconds": lag.seconds(now).filter(|_| !state.is_silent()),
             })
         });
-        let sees_all = sees_all_topics(&self.group, visibility);
-        // A note can name a transactional id, which the group's own permissions do not cover.
-        let has_notes = sees_all && visibility.has_cluster();
+        // The notes and the history concern all of the group's topics.
+        let (notes, recent) = match sees_all_topics(&self.group, visibility) {
+            true => (&row.notes[..], recent(model, &Subject::Group(name.clone()))),
+            false => (&[][..], json!([])),
+        };
         json!({
             "name": name,
             "kind": row.kind,
             "members": row.members,
             "rebalances": row.rebalances,
             "status": row.status,
-            "notes": if has_notes { &row.notes[..] } else { &[] },
+            "notes": notes,
             "node": self.group.node,
             "is_silent": state.is_silent(),
             "lag_records": self.lag_records.map(|it| it.to_string()),
             "lag_seconds": self.lag_seconds,
             "topics": topics.collect::<Value>(),
-            "recent": if sees_all { recent(model, &Subject::Group(name.clone())) } else { json!([]) },
+            "recent": recent,
         })
     }
 }

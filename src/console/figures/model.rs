@@ -79,7 +79,10 @@ impl Model {
         for _ in 0..count.min(MISSED_SECONDS_MAX) {
             (self.history).record(|subject| values_of(subject, &self.cluster, sample.wall));
         }
-        has_peers.then(|| self.outbox.next_summary(self.cluster.local_state()))
+        has_peers.then(|| {
+            self.outbox
+                .next_summary(self.cluster.local_state(), sample.wall)
+        })
     }
 
     fn local_summary(
@@ -140,7 +143,7 @@ fn values_of(subject: &Subject, cluster: &Cluster, now: WallMs) -> Option<Vec<Op
         Subject::Topic(name) => rates(cluster.topic(name)?).collect(),
         Subject::Group(name) => {
             let group = cluster.group(name).filter(|it| !it.state.is_silent())?;
-            let lag = Lag::total(&group.row.lags);
+            let lag = Lag::total(&group.row.lags, now);
             lag.map_or_else(Vec::new, |it| {
                 vec![Some(it.records as f64), it.seconds(now)]
             })

@@ -87,13 +87,19 @@ impl NodeSampler {
         let shards = shards
             .iter()
             .map(|(id, it)| self.sample_shard(*id, it, now));
+        let links = links(&all);
+        // A single node has no cluster metrics, and leads all of its partitions.
+        let led = match links.is_empty() {
+            true => "thalweg_partitions",
+            false => "thalweg_leader_partitions",
+        };
         NodeFigures {
             is_controller: all.sum("thalweg_active_controller") > 0,
-            leader_partitions: all.sum("thalweg_leader_partitions"),
+            leader_partitions: all.sum(led),
             under_replicated_partitions: all.sum("thalweg_under_replicated_partitions"),
             shards: shards.collect(),
             disks: disks.collect(),
-            links: links(&all),
+            links,
             latencies: self.window.advance(histograms(&all, stages)),
             certificates: certificates.collect(),
             ..NodeFigures::default()

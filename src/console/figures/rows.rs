@@ -43,20 +43,22 @@ impl Row {
     pub fn weight(&self) -> u64 {
         match self {
             Self::Topic(topic) => (topic.rates.0[1] + topic.rates.0[3]) as u64,
-            Self::Group(group) => Lag::total(&group.lags).map_or(0, |it| it.records),
+            Self::Group(group) => {
+                (group.lags.iter()).fold(0, |sum, it| it.records.saturating_add(sum))
+            }
             Self::Client(client) => (client.rates.0[1] + client.rates.0[2]) as u64,
         }
     }
 
     /// Returns the row for a summary, in which a group's smallest lags are one lag without a name.
-    pub fn shared(&self) -> Self {
+    pub fn shared(&self, now: WallMs) -> Self {
         let mut row = self.clone();
         if let Self::Group(GroupRow { lags, .. }) = &mut row
             && lags.len() > SHARED_LAGS_MAX
         {
             lags.sort_by_key(|lag| Reverse(lag.records));
             let rest = lags.split_off(SHARED_LAGS_MAX);
-            lags.extend(Lag::total(&rest));
+            lags.extend(Lag::total(&rest, now));
         }
         row
     }
@@ -106,6 +108,7 @@ impl From<&GroupActivity> for GroupRow {
             topic: lag.topic.clone(),
             records: lag.records,
             oldest: lag.oldest,
+            measured_at: lag.measured_at,
         });
         Self {
             kind: group.kind.to_owned(),
@@ -124,22 +127,27 @@ pub(super) struct Lag {
     pub topic: Arc<str>,
     pub records: u64,
     pub oldest: Option<WallMs>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured_at: Option<WallMs>,
 }
 
 impl Lag {
-    /// Returns the sum of the records and the oldest known timestamp, unless `lags` is empty.
-    pub fn total<'a>(lags: impl IntoIterator<Item = &'a Self>) -> Option<Self> {
+    /// Returns the sum of the records and the largest age at `now`, unless `lags` is empty.
+    pub fn total<'a>(lags: impl IntoIterator<Item = &'a Self>, now: WallMs) -> Option<Self> {
         let mut total: Option<Self> = None;
         for lag in lags {
             let total = total.get_or_insert_default();
+            let age = |lag: &Self| lag.oldest.and(lag.seconds(now));
+            if age(lag) > age(total) {
+                (total.oldest, total.measured_at) = (lag.oldest, lag.measured_at);
+            }
             total.records = total.records.saturating_add(lag.records);
-            total.oldest = total.oldest.into_iter().chain(lag.oldest).min();
         }
         total
     }
 
     pub fn seconds(&self, now: WallMs) -> Option<f64> {
-        crate::groups::lag_seconds(self.records, self.oldest, now)
+        crate::groups::lag_seconds(self.records, self.oldest, self.measured_at.unwrap_or(now))
     }
 }
 

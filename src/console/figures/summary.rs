@@ -10,6 +10,8 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
+use thalweg_base::WallMs;
+
 use super::cluster::NodeState;
 use super::node::NodeFigures;
 use super::rows::{Change, Key};
@@ -59,7 +61,7 @@ impl Outbox {
     }
 
     /// Returns the next summary of this node, which has at most `SUMMARY_BYTES_MAX`.
-    pub fn next_summary(&mut self, local: &NodeState) -> Vec<u8> {
+    pub fn next_summary(&mut self, local: &NodeState, now: WallMs) -> Vec<u8> {
         let mut summary = Summary {
             incarnation: local.incarnation,
             node: local.figures.clone(),
@@ -67,7 +69,7 @@ impl Outbox {
         };
         let mut free = fit_node_figures(&mut summary);
         let mut add = |key: &Key, reserved: usize| {
-            let change = (key.clone(), local.row(key).map(|row| row.shared()));
+            let change = (key.clone(), local.row(key).map(|row| row.shared(now)));
             let bytes = encode(&change).len() + ",".len();
             if bytes <= PASS_BYTES_MIN && bytes + reserved <= free {
                 free -= bytes;

@@ -124,6 +124,7 @@ fn group(name: &str, lags: &[(&str, u64)]) -> Activity {
         topic: topic.into(),
         records,
         oldest: (records > 0).then_some(WallMs(1_000)),
+        measured_at: None,
     };
     Activity::Group(GroupActivity {
         name: name.into(),
@@ -131,7 +132,7 @@ fn group(name: &str, lags: &[(&str, u64)]) -> Activity {
         members: 1,
         rebalances: 1,
         status: GroupStatus::Ok,
-        notes: vec!["held by transaction secret-id".to_owned()],
+        notes: vec!["a note on the secret topic".to_owned()],
         lags: lags.iter().map(lag).collect(),
     })
 }
@@ -347,4 +348,20 @@ fn the_busiest_row_arrives_first_and_a_group_of_many_topics_keeps_its_total() {
     let page = world.get(0, "groups?sort=lag_records&order=desc");
     assert_eq!(page["rows"][0]["lag_records"], "6000");
     assert!(page["total"].as_u64() < Some(1_000));
+}
+
+#[test]
+fn the_lag_of_a_group_that_advances_does_not_grow_between_measurements() {
+    let mut world = World::new();
+    let Activity::Group(mut report) = group("g", &[("advancing", 1), ("stuck", 1)]) else {
+        unreachable!("it is a group");
+    };
+    report.lags[0].measured_at = Some(WallMs(1_250));
+    world.report(1, Activity::Group(report));
+
+    world.run(3);
+
+    let mut seconds = |url| world.get(0, url)["rows"][0]["lag_seconds"].clone();
+    assert_eq!(seconds("groups?topic=advancing"), 0.25);
+    assert_eq!(seconds("groups"), 12.0);
 }

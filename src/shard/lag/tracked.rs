@@ -156,9 +156,14 @@ impl TrackedGroups {
             return;
         }
         let mut sums = std::mem::take(&mut self.sums);
-        let (has_members, now) = (progress.members > 0, now.ticks);
-        let status = (group.history).assess(sums.findings, sums.records(), has_members, now);
-        group.end_round(&mut sums, now);
+        let has_members = progress.members > 0;
+        let status = (group.history).assess(sums.findings, sums.records(), has_members, now.ticks);
+        let lags = sums.lags(group.activity.as_ref(), now.wall);
+        if lags.iter().any(|lag| lag.measured_at.is_some()) {
+            // If the group stops now, the next round must report that its lag grows.
+            sums.findings.may_change_at(Some(now.ticks));
+        }
+        group.end_round(&mut sums, now.ticks);
         let activity = GroupActivity {
             name: part.name.clone(),
             kind: progress.kind,
@@ -166,7 +171,7 @@ impl TrackedGroups {
             rebalances: progress.rebalances,
             status,
             notes: sums.notes.sentences(),
-            lags: sums.into_lags(),
+            lags,
         };
         if group.activity.as_ref() != Some(&activity) {
             group.activity = Some(activity);
@@ -278,13 +283,18 @@ impl Sums {
         lags.try_fold(0_u64, |sum, lag| Some(sum.saturating_add((*lag)?.records)))
     }
 
-    fn into_lags(self) -> Vec<TopicLag> {
-        let known = self.topics.into_iter().filter_map(|(topic, lag)| {
-            let Lag { records, oldest } = lag?;
+    /// Returns the known lags. `last` is the group's previous report.
+    fn lags(&self, last: Option<&GroupActivity>, now: WallMs) -> Vec<TopicLag> {
+        let last = last.map_or(&[][..], |it| &it.lags);
+        let known = self.topics.iter().filter_map(|(topic, lag)| {
+            let Lag { records, oldest } = (*lag)?;
+            let index = last.binary_search_by(|it| it.topic.cmp(topic));
+            let has_changed = index.is_ok_and(|index| last[index].oldest != oldest);
             Some(TopicLag {
-                topic,
+                topic: topic.clone(),
                 records,
                 oldest,
+                measured_at: (has_changed && oldest.is_some()).then_some(now),
             })
         });
         known.collect()

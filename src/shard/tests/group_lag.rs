@@ -447,3 +447,23 @@ fn retention_is_noted_before_and_after_it_overtakes_a_group() {
     let note = "Retention or a deletion has removed 2 records that it had not committed.";
     assert_eq!(group.notes, [note]);
 }
+
+#[test]
+fn the_age_is_that_at_the_measurement_until_a_round_finds_the_same_record_again() {
+    let mut observed = Observed::start(1);
+    observed.broker.create_topic("t", 1);
+    observed.produce("t", 0, &[10, 20]);
+    observed.commit("g", "t", &[(0, 0)]);
+    assert_eq!(observed.group().lags[0].measured_at, None);
+
+    observed.commit("g", "t", &[(0, 1)]);
+
+    let mut states = Vec::new();
+    for _ in 0..9 {
+        observed.advance(Span::seconds(1));
+        let lag = &observed.observer.reports_of("g").next().expect("g").lags[0];
+        states.push((lag.records, lag.measured_at.is_some()));
+    }
+    states.dedup();
+    assert!(states.ends_with(&[(1, true), (1, false)]), "{states:?}");
+}
