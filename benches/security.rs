@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use broker::Broker;
-use support::{Size, print_head};
+use support::{Size, pair, print_head, print_ratios};
 use thalweg::access::acl::{Operation, PatternType, Permission, ResourceType};
 use thalweg::base::ByteCount;
 use thalweg::client::{ClientSecurity, Connection, ConnectionConfig, text};
@@ -148,22 +148,6 @@ fn during_logins(
         let count = f64::from(done.load(Ordering::Relaxed));
         (result, count / started.elapsed().as_secs_f64())
     })
-}
-
-/// Measures the variants 0 and 1, in an order that alternates with `round`.
-fn pair<T>(round: u64, measure: impl Fn(usize) -> T) -> [T; 2] {
-    if round.is_multiple_of(2) {
-        return [measure(0), measure(1)];
-    }
-    let second = measure(1);
-    [measure(0), second]
-}
-
-fn print_ratios(name: &str, mut ratios: Vec<f64>) {
-    ratios.sort_unstable_by(f64::total_cmp);
-    let (count, median) = (ratios.len(), ratios[ratios.len() / 2]);
-    let (least, most) = (ratios[0], ratios[count - 1]);
-    println!("{name}: {median:.3} times ({least:.3} to {most:.3}, median of {count} rounds)");
 }
 
 fn plan(broker: &Broker, size: &Size, seconds: f64) -> Plan {

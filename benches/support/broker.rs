@@ -84,14 +84,23 @@ impl Broker {
             .and_then(|mut it| it.brokers())
             .is_err()
         {
-            let log = || fs::read_to_string(self.directory.join("log")).unwrap_or_default();
             assert!(
                 started.elapsed() < READY_WITHIN,
                 "the broker is not ready: {}",
-                log()
+                self.log()
             );
             thread::sleep(TRY_EVERY);
         }
+    }
+
+    /// Returns what the broker has printed so far.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.directory.join("log")).unwrap_or_default()
+    }
+
+    /// Returns the CPU time that the broker has used so far.
+    pub fn cpu_seconds(&self) -> f64 {
+        ProcessSample::of(self.child.id()).map_or(0.0, |it| it.cpu_seconds)
     }
 
     /// Measures the device that holds the broker's data.
@@ -120,7 +129,7 @@ impl Broker {
     /// Runs and verifies `plan`. Also returns the broker's CPU seconds in the measured phase.
     pub fn run(&self, plan: &Plan) -> (Outcome, f64) {
         let mut watch = CpuObserver {
-            pid: self.child.id(),
+            broker: self,
             before: 0.0,
             after: 0.0,
         };
@@ -143,24 +152,18 @@ impl Drop for Broker {
     }
 }
 
-struct CpuObserver {
-    pid: u32,
+struct CpuObserver<'a> {
+    broker: &'a Broker,
     before: f64,
     after: f64,
 }
 
-impl CpuObserver {
-    fn cpu_seconds(&self) -> f64 {
-        ProcessSample::of(self.pid).map_or(0.0, |it| it.cpu_seconds)
-    }
-}
-
-impl Observer for CpuObserver {
+impl Observer for CpuObserver<'_> {
     fn measuring_begins(&mut self) {
-        self.before = self.cpu_seconds();
+        self.before = self.broker.cpu_seconds();
     }
 
     fn measuring_ends(&mut self) {
-        self.after = self.cpu_seconds();
+        self.after = self.broker.cpu_seconds();
     }
 }

@@ -85,3 +85,19 @@ impl Times {
         );
     }
 }
+
+/// Measures the variants 0 and 1, in an order that alternates with `round`.
+pub fn pair<T>(round: u64, measure: impl Fn(usize) -> T) -> [T; 2] {
+    if round.is_multiple_of(2) {
+        return [measure(0), measure(1)];
+    }
+    let second = measure(1);
+    [measure(0), second]
+}
+
+pub fn print_ratios(name: &str, mut ratios: Vec<f64>) {
+    ratios.sort_unstable_by(f64::total_cmp);
+    let (count, median) = (ratios.len(), ratios[ratios.len() / 2]);
+    let (least, most) = (ratios[0], ratios[count - 1]);
+    println!("{name}: {median:.3} times ({least:.3} to {most:.3}, median of {count} rounds)");
+}
