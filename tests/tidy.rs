@@ -11,6 +11,8 @@ mod source;
 mod submodules;
 #[path = "tidy/vocabulary.rs"]
 mod vocabulary;
+#[path = "tidy/web.rs"]
+mod web;
 
 use source::{all_rust_files, files, has_word, names, root, rust_files, subdirs};
 use std::collections::{BTreeMap, BTreeSet};
