@@ -8,9 +8,11 @@ mod support;
 
 use serde_json::{Value, json};
 use thalweg::wire::batch::{BatchBuilder, Codec};
+use thalweg::wire::messages::DescribeProducersRequest;
+use thalweg::wire::messages::describe_producers_request::TopicRequest;
 
 use api::{Api, FLAGS, Node, values_of};
-use support::client::now;
+use support::client::{now, topic_name};
 use support::{Broker, Scratch, batch_of, wait_for};
 
 fn numbers(range: std::ops::Range<i64>) -> Vec<String> {
@@ -292,6 +294,36 @@ fn invalid_requests_are_refused_with_the_cause_and_write_nothing() {
         .api
         .send("POST", "topics/absent/records", r#"{"records":[{}]}"#);
     absent.assert_error(404, "UNKNOWN_TOPIC_OR_PARTITION");
+    assert_eq!(node.api.values(""), numbers(0..0));
+}
+
+#[test]
+fn posts_are_idempotent_and_share_one_producer_id() {
+    let mut node = Node::start(1);
+
+    for _ in 0..3 {
+        node.api.post(json!([{ "value": "same" }])).json();
+    }
+
+    let topic = TopicRequest::default().with_name(topic_name("t"));
+    let topics = vec![topic.with_partition_indexes(vec![0])];
+    let request = DescribeProducersRequest::default().with_topics(topics);
+    let reply = node.client.call(&request, 0);
+    let producers = reply.topics[0].partitions[0].active_producers.iter();
+    assert_eq!(Vec::from_iter(producers.map(|it| it.producer_epoch)), [2]);
+    assert_eq!(node.api.values(""), ["same"; 3]);
+}
+
+#[test]
+fn a_partition_outside_of_the_records_of_a_post_is_refused() {
+    let node = Node::start(2);
+    let post = |target, body| node.api.send("POST", target, body);
+
+    let in_body = post("topics/t/records", r#"{"partition":1,"records":[{}]}"#);
+    let in_query = post("topics/t/records?partition=1", r#"{"records":[{}]}"#);
+
+    in_body.assert_error(400, "field partition is unknown");
+    in_query.assert_error(400, "no parameters");
     assert_eq!(node.api.values(""), numbers(0..0));
 }
 

@@ -128,8 +128,8 @@ pub fn send_lines(broker: &Broker, topic: &str, lines: &[&str]) -> Result<(), Fa
     Sender::new(&options).send(&mut cluster, &lines)
 }
 
-/// Sends `records` to the cluster's topic; returns once all are acknowledged. A batch with an
-/// unknown outcome is not resent.
+/// Sends `records` to the cluster's topic; returns once all are acknowledged. A resent batch
+/// is not duplicated.
 pub(crate) fn send_records(
     cluster: &mut Cluster,
     records: &[impl Outgoing],
@@ -139,7 +139,7 @@ pub(crate) fn send_records(
         output: Output::Json,
     };
     let options = default_options(broker, &cluster.topic);
-    Sender::for_one_send(&options).send(cluster, records)
+    Sender::send_once(&options, cluster, records)
 }
 
 fn default_options(broker: Broker, topic: &str) -> Produce {

@@ -54,6 +54,7 @@ pub(super) fn add_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> 
 }
 
 pub(super) fn remove_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+    body.allow_only(&["name"])?;
     let name = body.text("name")?;
     user::delete(name, broker).map_err(api_error)?;
     Ok(json!({ "name": name }))

@@ -4,6 +4,7 @@
 //! producer id and base sequence, so a batch with an unknown outcome can be resent.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -30,6 +31,10 @@ const RECORD_FRAME_BYTES: usize = 36;
 const HEADER_FRAME_BYTES: usize = 10;
 /// The Produce timeout: how long the leader may wait for the other replicas.
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The producer ids that no `send_once` is using, each with an epoch that no batch has had. There
+/// are at most as many as there were concurrent calls.
+static IDLE_PRODUCERS: Mutex<Vec<Identity>> = Mutex::new(Vec::new());
 
 /// The producer id and epoch, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,14 +92,35 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Creates a sender for a single `send`. It has no producer id, since the leaders would keep
-    /// the state of each one for a day. Records without a key go to an arbitrary partition.
-    pub fn for_one_send(options: &'a Produce) -> Self {
-        Self {
-            identity: Identity::NonIdempotent,
+    /// Sends `lines` with a sender of their own. Lines without a key go to an arbitrary partition.
+    ///
+    /// It must be idempotent: a deposed leader returns NOT_LEADER_OR_FOLLOWER also for a batch that
+    /// its successor has. Leaders keep the state of each producer id for a day, so a later call
+    /// reuses the id with the next epoch, whose sequences start at 0 (KIP-360).
+    pub fn send_once(
+        options: &'a Produce,
+        cluster: &mut Cluster,
+        lines: &[impl Outgoing],
+    ) -> Result<(), Failure> {
+        let idle = || {
+            IDLE_PRODUCERS
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let mut sender = Self {
+            identity: idle().pop().unwrap_or(Identity::Uninitialized),
             round_robin: now_ms() as usize,
             ..Self::new(options)
+        };
+        // After a failure the id is dropped, since it may be the cause.
+        sender.send(cluster, lines)?;
+        if let Identity::Producer { id, epoch } = sender.identity
+            && epoch < i16::MAX - 1
+        {
+            let epoch = epoch + 1;
+            idle().push(Identity::Producer { id, epoch });
         }
+        Ok(())
     }
 
     /// Returns an upper bound on the uncompressed size of `line` in a batch.

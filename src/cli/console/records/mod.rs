@@ -37,6 +37,9 @@ pub fn respond(
 ) -> Result<ApiResponse, ApiError> {
     match request.method {
         Method::Get => get(&Query::parse(request)?, caller, topic),
+        Method::Post if !request.query.is_empty() => Err(ApiError::bad_request(
+            "a POST takes no parameters; each record may have a field partition",
+        )),
         Method::Post => run_as(Some(caller), || {
             produce::respond(&request.body, caller, topic)
         }),

@@ -62,6 +62,8 @@ fn written_indexes(records: &[Posted]) -> String {
 
 fn parse(body: &[u8]) -> Result<Vec<Posted>, String> {
     let body: Value = serde_json::from_slice(body).map_err(|it| format!("invalid JSON: {it}"))?;
+    // A `partition` beside `records` must not be ignored.
+    check_fields(&body, &["records"]).map_err(|why| format!("the body: {why}"))?;
     let records = body["records"].as_array();
     let records = records.filter(|records| (1..=RECORDS_MAX).contains(&records.len()));
     let records = records.ok_or(format!(
