@@ -139,11 +139,10 @@ class Tab {
     await this.press(...Array(distance).fill("ArrowDown"));
   }
 
-  /** Moves to a field by keyboard, and enters text. A final line break presses Enter. */
+  /** Moves to a field by keyboard, and types. */
   async enter(label, text) {
     await this.tabTo(label);
-    await this.keyboard.insertText(text.trimEnd());
-    if (text.endsWith("\n")) await this.press("Enter");
+    await this.keyboard.type(text);
   }
 }
 

@@ -64,11 +64,12 @@ export function sparkline(values, color = "first") {
  * @param {Timeline} timeline
  * @param {Series[]} series
  * @param {import("./format.js").Format} format
+ * @param {boolean} isZoomed Shows only the last minute, which an earlier peak would flatten.
  */
-export function lineChart(label, timeline, series, format) {
+export function lineChart(label, timeline, series, format, isZoomed) {
   const all = series.map(({ name }) => timeline.series[name] ?? []);
   const known = all.map((it) => it.length - [...it, 0].findIndex((value) => value !== null));
-  const count = Math.max(POINTS_MIN, ...known);
+  const count = isZoomed ? POINTS_MIN : Math.max(POINTS_MIN, ...known);
   const lines = all.map((it) =>
     Array.from({ length: count }, (_, index) => it[it.length - count + index] ?? null),
   );

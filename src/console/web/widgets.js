@@ -174,7 +174,7 @@ export const valueOf = (event) => /** @type {HTMLInputElement} */ (event.target)
 export function rangePicker() {
   const choice = (/** @type {string} */ label, /** @type {string} */ range) =>
     button(label, () => setQuery({ range }), { "aria-pressed": parameter("range") === range });
-  const choices = [choice("10 min", ""), choice("24 h", "24h")];
+  const choices = [choice("1 min", "1m"), choice("10 min", ""), choice("24 h", "24h")];
   return h("div.segments", { role: "group", "aria-label": "Time range" }, choices);
 }
 
@@ -190,7 +190,9 @@ export function historyCard(title, subject, series, format) {
   const history = load("history", { ...subject, range }, subject.of + (subject.name ?? ""));
   return card(
     title,
-    loaded(history, (timeline) => lineChart(title, timeline, series, format)),
+    loaded(history, (timeline) =>
+      lineChart(title, timeline, series, format, parameter("range") === "1m"),
+    ),
   );
 }
 
