@@ -147,6 +147,12 @@ impl History {
         self.entries.insert(subject, entry);
     }
 
+    pub fn remove(&mut self, subject: &Subject) {
+        if self.entries.remove(subject).is_some() {
+            self.bytes -= subject.bytes();
+        }
+    }
+
     /// Notes that a user looks at a subject, which then gets the memory of those that nobody has
     /// looked at for the longest time.
     pub fn view(&mut self, subject: &Subject) {
@@ -157,9 +163,7 @@ impl History {
             let Some((evicted, _)) = named.min_by_key(|(_, entry)| entry.viewed_at) else {
                 return;
             };
-            let evicted = evicted.clone();
-            self.bytes -= evicted.bytes();
-            self.entries.remove(&evicted);
+            self.remove(&evicted.clone());
         }
         self.start(subject.clone());
         if let Some(entry) = self.entries.get_mut(subject) {

@@ -57,8 +57,12 @@ impl Model {
         (self.taken_until, self.updated_at) = (end, sample.wall);
 
         for (name, shape) in std::mem::take(&mut collector.shapes) {
-            self.cluster.shapes.remove(&name);
-            self.cluster.shapes.extend(shape.map(|shape| (name, shape)));
+            if let Some(shape) = shape {
+                self.cluster.shapes.insert(name, shape);
+            } else {
+                self.cluster.shapes.remove(&name);
+                self.history.remove(&Subject::Topic(name));
+            }
         }
         let local = self.local_summary(collector, sample, Seconds { end, count });
         let has_peers = !local.node.links.is_empty();

@@ -94,7 +94,7 @@ impl NodeSampler {
             false => "thalweg_leader_partitions",
         };
         NodeFigures {
-            is_controller: all.sum("thalweg_active_controller") > 0,
+            is_controller: links.is_empty() || all.sum("thalweg_active_controller") > 0,
             leader_partitions: all.sum(led),
             under_replicated_partitions: all.sum("thalweg_under_replicated_partitions"),
             shards: shards.collect(),

@@ -211,6 +211,12 @@ fn rates_fall_to_zero_and_closed_connections_and_deleted_topics_disappear() {
     assert_eq!(topics["total"], 1);
     assert_eq!(topics["rows"][0]["in_records_per_second"], 0.0);
     assert_eq!(world.get(0, "clients")["total"], 0);
+
+    world.create_topic("secret");
+    world.run(1);
+
+    let recreated = world.get(0, "topics?name=secret");
+    assert_eq!(recreated["rows"][0]["recent"], json!([]));
 }
 
 #[test]
