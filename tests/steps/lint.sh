@@ -18,7 +18,7 @@ step_format() {
 }
 
 step_python_lint() {
-    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 \
+    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
         tests/nodes/secured*.py tests/clients/security.py
 }
