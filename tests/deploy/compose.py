@@ -129,7 +129,7 @@ def main(file, thalweg, folder):
     first, *others = project.nodes
 
     project.up([first])
-    assert engine.containers[first].driver() == "io_uring"
+    assert engine.containers[first].driver() == "io_uring", "the container does not allow io_uring"
     assert not project.is_healthy(first), "healthy without the other nodes"
     project.up(others)
     project.wait(project.nodes)
