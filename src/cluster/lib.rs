@@ -63,7 +63,7 @@ pub use ownership::MetadataOwner;
 pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-pub use replicate::{ACCESS_VERSION, BACKLOG_VERSION, RELAXED_VERSION};
+pub use replicate::{ACCESS_VERSION, BACKLOG_VERSION, ELASTIC_VERSION, RELAXED_VERSION};
 pub use replicate::{
     END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, METADATA_VERSION,
     REASSIGNMENT_VERSION, REPAIR_VERSION,

@@ -28,7 +28,8 @@ use thalweg_base::ShardId;
 /// 8. See `REPAIR_VERSION`.
 /// 9. Relaxed replica sets.
 /// 10. Users, ACLs and client quotas; queries for the lag of groups.
-pub const METADATA_VERSION: u16 = ACCESS_VERSION;
+/// 11. See `ELASTIC_VERSION`.
+pub const METADATA_VERSION: u16 = ELASTIC_VERSION;
 const REPLICATION_VERSION: u16 = 1;
 pub const EPOCH_BUMP_VERSION: u16 = 2;
 pub(super) const GROUP_CONFIG_VERSION: u16 = 3;
@@ -45,6 +46,8 @@ pub const RELAXED_VERSION: u16 = 9;
 pub const ACCESS_VERSION: u16 = 10;
 /// The metadata version that adds the peer frames with which a coordinator measures lag.
 pub const BACKLOG_VERSION: u16 = 10;
+/// The metadata version that adds the removal of replicas, voters and nodes.
+pub const ELASTIC_VERSION: u16 = 11;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,
