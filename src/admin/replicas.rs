@@ -119,7 +119,8 @@ impl PlacementContext<'_> {
     /// topic is unreplicated.
     pub(super) fn inherited(self, topic: &Topic) -> Option<(Replicas, SetKind)> {
         let set = self.known.set(topic.partition(0)?.set?)?;
-        Some((Replicas::Factor(set.nodes.len() as u16), set.kind.clone()))
+        let factor = set.target().len();
+        Some((Replicas::Factor(factor as u16), set.kind.at_most(factor)))
     }
 }
 

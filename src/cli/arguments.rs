@@ -15,6 +15,7 @@ use super::manual::Shell;
 use super::monitoring::Metrics;
 use super::paths;
 use super::recover::Recover;
+use super::remove_node::RemoveNode;
 use super::secure::Secure;
 use super::status::HealthFlags;
 use super::time::parse_time;
@@ -143,6 +144,11 @@ pub enum Cluster {
     /// Without --execute, only shows what would be lost.
     #[command(after_help = "Example:\n  thalweg cluster recover --data-dir ./thalweg-data")]
     Recover(Recover),
+    /// Move all replicas off a node, and then remove it from the cluster for good.
+    ///
+    /// Refuses if a last copy would go. It can be interrupted and run again.
+    #[command(after_help = "Example:\n  thalweg cluster remove-node 4")]
+    RemoveNode(RemoveNode),
 }
 
 /// Flags of `serve`.
@@ -311,12 +317,12 @@ pub enum Topic {
         #[command(flatten)]
         broker: Broker,
     },
-    /// Increase the replication factor of an existing topic while it is in use.
+    /// Change the replication factor of an existing topic while it is in use.
     #[command(after_help = "Example:\n  thalweg topic replicate orders")]
     Replicate {
         name: String,
-        /// New number of replicas per partition; can only be increased [default: as for a new
-        /// topic].
+        /// New number of replicas per partition; a lower one deletes replicas [default: at least
+        /// as many as a new topic gets].
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         replicas: Option<u16>,
         #[command(flatten)]

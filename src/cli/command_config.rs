@@ -47,6 +47,10 @@ const NEEDS: &[(&str, &str)] = &[
         "Describe on the topics, and Alter on the cluster",
     ),
     (
+        "cluster remove-node",
+        "Describe and Alter on the cluster, and Describe on all topics",
+    ),
+    (
         "cluster",
         "Describe on the cluster, and Describe and DescribeConfigs on all topics",
     ),

@@ -9,6 +9,7 @@
 
 pub mod acl;
 pub mod arguments;
+mod assignments;
 pub mod bind;
 pub mod byte_count;
 pub mod client;
@@ -42,6 +43,7 @@ pub mod paths;
 pub mod peers;
 pub mod produce;
 pub mod recover;
+pub mod remove_node;
 mod replicate;
 mod requirements;
 pub mod retry;
@@ -166,6 +168,7 @@ fn run(command: Command) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Status { health, broker }) => status::run_with(&health, &broker),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
+        Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Metrics(command) => monitoring::run(command),

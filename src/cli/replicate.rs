@@ -1,35 +1,34 @@
-//! `thalweg topic replicate`: increases the replication factor of an existing topic.
+//! `thalweg topic replicate`: changes the replication factor of an existing topic.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use thalweg_wire::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
-use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
-use thalweg_wire::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
-
 use super::arguments::{Broker, Output};
-use super::client::{NEWEST, check, shown, text};
+use super::assignments::{self, Assignment, Reassignment};
+use super::client::{Client, NEWEST, check, shown};
 use super::config::{self, Resource};
-use super::topic::{ADMIN_TIMEOUT, call_controller, metadata};
+use super::topic::{call_controller, fetch_metadata};
 use super::{Failure, print_line};
 
-/// Raises the topic's replication factor to `wanted`, or to the broker's default if `None`.
+/// Sets the topic's replication factor to `wanted`. `None` raises it to the broker's default.
 pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Failure> {
-    let reply = metadata(Some(name), broker)?;
+    let mut client = Client::connect(&broker.bootstrap_server)?;
+    // Raising the factor needs no permission to list reassignments.
+    let listed = assignments::list(&mut client).unwrap_or_default();
+    let reply = fetch_metadata(Some(name), &mut client)?;
     let mut brokers: Vec<i32> = reply.brokers.iter().map(|node| node.node_id.0).collect();
     brokers.sort_unstable();
-    let mut partitions = Vec::new();
-    for topic in reply.topics {
+    for topic in &reply.topics {
         check(topic.error_code, None, &shown(name))?;
-        partitions.extend(topic.partitions);
     }
-    partitions.sort_by_key(|partition| partition.partition_index);
+    let partitions = Assignment::all(&listed, &reply);
     let count = match wanted {
         Some(count) => count,
         None => default_factor(&brokers, broker)?,
     };
-    let current_max = partitions.iter().map(|it| it.replica_nodes.len()).max();
+    let current_max = partitions.iter().map(|it| it.target().len()).max();
     if let Some(why) = refusal(
         count,
         current_max.unwrap_or(0),
@@ -38,24 +37,57 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
     ) {
         return Err(Failure::failed(format!("{}: {why}", shown(name))));
     }
-    let lacking = partitions
-        .iter()
-        .filter(|it| it.replica_nodes.len() < count);
-    let assigned: Vec<ReassignablePartition> = lacking
-        .map(|partition| {
-            let (index, current) = (partition.partition_index, ids(&partition.replica_nodes));
-            let replicas = extend_replicas(&current, &brokers, count, index as usize);
-            let replicas = replicas.into_iter().map(BrokerId).collect();
-            ReassignablePartition::default()
-                .with_partition_index(index)
-                .with_replicas(Some(replicas))
-        })
-        .collect();
-    let changed = assigned.len();
-    if changed > 0 {
-        send(name, assigned, broker)?;
+    let assigned = plan(&partitions, &brokers, count, wanted.is_some());
+    if !assigned.is_empty() {
+        let request = assignments::request_of(&assigned);
+        let reply = call_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
+        assignments::check_response(&reply, |_| false)?;
     }
-    report(name, count, changed, &partitions, broker)
+    report(name, count, assigned.len(), &partitions, broker)
+}
+
+/// Returns the reassignments that give each partition `count` replicas, or at least that many
+/// without `may_shrink`.
+fn plan(
+    partitions: &[Assignment],
+    brokers: &[i32],
+    count: usize,
+    may_shrink: bool,
+) -> Vec<Reassignment> {
+    let mut loads = BTreeMap::<i32, usize>::new();
+    for id in partitions.iter().flat_map(Assignment::target) {
+        *loads.entry(id).or_default() += 1;
+    }
+    let reassign = |it: &Assignment| {
+        let current = it.target();
+        let replicas = match current.len().cmp(&count) {
+            Ordering::Less => extend_replicas(&current, brokers, count, it.partition as usize),
+            Ordering::Greater if may_shrink => shrink_replicas(it, count, &mut loads),
+            Ordering::Greater | Ordering::Equal => return None,
+        };
+        Some(it.reassigned_to(replicas))
+    };
+    partitions.iter().filter_map(reassign).collect()
+}
+
+/// Shortens a partition's replica list to `count`. Replicas outside the ISR go first, then the
+/// followers on the brokers with the highest `loads`.
+fn shrink_replicas(it: &Assignment, count: usize, loads: &mut BTreeMap<i32, usize>) -> Vec<i32> {
+    let mut replicas = it.target();
+    while replicas.len() > count {
+        let rank = |at: &usize| {
+            (
+                !it.isr.contains(&replicas[*at]),
+                *at > 0,
+                loads[&replicas[*at]],
+            )
+        };
+        let removed = (0..replicas.len()).max_by_key(rank).unwrap_or(0);
+        loads
+            .entry(replicas.remove(removed))
+            .and_modify(|load| *load -= 1);
+    }
+    replicas
 }
 
 /// Returns the broker's `default.replication.factor`.
@@ -82,14 +114,8 @@ fn refusal(count: usize, current_max: usize, nodes: usize, is_explicit: bool) ->
                 .to_owned(),
         );
     }
-    if count > nodes {
-        return Some(format!(
-            "{count} replicas need as many nodes, and only {nodes} are available"
-        ));
-    }
-    (is_explicit && count < current_max).then(|| {
-        format!("it has {current_max} replicas, and removing replicas is not supported yet")
-    })
+    (count > nodes)
+        .then(|| format!("{count} replicas need as many nodes, and only {nodes} are available"))
 }
 
 /// Extends a partition's replica list to `count`. For an unreplicated topic, also rotates the list
@@ -108,35 +134,14 @@ fn extend_replicas(current: &[i32], brokers: &[i32], count: usize, index: usize)
     all
 }
 
-fn send(name: &str, assigned: Vec<ReassignablePartition>, broker: &Broker) -> Result<(), Failure> {
-    let topic = ReassignableTopic::default()
-        .with_name(TopicName(text(name)))
-        .with_partitions(assigned);
-    let request = AlterPartitionReassignmentsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
-    let reply = call_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
-    check(
-        reply.error_code,
-        reply.error_message.as_deref(),
-        &shown(name),
-    )?;
-    let results = reply.responses.iter().flat_map(|topic| &topic.partitions);
-    for result in results {
-        let what = format!("partition {} of {}", result.partition_index, shown(name));
-        check(result.error_code, result.error_message.as_deref(), &what)?;
-    }
-    Ok(())
-}
-
 fn report(
     name: &str,
     count: usize,
     changed: usize,
-    partitions: &[MetadataResponsePartition],
+    partitions: &[Assignment],
     broker: &Broker,
 ) -> Result<(), Failure> {
-    let is_behind = |it: &&MetadataResponsePartition| it.isr_nodes.len() < it.replica_nodes.len();
+    let is_behind = |it: &&Assignment| it.isr.len() < it.replicas.len();
     let behind = partitions.iter().filter(is_behind).count();
     if broker.output == Output::Json {
         return print_line(json!({
@@ -153,14 +158,14 @@ fn report(
              being copied: {next}",
             partitions.len()
         )),
+        _ if partitions.iter().all(|it| it.target().len() >= count) => print_line(format_args!(
+            "Topic {name} keeps {count} of its replicas. The others are deleted once those are in \
+             sync: `thalweg cluster status` shows the moves."
+        )),
         _ => print_line(format_args!(
             "Topic {name} gets {count} replicas. They are copied while it is in use: {next}"
         )),
     }
-}
-
-fn ids(nodes: &[BrokerId]) -> Vec<i32> {
-    nodes.iter().map(|id| id.0).collect()
 }
 
 #[cfg(test)]
@@ -178,6 +183,26 @@ mod tests {
     }
 
     #[test]
+    fn a_lower_factor_removes_replicas_outside_the_isr_first_and_then_followers_evenly() {
+        let assignment = |(replicas, isr): ([i32; 3], &[i32])| Assignment {
+            replicas: replicas.to_vec(),
+            isr: isr.to_vec(),
+            ..Assignment::default()
+        };
+        let all = &[1, 2, 3][..];
+        let lists = [([1, 2, 3], &[2, 3][..]), ([2, 3, 1], all), ([3, 1, 2], all)];
+        let partitions = lists.map(assignment);
+
+        let planned = plan(&partitions, all, 2, true).into_iter();
+
+        assert_eq!(
+            Vec::from_iter(planned.map(|it| it.replicas)),
+            [[2, 3], [2, 1], [3, 1]]
+        );
+        assert_eq!(plan(&partitions, all, 2, false), []);
+    }
+
+    #[test]
     fn an_impossible_replication_factor_is_rejected_with_the_reason() {
         let check = |count, current_max, nodes, is_explicit| {
             refusal(count, current_max, nodes, is_explicit)
@@ -186,11 +211,11 @@ mod tests {
         assert_eq!(check(3, 1, 3, true), None);
         assert_eq!(check(3, 3, 3, false), None);
         assert_eq!(check(1, 3, 3, false), None);
+        assert_eq!(check(2, 3, 3, true), None);
         for (refused, word) in [
             (check(3, 1, 1, true), "--peers"),
             (check(1, 1, 1, false), "--peers"),
             (check(3, 1, 2, false), "2 are available"),
-            (check(2, 3, 3, true), "not supported"),
         ] {
             assert!(refused.expect("it is refused").contains(word), "{word}");
         }

@@ -2,6 +2,7 @@
 //! partitions, and which nodes are safe to stop.
 
 mod health;
+mod moves;
 mod remedies;
 mod unhealthy;
 
@@ -23,17 +24,20 @@ use thalweg_wire::messages::describe_quorum_response::PartitionData as Quorum;
 use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use thalweg_wire::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, DescribeQuorumRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, TopicName,
+    ListPartitionReassignmentsResponse, MetadataRequest, TopicName,
 };
 
 use super::arguments::{Broker, Output};
+use super::assignments::{self, Assignment};
 use super::client::{Client, check, check_allowed, text};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::{Failure, print_line};
+use moves::Moves;
 use unhealthy::UnhealthyPartitions;
 
 pub use health::{HealthFlags, run_with};
+pub(crate) use unhealthy::Partitions;
 
 /// `endpoint_type` of DescribeCluster.
 const BROKERS: i8 = 1;
@@ -70,10 +74,12 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     let (_, cluster) = client.call(&request)?;
     let message = cluster.error_message.as_deref();
     check(cluster.error_code, message, "the cluster")?;
+    // A user who may not list them may see no topics either, and every cluster would look healthy.
+    let listed = assignments::list(&mut client)?;
     let request = MetadataRequest::default().with_topics(None);
     let (_, reply) = client.call(&request)?;
     let minimums = minimums(&mut client, &reply.topics)?;
-    let growing = growing(&mut client)?;
+    let growing = growing(&listed);
     let partitions = reply.topics.iter().flat_map(|topic| {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());
         let minimum = minimums.get(name).copied().unwrap_or(1);
@@ -94,6 +100,10 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     }
     if let Some(tag) = cluster.unknown_tagged_fields.get(&AWAITED_TAG) {
         status.add_unregistered(&Awaited::decode(tag).unwrap_or_default());
+    }
+    if !listed.topics.is_empty() {
+        let is_up = |id| status.nodes.get(&id).is_some_and(|node| node.is_up);
+        status.moves = Moves::of(Assignment::all(&listed, &reply), status.numbers, is_up);
     }
     status.reported_by = cluster.controller_id.0;
     if let Some(quorum) = quorum(&mut client) {
@@ -128,20 +138,16 @@ fn minimums(
 }
 
 /// Returns the previous replica count of each partition that is gaining replicas, by topic. That
-/// count caps the min ISR until the reassignment completes. Empty if the request fails, unless it
-/// is denied: such a user may see no topics, and every cluster would look healthy.
-fn growing(client: &mut Client) -> Result<BTreeMap<String, BTreeMap<i32, usize>>, Failure> {
-    let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-    let reply = client.call(&request).unwrap_or_default().1;
-    check_allowed(reply.error_code, "the cluster")?;
-    let topics = reply.topics.into_iter().map(|topic| {
+/// count caps the min ISR until the reassignment completes.
+fn growing(listed: &ListPartitionReassignmentsResponse) -> BTreeMap<String, BTreeMap<i32, usize>> {
+    let topics = listed.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
             let before = one.replicas.len().saturating_sub(one.adding_replicas.len());
             (one.partition_index, before.max(1))
         });
         (topic.name.to_string(), partitions.collect())
     });
-    Ok(topics.collect())
+    topics.collect()
 }
 
 /// Returns the metadata quorum's leader and each node's last contact, from DescribeQuorum. Returns
@@ -233,6 +239,7 @@ struct Status {
     under_min_isr: usize,
     /// The names of the unhealthy and the unreplicated partitions.
     named: UnhealthyPartitions,
+    moves: Moves,
 }
 
 impl Status {
@@ -290,6 +297,7 @@ impl Status {
             "lack_replicas": self.under_replicated,
             "below_minimum": self.under_min_isr,
             "partitions_by_trouble": self.named.to_json(),
+            "moves": self.moves.to_json(),
             "has_lost_majority": self.has_lost_majority(),
             "may_stop": self.may_stop(),
             "problems": self.problems(),
@@ -440,7 +448,7 @@ impl std::fmt::Display for Status {
             )?,
         }
         if self.nodes.len() > 1 {
-            write!(f, "{}", self.named)?;
+            write!(f, "{}{}", self.named, self.moves)?;
         }
         self.write_remedies(f)?;
         let may_stop = self.numbers.join(self.may_stop(), ", ");

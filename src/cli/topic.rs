@@ -289,7 +289,10 @@ pub(super) fn metadata(name: Option<&str>, broker: &Broker) -> Result<MetadataRe
     fetch_metadata(name, &mut Client::connect(&broker.bootstrap_server)?)
 }
 
-fn fetch_metadata(name: Option<&str>, client: &mut Client) -> Result<MetadataResponse, Failure> {
+pub(super) fn fetch_metadata(
+    name: Option<&str>,
+    client: &mut Client,
+) -> Result<MetadataResponse, Failure> {
     let wanted = name.map(|name| {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
         vec![topic]

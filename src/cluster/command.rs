@@ -156,7 +156,8 @@ pub enum Command {
         factor: u16,
         kind: SetKind,
     },
-    /// Assigns a replica list to each partition from `first` on. Replicas can only be added.
+    /// Assigns a replica list to each partition from `first` on. Proposed if that only adds or
+    /// reorders replicas, as older releases know no `Reassign`.
     AddReplicas {
         id: Uuid,
         first: u32,
@@ -203,6 +204,21 @@ pub enum Command {
     },
     /// Changes users, ACLs or client quotas.
     Access(AccessCommand),
+    /// Assigns a replica list to each partition from `first` on. `None` cancels its reassignment.
+    /// The min ISR of `kind` is not clamped to a replication factor.
+    Reassign {
+        id: Uuid,
+        first: u32,
+        replicas: Vec<Option<Vec<NodeId>>>,
+        kind: SetKind,
+    },
+    /// Removes the replicas that a topic's partitions in this set are moving away from. The set's
+    /// leader has seen the ISR of this `version` confirm its log.
+    CompleteMove {
+        id: Uuid,
+        set: SetId,
+        version: u32,
+    },
 }
 
 /// The brokers to which a dynamic config applies.

@@ -118,7 +118,6 @@ impl Metadata {
             | Command::DistrustLeader { .. }
             | Command::LeaveInSync { .. }
             | Command::ReplicateTopic { .. }
-            | Command::AddReplicas { .. }
             | Command::PreferLeaders { .. } => self.decide_membership(command),
             Command::ReportLogs { .. }
             | Command::ElectReported { .. }
@@ -127,6 +126,9 @@ impl Metadata {
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
             Command::Access(command) => self.decide_access(command),
+            Command::AddReplicas { .. }
+            | Command::Reassign { .. }
+            | Command::CompleteMove { .. } => self.decide_reassignment(command),
         };
         let kind = self.with_storage_failover(kind?);
         self.assert_invariants(&kind);
@@ -220,12 +222,6 @@ impl Metadata {
                 has_lost,
             } => self.shrink_isr(*set, *version, (*node, *has_lost)),
             Command::ReplicateTopic { id, factor, kind } => self.replicate(*id, *factor, kind),
-            Command::AddReplicas {
-                id,
-                first,
-                replicas,
-                kind,
-            } => self.add_replicas(*id, *first, replicas, kind),
             Command::PreferLeaders { of } => self.elect_preferred(of.as_deref()),
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),

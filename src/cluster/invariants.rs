@@ -86,6 +86,10 @@ impl ReplicaSet {
                 self.leader.is_none() || reporters.is_empty(),
                 "log reports outlive an election",
             ),
+            (
+                self.nodes.starts_with(self.target()) && is_subset(&self.former(), &self.nodes),
+                "the replicas of a move are not its target and its former ones",
+            ),
         ];
         let broken = invariants.into_iter().find(|(holds, _)| !holds);
         broken.map(|(_, violation)| violation)

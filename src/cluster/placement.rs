@@ -184,7 +184,7 @@ impl Metadata {
         is_relaxed: bool,
     ) -> impl Iterator<Item = &'a Arc<ReplicaSet>> {
         self.sets().filter(move |set| {
-            set.kind == *kind && set.is_relaxed == is_relaxed && set.joining.is_none()
+            set.kind == *kind && set.is_relaxed == is_relaxed && !set.is_reassigning()
         })
     }
 

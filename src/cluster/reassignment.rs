@@ -1,7 +1,8 @@
-//! Partition reassignment: moves existing partitions to replica sets with more replicas.
+//! Partition reassignment: moves existing partitions to other replica sets.
 //!
 //! The new set starts with the old ISR. Added replicas catch up as after a disk loss, and then join
 //! the ISR. The old min ISR applies until all have joined, so producers are not affected.
+//! `moves` removes replicas after that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,32 +10,58 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::change::ChangeKind;
+use super::command::Command;
 use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
-use super::replicas::{Joining, ReplicaSet, SetId, SetKind};
-use super::replicate::REASSIGNMENT_VERSION;
+use super::replicas::{ReplicaSet, SetId, SetKind};
+use super::replicate::{ELASTIC_VERSION, REASSIGNMENT_VERSION};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::NodeId;
 
 impl Metadata {
+    /// Handles the commands that start, cancel and complete reassignments.
+    pub(super) fn decide_reassignment(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+        match command {
+            Command::AddReplicas {
+                id,
+                first,
+                replicas,
+                kind,
+            } => self.reassign(*id, *first, replicas.iter().map(Some), kind),
+            Command::Reassign {
+                id,
+                first,
+                replicas,
+                kind,
+            } => self.reassign(*id, *first, replicas.iter().map(Option::as_ref), kind),
+            Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
+            // `decide` handles all other commands.
+            _ => Err(Refusal::Unchanged),
+        }
+    }
+
     /// Assigns the replica lists, preferred leader first, to the partitions from `first` on.
-    pub(super) fn add_replicas(
+    /// `None` cancels a partition's reassignment, if it still has one.
+    fn reassign<'a>(
         &self,
         id: Uuid,
         first: u32,
-        lists: &[Vec<NodeId>],
+        lists: impl Iterator<Item = Option<&'a Vec<NodeId>>>,
         kind: &SetKind,
     ) -> Result<ChangeKind, Refusal> {
         let topic = self.require_topic(id)?;
         let mut sets: Vec<ReplicaSet> = Vec::new();
-        let mut places = Vec::with_capacity(lists.len());
+        let mut places = Vec::new();
+        let kind = topic.with_min_isr(kind, usize::from(u16::MAX));
+        let may_move = self.metadata_version() >= ELASTIC_VERSION;
         for (partition, nodes) in (first..).zip(lists) {
             let mut place = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
             let before = self.effective_set(place).ok_or(Refusal::Outdated)?;
-            if before.nodes != *nodes {
-                self.check_addition(&before, nodes)?;
-                let wanted = widened(before, nodes, &topic.with_min_isr(kind, nodes.len()));
+            let nodes = nodes.cloned().unwrap_or_else(|| before.former());
+            if before.target() != nodes {
+                self.check_target(&before, &nodes)?;
+                let wanted = before.reassigned(&nodes, &kind, may_move);
                 place.set = Some(self.target_set(wanted, &mut sets));
             }
             places.push(place);
@@ -56,7 +83,7 @@ impl Metadata {
                 min_in_sync: before.clamped(minimum(before)),
                 ..before.kind.clone()
             };
-            (before.kind != kind).then(|| widened(before.clone(), &before.nodes, &kind))
+            (before.kind != kind).then(|| with_kind(before.clone(), kind))
         });
         if !sets.is_empty() {
             self.require_metadata_version(REASSIGNMENT_VERSION)?;
@@ -116,14 +143,17 @@ impl Metadata {
         nodes: &[NodeId],
     ) -> Result<(), Refusal> {
         let before = self.effective_set(place).ok_or(Refusal::Outdated)?;
-        self.check_addition(&before, nodes)
+        self.check_target(&before, nodes)
     }
 
-    fn check_addition(&self, before: &ReplicaSet, nodes: &[NodeId]) -> Result<(), Refusal> {
+    fn check_target(&self, before: &ReplicaSet, nodes: &[NodeId]) -> Result<(), Refusal> {
         let refusal = |why: String| Err(Refusal::InvalidReplicas { why: why.into() });
         if before.is_lost() {
             let why = "no disk has its records any more: delete the topic, and create it again";
             return refusal(why.to_owned());
+        }
+        if nodes.is_empty() {
+            return refusal("the list of replicas is empty".to_owned());
         }
         if BTreeSet::from_iter(nodes).len() < nodes.len() {
             return refusal("a broker is listed twice".to_owned());
@@ -136,9 +166,10 @@ impl Metadata {
                 node.broker_id()
             ));
         }
-        if let Some(node) = before.nodes.iter().find(|node| !nodes.contains(node)) {
+        let removed = before.nodes.iter().find(|node| !nodes.contains(node));
+        if let Some(node) = removed.filter(|_| self.metadata_version() < ELASTIC_VERSION) {
             return refusal(format!(
-                "replicas can be added, but not moved or taken away yet: broker {} keeps its own",
+                "the replica on broker {} cannot be removed until all nodes are upgraded",
                 node.broker_id()
             ));
         }
@@ -161,6 +192,7 @@ impl Metadata {
             is_compatible(set)
                 && set.leader == wanted.leader
                 && set.joining == wanted.joining
+                && set.moving == wanted.moving
                 && sorted(&set.in_sync) == sorted(&wanted.in_sync)
                 && sorted(&set.eligible) == sorted(&wanted.eligible)
                 && sorted(&set.candidates.restarted) == sorted(&wanted.candidates.restarted)
@@ -199,28 +231,12 @@ pub(super) fn moved(topic: Topic, sets: Vec<ReplicaSet>) -> Result<ChangeKind, R
     })
 }
 
-/// Returns `before` with additional replicas, or with another kind.
-fn widened(before: ReplicaSet, nodes: &[NodeId], kind: &SetKind) -> ReplicaSet {
-    let min_in_sync = before.min_isr().min(kind.min_in_sync);
-    let is_established = |node: &&NodeId| {
-        let joining = before.joining.as_ref();
-        before.nodes.contains(node) && joining.is_none_or(|it| !it.nodes.contains(node))
-    };
-    let added: Vec<NodeId> = nodes
-        .iter()
-        .filter(|it| !is_established(it))
-        .copied()
-        .collect();
-    let joining = (!added.is_empty()).then_some(Joining {
-        nodes: added,
-        min_in_sync,
-    });
-    let mut set = ReplicaSet {
-        nodes: nodes.to_vec(),
-        kind: kind.clone(),
-        joining,
-        ..before
-    };
+/// Returns `set` with another kind.
+fn with_kind(mut set: ReplicaSet, kind: SetKind) -> ReplicaSet {
+    if let Some(joining) = &mut set.joining {
+        joining.min_in_sync = joining.min_in_sync.min(kind.min_in_sync);
+    }
+    set.kind = kind;
     set.maybe_clear_elr();
     set
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Command, Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
+use crate::{Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
 use thalweg_base::ShardId;
 use thalweg_log::Overrides;
 

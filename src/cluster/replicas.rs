@@ -8,6 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::election::Candidates;
+use super::moves::Move;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_log::LeaderEpoch;
 pub use thalweg_log::SetId;
@@ -60,9 +61,12 @@ pub struct ReplicaSet {
     /// The state for a leader election with an empty ISR.
     #[serde(default, skip_serializing_if = "Candidates::is_empty")]
     pub candidates: Candidates,
-    /// The reassignment in progress, or `None` once all replicas are in the ISR.
+    /// The replicas that a reassignment adds, or `None` once all replicas are in the ISR.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joining: Option<Joining>,
+    /// The reassignment in progress, if it ends in another set: see `moves`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<Move>,
     /// A counter of changes, like Kafka's partition epoch. It fences stale ISR change proposals.
     pub version: u32,
 }
@@ -84,6 +88,7 @@ impl ReplicaSet {
             eligible: Vec::new(),
             candidates: Candidates::default(),
             joining: None,
+            moving: None,
             is_relaxed: false,
             nodes,
             kind,
@@ -122,9 +127,12 @@ impl ReplicaSet {
         self.in_sync.is_empty() && self.eligible.is_empty() && self.candidates.suspect.is_empty()
     }
 
-    /// Clamps a min ISR to between one and the replication factor, as Kafka does.
+    /// Clamps a min ISR to between one and the replication factor, as Kafka does. During a move
+    /// that is the higher of the former and the target factor.
     pub(super) fn clamped(&self, minimum: u16) -> u16 {
-        minimum.clamp(1, self.nodes.len().max(1) as u16)
+        let moving = self.moving.as_ref();
+        let factor = moving.map_or(self.nodes.len(), |it| it.former.len().max(it.target.len()));
+        minimum.clamp(1, factor.max(1) as u16)
     }
 
     /// Returns the state that deletes this set. Older releases read it as a set on a nonexistent

@@ -102,7 +102,7 @@ impl Metadata {
         let founder = self.founder?;
         let mut sets = self.sets().filter(|set| set.leader == Some(founder));
         let found = sets.find(|set| {
-            let is_led = set.nodes[0] == founder && set.shard == shard && set.joining.is_none();
+            let is_led = set.nodes[0] == founder && set.shard == shard && !set.is_reassigning();
             is_led && set.nodes.len() == usize::from(factor) && set.kind == *kind
         });
         found.map(|set| set.id)

@@ -100,6 +100,14 @@ impl Damage {
         }
     }
 
+    /// Forgets all about a stream that has no records any more.
+    pub fn forget(&mut self, stream: StreamId) {
+        self.remove(stream, Offset(0), Offset(i64::MAX));
+        self.lost_tails.remove(&stream);
+        self.rewritten_at_start.remove(&stream);
+        self.rebuilds.remove(&stream);
+    }
+
     pub fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = &DamagedRange> {
         let all = (stream, Offset(i64::MIN))..=(stream, Offset(i64::MAX));
         self.ranges.range(all).map(|(_, range)| range)

@@ -36,7 +36,7 @@ impl Partitions {
 
     /// Returns the partition's producers, ordered by id.
     pub fn producers(&self, stream: StreamId, now: Now) -> Result<Vec<ProducerFacts>, LogError> {
-        let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
+        let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
         let facts = partition.producers.iter().map(|producer| {
             let silent_ms = now.ticks.since(producer.seen()).0 / 1_000_000;
             ProducerFacts {

@@ -24,6 +24,7 @@ mod producers;
 mod transactions;
 
 mod epochs;
+mod former;
 mod pending;
 pub mod replicated;
 mod waiters;

@@ -8,6 +8,7 @@ use super::cleanable::Compacted;
 use super::config::TopicConfig;
 use super::damage::Damage;
 use super::error::LogError;
+use super::former::FormerReplicas;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
@@ -97,6 +98,7 @@ pub struct Partitions {
     pub(super) watches: Watches,
     /// Streams of deleted partitions that the journal was too busy to drop.
     pub(super) dropping: VecDeque<StreamId>,
+    pub(super) former: FormerReplicas,
     /// The default configuration for recovered partitions whose topic is not known yet.
     pub(super) unconfigured: Arc<TopicConfig>,
     /// The number of producers tracked across all partitions, for the per-shard limit.
@@ -149,6 +151,7 @@ impl Partitions {
             waiters: Waiters::default(),
             watches: Watches::default(),
             dropping: VecDeque::new(),
+            former: FormerReplicas::default(),
             unconfigured: Arc::new(TopicConfig::default()),
             producer_count: ProducerCount::default(),
             retention_cursor: now.ticks.0 as usize,

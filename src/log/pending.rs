@@ -1,6 +1,6 @@
 //! Queues of appends and deletions that wait for durability or replication.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::offset::{AckToken, Offset};
 use super::replicated::SetId;
@@ -197,6 +197,26 @@ impl PendingQueue {
         let queue = self.sets.entry(set).or_default();
         let changes = queue.waiting.iter_mut().filter(|it| it.stream == stream);
         changes.for_each(|pending| pending.end = pending.end.min(end));
+    }
+
+    /// Removes the queue of a deleted set, unless changes of deleted partitions wait in it.
+    pub fn forget_set(&mut self, set: SetId) {
+        if self.sets.get(&set).is_some_and(|it| it.waiting.is_empty()) {
+            self.sets.remove(&set);
+        }
+    }
+
+    /// Discards the changes of streams that were emptied while they were in `set`. Those from
+    /// before they had a set wait for the local disk only, and keep their tokens.
+    pub fn discard(&mut self, set: SetId, streams: &BTreeSet<StreamId>) {
+        let queue = self.sets.entry(set).or_default();
+        queue.waiting.retain(|it| !streams.contains(&it.stream));
+        let local = [&mut self.strict, &mut self.relaxed, &mut self.copied];
+        for pending in local.into_iter().flatten() {
+            if streams.contains(&pending.stream) {
+                pending.end = Offset(0);
+            }
+        }
     }
 
     /// Rebases the set's pending changes onto `group` of a new leader's journal. Returns the

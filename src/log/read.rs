@@ -292,7 +292,7 @@ impl Partitions {
     /// Plans one partition's read for a Fetch. Fails with `UnknownPartition`, `FencedLeaderEpoch`,
     /// `UnknownLeaderEpoch`, `NotLeader` or `OffsetOutOfRange`.
     pub fn plan_read(&self, stream: StreamId, params: &FetchParams) -> Result<ReadPlan, LogError> {
-        let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
+        let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
         partition.check_epoch(params.leader_epoch)?;
         self.check_complete(stream)?;
         let (start, end) = (partition.log_start, partition.high_watermark);
@@ -349,7 +349,7 @@ impl Partitions {
         isolation: Isolation,
         leader_epoch: Option<LeaderEpoch>,
     ) -> Result<OffsetPlan, LogError> {
-        let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
+        let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
         partition.check_epoch(leader_epoch)?;
         self.check_complete(stream)?;
         let known = |offset: Offset, epoch: LeaderEpoch| {
@@ -400,7 +400,7 @@ impl Partitions {
         current: Option<LeaderEpoch>,
         epoch: LeaderEpoch,
     ) -> Result<(LeaderEpoch, Offset), LogError> {
-        let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
+        let partition = self.find(stream).ok_or_else(|| self.missing(stream))?;
         partition.check_epoch(current)?;
         self.check_complete(stream)?;
         // Use the high watermark rather than the log end, since the response concerns records that

@@ -169,6 +169,13 @@ impl Partitions {
         }
     }
 
+    /// Forgets a replica set that the metadata has deleted.
+    pub fn forget_set(&mut self, set: SetId) {
+        self.lead_set(set, false);
+        self.note_replicas(set, false, false);
+        self.pending.forget_set(set);
+    }
+
     /// Returns whether the partition has replicas on other nodes.
     pub fn is_shared(&self, stream: StreamId) -> bool {
         let set = self.set_of(stream);

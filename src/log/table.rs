@@ -133,7 +133,7 @@ impl Partitions {
     /// Deletes the partition and its records. The next `settle` wakes its fetches; pending changes
     /// are still acknowledged.
     pub fn delete(&mut self, journal: &mut Journal, stream: StreamId) -> Result<(), LogError> {
-        if !self.forget(stream) {
+        if !self.forget(stream) && !self.former.emptied.remove(&stream) {
             return Err(LogError::UnknownPartition);
         }
         self.waiters.wake_all(stream);
@@ -196,7 +196,7 @@ impl Partitions {
         let slot = self
             .slot_of
             .get(&stream)
-            .ok_or(LogError::UnknownPartition)?;
+            .ok_or_else(|| self.missing(stream))?;
         Ok(*slot as usize)
     }
 
@@ -215,5 +215,6 @@ impl Partitions {
         };
         self.slots[slot as usize] = Some(partition);
         self.slot_of.insert(stream, slot);
+        self.former.emptied.remove(&stream);
     }
 }

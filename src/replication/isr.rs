@@ -211,7 +211,11 @@ fn buffered(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> CopyNum
 }
 
 /// Returns true if the follower has all records up to the high watermark.
-fn has_caught_up(state: &LeaderState, links: &BTreeMap<NodeId, Link>, node: NodeId) -> bool {
+pub(super) fn has_caught_up(
+    state: &LeaderState,
+    links: &BTreeMap<NodeId, Link>,
+    node: NodeId,
+) -> bool {
     let reached = state.reached.get(&node);
     let has_copies = buffered(links, node, state.set.id) >= state.committed_copy
         || is_planted("an entrant lacks copies");

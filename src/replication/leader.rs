@@ -44,6 +44,8 @@ pub struct LeaderState {
     pub proposed_version: Option<u32>,
     /// Whether the controller has rejected the pending ISR change.
     pub is_refused: bool,
+    /// The time at which the completion of the set's move was last requested, for this version.
+    pub completion_requested: Option<Ticks>,
 }
 
 impl LeaderState {
@@ -64,6 +66,7 @@ impl LeaderState {
             unready: BTreeMap::new(),
             proposed_version: None,
             is_refused: false,
+            completion_requested: None,
         }
     }
 
@@ -76,6 +79,7 @@ impl LeaderState {
             self.topic_move = None;
             self.proposed_version = None;
             self.is_refused = false;
+            self.completion_requested = None;
             self.set = set.clone();
         }
     }

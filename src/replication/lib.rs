@@ -19,7 +19,8 @@
 //! Start reading at `replicator`, then `reconciliation`, `sending`, `follower` and `isr`. `frame`
 //! has the messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged
 //! records. `relaxed` commits the records of relaxed topics before they are flushed, and
-//! `topic_move` ends that for a topic that has become flushed.
+//! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
+//! replicas that a partition moves away from may go.
 
 pub mod frame;
 pub mod replicator;
@@ -31,6 +32,7 @@ mod leader;
 mod link_delay;
 mod offline;
 mod readings;
+mod reassignment;
 mod reconciliation;
 mod rejoining;
 mod relaxed;

@@ -39,8 +39,7 @@ impl Replicator {
             .roles
             .extract_if(.., |set, _| metadata.set(*set).is_none())
         {
-            storage.partitions.lead_set(set, false);
-            storage.partitions.note_replicas(set, false, false);
+            storage.partitions.forget_set(set);
             for link in self.links.values_mut() {
                 link.sending.sets.remove(&set);
             }

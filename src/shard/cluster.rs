@@ -331,6 +331,7 @@ impl Shard {
         if std::mem::take(&mut nodes.must_register) {
             self.register_in_cluster();
         }
+        self.advance_moves();
         if self.controller.is_some() {
             self.exit_if_duplicate();
             self.find_quorum();

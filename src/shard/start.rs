@@ -1,6 +1,8 @@
 //! Every shard's copy of the metadata: received from shard 0 at start, kept up to date by its
 //! changes, and applied to the shard's partitions.
 
+use std::sync::Arc;
+
 use crate::api::calls::Call;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;
@@ -13,6 +15,7 @@ use crate::partitions::damage::{
 use crate::view::BrokerView;
 use thalweg_base::{ShardId, Span};
 use thalweg_cluster::{Change, Command, Metadata, Placement, QuorumLog, Refusal};
+use thalweg_journal::StreamId;
 use thalweg_log::{LeaderEpoch, LogError};
 
 use super::machine::{Exiting, Shard};
@@ -258,7 +261,12 @@ impl Shard {
         };
         let configs = &self.metadata.topic_configs;
         let place = (self.config.node, self.id);
-        let mut wanted = metadata.partitions_of(place, |topic| configs.of(topic));
+        let former = self.former_replicas(metadata);
+        // These are emptied below: `reconcile` would drop their streams.
+        let kept = former
+            .iter()
+            .map(|it| (*it, LeaderEpoch(0), Arc::default()));
+        let mut wanted = (metadata.partitions_of(place, |topic| configs.of(topic))).chain(kept);
         let (owner, next) = (&mut self.owner, metadata.next_stream());
         let opened = owner
             .partitions
@@ -281,11 +289,21 @@ impl Shard {
         }
         let all = metadata.topics().flat_map(|topic| topic.partitions());
         for place in all.filter(|place| place.shard == self.id) {
-            if let Some(set) = place.set {
+            if let Some(set) = place.set.filter(|_| self.metadata.holds(place)) {
                 owner.partitions.enter_set(place.stream, set);
             }
         }
+        drop(wanted);
+        self.give_up_replicas(former);
         Ok(())
+    }
+
+    /// Returns this shard's partitions that have moved to other nodes.
+    fn former_replicas(&self, metadata: &Metadata) -> Vec<StreamId> {
+        let all = metadata.topics().flat_map(|topic| topic.partitions());
+        let elsewhere = all.filter(|it| it.shard == self.id && !self.metadata.holds(*it));
+        let streams = elsewhere.map(|place| place.stream);
+        (streams.filter(|it| self.owner.partitions.contains(*it))).collect()
     }
 
     fn metadata_ready(&mut self) {

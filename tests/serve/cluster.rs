@@ -251,7 +251,6 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
     nodes.await_healthy();
     let refused = nodes.try_run("topic replicate orders --replicas 4", "");
     let again = nodes.run("topic replicate orders", "");
-    let fewer = nodes.try_run("topic replicate orders --replicas 2", "");
 
     let refused = refused.expect_err("there are three");
     assert!(
@@ -264,11 +263,35 @@ fn a_topic_of_a_single_node_is_copied_to_two_more_and_survives_it() {
     );
     let already = "Topic orders has 3 replicas already.\n";
     assert_eq!(again.as_deref(), Some(already));
-    let fewer = fewer.expect_err("none are taken away");
-    assert!(fewer.contains("removing replicas"), "{fewer}");
     nodes.kill(0);
     nodes.produce(2_000, 3_000);
     nodes.check(3_000);
+}
+
+#[test]
+fn a_node_can_be_emptied_once_its_topic_has_a_lower_replication_factor() {
+    let mut nodes = Nodes::start("fewer");
+    wait_for("the cluster", || {
+        nodes.run("topic create orders --partitions 6", "")
+    });
+    nodes.await_healthy();
+    nodes.produce(0, 1_000);
+
+    let refused = nodes.try_run("cluster remove-node 3 --keep", "");
+    let fewer = nodes.try_run("topic replicate orders --replicas 2", "");
+    nodes
+        .try_run("cluster status --wait", "")
+        .expect("the moves end");
+    let emptied = nodes.try_run("cluster remove-node 3 --keep", "");
+
+    let refused = refused.expect_err("no node can take a replica");
+    assert!(refused.contains("its replicas of orders 0-5"), "{refused}");
+    let fewer = fewer.expect("it is possible");
+    assert!(fewer.starts_with("Topic orders keeps 2 of its"), "{fewer}");
+    assert_eq!(emptied.as_deref(), Ok("Node 3 has no replicas.\n"));
+    nodes.kill(2);
+    nodes.produce(1_000, 2_000);
+    nodes.check(2_000);
 }
 
 #[test]

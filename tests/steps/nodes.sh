@@ -2,6 +2,7 @@
 # Clusters of real processes, under faults and upgrades.
 
 step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
+step moves          alone fast python,java 'replicas move under load and kills, and lose nothing'
 step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
 step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released idle  slow root   'the broker of the last release is built'
@@ -26,6 +27,14 @@ try_relayed_nodes() { # the broker
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/relayed.py "$1" "$SCRATCH/relayed" &&
         return
     log_ends "$SCRATCH"/relayed/*.log
+    return 1
+}
+
+step_moves() {
+    mkdir "$SCRATCH/moves" || return 1
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/moves.py "$TARGET/tests/thalweg" \
+        "$SCRATCH/moves" "$TOOL_JARS" && return
+    log_ends "$SCRATCH"/moves/*.log
     return 1
 }
 

@@ -95,6 +95,7 @@ impl Status {
         for (count, fault) in [
             (self.under_min_isr, "that cannot be written with acks=all"),
             (self.under_replicated, "that lack a replica in sync"),
+            (self.moves.removing(), "that are moving"),
         ] {
             if count > 0 {
                 problems.push(format!("partitions {fault}: {count}"));

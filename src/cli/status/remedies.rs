@@ -21,7 +21,9 @@ impl Status {
                  will, 'thalweg cluster elect' shows what an unclean election would lose."
             )?;
         }
-        if self.under_replicated > 0 && self.nodes.values().all(|node| node.is_up) {
+        if self.under_replicated > self.moves.removing()
+            && self.nodes.values().all(|node| node.is_up)
+        {
             writeln!(
                 f,
                 "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' with \

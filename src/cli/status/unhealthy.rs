@@ -29,7 +29,11 @@ pub struct UnhealthyPartitions {
 }
 
 impl Partitions {
-    fn add(&mut self, topic: &str, partition: i32) {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn add(&mut self, topic: &str, partition: i32) {
         let topic = self.0.entry(topic.to_owned()).or_default();
         topic.push(partition);
     }

@@ -10,6 +10,7 @@
 //! Start reading at `Shard::apply_changes`. A new effect of a change needs its counterpart in
 //! `snapshot`.
 
+mod moves;
 mod snapshot;
 
 use std::ops::Range;
@@ -25,10 +26,8 @@ use crate::partitions::Owner;
 use crate::turn::Progress;
 use thalweg_admin::group_config::GroupValues;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
-use thalweg_base::{NodeId, ShardId, Span, Ticks};
-use thalweg_cluster::{
-    Change, ChangeKind, Metadata, PartitionLocation, ReplicaSet, Topic, TopicChange,
-};
+use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_cluster::{Change, ChangeKind, Metadata, PartitionLocation, Topic, TopicChange};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
 
@@ -127,10 +126,7 @@ impl Shard {
             }
             ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
             ChangeKind::Access(change) => self.access_changed(Some(change)),
-            ChangeKind::Moved { topic, sets } => {
-                self.owner
-                    .move_partitions(&self.metadata, self.config.node, self.id, topic, sets)
-            }
+            ChangeKind::Moved { topic, sets } => self.move_partitions(topic, sets),
             ChangeKind::Topic { .. }
             | ChangeKind::ClusterNamed { .. }
             | ChangeKind::NodeRegistered { .. }
@@ -236,7 +232,8 @@ impl Owner {
         let slice = topic.partitions_from(range.start);
         let slice = slice.take_while(|place| place.partition < range.end);
         for place in slice.filter(|place| place.shard == shard) {
-            if !metadata.holds(place) {
+            // A former replica has left an empty stream.
+            if !metadata.holds(place) && what != TopicChange::Deleted {
                 continue;
             }
             let stream = place.stream;
@@ -256,35 +253,6 @@ impl Owner {
                 }
                 TopicChange::Deleted => self.delete_partition(topic, place),
             }
-        }
-    }
-
-    /// Moves a topic's partitions to new replica sets. This is not sliced, because between slices
-    /// the leader would accept records for a set that it does not know yet.
-    fn move_partitions(
-        &mut self,
-        metadata: &MetadataCopy,
-        node: NodeId,
-        shard: ShardId,
-        topic: &Topic,
-        sets: &[ReplicaSet],
-    ) {
-        let config = metadata.topic_configs.of(topic);
-        for place in topic.partitions().filter(|place| place.shard == shard) {
-            // A min ISR change may come with other config changes.
-            let epoch = metadata.epoch_of(place);
-            let partitions = &mut self.partitions;
-            partitions.configure(place.stream, epoch, config.clone());
-            let set = sets.iter().find(|set| Some(set.id) == place.set);
-            let Some(set) = set.filter(|set| set.nodes.contains(&node)) else {
-                continue;
-            };
-            let stream = place.stream;
-            if !self.partitions.contains(stream) {
-                self.partitions.create(stream, set.epoch, config.clone());
-                self.journal.create_stream(stream, &self.partitions);
-            }
-            self.partitions.change_set(stream, set.id);
         }
     }
 

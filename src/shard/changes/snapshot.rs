@@ -17,6 +17,7 @@ impl Shard {
         // The difference does not show a topic that was both created and deleted in between.
         self.owner.topic_history.clear();
         self.reconfigure(&before, &after);
+        self.before_sets_change();
         self.create_partitions_of(&after);
         // Configures, moves and deletes partitions.
         self.open_partitions()?;

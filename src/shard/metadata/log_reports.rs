@@ -91,6 +91,11 @@ impl LogReports {
         is_due
     }
 
+    /// Makes a report due once a truncation that `Partitions::truncated` does not count is flushed.
+    pub fn note_truncation(&mut self, journal: &Journal) {
+        self.truncation = Some(journal.newest_staged());
+    }
+
     /// Returns the flushed position of the shard's journal, or `None` on a standalone node.
     fn flush_mark(
         &self,

@@ -110,7 +110,7 @@ impl Owner {
             PartitionQuery::Facts => partitions
                 .facts(&self.journal, stream)
                 .map(|facts| QueryResult::Facts(facts, self.journal.disk_space()))
-                .ok_or(LogError::UnknownPartition),
+                .ok_or_else(|| self.partitions.missing(stream)),
             PartitionQuery::DeleteRecords { before } => {
                 let token = self.acks.next_token();
                 let deleted = partitions.delete_records(&mut self.journal, stream, before, token);

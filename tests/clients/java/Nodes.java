@@ -114,7 +114,7 @@ public class Nodes {
             .says("value 99\n").says("Processed a total of " + records + " messages");
     }
 
-    /** Replicas are added, also to a topic on one node; none is moved or taken away yet. */
+    /** Replicas are added, also to a topic on one node. tests/nodes/moves.py removes some. */
     static void reassignment() throws Exception {
         reassign("pair", "2000, 3000", "--execute").says("Successfully started");
         Tools.tool(REASSIGN).with("--list").run().says("No partition reassignments found");
@@ -128,7 +128,7 @@ public class Nodes {
         }
         Tools.topic("--describe", "--topic", "grown")
             .says("Replicas: 1000,2000,3000\tIsr: \\d000,\\d000,\\d000");
-        reassign("grown", "1000, 2000", "--execute").fails("not moved or taken away yet");
+        reassign("grown", "1000, 7", "--execute").fails("Unknown broker id 7");
     }
 
     static final String REASSIGN = Tools.TOOLS + "reassign.ReassignPartitionsCommand";

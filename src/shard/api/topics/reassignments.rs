@@ -1,5 +1,4 @@
-//! AlterPartitionReassignments 0-1 and ListPartitionReassignments 0 (KIP-455). Replicas can be
-//! added, but not yet moved or removed.
+//! AlterPartitionReassignments 0-1 and ListPartitionReassignments 0 (KIP-455).
 
 use std::sync::Arc;
 
@@ -39,20 +38,29 @@ pub struct ReassignCall {
     proposed: Vec<Vec<(usize, usize)>>,
 }
 
-/// Consecutive partitions with the same target replication factor, proposed as one command.
+/// What a request asks for one partition.
+struct Target {
+    /// The new replicas, or `None` to cancel the reassignment.
+    nodes: Option<Vec<NodeId>>,
+    /// The new replication factor, if replicas are only added or reordered.
+    added_to: Option<u16>,
+}
+
+/// Consecutive partitions with the same `Target::added_to`, proposed as one command.
 struct PartitionRange {
     topic: Arc<Topic>,
     first: i32,
-    replicas: Vec<Vec<NodeId>>,
+    added_to: Option<u16>,
+    replicas: Vec<Option<Vec<NodeId>>>,
     results: Vec<(usize, usize)>,
 }
 
 impl PartitionRange {
-    fn can_extend(&self, id: Uuid, index: i32, nodes: &[NodeId]) -> bool {
+    fn can_extend(&self, id: Uuid, index: i32, target: &Target) -> bool {
         let count = self.replicas.len();
         self.topic.id == id
             && self.first + count as i32 == index
-            && self.replicas[0].len() == nodes.len()
+            && self.added_to == target.added_to
             && count < REASSIGNED_AT_ONCE_MAX
     }
 }
@@ -75,12 +83,12 @@ impl Shard {
                     .with_partition_index(index)
                     .with_error_message(None);
                 let place = (at, results.len());
-                let nodes = found.clone();
-                let nodes =
-                    nodes.and_then(|topic| reassign(&self.view(), topic, partition, may_grow));
-                match (nodes, &found) {
-                    (Ok(Some(nodes)), Ok(topic)) => {
-                        extend(&mut ranges, topic, (index, nodes), place);
+                let target = found.clone();
+                let target =
+                    target.and_then(|topic| reassign(&self.view(), topic, partition, may_grow));
+                match (target, &found) {
+                    (Ok(Some(target)), Ok(topic)) => {
+                        extend(&mut ranges, topic, (index, target), place);
                     }
                     (Ok(_), _) => {}
                     (Err(error), _) => set_error(&mut result, error),
@@ -116,18 +124,27 @@ impl Shard {
         let mut commands = Vec::with_capacity(ranges.len());
         for range in ranges {
             let topic = &range.topic;
-            let factor = Replicas::Factor(range.replicas[0].len() as u16);
+            let factor = Replicas::Factor(range.added_to.unwrap_or(u16::MAX));
             let placement = self
                 .view()
                 .placement_context()
                 .map(|cluster| cluster.placement(factor, &topic.overrides, topic.is_internal()));
             if let Some(Placement::Replicated { kind, .. }) = placement {
                 call.proposed.push(range.results);
-                commands.push(Command::AddReplicas {
-                    id: topic.id,
-                    first: range.first as u32,
-                    replicas: range.replicas,
-                    kind,
+                let (id, first, replicas) = (topic.id, range.first as u32, range.replicas);
+                commands.push(match range.added_to {
+                    Some(_) => Command::AddReplicas {
+                        id,
+                        first,
+                        replicas: replicas.into_iter().flatten().collect(),
+                        kind,
+                    },
+                    None => Command::Reassign {
+                        id,
+                        first,
+                        replicas,
+                        kind,
+                    },
                 });
             }
         }
@@ -146,7 +163,7 @@ pub fn list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     let metadata = view.cluster();
     // Usually no reassignment is in progress, so avoid scanning up to 140,000 partitions.
-    let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.joining.is_some()));
+    let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.is_reassigning()));
     let topics = metadata
         .into_iter()
         .flat_map(|metadata| match &request.topics {
@@ -168,29 +185,29 @@ pub fn list_partition_reassignments(
         .with_topics(topics.collect())
 }
 
-/// Validates a reassignment and returns the target nodes, or `None` if nothing changes.
+/// Validates a reassignment and returns its target, or `None` if nothing changes.
 fn reassign(
     view: &BrokerView<'_>,
     topic: &Topic,
     wanted: &ReassignablePartition,
     may_grow: bool,
-) -> Result<Option<Vec<NodeId>>, ApiError> {
+) -> Result<Option<Target>, ApiError> {
     let place = view
         .metadata
         .find_partition(topic, wanted.partition_index)?;
     let cluster = view.placement_context();
     let set = cluster.and_then(|cluster| cluster.known.set(place.set?));
     let Some(replicas) = &wanted.replicas else {
-        return Err(cancellation_error(set.map(Arc::as_ref)));
+        return cancel(view.cluster().zip(set), place).map(Some);
     };
     let Some(cluster) = cluster else {
         return reassign_shard(view.config, place.shard, replicas).map(|()| None);
     };
     let nodes = cluster.resolve_nodes(replicas);
     let nodes = nodes.map_err(|error| ApiError::from(&error))?;
-    let before = view.replica_view(place, false).replicas;
-    let ids = nodes.iter().map(|node| node.broker_id());
-    if ids.eq(before.iter().copied()) {
+    let founder = cluster.known.founder();
+    let before = set.map_or(founder.as_slice(), |set| set.target());
+    if nodes == before {
         return Ok(None);
     }
     if !may_grow && nodes.len() != before.len() {
@@ -200,7 +217,29 @@ fn reassign(
     }
     let possible = cluster.known.check_replicas(place, &nodes);
     possible.map_err(|refusal| ApiError::from(&refusal))?;
-    Ok(Some(nodes))
+    let current = set.map_or(before, |set| &set.nodes);
+    let is_addition = current.iter().all(|node| nodes.contains(node));
+    Ok(Some(Target {
+        added_to: is_addition.then_some(nodes.len() as u16),
+        nodes: Some(nodes),
+    }))
+}
+
+/// Validates the cancellation of a partition's reassignment.
+fn cancel(
+    state: Option<(&Metadata, &Arc<ReplicaSet>)>,
+    place: PartitionLocation,
+) -> Result<Target, ApiError> {
+    let Some((known, set)) = state.filter(|(_, set)| set.is_reassigning()) else {
+        let message = "no reassignment is in progress";
+        return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, message));
+    };
+    let possible = known.check_replicas(place, &set.former());
+    possible.map_err(|refusal| ApiError::from(&refusal))?;
+    Ok(Target {
+        nodes: None,
+        added_to: None,
+    })
 }
 
 /// Validates a reassignment on a single node, whose shards clients may see as brokers.
@@ -240,19 +279,20 @@ impl ReassignCall {
 fn extend(
     ranges: &mut Vec<PartitionRange>,
     topic: &Arc<Topic>,
-    (index, nodes): (i32, Vec<NodeId>),
+    (index, target): (i32, Target),
     result: (usize, usize),
 ) {
     let last = ranges.last_mut();
-    match last.filter(|it| it.can_extend(topic.id, index, &nodes)) {
+    match last.filter(|it| it.can_extend(topic.id, index, &target)) {
         Some(range) => {
-            range.replicas.push(nodes);
+            range.replicas.push(target.nodes);
             range.results.push(result);
         }
         None => ranges.push(PartitionRange {
             topic: topic.clone(),
             first: index,
-            replicas: vec![nodes],
+            added_to: target.added_to,
+            replicas: vec![target.nodes],
             results: vec![result],
         }),
     }
@@ -262,12 +302,12 @@ fn extend(
 fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> OngoingTopicReassignment {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|it| it.broker_id().into()).collect();
     let ongoing = |place: PartitionLocation| {
-        let set = metadata.set(place.set?)?;
-        let joining = set.joining.as_ref()?;
+        let set = metadata.set(place.set?).filter(|it| it.is_reassigning())?;
         let partition = OngoingPartitionReassignment::default()
             .with_partition_index(place.partition as i32)
             .with_replicas(ids(&set.nodes))
-            .with_adding_replicas(ids(&joining.nodes));
+            .with_adding_replicas(ids(&set.adding()))
+            .with_removing_replicas(ids(&set.removing()));
         Some(partition)
     };
     let partitions: Vec<_> = match among {
@@ -281,20 +321,6 @@ fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> Ongoing
     OngoingTopicReassignment::default()
         .with_partitions(partitions)
         .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
-}
-
-fn cancellation_error(set: Option<&ReplicaSet>) -> ApiError {
-    if set.is_some_and(|set| set.joining.is_some()) {
-        ApiError::new(
-            ErrorCode::InvalidRequest,
-            "replicas that are being added cannot be removed yet",
-        )
-    } else {
-        ApiError::new(
-            ErrorCode::NoReassignmentInProgress,
-            "no reassignment is in progress",
-        )
-    }
 }
 
 fn set_error(result: &mut ReassignablePartitionResponse, error: ApiError) {

@@ -31,6 +31,7 @@ mod logins;
 mod losses;
 mod members;
 mod min_isr;
+mod moves;
 mod placement;
 mod planted;
 mod random;

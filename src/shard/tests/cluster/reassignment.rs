@@ -55,13 +55,13 @@ impl Cluster {
 }
 
 /// A producer and a consumer for each partition.
-struct Clients {
+pub struct Clients {
     producers: Vec<Producer>,
     consumers: Vec<Consumer>,
 }
 
 impl Clients {
-    fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let mut random = Random::with_seed(seed);
         let mut fork = || Random::with_seed(random.next_u64());
         Self {
@@ -74,12 +74,12 @@ impl Clients {
         }
     }
 
-    fn step(&mut self, cluster: &mut Cluster) {
+    pub fn step(&mut self, cluster: &mut Cluster) {
         self.producers.iter_mut().for_each(|it| it.step(cluster));
         self.consumers.iter_mut().for_each(|it| it.step(cluster));
     }
 
-    fn run_for(&mut self, cluster: &mut Cluster, span: Span) {
+    pub fn run_for(&mut self, cluster: &mut Cluster, span: Span) {
         let until = cluster.net.now() + span;
         while cluster.net.now() < until {
             cluster.advance(Span::millis(5));
@@ -88,7 +88,7 @@ impl Clients {
     }
 
     #[track_caller]
-    fn make_progress(&mut self, cluster: &mut Cluster) {
+    pub fn make_progress(&mut self, cluster: &mut Cluster) {
         let goals: Vec<i32> = self.producers.iter().map(|it| it.acked + 5).collect();
         cluster.until("records are acknowledged", |cluster| {
             self.step(cluster);
@@ -97,16 +97,20 @@ impl Clients {
         });
     }
 
-    /// Asserts that every replica has all acknowledged records once and in order, and that
-    /// consumers read a prefix of them.
     fn check(&mut self, cluster: &mut Cluster) {
+        self.check_on(cluster, &[0, 1, 2]);
+    }
+
+    /// Asserts that these nodes have all acknowledged records once and in order, and that
+    /// consumers read a prefix of them.
+    pub fn check_on(&mut self, cluster: &mut Cluster, nodes: &[usize]) {
         for partition in 0..PARTITIONS {
             let stream = cluster.place(TOPIC, partition as u32).stream;
             cluster.until("the replicas are equal", |cluster| {
-                let [one, two, three] = [0, 1, 2].map(|node| cluster.on_disk(node, stream));
-                one == two && two == three
+                let first = cluster.on_disk(nodes[0], stream);
+                (nodes.iter()).all(|node| cluster.on_disk(*node, stream) == first)
             });
-            let found = cluster.values_on_disk(0, stream);
+            let found = cluster.values_on_disk(nodes[0], stream);
             let producer = &self.producers[partition as usize];
             let count = found.len() as i32;
             assert!(count >= producer.acked, "{count} < {}", producer.acked);
@@ -220,10 +224,12 @@ fn reassignments_are_validated_per_partition_and_are_idempotent() {
     cluster.until("the cluster is healthy", Cluster::is_healthy);
     let again = codes(&mut cluster, true);
 
-    let refused = ErrorCode::InvalidReplicaAssignment;
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let factor = ErrorCode::InvalidReplicationFactor;
-    assert_eq!(fixed, [factor, refused, ErrorCode::None, unknown]);
-    assert_eq!(first, [ErrorCode::None, refused, ErrorCode::None, unknown]);
+    assert_eq!(fixed, [factor, ErrorCode::None, ErrorCode::None, unknown]);
+    assert_eq!(
+        first,
+        [ErrorCode::None, ErrorCode::None, ErrorCode::None, unknown]
+    );
     assert_eq!(again, first);
 }

@@ -31,7 +31,7 @@ fn alter(cluster: &mut Cluster, node: usize, request: &IncrementalAlterConfigsRe
 
 /// Reconnects an isolated node once it has missed more metadata changes than the controller
 /// retains. Returns how many snapshots it receives.
-fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize) -> usize {
+pub fn reconnect_behind_the_log(cluster: &mut Cluster, lagging: usize, leader: usize) -> usize {
     for value in 6_000..6_020 {
         let value = value.to_string();
         let edits = [(HEARTBEAT, SET, Some(&*value))];

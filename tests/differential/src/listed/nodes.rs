@@ -37,10 +37,6 @@ pub const LISTED: &[Listed] = &[
     listed("AlterPartitionReassignments", &["nodes/none in progress"],
         &[["responses[~-topic].partitions[0].error_message", "null", "<some>"]],
         "Thalweg adds an error message"),
-    listed("AlterPartitionReassignments", &["nodes/fewer"], &[
-        ["responses[~-topic].partitions[1].error_code", "0", "39"],
-        ["responses[~-topic].partitions[1].error_message", "null", "<some>"],
-    ],  "partitions do not move from node to node yet"),
 
     // Records.
     listed("Produce", &["nodes/*"],

@@ -57,6 +57,9 @@ impl Run {
         self.until("a transaction stays open on a replica", |run| {
             run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
         })?;
+        self.until("a former replica keeps its records", |run| {
+            run.mover.is_none() || !run.sim.cluster.has_former_replica()
+        })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));
         self.security.iter().for_each(|it| it.check(&mut self.sim));
@@ -230,7 +233,7 @@ impl Run {
                 // The status takes the minimum of a reassignment from another request.
                 let place = sim.metadata.partition(name, it.partition_index as u32)?;
                 let set = place.set.and_then(|set| sim.metadata.set(set));
-                if set.is_none_or(|set| set.joining.is_none()) {
+                if set.is_none_or(|set| !set.is_reassigning()) {
                     let name = format!("{name}-{}", it.partition_index);
                     writable.insert(name, it.leader_id.0 >= 0 && has_minimum);
                 }

@@ -15,7 +15,7 @@
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
-//! in three.
+//! in three. `moves` reassigns partitions.
 
 mod admin;
 mod checks;
@@ -31,6 +31,7 @@ mod focused_faults;
 mod groups;
 mod lag;
 mod ledger;
+mod moves;
 mod outage;
 mod producer;
 mod relaxed;
@@ -174,6 +175,30 @@ fn a_resync_is_completed_although_compaction_has_rewritten_the_damaged_batch() {
 fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
     let bug = "a single voter deposes nobody";
     check_seed_depends_on(3_100_028, bug, transactional_offsets::WENT_BACK);
+}
+
+#[test]
+fn a_few_runs_with_moves_reach_each_kind_of_move() {
+    let mut tally = Tally::default();
+
+    let is_reached = (4_000_000..4_000_012).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+        moves::EVENTS.iter().all(|event| tally.count(event) > 0)
+    });
+
+    assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn runs_with_moves_notice_a_replica_that_is_dropped_early() {
+    let _planted = plant("a replica dropped early");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(flushed::MOVED_UNFLUSHED);
+
+    assert!((4_000_000..4_000_012).any(is_noticed));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::lag::Metrics;
 use super::ledger::PartitionId;
+use super::moves::Mover;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Relaxed, Scenario};
 use super::secured::{Secured, Security};
@@ -57,6 +58,7 @@ pub struct Run {
     pub sim: Sim,
     pub faults: Faults,
     pub admin: Admin,
+    pub mover: Option<Mover>,
     pub producers: Vec<Producer>,
     pub transactors: Vec<Transactor>,
     pub consumers: Vec<Consumer>,
@@ -137,6 +139,7 @@ impl Run {
         Self {
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
+            mover: Mover::of(seed, nodes),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
             transactors: (2..2 + transactors)
                 .map(|it| Transactor::new(&mut sim, it, it >= 3))
@@ -309,6 +312,7 @@ impl Run {
                 }
             }
             let is_idle = run.security.iter().all(|it| it.changes.is_idle());
+            let is_idle = is_idle && run.mover.iter().all(Mover::is_idle);
             is_idle && run.admin.is_idle() && run.sim.is_healthy()
         })?;
         (operator.iter_mut()).for_each(|it| it.disconnect(&mut self.sim.cluster));
@@ -389,6 +393,7 @@ impl Run {
             return;
         };
         self.admin.step(sim, self.is_admin_active);
+        (self.mover.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         if let Some(security) = &mut self.security {
             security.step(sim, self.is_admin_active, is_writing);
         }

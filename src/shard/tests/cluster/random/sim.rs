@@ -198,8 +198,12 @@ impl Sim {
         self.metadata.set(self.place(id)?.set?).cloned()
     }
 
-    /// True if all nodes serve, have the same metadata, and are in all of their ISRs.
+    /// True if all nodes serve, have the same metadata, and are in all of their ISRs, and no
+    /// partition is moving.
     pub fn is_healthy(&mut self) -> bool {
+        if (self.metadata.sets_with_partitions()).any(|set| set.moving.is_some()) {
+            return false;
+        }
         if self.cluster.nodes > 1 {
             return self.cluster.stopping.is_empty() && self.cluster.is_healthy();
         }

@@ -1,0 +1,242 @@
+//! `thalweg cluster remove-node`: moves all replicas off a node, and then unregisters it.
+//!
+//! The command keeps no state that matters. The moves are ordinary reassignments, which the cluster
+//! completes by itself, so it can be interrupted and run again. Start reading at `Removal::step`.
+
+mod plan;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use super::arguments::{Broker, Output};
+use super::assignments::{self, Assignment, Reassignment, Wait};
+use super::client::{Client, check};
+use super::node_numbers::NodeNumbers;
+use super::retry::RetryPolicy;
+use super::{Failure, print_line};
+use plan::{Layout, Obstacle, plan};
+use thalweg_base::NodeId;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::{DISK_IN_TROUBLE, SHARDS_NEEDED};
+use thalweg_wire::messages::{
+    DescribeClusterRequest, ListPartitionReassignmentsRequest, MetadataRequest,
+    UnregisterBrokerRequest,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Flags of `cluster remove-node`.
+#[derive(Args, Clone, Debug)]
+pub struct RemoveNode {
+    /// The node's id, as `cluster status` shows it.
+    #[arg(value_name = "NODE")]
+    pub node: u16,
+    /// Only move its replicas away, and keep the node in the cluster.
+    #[arg(long)]
+    pub keep: bool,
+    #[command(flatten)]
+    pub broker: Broker,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Moving,
+    Done,
+}
+
+struct Removal<'a> {
+    options: &'a RemoveNode,
+    /// The bootstrap servers and all nodes seen since, so that any of them may fail.
+    servers: String,
+    /// Whether moves have been requested, or found complete.
+    has_started: bool,
+    refused: Vec<Reassignment>,
+    /// The broker's reason for the last of them.
+    refusal: Option<String>,
+    /// The last progress report.
+    reported: String,
+}
+
+/// Removes the node, and reports the progress on standard error.
+///
+/// # Errors
+/// Exit code 1 if the node cannot be emptied, and 75 if a partition stays without a leader or the
+/// cluster does not answer.
+pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
+    let mut client = Some(Client::connect(&options.broker.bootstrap_server)?);
+    let mut removal = Removal {
+        options,
+        servers: options.broker.bootstrap_server.clone(),
+        has_started: false,
+        refused: Vec::new(),
+        refusal: None,
+        reported: String::new(),
+    };
+    let mut retry = RetryPolicy::default();
+    loop {
+        let connected = (client.take()).map_or_else(|| Client::connect(&removal.servers), Ok);
+        match connected.and_then(|mut it| Ok((removal.step(&mut it)?, it))) {
+            Ok((Progress::Done, _)) => break,
+            Ok((Progress::Moving, connected)) => {
+                client = Some(connected);
+                retry.reset();
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            Err(failure) if failure.is_retriable() => retry.wait(failure)?,
+            Err(failure) => return Err(failure),
+        }
+    }
+    let node = options.node;
+    match (options.broker.output, options.keep) {
+        (Output::Json, keep) => print_line(json!({ "node": node, "removed": !keep })),
+        (Output::Text, true) => print_line(format_args!("Node {node} has no replicas.")),
+        (Output::Text, false) => print_line(format_args!(
+            "Node {node} is removed. Stop it if it still runs, and delete its data directory."
+        )),
+    }
+    .map(|()| 0)
+}
+
+impl Removal<'_> {
+    /// Starts the moves that are missing, or unregisters the node once it has no replicas.
+    fn step(&mut self, client: &mut Client) -> Result<Progress, Failure> {
+        let (id, layout) = self.read_layout(client)?;
+        let planned = plan(id, &layout, &self.refused, !self.has_started);
+        let planned = planned.map_err(|obstacle| self.failure_of(&obstacle))?;
+        if !planned.is_empty() {
+            self.request(planned, client)?;
+        }
+        self.has_started = true;
+        let left = layout
+            .partitions
+            .iter()
+            .filter(|it| it.replicas.contains(&id));
+        if left.clone().next().is_some() {
+            self.report(left, &layout, client.node_numbers());
+            return Ok(Progress::Moving);
+        }
+        if self.options.keep {
+            return Ok(Progress::Done);
+        }
+        let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
+        let (_, reply) = client.call(&request)?;
+        let what = format!("node {}", self.options.node);
+        let Err(failure) = check(reply.error_code, reply.error_message.as_deref(), &what) else {
+            return Ok(Progress::Done);
+        };
+        // A new topic may have got a replica on the node meanwhile.
+        let partitions = self.read_layout(client)?.1.partitions;
+        let has_replica = partitions.iter().any(|it| it.replicas.contains(&id));
+        has_replica.then_some(Progress::Moving).ok_or(failure)
+    }
+
+    /// Returns the node's broker id, and the state of the cluster.
+    fn read_layout(&mut self, client: &mut Client) -> Result<(i32, Layout), Failure> {
+        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
+        let (_, cluster) = client.call(&request)?;
+        check(
+            cluster.error_code,
+            cluster.error_message.as_deref(),
+            "the cluster",
+        )?;
+        let (node, numbers) = (self.options.node, client.node_numbers());
+        let mut ids = cluster.brokers.iter().map(|it| it.broker_id.0);
+        let id = match ids.find(|id| numbers.of(*id) == i32::from(node)) {
+            Some(id) => id,
+            None if self.options.keep => return Err(Failure::failed(format!("no node {node}"))),
+            // The cluster knows whether it was removed before.
+            None if numbers == NodeNumbers::OfThalweg => NodeId(node).broker_id(),
+            None => node.into(),
+        };
+        let addresses = cluster
+            .brokers
+            .iter()
+            .map(|it| format!("{}:{}", it.host, it.port));
+        let bootstrap = self.options.broker.bootstrap_server.clone();
+        self.servers = Vec::from_iter([bootstrap].into_iter().chain(addresses)).join(",");
+
+        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+        let (_, listed) = client.call(&request)?;
+        check(
+            listed.error_code,
+            listed.error_message.as_deref(),
+            "the cluster",
+        )?;
+        let (_, metadata) = client.call(&MetadataRequest::default().with_topics(None))?;
+        let up = cluster.brokers.iter().filter(|it| {
+            let has_tag = |tag| it.unknown_tagged_fields.contains_key(&tag);
+            !it.is_fenced && !has_tag(DISK_IN_TROUBLE) && !has_tag(SHARDS_NEEDED)
+        });
+        let layout = Layout {
+            up: up.map(|it| it.broker_id.0).collect(),
+            partitions: Assignment::all(&listed, &metadata),
+        };
+        Ok((id, layout))
+    }
+
+    /// Requests reassignments. Those to a node that lacks the partition's shard are planned again.
+    fn request(&mut self, planned: Vec<Reassignment>, client: &mut Client) -> Result<(), Failure> {
+        let mut request = assignments::request_of(&planned);
+        // The plan may rest on a list of replicas that has changed since.
+        request.allow_replication_factor_change = false;
+        let (_, reply) = client.call(&request)?;
+        let invalid = ErrorCode::InvalidReplicaAssignment.code();
+        let deleted = ErrorCode::UnknownTopicOrPartition.code();
+        assignments::check_response(&reply, |code| code == invalid || code == deleted)?;
+        let results = reply.responses.iter().flat_map(|topic| &topic.partitions);
+        for (reassignment, result) in planned.into_iter().zip(results) {
+            if result.error_code == invalid {
+                self.refused.push(reassignment);
+                self.refusal = result.error_message.as_ref().map(|it| it.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    fn failure_of(&self, obstacle: &Obstacle) -> Failure {
+        let node = self.options.node;
+        match obstacle {
+            // An election may be in progress.
+            Obstacle::NoLeader(partitions) => Failure::try_again(format!(
+                "node {node} is not removed, as it may have the last copy of partitions without a \
+                 leader: {partitions}; start their nodes, see 'thalweg cluster elect', or delete \
+                 their topics"
+            )),
+            Obstacle::NoSuccessor(partitions) => Failure::failed(format!(
+                "node {node} is not removed, as no other running node can take its replicas of \
+                 {partitions}: {}",
+                self.refusal.as_deref().unwrap_or(
+                    "add a node, or lower their replication factor with 'thalweg topic replicate \
+                     NAME --replicas N'"
+                )
+            )),
+        }
+    }
+
+    /// Reports the number of partitions that are left, by what they wait for, if it has changed.
+    fn report<'a>(
+        &mut self,
+        left: impl Iterator<Item = &'a Assignment>,
+        layout: &Layout,
+        numbers: NodeNumbers,
+    ) {
+        let (mut waits, mut count) = (BTreeMap::<Wait, usize>::new(), 0);
+        for assignment in left {
+            count += 1;
+            if let Some(wait) = assignment.waits_for(|id| layout.up.contains(&id)) {
+                *waits.entry(wait).or_default() += 1;
+            }
+        }
+        let mut report = format!("Replicas left on node {}: {count}", self.options.node);
+        for (wait, count) in waits {
+            report += &format!("; {count} waiting for {}", wait.shown(numbers));
+        }
+        if report != self.reported {
+            eprintln!("{report}");
+            self.reported = report;
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The leader's part in a reassignment that removes replicas: it decides when they may go.
+//!
+//! The ISR in the metadata is not enough for that. A replica stays in it until somebody notices
+//! that its disk has lost records, and the removed replica may have the only good copy of a damaged
+//! batch. So the successor first leads, has its log confirmed by the whole ISR, and repairs the
+//! damage that it knows of.
+
+use super::isr::has_caught_up;
+use super::leader::LeaderState;
+use super::replicator::{Replicator, Role};
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
+use thalweg_cluster::{Command, ELASTIC_VERSION, Metadata, SetId};
+use thalweg_log::Partitions;
+
+/// The time after which the completion is requested again, for further topics or after a failure.
+const COMPLETION_RETRY: Span = Span::millis(500);
+
+impl Replicator {
+    /// Returns the commands that complete the moves of sets that this shard leads. Called with
+    /// every `tick`.
+    pub fn complete_moves(
+        &mut self,
+        metadata: &Metadata,
+        partitions: &mut Partitions,
+        now: Ticks,
+    ) -> Vec<Command> {
+        let is_due = |state: &LeaderState| {
+            let requested = state.completion_requested;
+            requested.is_none_or(|at| now.since(at) >= COMPLETION_RETRY)
+        };
+        let ready = self.roles.iter().filter_map(|(id, role)| match role {
+            Role::Leads(state) if state.has_partitions && state.set.is_target_ready() => {
+                (is_due(state) && self.is_log_confirmed(state)).then_some(*id)
+            }
+            Role::Leads(_) | Role::Follows { .. } => None,
+        });
+        let mut ready: Vec<SetId> = ready.collect();
+        if ready.is_empty() || metadata.metadata_version() < ELASTIC_VERSION {
+            return Vec::new();
+        }
+        for stream in partitions.damaged_streams() {
+            if partitions.has_repairable_damage(stream) && !is_planted("a move ignores damage") {
+                ready.retain(|set| partitions.set_of(stream) != Some(*set));
+            }
+        }
+        let mut commands = Vec::new();
+        for set in ready {
+            if let Some(Role::Leads(state)) = self.roles.get_mut(&set) {
+                state.completion_requested = Some(now);
+                commands.extend(metadata.move_completions(&state.set));
+            }
+        }
+        commands
+    }
+
+    /// Returns true if, in this epoch, every follower in the ISR has reconciled its log and caught
+    /// up, and no eligible replica is about to.
+    fn is_log_confirmed(&self, state: &LeaderState) -> bool {
+        let is_confirmed = |node: &NodeId| {
+            *node == self.local_node
+                || has_caught_up(state, &self.links, *node) && !state.incomplete.contains(node)
+        };
+        let is_available =
+            |node: &NodeId| self.live.contains(node) && !self.offline.contains(*node);
+        state.set.in_sync.iter().all(is_confirmed) && !state.set.eligible.iter().any(is_available)
+    }
+
+    /// Records that the replicas outside their ISRs may have copied compacted logs. Call before
+    /// partitions change their sets: one may have joined its ISR just before, which
+    /// `metadata_changed` would no longer notice.
+    pub fn before_sets_change(&self, partitions: &mut Partitions) {
+        for (set, role) in &self.roles {
+            if matches!(role, Role::Follows { has_all: false, .. }) {
+                partitions.filled(*set);
+            }
+        }
+    }
+}

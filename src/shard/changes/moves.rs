@@ -1,0 +1,90 @@
+//! Applies the moves of partitions between replica sets, which may add or remove this node.
+
+use crate::machine::Shard;
+use thalweg_base::is_planted;
+use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
+use thalweg_cluster::{PartitionLocation, ReplicaSet, Topic};
+use thalweg_journal::StreamId;
+
+impl Shard {
+    /// Moves a topic's partitions to new replica sets. This is not sliced, because between slices
+    /// the leader would accept records for a set that it does not know yet.
+    pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
+        self.before_sets_change();
+        let config = self.metadata.topic_configs.of(topic);
+        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        let mut removed = Vec::new();
+        for place in topic.partitions().filter(|place| place.shard == self.id) {
+            let stream = place.stream;
+            // A min ISR change may come with other config changes.
+            partitions.configure(stream, self.metadata.epoch_of(place), config.clone());
+            let Some(set) = sets.iter().find(|set| Some(set.id) == place.set) else {
+                continue;
+            };
+            if !set.nodes.contains(&self.config.node) {
+                removed.push(stream);
+                continue;
+            }
+            if !partitions.contains(stream) {
+                partitions.create(stream, set.epoch, config.clone());
+                journal.create_stream(stream, partitions);
+            }
+            partitions.change_set(stream, set.id);
+        }
+        self.give_up_replicas(removed);
+        if topic.is_internal() && !is_planted("a coordinator outlives its epoch") {
+            self.unload_coordinators_of(sets);
+        }
+    }
+
+    pub(super) fn before_sets_change(&mut self) {
+        if let Some(nodes) = &self.nodes {
+            (nodes.replicator).before_sets_change(&mut self.owner.partitions);
+        }
+    }
+
+    /// Unloads the partitions of these sets, which have a new epoch. The writes that wait in them
+    /// fail, and may be committed all the same. `replicas_changed` loads them again.
+    fn unload_coordinators_of(&mut self, sets: &[ReplicaSet]) {
+        let Some(known) = self.metadata.known() else {
+            return;
+        };
+        let is_kept = |_: &Topic, place: PartitionLocation| {
+            self.metadata.is_led_here(place) && sets.iter().all(|set| Some(set.id) != place.set)
+        };
+        let has_unloaded = (self.coordinators).follow_leaders(known, is_kept, &mut self.turn);
+        if has_unloaded && let Some(lag) = &mut self.lag {
+            lag.on_coordinator_moved(&mut self.turn);
+        }
+    }
+
+    /// Answers the requests that wait for replicas which this node no longer has, and starts to
+    /// delete their records.
+    pub(crate) fn give_up_replicas(&mut self, mut streams: Vec<StreamId>) {
+        streams.retain(|stream| self.owner.partitions.contains(*stream));
+        if !streams.is_empty() {
+            let tokens = self.owner.partitions.give_up(streams);
+            self.owner.depose(tokens, &mut self.turn.outbox);
+            self.empty_former_replicas();
+        }
+    }
+
+    /// Requests the completion of moves, and deletes records that are left over from earlier ones.
+    /// Runs on each peer tick.
+    pub(crate) fn advance_moves(&mut self) {
+        self.empty_former_replicas();
+        let known = self.metadata.known.as_ref();
+        if let (Some(nodes), Some(known)) = (&mut self.nodes, known) {
+            let (partitions, now) = (&mut self.owner.partitions, self.turn.now.ticks);
+            let commands = nodes.replicator.complete_moves(known, partitions, now);
+            self.propose_detached(commands);
+        }
+    }
+
+    fn empty_former_replicas(&mut self) {
+        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        if partitions.empty_former_replicas(journal, PARTITIONS_CHANGED_PER_TURN_MAX) > 0 {
+            self.metadata.log_reports.note_truncation(journal);
+        }
+    }
+}
