@@ -11,6 +11,9 @@ impl Shard {
     /// the leader would accept records for a set that it does not know yet.
     pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
         self.before_sets_change();
+        if topic.is_internal() && self.is_reassignment(topic, sets) {
+            self.unload_coordinators_of(sets);
+        }
         let config = self.metadata.topic_configs.of(topic);
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
         let mut removed = Vec::new();
@@ -32,9 +35,20 @@ impl Shard {
             partitions.change_set(stream, set.id);
         }
         self.give_up_replicas(removed);
-        if topic.is_internal() && !is_planted("a coordinator outlives its epoch") {
-            self.unload_coordinators_of(sets);
-        }
+    }
+
+    /// Returns true if a replica on this shard enters one of `sets` for a reassignment, and not
+    /// only for another config.
+    fn is_reassignment(&self, topic: &Topic, sets: &[ReplicaSet]) -> bool {
+        topic.partitions().any(|place| {
+            let before = self.owner.partitions.set_of(place.stream);
+            let before = before.and_then(|set| self.metadata.known()?.set(set));
+            let after = sets.iter().find(|set| Some(set.id) == place.set);
+            after.is_some_and(|after| {
+                let differs = |it: &ReplicaSet| it.is_reassigning() || it.nodes != after.nodes;
+                after.is_reassigning() || before.is_some_and(|it| differs(it))
+            })
+        })
     }
 
     pub(super) fn before_sets_change(&mut self) {
@@ -46,7 +60,8 @@ impl Shard {
     /// Unloads the partitions of these sets, which have a new epoch. The writes that wait in them
     /// fail, and may be committed all the same. `replicas_changed` loads them again.
     fn unload_coordinators_of(&mut self, sets: &[ReplicaSet]) {
-        let Some(known) = self.metadata.known() else {
+        let is_skipped = is_planted("a coordinator outlives its epoch");
+        let Some(known) = self.metadata.known().filter(|_| !is_skipped) else {
             return;
         };
         let is_kept = |_: &Topic, place: PartitionLocation| {
