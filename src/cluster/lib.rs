@@ -37,6 +37,7 @@ mod encode;
 mod invariants;
 mod lost;
 mod min_isr;
+mod moves;
 mod offline_storage;
 mod ownership;
 mod placement;
@@ -58,12 +59,15 @@ pub use election::{Candidates, FlushMark, LogEnd, LogReport, NoCandidate};
 pub use members::{Findings, ListenerAddress, Membership, NodeState, Registration, Replicas};
 pub use metadata::Metadata;
 pub use metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
+pub use moves::Move;
 pub use name::{BadTopicName, check_topic_name};
 pub use ownership::MetadataOwner;
 pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-pub use replicate::{ACCESS_VERSION, BACKLOG_VERSION, RELAXED_VERSION, SUMMARY_VERSION};
+pub use replicate::{
+    ACCESS_VERSION, BACKLOG_VERSION, ELASTIC_VERSION, RELAXED_VERSION, SUMMARY_VERSION,
+};
 pub use replicate::{
     END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, METADATA_VERSION,
     REASSIGNMENT_VERSION, REPAIR_VERSION,

@@ -111,6 +111,15 @@ impl Status {
                 remedy: self.sync_remedy(),
             });
         }
+        if self.moves.removing() > 0 {
+            let lines = self.moves.to_string();
+            let lines: Vec<&str> = lines.lines().map(str::trim).collect();
+            findings.push(Finding {
+                message: format!("partitions that are moving: {}", self.moves.removing()),
+                is_outage: false,
+                remedy: Some(format!("They are {}.", lines.join("; "))),
+            });
+        }
         findings
     }
 
