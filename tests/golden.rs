@@ -101,6 +101,8 @@ macro_rules! served {
             ExpireDelegationToken(ExpireDelegationTokenRequest)
             DescribeDelegationToken(DescribeDelegationTokenRequest)
             DescribeQuorum(DescribeQuorumRequest) UpdateFeatures(UpdateFeaturesRequest)
+            UnregisterBroker(UnregisterBrokerRequest) AddRaftVoter(AddRaftVoterRequest)
+            RemoveRaftVoter(RemoveRaftVoterRequest)
             DescribeProducers(DescribeProducersRequest)
             DescribeTransactions(DescribeTransactionsRequest)
             ListTransactions(ListTransactionsRequest)

@@ -103,6 +103,7 @@ fn encoded(request: &Request, version: i16) -> BytesMut {
         IncrementalAlterConfigs OffsetDelete DescribeCluster
         ElectLeaders AlterPartitionReassignments ListPartitionReassignments
         DescribeClientQuotas DescribeUserScramCredentials DescribeQuorum
+        UnregisterBroker AddRaftVoter RemoveRaftVoter
         UpdateFeatures DescribeProducers DescribeTransactions
         ListTransactions ListConfigResources DescribeTopicPartitions
         DescribeAcls CreateAcls DeleteAcls

@@ -1,6 +1,6 @@
 //! The static broker config: validated values from the config file and flags.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -23,6 +23,8 @@ const AUTHORIZERS: [&str; 2] = [
 pub struct BrokerConfig {
     /// The values, keyed by Kafka's config name.
     set: BTreeMap<String, String>,
+    /// The keys whose values follow the number of nodes: see `replicas::replicate`.
+    pub(crate) derived: BTreeSet<&'static str>,
     /// The values of the security keys, which none of the methods here lists or returns.
     pub security: SecurityValues,
 }
@@ -49,6 +51,7 @@ impl BrokerConfig {
         let value = value.trim();
         check(key, value)?;
         self.set.insert(key.name.to_owned(), value.to_owned());
+        self.derived.remove(key.name);
         Ok(())
     }
 

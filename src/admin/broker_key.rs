@@ -193,7 +193,7 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const THALWEG_KEYS: [&str; 18] = [
+const THALWEG_KEYS: [&str; 20] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
@@ -208,6 +208,8 @@ const THALWEG_KEYS: [&str; 18] = [
     "log.scrub.max.bytes.per.second",
     "metrics",
     "metrics.allow.remote",
+    "peer.address",
+    "peer.join",
     "peer.secret.file",
     "request.memory.bytes",
     "shards",

@@ -484,6 +484,18 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     .default("3")
     .bounds(Between(1, 32_767)),
     key(
+        "peer.address",
+        String,
+        "HOST:PORT on which this node listens for the other nodes, if `peers` is not set. Without \
+         `join`, a new node starts a cluster that others can join.",
+    ),
+    key(
+        "peer.join",
+        String,
+        "HOST:PORT, the peer address of any node of a running cluster, which this node joins.",
+    )
+    .short("join"),
+    key(
         "peer.secret.file",
         String,
         "A file with a secret that all nodes of the cluster have, and nobody else.",

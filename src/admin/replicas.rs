@@ -18,7 +18,7 @@ pub struct PlacementContext<'a> {
     pub broker: InForce<'a>,
     /// The only voter of the metadata quorum, if there is exactly one.
     pub decides_alone: Option<NodeId>,
-    /// The number of configured nodes.
+    /// The number of nodes, including configured ones that have not registered.
     pub listed: usize,
 }
 
@@ -124,10 +124,11 @@ impl PlacementContext<'_> {
 }
 
 /// Sets the default replication factor and min ISR for the cluster size, unless configured: 2 and 1
-/// for two nodes, 3 and 2 for more.
+/// for two nodes, 3 and 2 for more. A later call replaces the values of an earlier one.
 pub fn replicate(broker: &mut BrokerConfig, nodes: usize) {
     let [factor, minimum] = match nodes {
-        0 | 1 => return,
+        0 | 1 if broker.derived.is_empty() => return,
+        0 | 1 => ["1", "1"],
         2 => ["2", "1"],
         _ => ["3", "2"],
     };
@@ -135,9 +136,12 @@ pub fn replicate(broker: &mut BrokerConfig, nodes: usize) {
         ("default.replication.factor", factor),
         (MIN_ISR_KEY, minimum),
     ] {
-        let key = BrokerKey::find(name).filter(|_| broker.given(name).is_none());
-        let set = key.map(|key| broker.set(key, value));
-        debug_assert!(set.is_none_or(|set| set.is_ok()), "{name}={value}");
+        let is_default = broker.given(name).is_none() || broker.derived.contains(name);
+        if let Some(key) = BrokerKey::find(name).filter(|_| is_default) {
+            let set = broker.set(key, value);
+            debug_assert!(set.is_ok(), "{name}={value}");
+            broker.derived.insert(name);
+        }
     }
 }
 
@@ -205,6 +209,20 @@ mod tests {
         assert_eq!(minimum(3, &[(MIN_ISR_KEY, "1")]), 1);
         assert_eq!(minimum(3, &[(MIN_ISR_KEY, "3")]), 3);
         assert_eq!(minimum(3, &[(MIN_ISR_KEY, "9")]), 3);
+    }
+
+    #[test]
+    fn defaults_follow_the_number_of_nodes_and_configured_values_stay() {
+        let mut broker = BrokerConfig::default();
+        let key = BrokerKey::find(MIN_ISR_KEY).expect("it is a key");
+        broker.set(key, "3").expect("it is a number");
+
+        let values = [1, 2, 5, 1].map(|nodes| {
+            replicate(&mut broker, nodes);
+            ["default.replication.factor", MIN_ISR_KEY].map(|name| broker.number(name))
+        });
+
+        assert_eq!(values, [1, 2, 3, 1].map(|it| [Some(it), Some(3)]));
     }
 
     #[test]

@@ -27,6 +27,9 @@ pub const HEARTBEAT_INTERVAL: Span = Span::millis(200);
 pub const REDIAL_WAIT_MIN: Span = Span::millis(5);
 pub const REDIAL_WAIT_MAX: Span = Span::millis(100);
 
+/// The interval at which a node queries the addresses of peers to which it has no link.
+pub const QUERY_INTERVAL: Span = Span::millis(500);
+
 /// The handshake timeout, which also applies to establishing a link's records connection.
 pub const HANDSHAKE_TIMEOUT: Span = Span::seconds(2);
 
@@ -137,5 +140,6 @@ const _: () = {
     // A running process redials within both waits, and a restarted one is accepted before it exits.
     assert!(REDIAL_WAIT_MAX.0 < INCARNATION_WAIT.0);
     assert!(REDIAL_WAIT_MAX.0 < REJECTION_GAP.0);
+    assert!(QUERY_INTERVAL.0 + tick_max < REJECTION_GAP.0);
     assert!(LINK_SILENCE_MAX.0 < REJECTED_MAX.0);
 };

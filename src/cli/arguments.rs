@@ -183,10 +183,19 @@ pub struct Serve {
     /// node.
     #[arg(long, value_name = "HOST:PORT,...")]
     pub peers: Option<String>,
-    /// This node's position in --peers, counting from 1 [default: the entry for this machine].
+    /// Join the running cluster that has a node at this peer address. Needed only at the first
+    /// start.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub join: Option<String>,
+    /// This node's peer address, if there is no --peers. Without --join, a new or single node
+    /// starts a cluster that others can join [default with --join: this machine, same port].
+    #[arg(long, value_name = "HOST:PORT")]
+    pub peer_address: Option<String>,
+    /// This node's position in --peers, counting from 1 [default: the entry for this machine; with
+    /// --join, an unused id].
     #[arg(long, value_name = "N")]
     pub node_id: Option<u16>,
-    /// File with the shared secret that authenticates the nodes in --peers to each other.
+    /// File with the shared secret that authenticates the nodes of a cluster to each other.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub peer_secret_file: Option<PathBuf>,
     /// Cores to run on, one thread each [default: the CPUs this process may use].

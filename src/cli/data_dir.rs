@@ -10,7 +10,8 @@ use thalweg_shard::Manifest;
 
 use super::Failure;
 
-const NODE: NodeId = NodeId(1);
+/// The id of a node that is given none.
+pub(super) const NODE: NodeId = NodeId(1);
 
 /// Parameters for creating a data directory.
 #[derive(Clone, Debug)]
@@ -176,6 +177,11 @@ pub fn node(path: &Path) -> Option<NodeId> {
 pub(super) fn was_created_with_peers(path: &Path) -> bool {
     let manifest = read_manifest(path).ok().flatten();
     manifest.is_some_and(|manifest| manifest.created_with_peers)
+}
+
+/// Returns the peer address of a node that has joined a cluster with `--join`.
+pub(super) fn peer_address(path: &Path) -> Option<String> {
+    read_manifest(path).ok()??.peer_address
 }
 
 /// Locks an existing data directory and reads its manifest.

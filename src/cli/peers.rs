@@ -3,6 +3,7 @@
 pub mod bootstrap;
 mod controller_listener;
 pub(super) mod duplicates;
+pub(super) mod join;
 pub(super) mod topology;
 
 use std::io::ErrorKind;
@@ -31,6 +32,10 @@ pub struct PeerList {
     /// The peer listen address: the controller listener, or else this node's entry in the list.
     listener: HostPort,
     secrets: Secrets,
+    /// The address of `--join`.
+    seed: Option<HostPort>,
+    /// Whether the node has `--join`, or had it once.
+    joins: bool,
 }
 
 /// The shared secrets with which the nodes of a cluster authenticate each other.
@@ -193,6 +198,15 @@ impl PeerList {
         let peers = read(list)?;
         duplicates::check(&peers)?;
         let local = local_peer(&peers, node)?.clone();
+        Self::of(peers, local, broker, may_lack_secret)
+    }
+
+    fn of(
+        peers: Vec<Peer>,
+        local: Peer,
+        broker: &BrokerConfig,
+        may_lack_secret: bool,
+    ) -> Result<Self, String> {
         if broker.given(SECRET_FILE).is_none() && is_secured(broker) {
             return Err(format!(
                 "nodes with TLS, SASL or ACLs need a secret, the same on all, or whoever reaches \
@@ -211,6 +225,8 @@ impl PeerList {
             local,
             listener: HostPort { host, port },
             secrets,
+            seed: None,
+            joins: false,
         })
     }
 
@@ -237,6 +253,11 @@ impl PeerList {
         self.local.node
     }
 
+    /// Returns false if the cluster may assign another id than `node`.
+    pub(super) fn has_id(&self) -> bool {
+        self.seed.is_none()
+    }
+
     /// Returns the address on which this node listens for peers.
     pub(super) fn listen_address(&self) -> HostPort {
         self.listener.clone()
@@ -244,7 +265,13 @@ impl PeerList {
 
     /// Binds the port for the other nodes.
     pub fn bind(&self, cores: usize) -> Result<Peers, Failure> {
-        let addresses = self.listener.resolve_own("--peers")?;
+        let is_listed = self.peers.len() > 1;
+        let flag = if is_listed {
+            "--peers"
+        } else {
+            "--peer-address"
+        };
+        let addresses = self.listener.resolve_own(flag)?;
         // As in Kafka, a wildcard covers IPv6 too where the machine has it: the voters' names may
         // resolve to nothing else.
         let both_families = [SocketAddr::from((
@@ -260,9 +287,10 @@ impl PeerList {
             if (&self.listener.host, self.listener.port) != (&self.local.host, self.local.port) {
                 return bind::unavailable(&error, "the controller listener in listeners");
             }
-            let mut failure = bind::unavailable(&error, "--peers");
+            let mut failure = bind::unavailable(&error, flag);
             // Without --node-id, the node id comes from the data directory.
-            if let ErrorKind::AddrNotAvailable | ErrorKind::AddrInUse = error.error.kind() {
+            let kind = error.error.kind();
+            if is_listed && matches!(kind, ErrorKind::AddrNotAvailable | ErrorKind::AddrInUse) {
                 failure.message += &format!(
                     "; by --node-id or by its data this machine is node {}: {}",
                     self.local.node.0,
@@ -379,6 +407,7 @@ impl Peers {
         let journals = manifest.shards.iter().map(|shard| shard.incarnation);
         ClusterConfig {
             peers: self.list.peers.clone(),
+            joins: self.list.joins,
             port: self.list.listener.port,
             process: Uuid::new_v4().as_u128() as u64,
             listeners: listeners.collect(),

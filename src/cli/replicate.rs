@@ -78,7 +78,7 @@ fn refusal(count: usize, current_max: usize, nodes: usize, is_explicit: bool) ->
     if nodes == 1 && current_max <= 1 && count != 1 || nodes == 1 && !is_explicit {
         return Some(
             "the cluster has one node, and each replica needs a separate node; to grow it into a \
-             cluster, restart it with --peers"
+             cluster, restart it with --peers or --peer-address"
                 .to_owned(),
         );
     }

@@ -56,11 +56,16 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     bind::check_port_conflicts(&settings, &addresses)?;
     let metrics = metrics::bind(&settings)?;
     let peers = settings.peers.as_ref();
-    let peers = peers.map(|list| list.bind(cores)).transpose()?;
+    let mut peers = peers.map(|list| list.bind(cores)).transpose()?;
+    if let Some(peers) = &mut peers {
+        let is_new = !data_dir::has_manifest(&settings.directories[0]);
+        settings.node = Some(peers.join(settings.node, is_new)?);
+    }
     // From here on, a signal must trigger a clean shutdown.
     let stopper = stopper(options)?;
     let new = wanted(&settings, cores);
-    let data_dir = DataDir::open_for(&settings.directories, new, peers.is_some())?;
+    let mut data_dir = DataDir::open_for(&settings.directories, new, peers.is_some())?;
+    peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
     let serve = || {
         let storage = requirements::check_data_dirs(
             &settings.directories,

@@ -96,11 +96,8 @@ impl Settings {
             positions: &positions,
         };
         let peers = sources.peers(&broker, node, &directories[0], &mut notes)?;
-        apply_cluster_defaults(
-            &mut broker,
-            peers.as_ref().map_or(1, PeerList::count),
-            &mut notes,
-        )?;
+        apply_cluster_defaults(&mut broker, peers.as_ref(), &mut notes)?;
+        let listed = peers.as_ref().filter(|list| list.has_id());
         let metrics = broker.given("metrics");
         let metrics = metrics.map(|text| HostPort::parse(text, "--metrics"));
         Ok(Self {
@@ -108,7 +105,7 @@ impl Settings {
             layout: Layout::of(&broker),
             directories,
             cluster_id,
-            node: peers.as_ref().map(PeerList::node).or(node),
+            node: listed.map(PeerList::node).or(node),
             peers,
             cores: get_u16(&broker, "cores"),
             shards: get_u16(&broker, "shards").map(usize::from),
@@ -158,6 +155,9 @@ impl Sources<'_> {
         directory: &Path,
         notes: &mut Vec<String>,
     ) -> Result<Option<PeerList>, Failure> {
+        if let Some(list) = peers::join::resolve(broker, node, directory)? {
+            return Ok(Some(list));
+        }
         let data = match data_dir::has_manifest(directory) {
             false => DataDirState::New,
             true if data_dir::was_created_with_peers(directory) => DataDirState::Clustered,
@@ -218,24 +218,24 @@ fn apply_flags(
 /// Applies the defaults and checks that depend on the number of nodes.
 fn apply_cluster_defaults(
     broker: &mut BrokerConfig,
-    nodes: usize,
+    peers: Option<&PeerList>,
     notes: &mut Vec<String>,
 ) -> Result<(), Failure> {
-    if nodes > 1 && broker.given("listener.layout") == Some("ports") {
+    if peers.is_some() && broker.given("listener.layout") == Some("ports") {
         let message = "listener.layout is 'ports', which requires a standalone node";
         return Err(wrong_usage("--peers", message));
     }
-    if nodes > 1 && broker.given("listener.layout").is_none() {
+    if peers.is_some() && broker.given("listener.layout").is_none() {
         // For compatibility with programs that count brokers or compare ids: one broker per node.
         let set = config_file::set(broker, "listener.layout", "node");
         set.map_err(|message| wrong_usage("--peers", &message))?;
     }
     let factor = broker.number("default.replication.factor");
-    if nodes == 1 && factor.is_some_and(|factor| factor > 1) {
+    if peers.is_none() && factor.is_some_and(|factor| factor > 1) {
         let message = "default.replication.factor: this node is alone, so topics have one copy";
         notes.push(message.to_owned());
     }
-    replicate(broker, nodes);
+    replicate(broker, peers.map_or(1, PeerList::count));
     Ok(())
 }
 
@@ -320,6 +320,8 @@ fn flags(options: &Serve) -> impl Iterator<Item = (&'static str, String)> {
         ("advertise", options.advertise.clone()),
         ("listener-layout", options.listener_layout.clone()),
         ("peers", options.peers.clone()),
+        ("join", options.join.clone()),
+        ("peer-address", options.peer_address.clone()),
         (
             "peer-secret-file",
             options

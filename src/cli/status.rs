@@ -15,7 +15,7 @@ use thalweg_base::NodeId;
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_cluster::growth::STEADY;
 use thalweg_shard::{AWAITED_TAG, Awaited};
-use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
+use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -166,8 +166,10 @@ struct Node {
     is_unreachable: bool,
     /// Whether the node's disk is full, failed or hung, so that its leaderships were moved away.
     is_storage_offline: bool,
-    /// Whether the node is an observer of the metadata quorum, not yet a voter.
+    /// Whether the node is an observer of the metadata quorum, not a voter.
     is_observer: bool,
+    /// Whether an operator has removed the node's vote, so that it is not promoted.
+    is_vote_removed: bool,
     /// Whether the node has a new data directory and is waiting to be admitted.
     is_empty: bool,
     /// The shard count that the node needs to host its replicas, if it has too few.
@@ -204,6 +206,7 @@ impl Node {
         match (self.is_up, since) {
             _ if self.is_empty => "back with an empty disk".to_owned(),
             (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
+            (true, _) if self.is_observer && self.is_vote_removed => "up, vote removed".to_owned(),
             (true, _) if self.is_observer => "up, without a vote".to_owned(),
             (true, _) => "up".to_owned(),
             // Second precision is enough to find the event in a log.
@@ -250,6 +253,7 @@ impl Status {
                 is_up: !broker.is_fenced,
                 is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
                 is_observer: tags.contains_key(&WITHOUT_VOTE),
+                is_vote_removed: tags.contains_key(&VOTE_REMOVED),
                 is_empty: tags.contains_key(&EMPTY),
                 shards_needed: needed.copied().map(i16::from_be_bytes),
                 ..Node::default()

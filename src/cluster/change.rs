@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::command::BrokerScope;
 use super::members::Membership;
 use super::replicas::ReplicaSet;
+use super::roster::RosterChange;
 use super::topic::Topic;
 use thalweg_access::AccessChange;
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -70,6 +71,8 @@ pub enum ChangeKind {
     QuorumMoved,
     /// A node's registration has changed, or the leader or ISR of some replica sets.
     Membership(Arc<Membership>),
+    /// A node is joining or leaving, or the operator has chosen voters.
+    Roster(Arc<RosterChange>),
     /// Users, ACLs or client quotas have changed.
     Access(Arc<AccessChange>),
 }

@@ -9,6 +9,7 @@ use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
 use super::members::{Findings, Registration, Replicas};
 use super::replicas::{SetId, SetKind};
+use super::roster::RosterCommand;
 use thalweg_access::AccessCommand;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
@@ -116,6 +117,8 @@ pub enum Command {
         node: NodeId,
         process: u64,
     },
+    /// Adds or removes a node, or its vote.
+    Roster(NodeId, RosterCommand),
     /// Creates the replica sets that a topic will need.
     PrepareSets {
         replicas: Replicas,

@@ -82,6 +82,7 @@ impl Metadata {
         let kind = match command {
             Command::FirstStart { cluster_id } => self.first_start(cluster_id),
             Command::RegisterNode { node, shards } => self.register(*node, shards),
+            Command::Roster(node, command) => self.decide_roster(*node, command),
             Command::ElectLeaders { after } => self.elect_leaders(*after),
             Command::CreateTopic {
                 name,
@@ -249,6 +250,7 @@ impl Metadata {
     }
 
     fn register(&self, node: NodeId, shards: &[ShardId]) -> Result<ChangeKind, Refusal> {
+        self.check_not_removed(node)?;
         if self
             .nodes
             .get(&node)

@@ -15,6 +15,7 @@ use super::command::BrokerScope;
 use super::members::Membership;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
+use super::roster::RosterChange;
 use super::topic::{Run, Topic};
 use thalweg_access::AccessChange;
 use thalweg_base::limits::PARTITIONS_PER_TOPIC_MAX;
@@ -82,6 +83,7 @@ enum KindRecord {
         at_ms: i64,
     },
     Membership(Membership),
+    Roster(Arc<RosterChange>),
     QuorumMoved,
     Access(Arc<AccessChange>),
 }
@@ -215,6 +217,7 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
         KindRecord::ProducerIds { first, count } => ChangeKind::ProducerIds { first, count },
         KindRecord::RetentionClock { at_ms } => ChangeKind::RetentionClock { at: WallMs(at_ms) },
         KindRecord::Membership(membership) => ChangeKind::Membership(Arc::new(membership)),
+        KindRecord::Roster(change) => ChangeKind::Roster(change),
         KindRecord::QuorumMoved => ChangeKind::QuorumMoved,
         KindRecord::Access(change) => ChangeKind::Access(change),
     };
@@ -267,6 +270,7 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
         },
         ChangeKind::RetentionClock { at } => KindRecord::RetentionClock { at_ms: at.0 },
         ChangeKind::Membership(membership) => KindRecord::Membership(Membership::clone(membership)),
+        ChangeKind::Roster(change) => KindRecord::Roster(change.clone()),
         ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
         ChangeKind::Access(change) => KindRecord::Access(change.clone()),
     }

@@ -2,7 +2,7 @@
 //!
 //! A commit needs a majority of the voters. Two voters are less available than one, so the second
 //! is promoted together with the third, and the fourth with the fifth. A cluster of two nodes has
-//! one voter, and a cluster of four has three.
+//! one voter, and a cluster of four has three. `voting` limits them to five.
 //!
 //! A new node may fail soon, because it is misconfigured or its machine is too weak. So a node with
 //! unreplicated data does not depend on new nodes until two of them have been up for `STEADY`.

@@ -13,6 +13,7 @@ impl Metadata {
     pub(super) fn assert_invariants(&self, change: &ChangeKind) {
         let sets = match change {
             ChangeKind::Membership(membership) => &membership.sets[..],
+            ChangeKind::Roster(change) => &change.sets[..],
             ChangeKind::Moved { sets, .. } => &sets[..],
             _ => return,
         };

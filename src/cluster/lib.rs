@@ -9,8 +9,9 @@
 //! stages the resulting `Change`. Once that is flushed, every shard applies it to its copy of the
 //! `Metadata`; the copies share their topics. With several nodes, commands go to the controller,
 //! which is the Raft leader (`QuorumLog`). `members`, `replicas` and `election` change the ISR and
-//! elect partition leaders, and `placement` assigns new partitions. The log stores changes rather
-//! than commands, so that a later release with other rules replays an old log to the same state.
+//! elect partition leaders, and `placement` assigns new partitions. `roster` adds and removes
+//! nodes, and `voting` chooses the voters. The log stores changes rather than commands, so that a
+//! later release with other rules replays an old log to the same state.
 //!
 //! Start reading at `command`, then `Metadata::decide`, then `metadata_log`.
 
@@ -29,8 +30,10 @@ pub mod quorum;
 pub mod quorum_log;
 pub mod recover;
 pub mod replicas;
+pub mod roster;
 pub mod timeouts;
 pub mod topic;
+pub mod voting;
 
 mod durability;
 mod encode;

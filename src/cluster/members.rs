@@ -11,6 +11,7 @@ use super::election::FlushMark;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::REPAIR_VERSION;
+use super::roster::Roster;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::LeaderEpoch;
 
@@ -110,6 +111,7 @@ impl Metadata {
         facts: &Arc<Registration>,
         found: &Findings,
     ) -> Result<ChangeKind, Refusal> {
+        self.check_not_removed(node)?;
         let known = self.member(node);
         if known == Some(facts) {
             return Err(Refusal::Unchanged);
@@ -387,6 +389,7 @@ pub(super) struct Members {
     pub facts: BTreeMap<NodeId, Arc<Registration>>,
     /// The time at which each fenced node was fenced. Older logs do not record it.
     pub fenced_at: BTreeMap<NodeId, WallMs>,
+    pub roster: Arc<Roster>,
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost its unreplicated partitions.
     pub lost: BTreeSet<ShardId>,

@@ -99,6 +99,10 @@ impl Metadata {
                 self.nodes.insert(*node, shards.clone());
             }
             ChangeKind::Membership(membership) => self.apply_membership(membership),
+            ChangeKind::Roster(change) => {
+                self.apply_sets(&change.sets);
+                self.apply_roster(&change.roster);
+            }
             ChangeKind::LeadersElected { epoch } => self.apply_election(*epoch),
             ChangeKind::Topic { topic, what } => self.apply_topic(topic, *what),
             ChangeKind::Moved { topic, sets } => {

@@ -14,6 +14,7 @@ use super::encode::{
 };
 use super::members::Membership;
 use super::metadata::Metadata;
+use super::roster::Roster;
 use super::topic::Topic;
 use thalweg_access::AccessChange;
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -58,6 +59,8 @@ struct HeadRecord {
     /// One record per registered node, and one with all replica sets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     members: Vec<Membership>,
+    #[serde(default, skip_serializing_if = "Roster::is_empty")]
+    roster: Roster,
     /// The next replica set id, stored so that the ids of deleted sets are not reused.
     #[serde(default, skip_serializing_if = "is_zero")]
     next_set: u32,
@@ -106,6 +109,7 @@ impl Writer {
                 .collect(),
             founder: metadata.founder.filter(|_| metadata.nodes.len() > 1),
             members: metadata.members.as_memberships(),
+            roster: metadata.roster().clone(),
             next_set: metadata.next_set,
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
@@ -232,6 +236,7 @@ impl<'a> Part<'a> {
                 for membership in &head.members {
                     metadata.apply_membership(membership);
                 }
+                metadata.apply_roster(&head.roster);
                 metadata.elections = (head.elections_ms.into_iter())
                     .map(|(epoch, began)| (LeaderEpoch(epoch), WallMs(began)))
                     .collect();

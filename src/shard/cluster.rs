@@ -9,6 +9,7 @@ use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
+use thalweg_cluster::voting::Voting;
 use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, Topic};
 use thalweg_journal::Journal;
 use thalweg_replication::{
@@ -62,13 +63,14 @@ pub struct ClusterState {
     /// Clients that connected before this node joined the cluster.
     pub(super) early_clients: EarlyClients,
     pub(super) wait_log: StartupWaitLog,
-    /// Throttles the error about a node that is missing from `--peers`.
-    pub(super) unlisted: LogThrottle,
+    /// The time at which this node learned of its removal from the cluster.
+    pub(super) removed_since: Option<Ticks>,
     /// Throttles the logging of follower errors.
     follower_errors: LogThrottle,
     pub(super) membership_log: MembershipLog,
     /// The promotion of learners to voters, while this node leads the quorum.
     pub(super) growth: Growth,
+    pub(super) voting: Voting,
 }
 
 impl ClusterState {
@@ -81,7 +83,7 @@ impl ClusterState {
         Some(Box::new(Self {
             early_clients: EarlyClients::new(pool.clone()),
             wait_log: StartupWaitLog::default(),
-            unlisted: LogThrottle::default(),
+            removed_since: None,
             follower_errors: LogThrottle::default(),
             membership_log: MembershipLog::of(shard),
             peers: Peers::new(config.node, shard, cluster, tls, pool),
@@ -99,6 +101,7 @@ impl ClusterState {
             rejoin_sent_at: Ticks(0),
             admitted: BTreeMap::new(),
             growth: Growth::default(),
+            voting: Voting::default(),
         }))
     }
 
@@ -331,7 +334,9 @@ impl Shard {
         if std::mem::take(&mut nodes.must_register) {
             self.register_in_cluster();
         }
+        self.complete_member_calls();
         if self.controller.is_some() {
+            self.follow_members();
             self.exit_if_duplicate();
             self.find_quorum();
             self.run_controller();
@@ -370,6 +375,7 @@ impl Shard {
                     nodes.link_ended(node, has_left, &self.owner.journal, now);
                     failed.extend(nodes.pending.on_link_lost(node));
                 }
+                LinkEvent::Join(join) => self.on_join_request(&join),
                 LinkEvent::ProcessExited => nodes.peers_changed = true,
                 LinkEvent::Frame(node, frame) => match PeerMessage::decode(&frame) {
                     Ok(message @ (PeerMessage::Request(..) | PeerMessage::Response(..))) => {

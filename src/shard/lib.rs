@@ -65,6 +65,7 @@ mod listener_updates;
 mod membership;
 mod metrics;
 mod quorum;
+mod roster;
 mod start;
 mod stop;
 mod tick;
@@ -88,6 +89,7 @@ pub use config::security::{ListenerSecurity, PeerTls, SecurityConfig};
 pub use machine::Shard;
 pub use message::Message;
 pub use partitions::committed::{Committed, read_committed};
+pub use peers::discovery::join::{JoinClient, JoinProgress};
 pub use peers::probe::{HandshakeProbe, ProbeResult};
 
 /// The Thalweg tagged field in DescribeTransactions that identifies a transaction's client.

@@ -1,7 +1,7 @@
 //! Applies membership changes, and logs them for operators. The controller logs nodes that leave or
 //! rejoin, and each node logs the peers that it is waiting for.
 
-use thalweg_base::{NodeId, Now, Span, Ticks};
+use thalweg_base::{NodeId, Now, Ticks};
 use thalweg_cluster::{Change, Membership, Metadata};
 
 use super::clients::listeners::ListenState;
@@ -11,21 +11,14 @@ use super::machine::Shard;
 use super::peers::contact::Contact;
 use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 
-/// The minimum interval between errors about an incomplete `--peers`.
-const UNLISTED_WAIT: Span = Span::seconds(60);
-
 impl Shard {
-    /// Logs the nodes that this one waits for, or that `--peers` omits. Runs on each peer tick of
-    /// shard 0.
+    /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
     pub(super) fn log_missing_nodes(&mut self) {
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &self.controller) else {
             return;
         };
         if self.clients.listeners.state == ListenState::Starting {
             nodes.log_startup_wait(controller.is_undecided(), self.turn.now);
-        }
-        if let Some(known) = self.metadata.known() {
-            nodes.log_unlisted_nodes(known, self.turn.now.ticks);
         }
     }
 
@@ -86,23 +79,6 @@ impl ClusterState {
                  'thalweg doctor --peers LIST' shows why they cannot connect",
                 Awaited::list(&missing)
             )
-        }
-    }
-
-    /// Logs an error if `--peers` omits a cluster member.
-    fn log_unlisted_nodes(&mut self, known: &Metadata, now: Ticks) {
-        let is_listed =
-            |node| node == self.peers.local_node() || self.peers.contact(node).is_some();
-        let Some((node, _)) = known.nodes().find(|(node, _)| !is_listed(*node)) else {
-            return;
-        };
-        let address = known.member(node).map_or("", |member| &member.peer);
-        if self.unlisted.allow(now, UNLISTED_WAIT) {
-            thalweg_base::error!(
-                "--peers leaves out node {} at {address}, which is one of the cluster: there is no \
-                 link to it, and what it leads is not copied here; name the same nodes on all",
-                node.0
-            );
         }
     }
 }

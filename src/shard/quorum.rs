@@ -16,6 +16,7 @@ use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
 use thalweg_cluster::growth::{Follower, STEADY};
 use thalweg_cluster::quorum::Change as VoterChange;
 use thalweg_cluster::timeouts::Timeouts;
+use thalweg_cluster::voting::{QuorumView, Step, Voting};
 use thalweg_cluster::{
     Command, INTERNAL_TOPICS, MIN_ISR_KEY, NodeState, Placement, QuorumLog, Replicas, SetKind,
     Topic,
@@ -29,11 +30,12 @@ use super::metadata::controller::Controller;
 use super::metadata::quorum_status::QuorumStatus;
 use super::peers::Peers;
 use super::peers::contact::Liveness;
+use super::roster::finish_roster_changes;
 
 impl Shard {
     /// Founds or joins a quorum if necessary, and ticks it. A node founds one if it has standalone
     /// metadata, or if all nodes are empty and it has the lowest id. Otherwise it waits to be
-    /// admitted.
+    /// admitted, as a node with `--join` always does.
     pub(super) fn find_quorum(&mut self) {
         let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
             return;
@@ -46,7 +48,8 @@ impl Shard {
             } else {
                 let mut contacts = nodes.peers.contacts();
                 let is_first = contacts.all(|(other, it)| it.link.is_some() && node < other);
-                if is_first && !controller.has_lost() || controller.was_standalone() {
+                let may_found = is_first && !controller.has_lost() || controller.was_standalone();
+                if may_found && !nodes.peers.config().joins {
                     let (id, journal) = (&self.config.cluster_id, &mut self.owner.journal);
                     match controller.found(node, id, journal, seed) {
                         Ok(()) => {
@@ -120,6 +123,7 @@ impl Shard {
             status = status.cut_off_from(missed);
         }
         status.empty = peers.map(Peers::empty).unwrap_or_default();
+        status.peers = peers.map(|it| it.update().clone()).unwrap_or_default();
         let nodes = self.nodes.as_mut();
         let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&status.voters, now));
         // This check would mask the second planted bug.
@@ -161,6 +165,7 @@ impl Shard {
         let is_cut_off = status.is_cut_off();
         self.owner.may_be_stale = is_cut_off || status.is_unsure;
         self.owner.was_current = status.was_current;
+        self.update_peers(&status.peers);
         self.metadata.quorum = status;
         self.owner.set_isolated(is_cut_off, &mut self.turn.outbox);
     }
@@ -183,6 +188,7 @@ impl Shard {
             }
             nodes.leads_since = None;
             nodes.growth.forget();
+            nodes.voting = Voting::default();
             self.metadata.timeouts = Timeouts::default();
             return;
         }
@@ -190,6 +196,7 @@ impl Shard {
             return;
         }
         change_voters(nodes, quorum, now.ticks);
+        finish_roster_changes(quorum);
         let Some(fences) = fences(nodes, &mut self.metadata.timeouts, quorum, now) else {
             // An election now could choose a node that is dead.
             return;
@@ -254,11 +261,7 @@ impl Shard {
     /// Returns the commands that replicate the internal topics of a former single node, once all
     /// nodes have registered. Until then, no group would survive the loss of that node.
     fn replicate_internal_topics(&self, context: PlacementContext<'_>) -> Vec<Command> {
-        let peers = self
-            .nodes
-            .iter()
-            .map(|nodes| nodes.peers.config().peers.len());
-        if peers.sum::<usize>() != context.known.nodes().len() {
+        if context.listed != context.known.nodes().len() {
             return Vec::new();
         }
         let replicas = context.default_replicas(true);
@@ -286,8 +289,10 @@ impl Shard {
         let mut commands: Vec<Command> = topics.filter(is_unreplicated).map(command).collect();
         if !commands.is_empty() {
             let replicas = Replicas::Factor(factor);
+            let kind = kind.clone();
             commands.insert(0, Command::PrepareSets { replicas, kind });
         }
+        commands.extend(context.known.join_completions(factor, &kind));
         commands
     }
 }
@@ -328,6 +333,9 @@ fn prepare_default_sets(
 fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
     let mut seen = Vec::new();
     for (node, contact) in nodes.peers.contacts() {
+        if quorum.metadata().roster().removed.contains(&node) {
+            continue;
+        }
         let is_linked = contact.link.is_some();
         // The change that demoted the node may have been lost in a leader change.
         let has_vote = quorum.voters().voters.contains(&node);
@@ -354,9 +362,24 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
             Span(0)
         }
     };
-    let next = nodes.growth.next(quorum.voters(), &seen, now, wait);
-    if let Some(change) = next {
-        quorum.change_voters(change);
+    let view = QuorumView {
+        leader: nodes.peers.local_node(),
+        voters: quorum.voters(),
+        seen: &seen,
+        roster: quorum.metadata().roster(),
+    };
+    let mut candidates = seen.clone();
+    candidates.retain(|it| view.roster.may_vote(it.node));
+    let growth = nodes.growth.next(view.voters, &candidates, now, wait);
+    let step = match nodes.peers.config().is_elastic() {
+        true if quorum.is_changing_voters() => None,
+        true => nodes.voting.next(view, growth, now),
+        false => growth.map(Step::Change),
+    };
+    match step {
+        Some(Step::Change(change)) => drop(quorum.change_voters(change)),
+        Some(Step::HandOver(to)) => quorum.hand_over(to),
+        None => {}
     }
 }
 

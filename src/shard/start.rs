@@ -90,6 +90,10 @@ impl Shard {
         if must_retry {
             return;
         }
+        if self.is_removed() {
+            // `follow_members` ends the process.
+            return;
+        }
         let harmless =
             |refusal: &&Refusal| matches!(refusal, Refusal::AlreadyStarted | Refusal::Unchanged);
         let mut refusals = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());

@@ -10,6 +10,9 @@ pub const DISK_IN_TROUBLE: i32 = 10_000;
 /// A Thalweg tagged field on a DescribeCluster broker: the node is not a quorum voter.
 pub const WITHOUT_VOTE: i32 = 10_002;
 
+/// A Thalweg tagged field on a DescribeCluster broker: an operator has taken the node's vote.
+pub const VOTE_REMOVED: i32 = 10_030;
+
 /// A Thalweg tagged field on a DescribeCluster broker: the node runs with an empty data directory.
 pub const EMPTY: i32 = 10_003;
 

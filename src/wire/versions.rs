@@ -124,6 +124,7 @@ pub const APIS: &[Api] = &[
     api(ApiKey::UpdateFeatures, 0, 2, 0),
     api(ApiKey::DescribeCluster, 0, 2, 0),
     api(ApiKey::DescribeProducers, 0, 0, 0),
+    api(ApiKey::UnregisterBroker, 0, 0, 0),
     api(ApiKey::DescribeTransactions, 0, 0, 0),
     api(ApiKey::ListTransactions, 0, 2, 0),
     api(ApiKey::ConsumerGroupHeartbeat, 0, 1, 0),
@@ -134,6 +135,8 @@ pub const APIS: &[Api] = &[
     api(ApiKey::ShareGroupDescribe, 1, 1, 0),
     api(ApiKey::ShareFetch, 1, 2, 0),
     api(ApiKey::ShareAcknowledge, 1, 2, 0),
+    api(ApiKey::AddRaftVoter, 0, 0, 0),
+    api(ApiKey::RemoveRaftVoter, 0, 0, 0),
     api(ApiKey::StreamsGroupHeartbeat, 0, 1, 0),
     api(ApiKey::StreamsGroupDescribe, 0, 1, 0),
     api(ApiKey::DescribeShareGroupOffsets, 0, 1, 0),
@@ -193,6 +196,9 @@ impl ApiSet {
         .with(ApiKey::ListTransactions)
         .with(ApiKey::DescribeLogDirs)
         .with(ApiKey::DescribeQuorum)
+        .with(ApiKey::UnregisterBroker)
+        .with(ApiKey::AddRaftVoter)
+        .with(ApiKey::RemoveRaftVoter)
         .with(ApiKey::ElectLeaders)
         .with(ApiKey::AlterPartitionReassignments)
         .with(ApiKey::ListPartitionReassignments)

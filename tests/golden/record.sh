@@ -78,6 +78,7 @@ record java-renewals "${JAVA[@]}" Renewals {}
 record java-streams "${JAVA[@]}" StreamsGroups {}
 record java-share-versions "${JAVA[@]}" Shares {}
 record java-credentials "${JAVA[@]}" Credentials {}
+record java-voters "${JAVA[@]}" Voters {}
 # Last, as it switches on what others find off.
 record java-shares "${JAVA[@]}" Sharer {} switch-on verdicts described sent-back
 

@@ -164,6 +164,8 @@ fn check_reply(row: Option<(ApiKey, i16)>, reply: Bytes, about: &dyn Fn() -> Str
         DescribeQuorum(DescribeQuorumRequest) ElectLeaders(ElectLeadersRequest)
         AlterPartitionReassignments(AlterPartitionReassignmentsRequest)
         ListPartitionReassignments(ListPartitionReassignmentsRequest)
+        UnregisterBroker(UnregisterBrokerRequest) AddRaftVoter(AddRaftVoterRequest)
+        RemoveRaftVoter(RemoveRaftVoterRequest)
         UpdateFeatures(UpdateFeaturesRequest) DescribeAcls(DescribeAclsRequest)
         CreateAcls(CreateAclsRequest) DeleteAcls(DeleteAclsRequest)
         DescribeClientQuotas(DescribeClientQuotasRequest)

@@ -2,6 +2,7 @@
 # Clusters of real processes, under faults and upgrades.
 
 step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
+step members        alone fast python,java 'nodes join, change their address and are removed under load'
 step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
 step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released idle  slow root   'the broker of the last release is built'
@@ -26,6 +27,14 @@ try_relayed_nodes() { # the broker
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/relayed.py "$1" "$SCRATCH/relayed" &&
         return
     log_ends "$SCRATCH"/relayed/*.log
+    return 1
+}
+
+step_members() {
+    mkdir "$SCRATCH/members" || return 1
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/members.py "$TARGET/tests/thalweg" \
+        "$SCRATCH/members" java -Xmx256m -XX:TieredStopAtLevel=1 -cp "$TOOL_JARS/*" && return
+    log_ends "$SCRATCH"/members/*.log
     return 1
 }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Status, gather, print, query};
+use thalweg_cluster::voting::VOTERS_MAX;
+
+use super::{Node, Status, gather, print, query};
 use crate::Failure;
 use crate::arguments::Broker;
 use crate::client::Client;
@@ -77,8 +79,10 @@ impl Status {
             problems.push("there is no controller".to_owned());
         }
         // Voters are added two at a time, so with an even number of nodes one stays an observer.
-        let without_vote = self.nodes.values().filter(|node| node.is_observer);
-        let are_votes_due = without_vote.count() > 1 || self.voters.len().is_multiple_of(2);
+        let may_vote = |node: &Node| node.is_observer && !node.is_vote_removed;
+        let candidates = self.nodes.values().filter(|node| may_vote(node)).count();
+        let voters = self.voters.len();
+        let are_votes_due = voters < VOTERS_MAX && (candidates > 1 || voters.is_multiple_of(2));
         for node in self.nodes.values() {
             let faults = [
                 (node.is_empty, "has an empty disk"),
@@ -86,7 +90,7 @@ impl Status {
                 (node.is_unreachable, "does not answer clients"),
                 (node.is_storage_offline, "has a disk that takes no records"),
                 (node.shards_needed.is_some(), "has too few shards"),
-                (node.is_observer && are_votes_due, "has no vote yet"),
+                (may_vote(node) && are_votes_due, "has no vote yet"),
             ];
             let fault = faults.into_iter().find(|(applies, _)| *applies);
             let number = self.numbers.of(node.id);

@@ -25,7 +25,7 @@ impl Status {
             writeln!(
                 f,
                 "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' with \
-                 each node's --peers and --node-id: the lists may differ."
+                 each node's --peers and --node-id: the nodes may not reach each other."
             )?;
         }
         let is_empty = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_empty);

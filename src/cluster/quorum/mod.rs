@@ -245,11 +245,15 @@ impl Quorum {
         self.leads() && self.node.propose(Vec::new(), data).is_ok()
     }
 
+    /// Returns true on the leader while a proposed voter change is not applied.
+    pub fn is_changing_voters(&self) -> bool {
+        self.node.raft.pending_conf_index > self.node.raft.raft_log.applied
+    }
+
     /// Proposes a voter change. Returns false if it is not possible now.
     pub fn propose_voters(&mut self, change: Change) -> bool {
-        let log = &self.node.raft.raft_log;
         // Only one change may be pending. The crate would turn a second one into an empty entry.
-        let is_pending = self.node.raft.pending_conf_index > log.applied;
+        let is_pending = self.is_changing_voters();
         // There are no snapshots while two nodes join, so they must not lack any earlier entry.
         let lacks = |node: &NodeId| self.match_index(*node) != Some(self.last());
         let is_early = matches!(change, Change::Pair(both) if both.iter().any(lacks));

@@ -61,7 +61,7 @@ impl World {
             match change {
                 Change::Pair(_) => world.until(Self::all_have_snapshot),
                 Change::Voter(id) => world.until(|world| world.quorum(id).last() > 0),
-                Change::Learner(_) => {}
+                Change::Learner(_) | Change::Remove(_) => {}
             }
             world.until(|world| world.quorum(NODES[0]).propose_voters(change));
         }

@@ -15,6 +15,9 @@ use super::bytes::{In, Out};
 use super::raft_id;
 use thalweg_base::NodeId;
 
+/// The kind of an encoded `Change::Remove`.
+const REMOVE: u8 = 22;
+
 /// The members of the quorum. Learners replicate the log, but do not vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Voters {
@@ -32,6 +35,8 @@ pub enum Change {
     /// promotes both.
     Voter(NodeId),
     Learner(NodeId),
+    /// Removes a learner. Older releases read this as `Learner`, which changes no majority.
+    Remove(NodeId),
     /// Enters joint consensus to promote two learners. They must have every earlier entry, because
     /// no snapshots are sent meanwhile.
     Pair([NodeId; 2]),
@@ -65,6 +70,7 @@ impl Voters {
             _ if self.joining.is_some() => return None,
             Change::Voter(node) => vec![single(ConfChangeType::AddNode, node)],
             Change::Learner(node) => vec![single(ConfChangeType::AddLearnerNode, node)],
+            Change::Remove(node) => vec![single(ConfChangeType::RemoveNode, node)],
             Change::Pair(both) => {
                 raft.set_transition(ConfChangeTransition::Explicit);
                 both.map(|node| single(ConfChangeType::AddNode, node))
@@ -83,7 +89,7 @@ impl Voters {
         }
         let nodes = match change {
             _ if self.joining.is_some() => return,
-            Change::Voter(node) | Change::Learner(node) => vec![node],
+            Change::Voter(node) | Change::Learner(node) | Change::Remove(node) => vec![node],
             Change::Pair(both) => both.to_vec(),
         };
         self.voters.retain(|member| !nodes.contains(member));
@@ -91,6 +97,7 @@ impl Voters {
         match change {
             Change::Voter(node) => self.voters.push(node),
             Change::Learner(node) => self.learners.push(node),
+            Change::Remove(_) => {}
             Change::Pair(both) => self.joining = Some(both),
         }
     }
@@ -107,6 +114,7 @@ impl Change {
         Some(match (kind, bytes.u16()) {
             (0, None) => Self::Voter(node),
             (0, Some(second)) => Self::Pair([node, NodeId(second)]),
+            (REMOVE, _) => Self::Remove(node),
             _ => Self::Learner(node),
         })
     }
@@ -118,6 +126,7 @@ impl Change {
         let (kind, node) = match self {
             Self::Voter(node) | Self::Pair([node, _]) => (0, node),
             Self::Learner(node) => (1, node),
+            Self::Remove(node) => (REMOVE, node),
         };
         out.u8(kind);
         out.u16(node.0);

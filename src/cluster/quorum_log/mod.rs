@@ -238,6 +238,11 @@ impl QuorumLog {
         self.quorum.tick();
     }
 
+    /// Returns true on the controller while `voters` lacks a change that it has proposed.
+    pub fn is_changing_voters(&self) -> bool {
+        self.quorum.is_changing_voters()
+    }
+
     pub fn change_voters(&mut self, change: VoterChange) -> bool {
         let Some(speculative) = &mut self.speculative else {
             return false;

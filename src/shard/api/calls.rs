@@ -7,6 +7,7 @@ use crate::api::fetch::FetchCall;
 use crate::api::groups::GroupCall;
 use crate::api::groups::find_coordinator::FindCoordinatorCall;
 use crate::api::metadata::MetadataCall;
+use crate::api::metadata::members::MemberCall;
 use crate::api::queries::QueryCall;
 use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
@@ -56,6 +57,8 @@ pub enum Call {
     Registration,
     /// The election of the partitions' leaders, at start.
     Election,
+    /// An UnregisterBroker, AddRaftVoter or RemoveRaftVoter request.
+    Member(Box<MemberCall>),
     /// An UpdateFeatures request.
     Features(Box<RequestContext>),
     /// A change of users, ACLs or quotas.
@@ -91,6 +94,7 @@ impl Call {
             | Self::ProducerIdBlock
             | Self::Registration
             | Self::Election
+            | Self::Member(_)
             | Self::Features(_)
             | Self::Security(_)
             | Self::ListenerUpdate
@@ -120,6 +124,8 @@ pub struct Calls {
     queried_parts: usize,
     /// DescribeLogDirs requests for all partitions, queued until `queried_parts` drops.
     pub waiting_log_dirs: VecDeque<RequestContext>,
+    /// Committed changes of members and voters that the controller has yet to carry out.
+    pub members: Vec<MemberCall>,
 }
 
 impl Calls {
@@ -215,6 +221,7 @@ impl Shard {
         match self.requests.calls.close(token) {
             Some(Call::Registration) => self.registered(&outcomes),
             Some(Call::Election) => self.leaders_elected(&outcomes),
+            Some(Call::Member(call)) => self.on_member_decided(*call, &outcomes),
             Some(Call::Metadata(call)) => self.topics_auto_created(*call, &outcomes),
             Some(Call::CreateTopics(call)) => {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))

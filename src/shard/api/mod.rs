@@ -183,6 +183,9 @@ impl Shard {
             Request::AlterPartitionReassignments(request) => {
                 self.alter_partition_reassignments(context, request);
             }
+            Request::UnregisterBroker(request) => self.unregister_broker(context, &request),
+            Request::AddRaftVoter(request) => self.add_raft_voter(context, &request),
+            Request::RemoveRaftVoter(request) => self.remove_raft_voter(context, &request),
             Request::UpdateFeatures(request) => self.update_features(context, request),
             request => self.handle_share_or_streams_request(context, request, client_id),
         }

@@ -135,6 +135,7 @@ impl Shard {
             | ChangeKind::ClusterNamed { .. }
             | ChangeKind::NodeRegistered { .. }
             | ChangeKind::QuorumMoved
+            | ChangeKind::Roster(_)
             | ChangeKind::Membership(_) => {}
             ChangeKind::ProducerIds { first, count } => {
                 (self.owner.topic_history).producer_ids_allocated(*first, *count);

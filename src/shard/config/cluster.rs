@@ -6,8 +6,14 @@ use thalweg_cluster::{ListenerAddress, Recovery};
 /// The nodes of the cluster, and this node's identity among them.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// All nodes, including this one.
+    /// The nodes to start from, including this one. The metadata adds and removes others.
     pub peers: Vec<Peer>,
+    /// Whether this node belongs to an existing cluster, and must never found one.
+    pub joins: bool,
+    /// Keeps a simulated node from querying addresses and from limiting or replacing voters. Pinned
+    /// seeds depend on every message of their runs.
+    #[cfg(test)]
+    pub is_static: bool,
     /// The port on which this node accepts peer connections.
     pub port: u16,
     /// The random incarnation id of this process. It distinguishes restarts and copies of a data
@@ -33,9 +39,42 @@ pub struct Peer {
     pub port: u16,
 }
 
+/// How the cluster differs from `ClusterConfig::peers`. Shard 0 sends it to the other shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerUpdate {
+    /// The nodes that are not configured, or have another address.
+    pub addresses: Vec<Peer>,
+    pub removed: Vec<NodeId>,
+    /// The number of registered nodes that are not configured.
+    pub unlisted: usize,
+}
+
+impl Peer {
+    /// Parses an address in the format of `Peer::address`.
+    pub fn at(node: NodeId, address: &str) -> Option<Self> {
+        let (host, port) = address.rsplit_once(':')?;
+        let (host, port) = (host.to_owned(), port.parse().ok()?);
+        Some(Self { node, host, port })
+    }
+
+    /// Returns the address as the metadata stores it: `host:port`, without brackets around IPv6.
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+}
+
 impl ClusterConfig {
     /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+    /// Returns true, except in simulations with `is_static`.
+    pub(crate) fn is_elastic(&self) -> bool {
+        #[cfg(test)]
+        if self.is_static {
+            return false;
+        }
+        true
+    }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.node == node)

@@ -34,6 +34,9 @@ pub struct Manifest {
     /// The directory was created for a node of a cluster. Releases up to 0.2.0 did not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created_with_peers: bool,
+    /// The last peer address of a node that was started with `--join`, for starts without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_address: Option<String>,
     /// The segment file size. Omitted from the file if it is the default.
     #[serde(default = "usual_segment", skip_serializing_if = "is_usual_segment")]
     pub segment_bytes: u64,
@@ -103,6 +106,7 @@ impl Manifest {
             clock_accepted: None,
             recovery: None,
             created_with_peers: false,
+            peer_address: None,
             segment_bytes: usual_segment(),
             shards: Vec::new(),
         };

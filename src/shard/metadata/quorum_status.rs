@@ -1,5 +1,6 @@
 //! The status of the metadata quorum, as available on every shard.
 
+use crate::config::cluster::PeerUpdate;
 use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::QuorumLog;
 
@@ -10,7 +11,7 @@ pub struct QuorumStatus {
     pub leader: Option<NodeId>,
     pub term: u64,
     pub voters: Vec<NodeId>,
-    /// The members that are not voters yet.
+    /// The members that are not voters.
     pub learners: Vec<NodeId>,
     /// The unreachable nodes, if this node has lost the quorum; otherwise empty.
     pub missed: Vec<NodeId>,
@@ -23,6 +24,7 @@ pub struct QuorumStatus {
     /// Whether this node has ever been up to date while another node was a voter. Until then, as
     /// while a cluster forms, it cannot have missed an election.
     pub was_current: bool,
+    pub peers: PeerUpdate,
 }
 
 impl QuorumStatus {
@@ -39,6 +41,7 @@ impl QuorumStatus {
             is_held_up: quorum.is_held_up() && !is_planted("old metadata is believed"),
             is_unsure: false,
             was_current: false,
+            peers: PeerUpdate::default(),
         }
     }
 

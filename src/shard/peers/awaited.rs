@@ -36,9 +36,8 @@ impl StartupWaitLog {
 impl Peers {
     /// Returns the peers to which this shard has no link.
     pub fn awaited(&self, now: Now) -> Vec<Awaited> {
-        let peers = self.config().peers.iter();
-        let missing = peers.filter_map(|peer| {
-            let contact = self.contact(peer.node)?;
+        let missing = self.contacts().filter_map(|(node, contact)| {
+            let peer = self.peer(node)?;
             let silence = now.ticks.since(contact.last_received).0 / 1_000_000;
             let address = if peer.host.contains(':') {
                 format!("[{}]:{}", peer.host, peer.port)

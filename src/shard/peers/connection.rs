@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
+use super::discovery::SentQuery;
 use super::fragments::LINK_FRAME_BYTES_MAX;
 use super::fragments::{self, Reassembly};
 use super::handshake::{Exporter, Greetings, Hello, Purpose};
@@ -25,6 +26,8 @@ pub(super) enum Stage {
     HelloSent(Hello, Purpose),
     /// This side has sent a hello only to learn the peer's incarnation id. No link results.
     Probing(Hello),
+    /// This side has sent a query for addresses. No link results.
+    Querying(Box<SentQuery>),
     /// This side has responded to a hello with its proof, and waits for the dialler's proof.
     ProofSent(Greetings),
     /// Both hellos offer TLS, and the driver runs its handshake.
@@ -33,7 +36,7 @@ pub(super) enum Stage {
     Encrypted(Greetings, Exporter),
     /// Both sides have proven the secret.
     Up(NodeId),
-    /// The peer was rejected as a duplicate of its node, and is expected to close the connection.
+    /// The peer was rejected as a duplicate or has got its response, and is expected to close.
     Rejected,
 }
 

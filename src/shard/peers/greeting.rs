@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use super::connection::{Role, Stage};
+use super::discovery::query::is_query;
 use super::handshake::{Greetings, HandshakeError};
 use super::handshake::{Hello, Purpose, invalid_hello_reason, is_proven, prove, split_response};
 use super::probe::{encode_peers, request_for_peers};
@@ -46,6 +47,8 @@ impl Peers {
     ) -> Result<(), HandshakeError> {
         let now = turn.now.ticks;
         match stage {
+            Stage::Accepted if is_query(frame) => self.on_query(id, frame, turn)?,
+            Stage::Querying(sent) => self.on_query_response(id, &sent, frame, now),
             Stage::Accepted => self.on_hello(id, frame, turn)?,
             Stage::HelloSent(local, purpose) => {
                 self.on_hello_response(id, (local, purpose), frame, now)?;
@@ -81,6 +84,10 @@ impl Peers {
     ) -> Result<(), HandshakeError> {
         let (remote, rest) = Hello::decode(frame).ok_or_else(|| invalid_hello_reason(frame))?;
         let purpose = Purpose::decode(rest).ok_or_else(|| invalid_hello_reason(frame))?;
+        if self.is_removed(remote.from) {
+            self.refuse_removed(id, remote.from, turn.now.ticks);
+            return Ok(());
+        }
         self.check(&remote)?;
         let wanted = ShardId(remote.shard);
         if turn.others.contains(&wanted) {
@@ -157,6 +164,9 @@ impl Peers {
     /// Makes a connection part of a link, now that the other node has proven the secret.
     pub(super) fn complete(&mut self, id: ConnectionId, greetings: &Greetings, now: Ticks) {
         let (remote, purpose) = (&greetings.remote, greetings.purpose);
+        if self.is_removed(remote.from) {
+            return self.end(id);
+        }
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
@@ -208,7 +218,7 @@ impl Peers {
         }
     }
 
-    fn may_log_refusal(&mut self, why: HandshakeError, now: Ticks) -> bool {
+    pub(super) fn may_log_refusal(&mut self, why: HandshakeError, now: Ticks) -> bool {
         let throttle = self.refusals.entry(why).or_default();
         throttle.allow(now, WARNING_INTERVAL)
     }
@@ -228,8 +238,8 @@ impl Peers {
     pub(super) fn check(&self, remote: &Hello) -> Result<(), HandshakeError> {
         if remote.to != self.local_node || !self.contacts.contains_key(&remote.from) {
             return Err(
-                "it is not in the list of nodes, or expects another node at this address: all \
-                 nodes need the same --peers",
+                "it is not in the list of nodes, or expects another node at this address: a new \
+                 cluster needs the same --peers on all nodes, and a further node needs --join",
             );
         }
         let is_foreign = !remote.cluster.is_empty() && remote.cluster != self.cluster;

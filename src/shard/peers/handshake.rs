@@ -241,7 +241,7 @@ fn both(prover: &Hello, other: &Hello) -> Vec<u8> {
     [prover.encode(), other.encode()].concat()
 }
 
-fn verify(secret: &[u8], input: &[u8], proof: &[u8]) -> bool {
+pub(super) fn verify(secret: &[u8], input: &[u8], proof: &[u8]) -> bool {
     // A node uses its secret file verbatim, so either side may include a byte order mark.
     let mark = ClusterConfig::BYTE_ORDER_MARK;
     let plain = secret.strip_prefix(mark).unwrap_or(secret);
@@ -249,7 +249,7 @@ fn verify(secret: &[u8], input: &[u8], proof: &[u8]) -> bool {
     proves(plain) || proves(&[mark, plain].concat())
 }
 
-fn mac(secret: &[u8], input: &[u8]) -> Hmac<Sha256> {
+pub(super) fn mac(secret: &[u8], input: &[u8]) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("a key of any length will do");
     mac.update(input);
     mac

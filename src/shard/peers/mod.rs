@@ -20,6 +20,7 @@ pub mod claim;
 mod connection;
 pub mod contact;
 mod dial_failures;
+pub mod discovery;
 mod encryption;
 pub mod events;
 pub(crate) mod fragments;
@@ -54,6 +55,7 @@ use claim::DuplicateRejection;
 use connection::{PeerConnection, Role, Stage};
 use contact::Contact;
 use dial_failures::DialFailures;
+use discovery::Discovery;
 use encryption::Encryption;
 use handshake::{Purpose, invalid_hello_reason};
 use migration::Migrations;
@@ -69,6 +71,8 @@ pub enum LinkEvent {
     /// A probe has shown that a peer's process has exited.
     ProcessExited,
     Frame(NodeId, Bytes),
+    /// An empty node requests an id. `Peers::answer_join` responds.
+    Join(Box<discovery::PendingJoin>),
 }
 
 /// The links of one shard.
@@ -89,6 +93,7 @@ pub struct Peers {
     migrations: Migrations,
     encryption: Encryption,
     contacts: BTreeMap<NodeId, Contact>,
+    discovery: Discovery,
     /// Dials in flight. One for a records connection names its control connection.
     dials: BTreeMap<DialTicket, (NodeId, Option<ConnectionId>)>,
     dial_failures: DialFailures,
@@ -120,6 +125,7 @@ impl Peers {
             local_node,
             shard,
             contacts: others.map(|peer| (peer.node, Contact::new())).collect(),
+            discovery: Discovery::new(local_node, &config.peers),
             config,
             pool,
             cluster: String::new(),
@@ -220,11 +226,11 @@ impl Peers {
 
     /// Dials a node. If `control` is set, the dial is for that link's records connection.
     fn start_dial(&mut self, node: NodeId, control: Option<ConnectionId>) {
-        if let Some(peer) = self.config.peer(node) {
+        if let Some(peer) = self.peer(node).cloned() {
             self.next_ticket += 1;
             let ticket = DialTicket(self.next_ticket);
             self.dials.insert(ticket, (node, control));
-            let (host, port) = (peer.host.clone(), peer.port);
+            let (host, port) = (peer.host, peer.port);
             self.dials_out.push(Dial { ticket, host, port });
         }
     }
@@ -237,7 +243,7 @@ impl Peers {
     ) {
         let now = turn.now.ticks;
         let Some((node, control)) = self.dials.remove(&ticket) else {
-            return;
+            return self.query_dialled(ticket, outcome.ok(), turn);
         };
         if let Some(control) = control {
             return match outcome {

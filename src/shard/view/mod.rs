@@ -43,7 +43,7 @@ impl<'a> BrokerView<'a> {
         self.nodes.and(self.metadata.known())
     }
 
-    /// Returns the configured peers that have no link and have never registered.
+    /// Returns the configured or joining peers that have no link and have never registered.
     pub fn never_seen(&self) -> Vec<Awaited> {
         let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
             return Vec::new();
@@ -62,7 +62,7 @@ impl<'a> BrokerView<'a> {
             known: self.metadata.known()?,
             broker: self.metadata.broker_config(self.config),
             decides_alone: voters.first().copied().filter(|_| voters.len() == 1),
-            listed: nodes.peers.config().peers.len(),
+            listed: nodes.peers.node_count(),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::config::cluster::ClusterConfig;
+use crate::config::cluster::{ClusterConfig, Peer};
 use crate::view::BrokerView;
 use thalweg_cluster::{
     Command, Findings, ListenerAddress, METADATA_VERSION, NodeState, Registration,
@@ -19,7 +19,7 @@ impl BrokerView<'_> {
             process: config.process,
             state: NodeState::Live,
             listeners: self.registered_listeners(config),
-            peer: peer.map_or_else(String::new, |peer| format!("{}:{}", peer.host, peer.port)),
+            peer: peer.map_or_else(String::new, Peer::address),
             journals: config.journals.clone(),
             troubled: offline_shards,
             room: free_space,

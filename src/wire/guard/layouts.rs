@@ -89,9 +89,24 @@ fn of_security(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::CreateDelegationToken => &CREATE_DELEGATION_TOKEN,
         ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => &ALTER_DELEGATION_TOKEN,
         ApiKey::DescribeDelegationToken => &DESCRIBE_DELEGATION_TOKEN,
+        other => return of_membership(other),
+    })
+}
+
+/// Returns the layout of a request that removes a node, or changes the voters.
+fn of_membership(key: ApiKey) -> Option<&'static Shape> {
+    Some(match key {
+        ApiKey::UnregisterBroker => &UNREGISTER_BROKER,
+        ApiKey::AddRaftVoter => &ADD_RAFT_VOTER,
+        ApiKey::RemoveRaftVoter => &REMOVE_RAFT_VOTER,
         _ => return None,
     })
 }
+
+static UNREGISTER_BROKER: Shape = shape(&[I32]);
+static ADD_RAFT_VOTER: Shape = shape(&[TEXT.or_null(), I32, I32, UUID, list(&VOTER_LISTENER)]);
+static VOTER_LISTENER: Shape = shape(&[TEXT, TEXT, I16]);
+static REMOVE_RAFT_VOTER: Shape = shape(&[TEXT.or_null(), I32, UUID]);
 
 static ALTER_CLIENT_QUOTAS: Shape = shape(&[list(&QUOTA_ENTRY), BOOL]);
 static QUOTA_ENTRY: Shape = shape(&[list(&QUOTA_ENTITY), list(&QUOTA_OPERATION)]);

@@ -106,6 +106,9 @@ fn is_admin(api: ApiKey) -> bool {
             | ElectLeaders
             | AlterPartitionReassignments
             | UpdateFeatures
+            | UnregisterBroker
+            | AddRaftVoter
+            | RemoveRaftVoter
             | WriteTxnMarkers
     )
 }
@@ -181,6 +184,9 @@ rules! {
     ListConfigResources => whole!(check, DescribeConfigs.on_cluster(), ListConfigResourcesResponse),
     DescribeLogDirs => admin::describe_log_dirs(check),
     DescribeQuorum => whole!(check, Describe.on_cluster(), DescribeQuorumResponse, +),
+    UnregisterBroker => whole!(check, Alter.on_cluster(), UnregisterBrokerResponse, +),
+    AddRaftVoter => whole!(check, Alter.on_cluster(), AddRaftVoterResponse, +),
+    RemoveRaftVoter => whole!(check, Alter.on_cluster(), RemoveRaftVoterResponse, +),
     ElectLeaders => admin::elect_leaders(check, it),
     UpdateFeatures => whole!(check, Alter.on_cluster(), UpdateFeaturesResponse, +),
     AlterPartitionReassignments => admin::alter_reassignments(check, it),

@@ -10,7 +10,7 @@ use crate::config::awaited::{AWAITED_TAG, Awaited};
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
-use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, WITHOUT_VOTE};
+use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use thalweg_wire::{ErrorCode, StrBytes};
@@ -78,6 +78,7 @@ fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
     let flags = [
         (DISK_IN_TROUBLE, is_offline),
         (WITHOUT_VOTE, quorum.learners.contains(&node)),
+        (VOTE_REMOVED, !known.roster().may_vote(node)),
         (EMPTY, quorum.empty.contains(&node)),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set);

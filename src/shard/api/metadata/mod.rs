@@ -8,6 +8,7 @@ mod describe_cluster;
 mod describe_quorum;
 mod describe_topic_partitions;
 pub mod held;
+pub mod members;
 
 pub use describe_cluster::describe_cluster;
 pub use describe_quorum::describe_quorum;

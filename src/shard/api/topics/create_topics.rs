@@ -94,7 +94,9 @@ pub(in crate::api) fn create_topic_command(
     // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
     let named = metadata.check_new_name(&topic.name);
     named.map_err(|refusal| ApiError::from(&refusal))?;
-    let command = creation(topic, id, view.config.site(), view.placement_context());
+    let (mut site, context) = (view.config.site(), view.placement_context());
+    site.nodes = context.map_or(site.nodes, |it| it.listed as u16);
+    let command = creation(topic, id, site, context);
     let command = command.map_err(|error| ApiError::from(&error))?;
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;

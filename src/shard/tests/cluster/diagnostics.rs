@@ -68,8 +68,9 @@ fn a_node_that_waits_for_peers_shuts_down_promptly() {
 }
 
 #[test]
-fn a_node_logs_a_member_that_is_missing_from_its_peer_list() {
+fn a_node_links_to_a_member_that_is_missing_from_its_peer_list() {
     let mut cluster = Cluster::formed(306);
+    cluster.create_topic(0, "t", 3);
     cluster.kill(0);
     cluster.listed = 2;
 
@@ -78,8 +79,8 @@ fn a_node_logs_a_member_that_is_missing_from_its_peer_list() {
         cluster.advance(Span::seconds(5));
     });
 
-    let expected = "--peers leaves out node 2 at node-2:9192";
-    assert_eq!(count(&lines, expected), 1, "{lines:#?}");
+    assert!(cluster.is_healthy());
+    assert_eq!(count(&lines, " ERROR "), 0, "{lines:#?}");
 }
 
 #[test]

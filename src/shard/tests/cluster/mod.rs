@@ -17,6 +17,7 @@ mod controller;
 mod deleted_topics;
 mod diagnostics;
 mod disks;
+mod elastic;
 mod elections;
 mod encryption;
 mod group_lag;
@@ -39,6 +40,7 @@ mod relaxed;
 mod repair;
 mod replicas;
 mod replication;
+mod roster;
 mod scripted;
 mod sequences;
 mod shares;
@@ -64,11 +66,11 @@ use kafka_protocol::protocol::Request as Message;
 use super::{config, create_topic_request};
 use crate::clients::listeners::ListenState;
 use crate::metadata::controller::Controller;
-use crate::{Addresses, ClusterConfig, Peer, Shard, ShardError};
+use crate::{Addresses, Shard, ShardError};
 use thalweg_admin::replicas::replicate;
 use thalweg_admin::{BrokerConfig, BrokerKey};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
-use thalweg_cluster::{ListenerAddress, Metadata, PartitionLocation, Recovery, ReplicaSet};
+use thalweg_cluster::{Metadata, PartitionLocation, Recovery, ReplicaSet};
 use thalweg_journal::Settings;
 use thalweg_runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
 use thalweg_wire::client;
@@ -124,6 +126,7 @@ pub struct Cluster {
     logins: Option<logins::Logins>,
     /// The number of nodes, counted from 0, in the peer list of new processes.
     listed: usize,
+    deployment: elastic::Deployment,
     /// How often each node got an empty disk.
     wiped: Vec<u64>,
     /// The number of processes started so far, which is also the latest incarnation id.
@@ -205,6 +208,7 @@ impl Cluster {
             authenticates: false,
             logins: None,
             listed: nodes,
+            deployment: elastic::Deployment::default(),
             wiped: vec![0; nodes],
             processes: 0,
             correlation: 0,
@@ -238,7 +242,7 @@ impl Cluster {
         let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
         let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
-        let (nodes, world) = (self.nodes, self.net.world(machine));
+        let world = self.net.world(machine);
         let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
             let mut config = config(cores as u16);
             config.node = NodeId(node as u16);
@@ -251,7 +255,7 @@ impl Cluster {
             config.security = security.clone();
             if is_clustered {
                 config.cluster = Some(cluster.clone());
-                replicate(Arc::make_mut(&mut config.broker), nodes);
+                replicate(Arc::make_mut(&mut config.broker), cluster.peers.len());
             }
             Shard::open(boot, config)
         });
@@ -259,31 +263,6 @@ impl Cluster {
             BootFailure::Refused(_, error) => error,
             BootFailure::Died => unreachable!("no crash was injected"),
         })
-    }
-
-    fn cluster_config(&self, machine: usize, node: usize, shards: usize) -> ClusterConfig {
-        let host = |other: usize| format!("node-{}", if other == node { machine } else { other });
-        let peer = |node: usize| Peer {
-            node: NodeId(node as u16),
-            host: host(node),
-            port: PEER_PORT,
-        };
-        let listener = ListenerAddress {
-            name: "PLAINTEXT".to_owned(),
-            host: host(node),
-            port: 9092,
-        };
-        let recovery = self.recovery.clone().filter(|(of, _)| *of == node);
-        ClusterConfig {
-            peers: (0..self.listed).map(peer).collect(),
-            port: PEER_PORT,
-            process: self.processes,
-            listeners: vec![listener],
-            journals: vec![self.journal_of(node).incarnation; shards],
-            secret: self.secrets.0.into(),
-            other_secret: self.secrets.1.map(Into::into),
-            recovery: recovery.map(|it| it.1),
-        }
     }
 
     fn broker_config(&self) -> Option<Arc<BrokerConfig>> {

@@ -12,11 +12,10 @@ pub const LISTED: &[Listed] = &[
     // ApiVersions: an API is advertised only once it is implemented.
     listed("ApiVersions", &["list/all"], &[
         ["api_keys[34]", "{api_key=34 min_version=1 max_version=2}", "absent"],
-        ["api_keys[64]", "{api_key=64 min_version=0 max_version=0}", "absent"],
-        ["api_keys[80]", "{api_key=80 min_version=0 max_version=1}", "absent"],
-        ["api_keys[81]", "{api_key=81 min_version=0 max_version=0}", "absent"],
         ["api_keys[94]", "{api_key=94 min_version=0 max_version=0}", "absent"],
-    ],  "replicas do not move between log directories, and one node has no peers"),
+    ],  "replicas do not move between log directories, and there are no separate controllers"),
+    listed("ApiVersions", &["list/all"], &[["api_keys[80].max_version", "1", "0"]],
+        "version 1 is for controllers that add themselves"),
     listed("ApiVersions", &["list/all"], &[
         ["api_keys[83]", "{api_key=83 min_version=0 max_version=0}", "absent"],
         ["api_keys[84]", "{api_key=84 min_version=0 max_version=0}", "absent"],

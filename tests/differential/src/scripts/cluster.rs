@@ -30,6 +30,9 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::DescribeLogDirs, "dirs", log_dirs),
     Case::new(ApiKey::DescribeQuorum, "metadata", metadata_quorum),
     Case::new(ApiKey::DescribeQuorum, "unknown", no_quorum),
+    Case::new(ApiKey::UnregisterBroker, "unknown", unregister),
+    Case::new(ApiKey::AddRaftVoter, "other-cluster", add_voter),
+    Case::new(ApiKey::RemoveRaftVoter, "other-cluster", remove_voter),
     Case::new(ApiKey::ElectLeaders, "elections", elections),
     Case::new(ApiKey::AlterPartitionReassignments, "moves", moves),
     Case::new(ApiKey::ListPartitionReassignments, "none", no_moves),
@@ -329,6 +332,32 @@ fn no_moves(run: &mut Run, version: i16) -> Outcome {
     run.call("unknown partition", &of(&topic, &[9]), version)?;
     run.call("unknown topic", &of(&unknown_topic(run), &[0]), version)?;
     run.call("none", &all.clone().with_topics(Some(Vec::new())), version)?;
+    Ok(())
+}
+
+/// The broker id of a node that does not exist.
+const ABSENT_BROKER: i32 = 7_000;
+
+fn unregister(run: &mut Run, version: i16) -> Outcome {
+    let request = UnregisterBrokerRequest::default().with_broker_id(ABSENT_BROKER.into());
+    run.call("unknown", &request, version)?;
+    Ok(())
+}
+
+fn add_voter(run: &mut Run, version: i16) -> Outcome {
+    let request = AddRaftVoterRequest::default()
+        .with_cluster_id(Some(StrBytes::from_static_str("another")))
+        .with_timeout_ms(30_000)
+        .with_voter_id(ABSENT_BROKER);
+    run.call("other cluster", &request, version)?;
+    Ok(())
+}
+
+fn remove_voter(run: &mut Run, version: i16) -> Outcome {
+    let request = RemoveRaftVoterRequest::default()
+        .with_cluster_id(Some(StrBytes::from_static_str("another")))
+        .with_voter_id(ABSENT_BROKER);
+    run.call("other cluster", &request, version)?;
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 //! with relaxed topics, which not every range has.
 
 use super::focus::Focus;
+use super::members;
 use super::scenario::Relaxed;
 
 /// A run of fewer seeds need not reach any event.
@@ -105,6 +106,9 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     if relaxed.count() >= SEEDS_MIN / 5 {
         events.extend(RELAXED_EVENTS);
     }
+    if seeds.iter().filter(|it| members::is_drawn(**it)).count() >= SEEDS_MIN / 2 {
+        events.extend(members::EVENTS);
+    }
     for (focus, event) in FOCUSED_EVENTS {
         if with_focus(Some(focus)).count() >= SEEDS_MIN / 100 {
             events.push(event);
@@ -123,7 +127,7 @@ fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
     assert_eq!(expected(1_700_000), [EVENTS, RELAXED_EVENTS].concat());
     assert_eq!(
         expected(20_000_000),
-        [EVENTS, RELAXED_EVENTS, &focused].concat()
+        [EVENTS, RELAXED_EVENTS, members::EVENTS, &focused].concat()
     );
     assert!(expected_events(&[1, 2, 3]).is_empty());
 }

@@ -15,7 +15,7 @@
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
-//! in three.
+//! in three. `members` adds, moves and removes nodes.
 
 mod admin;
 mod checks;
@@ -31,6 +31,7 @@ mod focused_faults;
 mod groups;
 mod lag;
 mod ledger;
+mod members;
 mod outage;
 mod producer;
 mod relaxed;
@@ -174,6 +175,30 @@ fn a_resync_is_completed_although_compaction_has_rewritten_the_damaged_batch() {
 fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
     let bug = "a single voter deposes nobody";
     check_seed_depends_on(3_100_028, bug, transactional_offsets::WENT_BACK);
+}
+
+#[test]
+fn a_few_runs_add_move_and_remove_nodes() {
+    let mut tally = Tally::default();
+
+    let is_reached = (members::FIRST_SEED..).take(40).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+        members::EVENTS.iter().all(|event| tally.count(event) > 0)
+    });
+
+    assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn random_runs_notice_a_removed_node_that_votes() {
+    let _planted = plant("a removed node votes");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(members::REMOVED_VOTER);
+
+    assert!((members::FIRST_SEED..).take(40).any(is_noticed));
 }
 
 #[test]

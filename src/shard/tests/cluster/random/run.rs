@@ -14,6 +14,7 @@ use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::lag::Metrics;
 use super::ledger::PartitionId;
+use super::members::{Members, SPARES};
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Relaxed, Scenario};
 use super::secured::{Secured, Security};
@@ -65,6 +66,7 @@ pub struct Run {
     pub tombstones: Option<Tombstones>,
     pub security: Option<Security>,
     pub metrics: Option<Metrics>,
+    pub members: Option<Members>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
@@ -130,11 +132,15 @@ impl Run {
             had_minimum_of_one: BTreeSet::new(),
             were_relaxed: BTreeSet::new(),
             active_until: Default::default(),
+            is_changing_members: false,
             tally: Tally::default(),
             events: Vec::new(),
             violations: BTreeMap::new(),
         };
+        let members = Members::of(seed, &sim.cluster);
+        let nodes = nodes + members.as_ref().map_or(0, |_| SPARES);
         Self {
+            members,
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
@@ -189,6 +195,7 @@ impl Run {
             self.check_status();
         }
         self.heal()?;
+        self.check_removed_node()?;
         self.check_all()?;
         if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
             return self.check_placement();
@@ -286,6 +293,7 @@ impl Run {
             self.step();
             let sim = &mut self.sim;
             self.faults.step(sim);
+            self.members.iter_mut().for_each(|it| it.inject(sim));
             if let Some(tombstones) = &mut self.tombstones
                 && sim.scenario.disk_loss == DiskLoss::RecordBits
                 && sim.random.one_in(100)
@@ -309,7 +317,8 @@ impl Run {
                 }
             }
             let is_idle = run.security.iter().all(|it| it.changes.is_idle());
-            is_idle && run.admin.is_idle() && run.sim.is_healthy()
+            let is_settled = run.members.iter_mut().all(|it| it.settle(&run.sim));
+            is_idle && is_settled && run.admin.is_idle() && run.sim.is_healthy()
         })?;
         (operator.iter_mut()).for_each(|it| it.disconnect(&mut self.sim.cluster));
         self.is_admin_active = was_admin_active;
@@ -354,6 +363,7 @@ impl Run {
         let sim = &mut self.sim;
         sim.cluster.advance(STEP);
         sim.follow_metadata();
+        self.members.iter_mut().for_each(|it| it.step(sim));
         self.metrics.iter_mut().for_each(|it| it.step(sim));
         for (node, version) in self.versions.iter_mut().enumerate() {
             *version = sim

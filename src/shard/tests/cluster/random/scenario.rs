@@ -197,7 +197,7 @@ impl Scenario {
 
     /// Creates the scenario's cluster, without booting any node.
     pub fn cluster(&self, seed: u64, random: &mut Random) -> Cluster {
-        let mut cluster = Cluster::down_of(seed, &self.shards);
+        let mut cluster = super::members::machines(seed, self);
         let journal = &mut cluster.journal;
         if self.has_huge_batch {
             journal.segment_bytes = ByteCount::mib(64);

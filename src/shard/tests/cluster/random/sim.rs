@@ -43,6 +43,8 @@ pub struct Sim {
     pub were_relaxed: BTreeSet<Uuid>,
     /// The time until which clients write at the scenario's full rate.
     pub active_until: Ticks,
+    /// Whether a node is joining or leaving, or its vote is changing.
+    pub is_changing_members: bool,
     pub tally: Tally,
     /// The run's event log, in order.
     pub events: Vec<String>,
@@ -201,7 +203,8 @@ impl Sim {
     /// True if all nodes serve, have the same metadata, and are in all of their ISRs.
     pub fn is_healthy(&mut self) -> bool {
         if self.cluster.nodes > 1 {
-            return self.cluster.stopping.is_empty() && self.cluster.is_healthy();
+            let is_steady = self.cluster.stopping.is_empty() && !self.is_changing_members;
+            return is_steady && self.cluster.is_healthy();
         }
         self.cluster.stopping.is_empty() && self.serves(0)
     }

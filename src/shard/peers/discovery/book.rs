@@ -1,0 +1,225 @@
+//! Decides at which address each peer is dialled, and which addresses to query.
+//!
+//! An address from the metadata or from another node may be outdated or unreachable from here, and
+//! an announced one may belong to a copy of the node. So each is only a candidate. It replaces the
+//! current address once it responds while that one does not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::config::cluster::{Peer, PeerUpdate};
+use thalweg_base::NodeId;
+use thalweg_cluster::Metadata;
+
+/// The rounds without a response after which an address is replaced. The last has only just begun.
+const MISSES_MAX: u32 = 2;
+
+/// Where an address comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Configured,
+    Metadata,
+    /// The node's own query.
+    Announced,
+    /// Another node's response.
+    Reported,
+}
+
+#[derive(Debug)]
+struct Entry {
+    current: Peer,
+    /// The latest address from each source.
+    candidates: BTreeMap<Source, Peer>,
+    /// Whether `current` has responded since a candidate changed or the link was down.
+    is_verified: bool,
+    /// The rounds in which `current` was queried since it last responded.
+    misses: u32,
+    /// Whether the node had a link in the previous round.
+    was_linked: bool,
+}
+
+/// The addresses of all other nodes.
+#[derive(Debug)]
+pub struct AddressBook {
+    local: NodeId,
+    entries: BTreeMap<NodeId, Entry>,
+    registered: BTreeSet<NodeId>,
+    removed: BTreeSet<NodeId>,
+    rounds: usize,
+}
+
+impl AddressBook {
+    pub fn new(local: NodeId, configured: &[Peer]) -> Self {
+        let mut book = Self {
+            local,
+            entries: BTreeMap::new(),
+            registered: BTreeSet::new(),
+            removed: BTreeSet::new(),
+            rounds: 0,
+        };
+        for peer in configured {
+            book.add(Source::Configured, peer.clone());
+        }
+        book
+    }
+
+    /// Adds a candidate, and its node if that is unknown.
+    pub fn add(&mut self, source: Source, peer: Peer) {
+        if peer.node == self.local || self.removed.contains(&peer.node) {
+            return;
+        }
+        let entry = self.entries.entry(peer.node).or_insert_with(|| Entry {
+            current: peer.clone(),
+            candidates: BTreeMap::new(),
+            is_verified: false,
+            misses: 0,
+            was_linked: false,
+        });
+        if entry.candidates.get(&source) != Some(&peer) {
+            entry.is_verified &= entry.current == peer;
+            entry.candidates.insert(source, peer);
+        }
+    }
+
+    /// Removes a node for good. It may be this one.
+    pub fn remove(&mut self, node: NodeId) {
+        self.entries.remove(&node);
+        self.removed.insert(node);
+    }
+
+    /// Takes the registered, joining and removed nodes from the metadata.
+    pub fn follow(&mut self, known: &Metadata) {
+        let roster = known.roster();
+        roster.removed.iter().for_each(|node| self.remove(*node));
+        self.registered = known.nodes().map(|(node, _)| node).collect();
+        let mut addresses: BTreeMap<NodeId, &String> = BTreeMap::new();
+        addresses.extend(roster.reserved.iter().map(|(node, at)| (*node, at)));
+        let members = known.nodes().map(|(node, _)| (node, known.member(node)));
+        addresses.extend(members.filter_map(|(node, it)| Some((node, &it?.peer))));
+        for (node, address) in addresses {
+            if let Some(peer) = Peer::at(node, address) {
+                self.add(Source::Metadata, peer);
+            }
+        }
+    }
+
+    /// Begins a round, and returns the addresses to query in it.
+    pub fn round(&mut self, is_linked: impl Fn(NodeId) -> bool) -> Vec<Peer> {
+        let (mut due, mut linked, mut is_one_missing) = (Vec::new(), Vec::new(), false);
+        for (node, entry) in &mut self.entries {
+            let has_link = is_linked(*node);
+            let is_missing = !std::mem::replace(&mut entry.was_linked, has_link) && !has_link;
+            entry.is_verified &= has_link;
+            is_one_missing |= is_missing;
+            let has_choice = entry.candidates.values().any(|it| *it != entry.current);
+            if is_missing || has_choice && !entry.is_verified {
+                entry.misses = entry.misses.saturating_add(1);
+                for peer in [&entry.current]
+                    .into_iter()
+                    .chain(entry.candidates.values())
+                {
+                    if !due.contains(peer) {
+                        due.push(peer.clone());
+                    }
+                }
+            } else if has_link {
+                entry.misses = 0;
+                linked.push(&entry.current);
+            }
+        }
+        self.rounds += 1;
+        // Two nodes that have both moved find each other only through a third.
+        if is_one_missing && !linked.is_empty() {
+            due.push(linked[self.rounds % linked.len()].clone());
+        }
+        due
+    }
+
+    /// Records that a node has responded at an address. Returns true if that becomes its address.
+    pub fn on_response(&mut self, peer: &Peer) -> bool {
+        let Some(entry) = self.entries.get_mut(&peer.node) else {
+            return false;
+        };
+        let has_moved = entry.current != *peer;
+        if has_moved && entry.misses < MISSES_MAX {
+            return false;
+        }
+        (entry.current, entry.misses, entry.is_verified) = (peer.clone(), 0, true);
+        has_moved
+    }
+
+    /// Returns the likeliest address of each node that the metadata lists.
+    pub fn members(&self) -> impl Iterator<Item = &Peer> {
+        let entries = self.entries.values();
+        let members = entries.filter(|it| it.candidates.contains_key(&Source::Metadata));
+        members.map(|entry| {
+            let announced = entry.candidates.get(&Source::Announced);
+            announced
+                .filter(|_| entry.misses > 0)
+                .unwrap_or(&entry.current)
+        })
+    }
+
+    /// Returns how the book differs from the configured list.
+    pub fn update(&self, configured: &[Peer]) -> PeerUpdate {
+        let current = self.entries.values().map(|entry| &entry.current);
+        let is_listed = |node: &NodeId| configured.iter().any(|peer| peer.node == *node);
+        let registered = self.registered.difference(&self.removed);
+        PeerUpdate {
+            addresses: current
+                .filter(|it| !configured.contains(it))
+                .cloned()
+                .collect(),
+            removed: self.removed.iter().copied().collect(),
+            unlisted: registered.filter(|node| !is_listed(node)).count(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(node: u16, host: &str) -> Peer {
+        Peer::at(NodeId(node), &format!("{host}:1")).expect("an address")
+    }
+
+    fn book() -> AddressBook {
+        AddressBook::new(NodeId(1), &[peer(1, "a"), peer(2, "b"), peer(3, "c")])
+    }
+
+    #[test]
+    fn nothing_is_queried_while_all_nodes_are_linked_at_their_only_address() {
+        let mut book = book();
+
+        assert_eq!(book.round(|_| true), []);
+        assert_eq!(book.round(|node| node.0 == 2), [], "a link may be reset");
+        assert_eq!(book.round(|node| node.0 == 2), [peer(3, "c"), peer(2, "b")]);
+    }
+
+    #[test]
+    fn a_candidate_replaces_only_an_address_that_does_not_respond() {
+        let (old, new) = (peer(2, "b"), peer(2, "new"));
+        let mut book = book();
+        book.add(Source::Announced, new.clone());
+
+        assert_eq!(book.round(|_| true), [old.clone(), new.clone()]);
+        assert!(!book.on_response(&new), "it may only be faster");
+        assert!(!book.on_response(&old));
+        assert_eq!(book.round(|_| true), []);
+        book.round(|node| node.0 == 3);
+        assert!(!book.on_response(&new));
+        book.round(|node| node.0 == 3);
+        assert!(book.on_response(&new));
+        assert_eq!(book.update(&[old, peer(3, "c")]).addresses, [new]);
+    }
+
+    #[test]
+    fn no_source_brings_a_removed_node_back() {
+        let mut book = book();
+
+        book.remove(NodeId(3));
+        book.add(Source::Reported, peer(3, "c"));
+
+        assert_eq!(book.round(|_| false), [peer(2, "b")]);
+    }
+}

@@ -1,0 +1,285 @@
+//! Keeps the peers and their addresses up to date, as nodes join, move and leave.
+//!
+//! The metadata lists the members, but a node that has moved or was down must find the others
+//! before it gets newer metadata. So shard 0 queries each node to which it has no link. The query
+//! announces this node's address, and the response lists the members and the removed nodes. `book`
+//! decides what to believe, and the other shards get the result as a `PeerUpdate`.
+
+mod book;
+pub mod join;
+pub mod query;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::connection::{PeerConnection, Stage};
+use super::contact::Contact;
+use super::handshake::{HandshakeError, Proof, Purpose};
+use super::{LinkEvent, Peers};
+use crate::config::cluster::{Peer, PeerUpdate};
+use crate::turn::Turn;
+use thalweg_base::liveness::QUERY_INTERVAL;
+use thalweg_base::{NodeId, ShardId, Ticks};
+use thalweg_cluster::Metadata;
+use thalweg_cluster::roster::{Admission, JoinRequest};
+use thalweg_runtime::{ConnectionId, Dial, DialTicket};
+
+use book::{AddressBook, Source};
+use query::{Announcement, Query, QueryKind, Response, open, seal};
+
+/// A shard's knowledge of the members. Only shard 0 uses more than `update`.
+#[derive(Debug)]
+pub(super) struct Discovery {
+    update: PeerUpdate,
+    book: AddressBook,
+    /// The version of the metadata that `book` has followed.
+    version: u64,
+    /// The start of the last round of queries, or of the wait for the first.
+    round_at: Option<Ticks>,
+    dials: BTreeMap<DialTicket, Peer>,
+}
+
+/// A query that awaits its response.
+#[derive(Debug)]
+pub(super) struct SentQuery {
+    to: Peer,
+    proof: Proof,
+}
+
+/// An authenticated join request that awaits its response.
+#[derive(Debug)]
+pub struct PendingJoin {
+    pub request: JoinRequest,
+    connection: ConnectionId,
+    proof: Proof,
+}
+
+impl Discovery {
+    pub fn new(local: NodeId, configured: &[Peer]) -> Self {
+        Self {
+            update: PeerUpdate::default(),
+            book: AddressBook::new(local, configured),
+            version: 0,
+            round_at: None,
+            dials: BTreeMap::new(),
+        }
+    }
+}
+
+impl Peers {
+    /// Returns how the peers differ from the configured list.
+    pub fn update(&self) -> &PeerUpdate {
+        &self.discovery.update
+    }
+
+    /// Returns the address at which a node is dialled.
+    pub(super) fn peer(&self, node: NodeId) -> Option<&Peer> {
+        let mut changed = self.update().addresses.iter();
+        (changed.find(|peer| peer.node == node)).or_else(|| self.config.peer(node))
+    }
+
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.update().removed.contains(&node)
+    }
+
+    /// Returns the number of nodes that are registered or configured, and not removed.
+    pub fn node_count(&self) -> usize {
+        let configured = self.config.peers.iter();
+        configured.filter(|it| !self.is_removed(it.node)).count() + self.update().unlisted
+    }
+
+    /// Adds, readdresses and removes peers.
+    pub fn apply_update(&mut self, update: &PeerUpdate, now: Ticks) {
+        for node in &update.removed {
+            self.disconnect(*node);
+            self.contacts.remove(node);
+        }
+        for peer in &update.addresses {
+            self.contacts.entry(peer.node).or_insert_with(|| {
+                let mut contact = Contact::new();
+                contact.last_received = now;
+                contact
+            });
+        }
+        self.discovery.update = update.clone();
+    }
+
+    /// Follows the metadata, sends the queries that are due, and returns the update that every
+    /// shard must apply. Runs on each tick of shard 0.
+    pub fn discover(&mut self, known: Option<&Metadata>, now: Ticks) -> PeerUpdate {
+        let (state, contacts) = (&mut self.discovery, &self.contacts);
+        if let Some(known) = known.filter(|known| known.version() != state.version) {
+            state.version = known.version();
+            state.book.follow(known);
+        }
+        let is_due = now.since(*state.round_at.get_or_insert(now)) >= QUERY_INTERVAL;
+        if is_due && self.config.is_elastic() {
+            state.round_at = Some(now);
+            let is_linked = |node| contacts.get(&node).is_some_and(|it| it.link.is_some());
+            for peer in state.book.round(is_linked) {
+                if !state.dials.values().any(|dialled| *dialled == peer) {
+                    self.next_ticket += 1;
+                    let (ticket, port) = (DialTicket(self.next_ticket), peer.port);
+                    let host = peer.host.clone();
+                    self.dials_out.push(Dial { ticket, host, port });
+                    state.dials.insert(ticket, peer);
+                }
+            }
+        }
+        state.book.update(&self.config.peers)
+    }
+
+    /// Sends a query on a new connection. `id` is `None` if the dial has failed.
+    pub(super) fn query_dialled(
+        &mut self,
+        ticket: DialTicket,
+        id: Option<ConnectionId>,
+        turn: &mut Turn,
+    ) {
+        let (Some(to), Some(id)) = (self.discovery.dials.remove(&ticket), id) else {
+            return;
+        };
+        let local = self.config.peer(self.local_node);
+        let kind = QueryKind::Announce(Announcement {
+            from: self.local_node,
+            to: to.node,
+            process: self.config.process,
+            cluster: self.cluster.clone(),
+            address: local.map(Peer::address).unwrap_or_default(),
+        });
+        let nonce = u64::from_le_bytes(turn.secrets.bytes());
+        let (frame, proof) = seal(&Query { nonce, kind }, None, &self.config.secret);
+        let stage = Stage::Querying(Box::new(SentQuery { to, proof }));
+        let mut connection = PeerConnection::new(stage, None, turn.now.ticks);
+        // The list of members may be longer than a greeting.
+        connection.authenticate(Purpose::Link);
+        self.connections.insert(id, connection);
+        self.send(id, vec![frame.into()], turn.now.ticks);
+    }
+
+    /// Handles a query, which any shard may have accepted.
+    pub(super) fn on_query(
+        &mut self,
+        id: ConnectionId,
+        frame: &Bytes,
+        turn: &mut Turn,
+    ) -> Result<(), HandshakeError> {
+        let opened = open::<Query>(frame, None, self.secrets());
+        let (query, proof) = opened.ok_or("it has another secret")?;
+        if self.shard != ShardId::ZERO {
+            self.migrate(id, ShardId::ZERO, frame.clone());
+            return Ok(());
+        }
+        self.set_stage(id, Stage::Rejected);
+        match query.kind {
+            QueryKind::Announce(it) => self.on_announcement(id, &it, &proof, turn.now.ticks),
+            QueryKind::Join(request) => self.events.push(LinkEvent::Join(Box::new(PendingJoin {
+                request,
+                connection: id,
+                proof,
+            }))),
+        }
+        Ok(())
+    }
+
+    fn on_announcement(&mut self, id: ConnectionId, it: &Announcement, proof: &Proof, now: Ticks) {
+        if it.to != self.local_node || self.is_foreign(&it.cluster) {
+            return self.end(id);
+        }
+        let contact = self.contacts.get(&it.from);
+        let is_duplicate = contact.is_some_and(|contact| {
+            contact.link.is_some() && contact.claim.conflicts_with(it.process, now)
+        });
+        // A node with metadata was admitted, perhaps while this one was down.
+        let is_member = contact.is_some() || !it.cluster.is_empty();
+        if let Some(peer) = Peer::at(it.from, &it.address).filter(|_| is_member && !is_duplicate) {
+            self.discovery.book.add(Source::Announced, peer);
+        }
+        if self.is_removed(it.from) {
+            self.log_removed(it.from, now);
+        }
+        let response = Response {
+            is_duplicate,
+            ..self.response()
+        };
+        self.respond(id, &response, proof, now);
+    }
+
+    pub fn answer_join(&mut self, join: &PendingJoin, admission: Admission, now: Ticks) {
+        let response = Response {
+            admission: Some(admission),
+            ..self.response()
+        };
+        self.respond(join.connection, &response, &join.proof, now);
+    }
+
+    fn response(&self) -> Response {
+        let members = self.discovery.book.members();
+        let members = members.chain(self.config.peer(self.local_node));
+        Response {
+            process: self.config.process,
+            cluster: self.cluster.clone(),
+            members: members.map(|peer| (peer.node, peer.address())).collect(),
+            removed: self.update().removed.clone(),
+            is_duplicate: false,
+            admission: None,
+        }
+    }
+
+    fn respond(&mut self, id: ConnectionId, response: &Response, query: &Proof, now: Ticks) {
+        let (frame, _) = seal(response, Some(query), &self.config.secret);
+        self.send(id, vec![frame.into()], now);
+    }
+
+    pub(super) fn on_query_response(
+        &mut self,
+        id: ConnectionId,
+        sent: &SentQuery,
+        frame: &[u8],
+        now: Ticks,
+    ) {
+        self.end(id);
+        let opened = open::<Response>(frame, Some(&sent.proof), self.secrets());
+        let Some((response, _)) = opened.filter(|(it, _)| !self.is_foreign(&it.cluster)) else {
+            return;
+        };
+        let node = sent.to.node;
+        let contact = self.contacts.get(&node);
+        let is_copy = contact.is_some_and(|it| it.claim.conflicts_with(response.process, now));
+        if !is_copy && self.discovery.book.on_response(&sent.to) {
+            thalweg_base::info!("node {} has moved to {}", node.0, sent.to.address());
+        }
+        if response.is_duplicate {
+            self.on_rejected(node, now);
+        }
+        if response.cluster.is_empty() {
+            return;
+        }
+        for peer in response.peers() {
+            if !self.is_linked(peer.node) {
+                self.discovery.book.add(Source::Reported, peer);
+            }
+        }
+        for node in response.removed {
+            self.discovery.book.remove(node);
+        }
+    }
+
+    fn is_foreign(&self, cluster: &str) -> bool {
+        !cluster.is_empty() && !self.cluster.is_empty() && cluster != self.cluster
+    }
+
+    /// Closes the connection of a removed node. The response to its next query has the reason.
+    pub(super) fn refuse_removed(&mut self, id: ConnectionId, node: NodeId, now: Ticks) {
+        self.log_removed(node, now);
+        self.end(id);
+    }
+
+    fn log_removed(&mut self, node: NodeId, now: Ticks) {
+        let why = "it was removed from the cluster";
+        if self.shard == ShardId::ZERO && self.may_log_refusal(why, now) {
+            thalweg_base::warn!("node {} is refused: {why}", node.0);
+        }
+    }
+}
