@@ -97,7 +97,6 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.peers.events",
     "thalweg.shard.peers.greeting",
     "thalweg.shard.quorum",
-    "thalweg.shard.roster",
     "thalweg.shard.start",
     "thalweg.shard.stop",
     "thalweg.shard.tick",

@@ -63,8 +63,6 @@ pub struct ClusterState {
     /// Clients that connected before this node joined the cluster.
     pub(super) early_clients: EarlyClients,
     pub(super) wait_log: StartupWaitLog,
-    /// The time at which this node learned of its removal from the cluster.
-    pub(super) removed_since: Option<Ticks>,
     /// Throttles the logging of follower errors.
     follower_errors: LogThrottle,
     pub(super) membership_log: MembershipLog,
@@ -83,7 +81,6 @@ impl ClusterState {
         Some(Box::new(Self {
             early_clients: EarlyClients::new(pool.clone()),
             wait_log: StartupWaitLog::default(),
-            removed_since: None,
             follower_errors: LogThrottle::default(),
             membership_log: MembershipLog::of(shard),
             peers: Peers::new(config.node, shard, cluster, tls, pool),

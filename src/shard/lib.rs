@@ -65,7 +65,6 @@ mod listener_updates;
 mod membership;
 mod metrics;
 mod quorum;
-mod roster;
 mod start;
 mod stop;
 mod tick;

@@ -25,12 +25,12 @@ use thalweg_log::Overrides;
 
 use super::cluster::ClusterState;
 use super::machine::Shard;
+use super::membership::finish_roster_changes;
 use super::message::Message;
 use super::metadata::controller::Controller;
 use super::metadata::quorum_status::QuorumStatus;
 use super::peers::Peers;
 use super::peers::contact::Liveness;
-use super::roster::finish_roster_changes;
 
 impl Shard {
     /// Founds or joins a quorum if necessary, and ticks it. A node founds one if it has standalone

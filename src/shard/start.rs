@@ -91,7 +91,7 @@ impl Shard {
             return;
         }
         if self.is_removed() {
-            // `follow_members` ends the process.
+            // `update_peers` ends the process.
             return;
         }
         let harmless =

@@ -66,6 +66,8 @@ pub struct Lifecycle {
     pub stopping: Option<Stopping>,
     /// During shutdown: the shards without outstanding replies.
     pub drained: BTreeSet<ShardId>,
+    /// The exit code after a graceful shutdown.
+    pub stop_code: u8,
     /// The process's exit code, once this shard has shut down.
     pub exit_code: Option<u8>,
     /// The wake-up that the driver has pending.
@@ -209,7 +211,7 @@ impl Lifecycle {
         if owner.has_failed() {
             self.exit_code = Some(EXIT_STORAGE);
         } else if owner.journal.is_idle() {
-            self.exit_code = Some(0);
+            self.exit_code = Some(self.stop_code);
         }
     }
 }

@@ -88,6 +88,11 @@ impl Peers {
             self.refuse_removed(id, remote.from, turn.now.ticks);
             return Ok(());
         }
+        if self.contacts.is_empty() && self.shard != ShardId::ZERO {
+            // A node without a list has just started, and shard 0 has yet to name the members.
+            self.end(id);
+            return Ok(());
+        }
         self.check(&remote)?;
         let wanted = ShardId(remote.shard);
         if turn.others.contains(&wanted) {

@@ -5,7 +5,7 @@ use super::elastic::Joiner;
 use super::scripted::TOPIC;
 use super::{Cluster, Reply};
 use crate::JoinProgress;
-use crate::roster::EXIT_REMOVED;
+use crate::membership::EXIT_REMOVED;
 use crate::tests::{create_topic_request, text};
 use thalweg_base::liveness::REJECTED_MAX;
 use thalweg_base::plant::plant;
@@ -24,6 +24,8 @@ fn formed(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = Cluster::elastic(seed, &[2; MACHINES], nodes);
     (0..nodes).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
+    // Other shards learn of the voters with the next tick.
+    cluster.advance(Span::millis(200));
     cluster
 }
 

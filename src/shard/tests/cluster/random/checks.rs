@@ -10,6 +10,7 @@ use super::run::Run;
 use super::scenario::{DiskLoss, SCRUB_INTERVAL};
 use super::sim::Sim;
 use super::tombstones::Tombstones;
+use crate::membership::EXIT_REMOVED;
 use crate::tests::configs::{TOPIC, describe_of};
 use crate::tests::group_lag::ACCURATE_WITHIN;
 use crate::tests::{create_topic_request, name, text};
@@ -66,6 +67,18 @@ impl Run {
         }
         self.check_lag();
         Some(())
+    }
+
+    /// Checks that a removed node which starts again exits. The cluster must be healthy.
+    pub fn check_removed_node(&mut self) -> Option<()> {
+        let members = self.members.as_ref();
+        let Some(node) = members.and_then(|it| it.restart_removed(&mut self.sim)) else {
+            return Some(());
+        };
+        self.sim.tally.hit("check: removed node exits");
+        self.until("a removed node keeps running", |run| {
+            run.sim.cluster.exit_codes.get(&node) == Some(&EXIT_REMOVED)
+        })
     }
 
     /// Checks the reports of groups, if the run's metrics are read. No client may be writing.

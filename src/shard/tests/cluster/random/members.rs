@@ -7,12 +7,10 @@ use super::super::elastic::Joiner;
 use super::super::roster::unregistration;
 use super::REGRESSION_SEEDS;
 use super::focus::Focus;
-use super::run::Run;
 use super::scenario::{DiskLoss, Scenario, pick};
 use super::secured::OPERATOR;
 use super::sim::Sim;
 use crate::JoinProgress;
-use crate::roster::EXIT_REMOVED;
 use thalweg_base::NodeId;
 use thalweg_base::random::Random;
 use thalweg_runtime::sim::LinkSpeed;
@@ -221,6 +219,16 @@ impl Members {
         None
     }
 
+    /// Starts the removed node again, if there is one, and returns it.
+    pub fn restart_removed(&self, sim: &mut Sim) -> Option<usize> {
+        let node = self.removed?;
+        sim.cluster.kill(node);
+        sim.cluster.exit_codes.remove(&node);
+        self.introduce(sim, node);
+        sim.boot(node);
+        Some(node)
+    }
+
     /// Gives back the votes that were removed. Returns true once no change is left in progress.
     pub fn settle(&mut self, sim: &Sim) -> bool {
         let roster = sim.metadata.roster();
@@ -243,25 +251,4 @@ fn start_joined(sim: &mut Sim, progress: &JoinProgress) {
         sim.cluster.encrypting.insert(node);
     }
     sim.boot(node);
-}
-
-impl Run {
-    /// Checks that a removed node which starts again exits. The cluster must be healthy.
-    pub fn check_removed_node(&mut self) -> Option<()> {
-        let Some((members, node)) = self.members.as_ref().and_then(|it| Some((it, it.removed?)))
-        else {
-            return Some(());
-        };
-        let sim = &mut self.sim;
-        if sim.cluster.is_up(node) {
-            sim.cluster.kill(node);
-        }
-        sim.cluster.exit_codes.remove(&node);
-        members.introduce(sim, node);
-        sim.boot(node);
-        sim.tally.hit("check: removed node exits");
-        self.until("a removed node keeps running", |run| {
-            run.sim.cluster.exit_codes.get(&node) == Some(&EXIT_REMOVED)
-        })
-    }
 }
