@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::logins::SUPER_USER;
 use super::{ClientSocket, Cluster, PEER_PORT};
 use crate::{ClusterConfig, JoinClient, JoinProgress, Peer};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
@@ -132,6 +133,8 @@ impl Joiner {
         let now = cluster.net.now();
         let Some((end, deadline)) = self.in_flight else {
             let socket = cluster.net.world(seed).connect_at(PEER_PORT)?;
+            // With logins, only the responses of a session are kept. No login is sent.
+            cluster.set_user((seed, socket), SUPER_USER);
             let request = self.client.request(now.0);
             cluster.net.world(seed).send(socket, request.into());
             self.in_flight = Some(((seed, socket), now + Span::millis(500)));

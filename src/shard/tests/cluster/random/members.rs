@@ -18,7 +18,9 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
 /// The first seed whose members change.
-pub const FIRST_SEED: u64 = 5_000_000;
+const FIRST_SEED: u64 = 5_000_000;
+/// The first of a few seeds that reach all `EVENTS`.
+pub const TEST_SEEDS_FROM: u64 = 5_000_104;
 /// A seed above `FIRST_SEED` whose run a test depends on.
 const PINNED_SEED: u64 = 51_000_565;
 /// The number of machines that can join.

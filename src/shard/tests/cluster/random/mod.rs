@@ -181,7 +181,7 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 fn a_few_runs_add_move_and_remove_nodes() {
     let mut tally = Tally::default();
 
-    let is_reached = (members::FIRST_SEED..).take(40).any(|seed| {
+    let is_reached = (members::TEST_SEEDS_FROM..).take(40).any(|seed| {
         let outcome = run(seed);
         let violations = outcome.violations;
         assert!(violations.is_empty(), "seed {seed}: {violations:?}");
@@ -198,7 +198,7 @@ fn random_runs_notice_a_removed_node_that_votes() {
 
     let is_noticed = |seed| run(seed).violations.contains_key(members::REMOVED_VOTER);
 
-    assert!((members::FIRST_SEED..).take(40).any(is_noticed));
+    assert!((members::TEST_SEEDS_FROM..).take(40).any(is_noticed));
 }
 
 #[test]
