@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 
+use thalweg_cluster::voting::VOTERS_MAX;
+
 use super::{Node, Status, gather, print, query};
 use crate::Failure;
 use crate::arguments::Broker;
@@ -125,8 +127,10 @@ impl Status {
 
     fn finding_of(&self, node: &Node) -> Option<Finding> {
         // Voters are added two at a time, so with an even number of nodes one stays an observer.
-        let without_vote = self.nodes.values().filter(|node| node.is_observer);
-        let are_votes_due = without_vote.count() > 1 || self.voters.len().is_multiple_of(2);
+        let may_vote = |node: &Node| node.is_observer && !node.is_vote_removed;
+        let candidates = self.nodes.values().filter(|node| may_vote(node)).count();
+        let voters = self.voters.len();
+        let are_votes_due = voters < VOTERS_MAX && (candidates > 1 || voters.is_multiple_of(2));
         let start = "Start the node. If it is running, 'thalweg doctor --peers LIST' shows why it \
                      cannot connect.";
         let disk = "See the node's log: its disk is full or has failed.";
@@ -141,7 +145,7 @@ impl Status {
                 Some(disk),
             ),
             (shards.is_some(), "has too few shards", shards.as_deref()),
-            (node.is_observer && are_votes_due, "has no vote yet", None),
+            (may_vote(node) && are_votes_due, "has no vote yet", None),
         ];
         let (_, fault, remedy) = faults.into_iter().find(|(applies, ..)| *applies)?;
         Some(Finding {

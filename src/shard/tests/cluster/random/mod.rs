@@ -15,7 +15,7 @@
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
-//! in three. `moves` reassigns partitions.
+//! in three. `moves` reassigns partitions, and `members` adds, readdresses and removes nodes.
 
 mod admin;
 mod checks;
@@ -32,6 +32,7 @@ mod groups;
 mod lag;
 mod ledger;
 mod moves;
+mod members;
 mod outage;
 mod producer;
 mod relaxed;
@@ -199,6 +200,30 @@ fn runs_with_moves_notice_a_replica_that_is_dropped_early() {
     let is_noticed = |seed| run(seed).violations.contains_key(flushed::MOVED_UNFLUSHED);
 
     assert!((4_000_000..4_000_012).any(is_noticed));
+}
+
+#[test]
+fn a_few_runs_add_move_and_remove_nodes() {
+    let mut tally = Tally::default();
+
+    let is_reached = (members::TEST_SEEDS_FROM..).take(40).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+        members::EVENTS.iter().all(|event| tally.count(event) > 0)
+    });
+
+    assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn random_runs_notice_a_removed_node_that_votes() {
+    let _planted = plant("a removed node votes");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(members::REMOVED_VOTER);
+
+    assert!((members::TEST_SEEDS_FROM..).take(40).any(is_noticed));
 }
 
 #[test]
