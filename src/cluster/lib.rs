@@ -35,6 +35,7 @@ pub mod topic;
 mod durability;
 mod encode;
 mod invariants;
+mod layout;
 mod lost;
 mod min_isr;
 mod offline_storage;

@@ -1,26 +1,18 @@
 //! Replica placement: creates replica sets, and assigns new partitions to them.
 //!
-//! The *layout* for a replication factor gives every shard of every node the same number of sets to
-//! lead and to follow. The sets of one leader have different followers, so that the load of a dead
-//! node spreads over several others.
+//! `layout` computes the sets for a replication factor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
+use super::layout::{Assignment, Host, layout};
 use super::members::{Replicas, membership};
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_VERSION;
 use thalweg_base::{NodeId, ShardId};
-
-/// The partitions that a node leads fail over to this many nodes at least, if there are as many.
-/// More would cost more sets, and each set costs a metadata change when a node returns.
-const SUCCESSORS_MIN: usize = 4;
-
-/// A shard and the replicas on it, the preferred leader first.
-type Assignment = (ShardId, Vec<NodeId>);
 
 impl Metadata {
     /// Creates the sets that a topic needs and that do not exist yet.
@@ -111,7 +103,9 @@ impl Metadata {
         }
         let led = |set: &ReplicaSet| led[&(set.nodes[0], set.shard)];
         let sets = self.sets_of_kind(kind, is_relaxed);
-        let sets: Vec<&Arc<ReplicaSet>> = sets.filter(|set| self.is_linked(set.shard)).collect();
+        let linked = self.linked_shards();
+        let sets = sets.filter(|set| usize::from(set.shard.0) < linked);
+        let sets: Vec<&Arc<ReplicaSet>> = sets.collect();
         let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
             Replicas::Factor(factor) => {
                 let turns = self.round_robin(self.usable(sets, *factor), led);
@@ -152,7 +146,8 @@ impl Metadata {
             }
         }
         let mut layout = self.current_layout(factor).unwrap_or_default();
-        layout.retain(|(shard, _)| self.is_linked(*shard));
+        let linked = self.linked_shards();
+        layout.retain(|(shard, _)| usize::from(shard.0) < linked);
         let of_layout = layout.iter().map(|it| by_assignment.get(it).copied());
         let of_layout: Option<Vec<_>> = of_layout.collect();
         let of_layout: Vec<_> = of_layout.into_iter().flatten().flatten().collect();
@@ -188,10 +183,10 @@ impl Metadata {
         })
     }
 
-    /// Returns true if every node has this shard. A shard has links only to shards of its number,
-    /// and a partition leader must reach every transaction and share coordinator.
-    fn is_linked(&self, shard: ShardId) -> bool {
-        self.nodes.values().all(|shards| shards.contains(&shard))
+    /// Returns the number of shards that every node has. A shard has links only to shards of its
+    /// number, and a partition leader must reach every transaction and share coordinator.
+    fn linked_shards(&self) -> usize {
+        self.nodes.values().map(|it| it.len()).min().unwrap_or(0)
     }
 
     /// Returns the layout over the live nodes. If they are too few it covers all nodes, and an
@@ -208,34 +203,15 @@ impl Metadata {
         Ok(self.layout(&nodes, usize::from(factor)))
     }
 
-    /// Computes the replica assignments for a replication factor. A set's followers are consecutive
-    /// nodes of the ring without its leader. Their start varies by set and shard, but not by
-    /// leader, so all nodes host the same number of sets.
+    /// Computes the replica assignments over these nodes for a replication factor.
     fn layout(&self, nodes: &[NodeId], factor: usize) -> Vec<Assignment> {
-        let shard_counts = || self.nodes.values().map(|shards| shards.len());
-        let linked = shard_counts().min().unwrap_or(0).max(1);
-        let mut layout = Vec::new();
-        for shard in (0..shard_counts().max().unwrap_or(0) as u16).map(ShardId) {
-            let mut ring = nodes.to_vec();
-            ring.retain(|node| self.nodes[node].contains(&shard));
-            if factor == 0 || ring.len() < factor {
-                continue;
-            }
-            let others = ring.len() - 1;
-            let variants = match factor {
-                1 => 1,
-                _ => others.min(SUCCESSORS_MIN).div_ceil(linked),
-            };
-            for shift in (0..variants).map(|variant| usize::from(shard.0) * variants + variant) {
-                layout.extend((0..ring.len()).map(|leader| {
-                    let followers = (0..factor - 1).map(|step| 1 + (shift + step) % others);
-                    let steps = [0].into_iter().chain(followers);
-                    let replicas = steps.map(|step| ring[(leader + step) % ring.len()]);
-                    (shard, replicas.collect())
-                }));
-            }
-        }
-        layout
+        let host = |node: &NodeId| Host {
+            node: *node,
+            shards: self.nodes[node].len(),
+            rack: self.member(*node).and_then(|it| it.rack.as_deref()),
+        };
+        let hosts: Vec<Host<'_>> = nodes.iter().map(host).collect();
+        layout(&hosts, self.linked_shards(), factor)
     }
 
     /// Returns assignments for manual replica lists: one per shard that all listed nodes have.

@@ -84,3 +84,49 @@ fn a_set_is_deleted_when_two_sweeps_find_it_unused_and_unusual() {
     let refused = known.decide(&Command::DeleteSets { sets });
     assert_eq!(refused, Err(Refusal::Unchanged));
 }
+
+/// Creates a cluster in which node `n` is in the rack `n % racks`.
+fn in_racks(nodes: u16, shards: u16, racks: u16) -> World {
+    let mut world = World::new(nodes, shards);
+    for node in (1..=nodes).map(NodeId) {
+        world.fence(&[node]);
+        world.start_with(node, |it| it.rack = Some((node.0 % racks).to_string()));
+    }
+    world
+}
+
+fn racks_of(set: &ReplicaSet, racks: u16) -> usize {
+    BTreeSet::from_iter(set.nodes.iter().map(|node| node.0 % racks)).len()
+}
+
+#[test]
+fn sets_made_while_a_rack_was_down_get_no_partitions_after_it_has_returned() {
+    let mut world = in_racks(6, 2, 3);
+    let rack = [NodeId(3), NodeId(6)];
+    world.fence(&rack);
+    world.create("meanwhile", 8, Replicas::Factor(3), 2);
+    for node in rack {
+        world.start_with(node, |it| it.rack = Some("0".to_owned()));
+    }
+
+    world.create("t", 48, Replicas::Factor(3), 2);
+
+    assert!((0..8).all(|it| racks_of(&world.set("meanwhile", it), 3) == 2));
+    assert!((0..48).all(|it| racks_of(&world.set("t", it), 3) == 3));
+    assert_eq!(counts(&world, "t", leaders), [8; 6]);
+}
+
+#[test]
+fn a_cluster_of_350_nodes_has_one_set_per_shard_and_spreads_a_dead_nodes_load() {
+    let mut world = in_racks(350, 8, 7);
+    world.create("t", 350 * 8, Replicas::Factor(3), 2);
+    assert_eq!(counts(&world, "t", leaders), [8; 350]);
+
+    world.fence(&[NodeId(1)]);
+
+    assert_eq!(world.metadata.sets().count(), 350 * 8);
+    assert!(world.metadata.sets().all(|set| racks_of(set, 7) == 3));
+    assert_eq!(counts(&world, "t", leaders).into_iter().max(), Some(9));
+    let held = counts(&world, "t", |set| set.nodes.clone());
+    assert!(held.iter().all(|it| (23..=25).contains(it)), "{held:?}");
+}
