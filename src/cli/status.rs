@@ -2,6 +2,7 @@
 //! partitions, and which nodes are safe to stop.
 
 mod health;
+mod racks;
 mod remedies;
 mod unhealthy;
 
@@ -31,6 +32,7 @@ use super::client::{Client, check, check_allowed, text};
 use super::node_numbers::NodeNumbers;
 use super::table::Table;
 use super::{Failure, print_line};
+use racks::Racks;
 use unhealthy::UnhealthyPartitions;
 
 pub use health::{HealthFlags, run_with};
@@ -89,8 +91,12 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     status.cluster_id = cluster.cluster_id.to_string();
     status.numbers = client.node_numbers();
     status.named.numbers = status.numbers;
+    let racks = Racks::of(&cluster.brokers);
     for (name, minimum, partition) in partitions {
         status.named.add(name, minimum, partition);
+        if racks.could_spread(&partition.replica_nodes) {
+            status.named.add_sharing_a_rack(name, partition);
+        }
     }
     if let Some(tag) = cluster.unknown_tagged_fields.get(&AWAITED_TAG) {
         status.add_unregistered(&Awaited::decode(tag).unwrap_or_default());
@@ -161,6 +167,7 @@ pub fn quorum(client: &mut Client) -> Option<Quorum> {
 struct Node {
     id: i32,
     address: String,
+    rack: Option<String>,
     is_up: bool,
     /// Whether the node is unfenced but did not respond to this command at `address`.
     is_unreachable: bool,
@@ -186,6 +193,7 @@ impl Node {
         json!({
             "id": self.id,
             "address": self.address,
+            "rack": self.rack,
             "is_there": self.is_up,
             "has_disk_trouble": self.is_storage_offline,
             "has_vote": !self.is_observer,
@@ -247,6 +255,7 @@ impl Status {
             let node = Node {
                 id: broker.broker_id.0,
                 address: format!("{}:{}", broker.host, broker.port),
+                rack: broker.rack.as_ref().map(ToString::to_string),
                 is_up: !broker.is_fenced,
                 is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
                 is_observer: tags.contains_key(&WITHOUT_VOTE),
@@ -416,14 +425,17 @@ impl std::fmt::Display for Status {
             "replicas",
             "in sync",
             "broker id",
+            "rack",
         ];
-        let mut table = Table::new(&columns);
+        let has_racks = self.nodes.values().any(|node| node.rack.is_some());
+        let mut table = Table::new(&columns[..columns.len() - usize::from(!has_racks)]);
         for node in self.nodes.values() {
             let counts = [node.leads, node.replicas, node.in_sync].map(|count| count.to_string());
             let number = self.numbers.of(node.id).to_string();
             let mut cells = vec![number, node.address.clone(), node.state()];
             cells.extend(counts);
             cells.push(node.id.to_string());
+            cells.extend(has_racks.then(|| node.rack.as_deref().unwrap_or("-").to_owned()));
             table.row(cells);
         }
         writeln!(f, "{table}")?;

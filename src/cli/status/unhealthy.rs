@@ -26,6 +26,8 @@ pub struct UnhealthyPartitions {
     under_replicated: Partitions,
     /// Partitions with a single replica, by the broker id that hosts them.
     unreplicated: BTreeMap<i32, Partitions>,
+    /// Partitions whose replicas could be spread over more racks, whatever their other problems.
+    sharing_a_rack: Partitions,
 }
 
 impl Partitions {
@@ -97,6 +99,10 @@ impl UnhealthyPartitions {
         }
     }
 
+    pub fn add_sharing_a_rack(&mut self, topic: &str, partition: &MetadataResponsePartition) {
+        self.sharing_a_rack.add(topic, partition.partition_index);
+    }
+
     pub fn has_leaderless(&self) -> bool {
         !self.leaderless.0.is_empty()
     }
@@ -109,6 +115,7 @@ impl UnhealthyPartitions {
             "without_leader": self.leaderless.to_json(),
             "below_minimum": self.under_min_isr.to_json(),
             "lack_replicas": self.under_replicated.to_json(),
+            "share_a_rack": self.sharing_a_rack.to_json(),
             "on_one_node": alone.collect::<Vec<_>>(),
         })
     }
@@ -121,6 +128,10 @@ impl fmt::Display for UnhealthyPartitions {
             ("without a leader", &self.leaderless),
             ("below min.insync.replicas", &self.under_min_isr),
             ("lacking a replica in sync", &self.under_replicated),
+            (
+                "with replicas that share a rack needlessly",
+                &self.sharing_a_rack,
+            ),
         ] {
             if !partitions.0.is_empty() {
                 writeln!(f, "  {what}: {partitions}")?;
