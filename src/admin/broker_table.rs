@@ -48,7 +48,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "broker.rack",
         String,
-        "This node's rack, which clients see in Metadata. Replicas are not placed by rack.",
+        "This node's rack or zone. The replicas of a new partition are placed in different racks.",
     ),
     key(
         "cache.bytes",
@@ -517,6 +517,12 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "Tiered storage, which this broker does not have: only 'false' is possible.",
     )
     .default("false"),
+    key(
+        "replica.selector.class",
+        String,
+        "org.apache.kafka.common.replica.RackAwareReplicaSelector sends consumers to a replica \
+         in their client.rack. Any other value, or none, leaves them with the leader.",
+    ),
     key(
         "request.memory.bytes",
         Long,

@@ -30,6 +30,7 @@ mod waiters;
 mod watches;
 
 mod backlog;
+mod follower_reads;
 mod offset_search;
 pub mod read;
 pub mod retention;

@@ -8,6 +8,7 @@ use super::cleanable::Compacted;
 use super::config::TopicConfig;
 use super::damage::Damage;
 use super::error::LogError;
+use super::follower_reads::ReadableSets;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
@@ -116,6 +117,8 @@ pub struct Partitions {
     pub(super) metadata_cut_short: bool,
     /// Replica sets that this node leads.
     pub(super) led: BTreeSet<SetId>,
+    /// Replica sets that this node follows, and that consumers may read.
+    pub(super) readable: ReadableSets,
     /// Replica sets whose ISR is below `min.insync.replicas`, so that nothing is committed.
     pub(super) under_min_isr: BTreeSet<SetId>,
     /// Replica sets that have replicas on other nodes.
@@ -158,6 +161,7 @@ impl Partitions {
             cut_short: Vec::new(),
             metadata_cut_short: false,
             led: BTreeSet::new(),
+            readable: ReadableSets::new(),
             under_min_isr: BTreeSet::new(),
             shared: BTreeSet::new(),
             relaxed: BTreeSet::new(),

@@ -87,6 +87,14 @@ pub enum FrameError {
 type SetEpoch = (SetId, LeaderEpoch);
 
 impl Replicator {
+    /// Returns the sets that this shard follows, and whose logs are reconciled with the leader's.
+    pub fn reconciled_sets(&self) -> impl Iterator<Item = SetId> {
+        self.roles.iter().filter_map(|(set, role)| match role {
+            Role::Follows { is_aligned, .. } => is_aligned.then_some(*set),
+            Role::Leads(_) => None,
+        })
+    }
+
     /// Appends the entries of a frame, which is acknowledged after the next flush. Any set with a
     /// skipped entry is refused first, so that the acknowledgement covers only stored entries.
     pub(super) fn on_entries(

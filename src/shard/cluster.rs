@@ -296,6 +296,7 @@ impl Shard {
         if has_unloaded && let Some(lag) = &mut self.lag {
             lag.on_coordinator_moved(&mut self.turn);
         }
+        self.update_readable_sets();
     }
 
     /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.
@@ -340,6 +341,7 @@ impl Shard {
             self.publish_quorum_status();
             self.log_missing_nodes();
         }
+        self.update_readable_sets();
     }
 
     /// Handles the queued link events and peer frames.

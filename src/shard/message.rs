@@ -383,6 +383,8 @@ pub struct ShardFetch {
     pub wait: Option<Wait>,
     /// The fetch session that watches all parts from now on.
     pub watch: Option<i32>,
+    /// Whether the consumer is in this node's rack, and so may read from followers (KIP-392).
+    pub is_in_rack: bool,
 }
 
 /// The condition that ends the wait of a fetch.

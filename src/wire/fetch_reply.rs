@@ -3,6 +3,8 @@
 //! The `kafka-protocol` encoder copies records. This one interleaves small header buffers with the
 //! caller's record buffers, ready for one vectored send.
 
+use std::slice::Iter;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
 
@@ -123,8 +125,19 @@ pub fn encode_with_endpoints(
     reply: FetchReply,
     endpoints: &[NodeEndpoint],
 ) -> Result<Vec<Bytes>, WireError> {
+    encode_with_replicas(to, reply, endpoints, &[])
+}
+
+/// As `encode_with_endpoints`, with the `preferred_read_replica` (KIP-392) of each partition, in
+/// the order of the reply. It is written from version 11 on, and is -1 where `preferred` has ended.
+pub fn encode_with_replicas(
+    to: ReplyTo,
+    reply: FetchReply,
+    endpoints: &[NodeEndpoint],
+    preferred: &[i32],
+) -> Result<Vec<Bytes>, WireError> {
     let mut out = Writer::new(to, reply.copied_bytes());
-    out.reply(reply)?;
+    out.reply(reply, &mut preferred.iter())?;
     if endpoints.is_empty() || to.version < ENDPOINTS_SINCE {
         out.no_tags()
     } else {
@@ -169,7 +182,7 @@ impl Writer {
         }
     }
 
-    fn reply(&mut self, reply: FetchReply) -> Result<(), WireError> {
+    fn reply(&mut self, reply: FetchReply, preferred: &mut Iter<'_, i32>) -> Result<(), WireError> {
         self.buffer.put_i32(reply.throttle_time_ms);
         if self.version >= 7 {
             self.buffer.put_i16(reply.error.code());
@@ -177,7 +190,7 @@ impl Writer {
         }
         self.length(reply.topics.len())?;
         for topic in reply.topics {
-            self.topic(topic)?;
+            self.topic(topic, preferred)?;
         }
         Ok(())
     }
@@ -197,7 +210,7 @@ impl Writer {
         Ok(())
     }
 
-    fn topic(&mut self, topic: TopicReply) -> Result<(), WireError> {
+    fn topic(&mut self, topic: TopicReply, preferred: &mut Iter<'_, i32>) -> Result<(), WireError> {
         if self.version >= 13 {
             self.buffer.put_slice(&topic.id);
         } else if self.flexible {
@@ -210,13 +223,13 @@ impl Writer {
         }
         self.length(topic.partitions.len())?;
         for partition in topic.partitions {
-            self.partition(partition)?;
+            self.partition(partition, preferred.next().copied().unwrap_or(-1))?;
         }
         self.no_tags();
         Ok(())
     }
 
-    fn partition(&mut self, partition: PartitionReply) -> Result<(), WireError> {
+    fn partition(&mut self, partition: PartitionReply, preferred: i32) -> Result<(), WireError> {
         self.buffer.put_i32(partition.index);
         self.buffer.put_i16(partition.error.code());
         self.buffer.put_i64(partition.high_watermark);
@@ -226,8 +239,7 @@ impl Writer {
         }
         self.aborted(partition.aborted.as_deref())?;
         if self.version >= 11 {
-            // No preferred read replica: consumers fetch from the leader.
-            self.buffer.put_i32(-1);
+            self.buffer.put_i32(preferred);
         }
         self.records(partition.records)?;
         self.partition_tags(partition.current_leader);

@@ -2,6 +2,7 @@
 # Clusters of real processes, under faults and upgrades.
 
 step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
+step racks          alone fast python 'a consumer reads in its rack, and outlives that node'
 step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
 step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released idle  slow root   'the broker of the last release is built'
@@ -26,6 +27,14 @@ try_relayed_nodes() { # the broker
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/relayed.py "$1" "$SCRATCH/relayed" &&
         return
     log_ends "$SCRATCH"/relayed/*.log
+    return 1
+}
+
+step_racks() {
+    mkdir "$SCRATCH/racks" || return 1
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/racks.py "$TARGET/tests/thalweg" \
+        "$SCRATCH/racks" && return
+    log_ends "$SCRATCH"/racks/*.log
     return 1
 }
 

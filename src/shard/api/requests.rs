@@ -13,6 +13,7 @@ use thalweg_wire::ApiSet;
 
 use super::authorize::Amendment;
 use super::calls::Calls;
+use super::fetch::redirects::Redirects;
 use super::fetch::sessions::Sessions;
 use super::init_producer_id::ProducerIds;
 use super::long_work::LongWork;
@@ -31,6 +32,8 @@ pub struct Requests {
     pub calls: Calls,
     /// Fetch sessions (KIP-227) that were created on this shard.
     pub sessions: Sessions,
+    /// Consumers that were sent to a follower (KIP-392).
+    pub redirects: Redirects,
     /// Sliced work that takes more than one turn.
     pub long: LongWork,
     /// Batches to be stored in another codec.
@@ -60,6 +63,7 @@ impl Requests {
             apis: ApiSet::ENGINE,
             calls: Calls::default(),
             sessions: Sessions::new(fetch_sessions),
+            redirects: Redirects::default(),
             long: LongWork::default(),
             conversions: WaitingConversions::default(),
             refusals: Vec::new(),

@@ -34,6 +34,9 @@ use cluster::ClusterConfig;
 use layout::Layout;
 use security::SecurityConfig;
 
+/// The value of `replica.selector.class` that sends consumers to a replica in their rack.
+pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
 /// The default data directory, as used in simulations.
 const LOG_DIR: &str = "thalweg-data";
 
@@ -122,8 +125,13 @@ impl ShardConfig {
     /// Returns `broker.rack`, unless it is empty.
     pub(super) fn rack(&self) -> Option<&str> {
         self.broker
-            .value_of("broker.rack")
+            .given("broker.rack")
             .filter(|rack| !rack.is_empty())
+    }
+
+    /// Returns whether `replica.selector.class` is Kafka's selector by rack (KIP-392).
+    pub(super) fn selects_by_rack(&self) -> bool {
+        self.broker.given("replica.selector.class") == Some(RACK_AWARE_SELECTOR)
     }
 
     /// Creates a standalone configuration with Kafka's defaults.

@@ -193,6 +193,7 @@ impl Loader {
             bytes_max: GROUP_LOAD_BYTES,
             wait: None,
             watch: None,
+            is_in_rack: false,
         };
         let token = turn.next_token();
         self.reads.insert(token, partition);

@@ -44,7 +44,8 @@ impl Owner {
             let share = (batches_left / parts_left).max(FETCH_BATCHES_MIN);
             let batches_max = share.min(batches_left);
             parts_left -= 1;
-            let state = self.start_read(id, index, part, (left, batches_max), first);
+            let limits = (left, batches_max);
+            let state = self.start_read(id, index, part, limits, first, params.is_in_rack);
             let (result, taken) = match state {
                 ReadState::Done(result) => {
                     let batches = result.as_ref().map_or(0, |part| part.batches.len());
@@ -111,11 +112,17 @@ impl Owner {
         part: FetchPart,
         (left, batches_max): (u64, usize),
         first: bool,
+        is_in_rack: bool,
     ) -> ReadState {
         let mut params = part.ask;
         params.bytes_max = ByteCount(params.bytes_max.0.min(left));
         params.first_whole = first;
-        let plan = match self.partitions.plan_read(part.stream, &params) {
+        let planned = if is_in_rack {
+            self.partitions.plan_replica_read(part.stream, &params)
+        } else {
+            self.partitions.plan_read(part.stream, &params)
+        };
+        let plan = match planned {
             Ok(plan) => plan,
             Err(error @ LogError::OffsetOutOfRange { end, .. }) if params.from > end => {
                 return ReadState::Done(Err(self.not_leader_if_stale(error, part.stream)));

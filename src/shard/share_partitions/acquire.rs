@@ -41,9 +41,8 @@ impl SharePartitionManager {
         let mut parts = Vec::new();
         for (index, part) in fetch.request.parts.iter().enumerate() {
             let state = self.partitions.get_mut(&fetch.key(index));
-            let partition = state.and_then(|state| state.partition());
             let facts = owner.partitions.facts(&owner.journal, part.stream);
-            let (Some(partition), Some(facts)) = (partition, facts) else {
+            let Some((partition, facts)) = state.and_then(|it| it.partition()).zip(facts) else {
                 continue;
             };
             if fetch.replies[index].failed.is_some() {
@@ -72,6 +71,7 @@ impl SharePartitionManager {
             bytes_max,
             wait: fetch.request.waits.then_some(WAIT),
             watch: None,
+            is_in_rack: false,
         };
         let token = turn.next_token();
         fetch.read = Some(token);

@@ -83,6 +83,7 @@ impl SharePartitionManager {
             bytes_max: SHARE_READ_BYTES,
             wait: None,
             watch: None,
+            is_in_rack: false,
         };
         turn.send(
             turn.shard_id,

@@ -88,7 +88,7 @@ impl BrokerView<'_> {
     /// Returns whether the link to this broker's node has just closed or is silent, so that a
     /// leader change is likely. A client that gets no leader retries soon, whereas one sent to a
     /// dead leader waits for seconds.
-    fn is_suspected(&self, broker: i32) -> bool {
+    pub fn is_suspected(&self, broker: i32) -> bool {
         let peers = self.nodes.map(|nodes| &nodes.peers);
         let now = self.now.ticks;
         let contact = peers.and_then(|peers| peers.contact(NodeId::named_by(broker)?));

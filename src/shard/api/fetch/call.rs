@@ -15,6 +15,7 @@ use thalweg_log::Isolation;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
 
+use super::racks::ClientRack;
 use super::sessions::{Session, SessionId, SessionTopic};
 use super::slab::PartId;
 use super::unread::Unread;
@@ -24,8 +25,10 @@ use super::unread::Unread;
 pub struct FetchCall {
     pub context: RequestContext,
     pub isolation: Isolation,
-    /// Whether followers serve this fetch too (`DEBUGGING_REPLICA_ID`). Ignored in a session.
+    /// Whether followers serve this fetch too (`DEBUGGING_REPLICA_ID`, or `rack` is local). In a
+    /// session only `rack` counts.
     pub any_replica: bool,
+    pub rack: ClientRack,
     /// The topics that the client may read. Each is checked whenever a partition is added.
     pub permissions: Permissions,
     /// The index in `topics` of the topic that was last found readable in this turn.

@@ -345,10 +345,10 @@ impl FetchCall {
                 outcome: None,
             });
         }
-        let version = self.context.to.version;
+        let (version, any_replica) = (self.context.to.version, self.rack.is_local());
         let found = self
             .find_topic(metadata, topic)
-            .and_then(|topic| metadata.readable_partition(topic, part.index, version, false));
+            .and_then(|topic| metadata.readable_partition(topic, part.index, version, any_replica));
         match found {
             Ok(location) => {
                 let request = read_request(part.position, self.isolation);

@@ -1,15 +1,17 @@
 //! Fetch 4-18: returns the available records, or waits for `min_bytes`. For fetch sessions see
-//! `sessions` and `incremental`; for very large requests, `slices`.
+//! `sessions` and `incremental`; for very large requests, `slices`; for followers, `racks`.
 //!
 //! Each owning shard reads its partitions and, if it finds too little, registers a wait in the same
 //! step, so no commit is missed. `Woken` triggers another read from that owner. The reply is sent
 //! once there are enough bytes, on an error, or at the deadline.
 
+pub mod redirects;
 pub mod sessions;
 pub mod slices;
 
 mod call;
 mod incremental;
+mod racks;
 mod reply;
 mod slab;
 mod unread;
@@ -45,6 +47,7 @@ use thalweg_wire::{ErrorCode, fetch_reply};
 pub use call::FetchCall;
 use call::FetchTotals;
 use incremental::partition_count;
+use racks::ClientRack;
 use reply::ReplyBuilder;
 use unread::Unread;
 
@@ -67,10 +70,12 @@ impl Shard {
         let positive = |count: i32| usize::try_from(count).unwrap_or(0);
         let requested = partition_count(&request);
         let is_incremental = session.as_ref().is_some_and(|cursor| !cursor.full);
+        let rack = self.client_rack(&request);
         let mut call = FetchCall {
             context,
             isolation: isolation(request.isolation_level),
-            any_replica: request.replica_id.0 == DEBUGGING_REPLICA_ID,
+            any_replica: rack.is_local() || request.replica_id.0 == DEBUGGING_REPLICA_ID,
+            rack,
             permissions: self.fetch_permissions(context.connection, &request),
             readable: None,
             is_throttled,
@@ -209,6 +214,7 @@ impl Shard {
             bytes_max: ByteCount(offer as u64),
             wait,
             watch: watch.map(|id| id.0),
+            is_in_rack: call.rack.is_local(),
         };
         if let Some(session) = watch.and_then(|id| self.requests.sessions.get_mut(id)) {
             for (part, stream) in &locations {
@@ -229,10 +235,15 @@ impl Shard {
         &mut self,
         from: ShardId,
         token: Token,
-        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
+        mut parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         (waits, disk): (bool, Span),
     ) {
-        let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
+        let mut call = self.requests.calls.get_mut(token);
+        if matches!(&call, Some(Call::Fetch(it)) if matches!(it.rack, ClientRack::Remote(_))) {
+            self.redirect_to_followers(token, &mut parts);
+            call = self.requests.calls.get_mut(token);
+        }
+        let Some(Call::Fetch(call)) = call else {
             return self.on_internal_fetched(from, token, parts, waits);
         };
         call.time_result(&mut self.clients, (from, disk), &parts, self.turn.now.ticks);

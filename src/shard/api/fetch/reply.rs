@@ -14,6 +14,7 @@ use thalweg_wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, 
 use thalweg_wire::messages::TopicName;
 
 use super::call::{FetchCall, Part, SessionCursor};
+use super::racks::ClientRack;
 use super::sessions::{PartitionSummary, Session, SessionId};
 
 /// A Fetch response under construction, in request order and truncated to `max_bytes`. Each owner
@@ -24,6 +25,7 @@ pub struct ReplyBuilder {
     pub context: RequestContext,
     /// Bytes that the fetch has reserved in `ReplyMemory`.
     pub reserved: usize,
+    pub rack: ClientRack,
     committed: bool,
     /// Record bytes that still fit into the response.
     left: usize,
@@ -56,6 +58,7 @@ impl ReplyBuilder {
         Self {
             context: call.context,
             reserved: call.reserved,
+            rack: call.rack,
             committed: call.isolation == Isolation::ReadCommitted,
             left: call.bytes_max,
             first: !call.is_throttled,

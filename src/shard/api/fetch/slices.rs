@@ -23,6 +23,7 @@ use thalweg_wire::{ErrorCode, StrBytes, fetch_reply};
 
 use super::call::{FetchCall, Part};
 use super::incremental::{position_of, read_request};
+use super::racks::ClientRack;
 use super::reply::ReplyBuilder;
 use super::unread::{RequestItem, Unread};
 
@@ -193,12 +194,17 @@ impl Shard {
             .connections
             .reply_memory
             .release(reply.reserved);
+        let rack = std::mem::take(&mut reply.rack);
         let mut reply = reply.finish();
+        let preferred = match rack {
+            ClientRack::Unused => Vec::new(),
+            _ => (self.view()).preferred_replicas(context.connection, &rack, &mut reply),
+        };
         if let Some(traffic) = &mut self.requests.topic_traffic {
             traffic.count_fetch(&self.metadata, &reply);
         }
         let leaders = self.add_fetch_leader_hints(context.connection, &mut reply);
-        let frame = fetch_reply::encode_with_endpoints(context.to, reply, &leaders);
+        let frame = fetch_reply::encode_with_replicas(context.to, reply, &leaders, &preferred);
         self.send_reply(context, frame);
     }
 }

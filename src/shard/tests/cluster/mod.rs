@@ -33,6 +33,7 @@ mod members;
 mod min_isr;
 mod placement;
 mod planted;
+mod racks;
 mod random;
 mod reassignment;
 mod relaxed;

@@ -262,6 +262,10 @@ impl Run {
         let nodes = Some(sim.cluster.nodes).filter(|nodes| *nodes > 3)?;
         let request = create_topic_request("large", 96 * nodes as i32, &[]).with_timeout_ms(30_000);
         assert_eq!(sim.cluster.call(0, &request, 7).topics[0].error_code, 0);
+        if !sim.scenario.racks.is_empty() {
+            // A node in a small rack has to get more replicas than others.
+            return sim.check_racks_of("large");
+        }
         let metadata = sim.cluster.metadata(0)?;
         let mut counts = vec![0; nodes];
         for place in metadata.topic("large")?.partitions() {

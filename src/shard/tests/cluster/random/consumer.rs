@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use super::super::clients::{ClientChannel, RequestState};
 use super::ledger::{PartitionId, RecordId, Transaction, record_in};
+use super::racks::{ABORTED_READ, InRack, SENT_BACK, UNREACHABLE};
 use super::sim::{Leader, Sim};
-use crate::tests::fetch_of;
+use crate::tests::{fetch_of, text};
 use thalweg_wire::batch::{BatchHeader, Marker, records};
+use thalweg_wire::messages::FetchRequest;
 use thalweg_wire::messages::fetch_response::PartitionData;
 
 pub const UNCOMMITTED_READ: &str = "an aborted or open transaction was read as committed";
@@ -17,6 +19,7 @@ pub struct Consumer {
     reads_committed: bool,
     leader: Leader,
     client: ClientChannel,
+    in_rack: Option<InRack>,
     position: i64,
     /// The highest high watermark that this consumer has seen.
     high_watermark: i64,
@@ -36,6 +39,7 @@ impl Consumer {
             reads_committed,
             leader: Leader::new(sim),
             client: sim.client(),
+            in_rack: InRack::draw(sim),
             position: 0,
             high_watermark: 0,
             deleted_below: 0,
@@ -45,7 +49,24 @@ impl Consumer {
         }
     }
 
+    fn request(&self) -> FetchRequest {
+        let mut request = fetch_of(&[("", self.partition.index, self.position)], 200, 1);
+        request.isolation_level = i8::from(self.reads_committed);
+        request.rack_id = text(self.in_rack.as_ref().map_or("", |it| it.rack));
+        request.topics[0].topic_id = self.partition.topic;
+        request.topics[0].partitions[0].current_leader_epoch = self.leader.epoch;
+        request
+    }
+
+    fn is_at_follower(&self) -> bool {
+        self.in_rack.iter().any(|it| it.follower.node.is_some())
+    }
+
     pub fn step(&mut self, sim: &mut Sim) {
+        if self.is_at_follower() {
+            self.step_at_follower(sim);
+            return;
+        }
         self.client.node = self.leader.find(sim, self.partition);
         if self.client.node.is_none() {
             return;
@@ -53,14 +74,8 @@ impl Consumer {
         if !self.client.is_waiting() {
             self.deleted_below = sim.ledger.partitions[&self.partition].deletion_confirmed;
         }
-        let request = || {
-            let mut request = fetch_of(&[("", self.partition.index, self.position)], 200, 1);
-            request.isolation_level = i8::from(self.reads_committed);
-            request.topics[0].topic_id = self.partition.topic;
-            request.topics[0].partitions[0].current_leader_epoch = self.leader.epoch;
-            request
-        };
-        let response = match self.client.poll_request(&mut sim.cluster, request, 13) {
+        let request = self.request();
+        let response = match self.client.poll_request(&mut sim.cluster, || request, 13) {
             RequestState::Pending => return,
             RequestState::Failed => return self.leader.node = None,
             RequestState::Received(response) => response,
@@ -100,6 +115,45 @@ impl Consumer {
         self.is_at_end =
             (0..=self.position).contains(&reported) && data.last_stable_offset == reported;
         self.client.back_off(&sim.cluster, sim.pause(50));
+        (self.in_rack.iter_mut()).for_each(|it| it.follow_redirect(sim, data));
+    }
+
+    fn step_at_follower(&mut self, sim: &mut Sim) -> Option<()> {
+        let (request, name) = (self.request(), sim.ledger.name(self.partition));
+        let follower = &mut self.in_rack.as_mut()?.follower;
+        let response = match follower.poll_request(&mut sim.cluster, || request, 13) {
+            RequestState::Pending => return None,
+            RequestState::Failed => {
+                sim.tally.hit(UNREACHABLE);
+                return None;
+            }
+            RequestState::Received(response) => response,
+        };
+        let data = &response.responses[0].partitions[0];
+        self.last_error = data.error_code;
+        if data.error_code != 0 {
+            sim.tally.hit(SENT_BACK);
+            sim.expect_retriable("Fetch from a follower", data.error_code, &name);
+            follower.disconnect(&mut sim.cluster);
+            self.leader.node = None;
+            // On a new connection, the leader redirects again at once.
+            if !sim.random.one_in(4) {
+                self.client.disconnect(&mut sim.cluster);
+            }
+            return None;
+        }
+        follower.back_off(&sim.cluster, sim.pause(10));
+        // A follower's high watermark may be below its leader's, but never above.
+        let reported = data.high_watermark;
+        self.high_watermark = self.high_watermark.max(reported);
+        let aborted = data.aborted_transactions.as_ref().map_or(0, Vec::len);
+        sim.tally.add(ABORTED_READ, aborted as u64);
+        self.read_batches(sim, data, &name);
+        let known = &sim.ledger.partitions[&self.partition].records;
+        let end = known.last_key_value().map_or(0, |(offset, _)| offset + 1);
+        self.is_at_end =
+            (end..=self.position).contains(&reported) && data.last_stable_offset == reported;
+        Some(())
     }
 
     fn read_batches(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {
@@ -123,6 +177,9 @@ impl Consumer {
                 let record = record.expect("a whole record");
                 let id = record.value.as_deref().and_then(record_in);
                 let id = id.unwrap_or_else(|| panic!("{name}: a corrupt value: {record:?}"));
+                if self.is_at_follower() {
+                    sim.on_follower_read(self.partition, record.offset, id);
+                }
                 sim.observe(self.partition, record.offset, id);
                 if record.offset >= from && !is_skipped {
                     self.on_record(sim, record.offset, id, name);

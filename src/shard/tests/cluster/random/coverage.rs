@@ -2,6 +2,7 @@
 //! with relaxed topics, which not every range has.
 
 use super::focus::Focus;
+use super::racks::{self, RACK_SEEDS};
 use super::scenario::Relaxed;
 
 /// A run of fewer seeds need not reach any event.
@@ -104,6 +105,10 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     let relaxed = with_focus(None).filter(|it| Relaxed::is_drawn(**it));
     if relaxed.count() >= SEEDS_MIN / 5 {
         events.extend(RELAXED_EVENTS);
+    }
+    if seeds.iter().all(|it| RACK_SEEDS.contains(it)) {
+        events.retain(|event| *event != "check: placement");
+        events.extend(racks::EVENTS);
     }
     for (focus, event) in FOCUSED_EVENTS {
         if with_focus(Some(focus)).count() >= SEEDS_MIN / 100 {

@@ -15,7 +15,7 @@
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
-//! in three.
+//! in three. `racks` lets consumers read from followers.
 
 mod admin;
 mod checks;
@@ -33,6 +33,7 @@ mod lag;
 mod ledger;
 mod outage;
 mod producer;
+mod racks;
 mod relaxed;
 mod run;
 mod scenario;
@@ -141,6 +142,32 @@ fn an_observed_run_reports_the_lag_that_its_clients_find() {
     });
 
     assert!(is_checked);
+}
+
+#[test]
+fn consumers_in_racks_read_from_followers_through_all_faults() {
+    let mut tally = Tally::default();
+
+    for seed in racks::RACK_SEEDS.take(6) {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+    }
+
+    assert!(
+        racks::EVENTS[..3].iter().all(|it| tally.count(it) > 0),
+        "{tally}"
+    );
+}
+
+#[test]
+fn runs_with_racks_notice_a_follower_that_serves_what_is_not_committed() {
+    let _planted = plant("a follower that serves what is not committed");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(flushed::NOT_FLUSHED);
+
+    assert!(racks::RACK_SEEDS.take(20).any(is_noticed));
 }
 
 #[test]

@@ -78,6 +78,8 @@ pub struct Scenario {
     /// times.
     pub slowdown: u64,
     pub focus: Option<Focus>,
+    /// The rack of each node, or none.
+    pub racks: Vec<&'static str>,
     pub relaxed: Option<Relaxed>,
     pub secured: Option<Secured>,
 }
@@ -144,6 +146,7 @@ impl Scenario {
             has_tombstones: nodes > 1 && random.one_in(3),
             slowdown: pick(random, &[1, 2, 4, 8]),
             focus: None,
+            racks: Vec::new(),
             relaxed: None,
             secured: None,
         }

@@ -9,6 +9,7 @@ use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use super::secured::OPERATOR;
 use crate::clients::listeners::ListenState;
+use crate::config::RACK_AWARE_SELECTOR;
 use crate::tests::name;
 use thalweg_base::random::Random;
 use thalweg_base::{ShardId, Span, Ticks};
@@ -122,6 +123,9 @@ impl Sim {
     /// Boots a node and logs the event.
     pub fn boot(&mut self, node: usize) {
         self.event("start", format_args!("node {node}"));
+        if let Some(rack) = self.scenario.racks.get(node) {
+            return self.cluster.boot_in_rack(node, rack, RACK_AWARE_SELECTOR);
+        }
         self.cluster.boot_as(node, self.cluster.nodes > 1);
     }
 

@@ -1,0 +1,247 @@
+//! Fetching from a replica in the consumer's rack (KIP-392).
+//!
+//! A leader in another rack reads the partition as usual, which validates the request. In place of
+//! the records it then names a follower as the preferred read replica. A follower that cannot serve
+//! the consumer names the leader in the same way. `Partitions::plan_replica_read` decides what a
+//! follower serves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::calls::Call;
+use crate::config::layout::Ids;
+use crate::machine::Shard;
+use crate::message::{FetchedPart, PartIndex};
+use crate::timers::Token;
+use crate::view::BrokerView;
+use thalweg_base::{NodeId, is_planted};
+use thalweg_cluster::{ELASTIC_VERSION, PartitionLocation, SetId, Uuid};
+use thalweg_journal::StreamId;
+use thalweg_log::{LogError, ReadPlan};
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::fetch_reply::{FetchReply, PartitionReply};
+use thalweg_wire::messages::FetchRequest;
+
+use super::is_from_replica;
+
+/// The `preferred_read_replica` that leaves a consumer where it is.
+const NO_REPLICA: i32 = -1;
+
+/// The rack of a fetch's consumer, compared with this node's.
+#[derive(Debug, Default)]
+pub enum ClientRack {
+    /// The consumer has no rack, or nothing depends on it.
+    #[default]
+    Unused,
+    /// The consumer may read from the followers on this node.
+    Local,
+    /// The consumer is sent to followers in its rack.
+    Remote(Box<RemoteRack>),
+}
+
+#[derive(Debug)]
+pub struct RemoteRack {
+    name: String,
+    /// The follower for each redirected partition, and the offsets to report. Until the response is
+    /// built, such a partition has the error `NotLeader`: that ends the wait of the fetch, and
+    /// makes its session report the partition.
+    redirected: BTreeMap<StreamId, (NodeId, ReadPlan)>,
+}
+
+impl ClientRack {
+    pub fn is_local(&self) -> bool {
+        matches!(self, Self::Local)
+    }
+}
+
+impl Shard {
+    /// Classifies a fetch's rack. As in Kafka, only the leader needs `replica.selector.class`.
+    pub(super) fn client_rack(&self, request: &FetchRequest) -> ClientRack {
+        let rack = request.rack_id.as_str();
+        if rack.is_empty() || self.nodes.is_none() {
+            return ClientRack::Unused;
+        }
+        if is_from_replica(request) || !self.metadata.is_current {
+            ClientRack::Unused
+        } else if self.config.rack() == Some(rack) {
+            ClientRack::Local
+        } else if self.config.selects_by_rack() {
+            ClientRack::Remote(Box::new(RemoteRack {
+                name: rack.to_owned(),
+                redirected: BTreeMap::new(),
+            }))
+        } else {
+            ClientRack::Unused
+        }
+    }
+
+    /// Lets consumers read the sets in which this shard is a reconciled follower in the ISR. A node
+    /// that has lost the quorum may follow a deposed leader, so it serves none. Runs after each
+    /// metadata change and at each tick.
+    pub(crate) fn update_readable_sets(&mut self) {
+        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
+            return;
+        };
+        if self.config.rack().is_none() {
+            return;
+        }
+        let is_cut_off = self.metadata.quorum.is_cut_off() && !is_planted("a minority serves");
+        let is_in_sync = |set: &SetId| {
+            let set = known.set(*set);
+            set.is_some_and(|set| set.is_in_sync(self.config.node))
+                || is_planted("a follower serves outside the ISR")
+        };
+        let sets = nodes.replicator.reconciled_sets();
+        let sets: BTreeSet<SetId> = sets.filter(|set| !is_cut_off && is_in_sync(set)).collect();
+        self.owner.partitions.set_readable_sets(&sets);
+    }
+
+    /// Replaces the results of the partitions that a follower in the consumer's rack is to serve.
+    #[cold]
+    pub(super) fn redirect_to_followers(
+        &mut self,
+        token: Token,
+        results: &mut [(PartIndex, Result<FetchedPart, LogError>)],
+    ) {
+        let Some(Call::Fetch(mut call)) = self.requests.calls.close(token) else {
+            return;
+        };
+        let (client, now) = (call.context.connection, self.turn.now.ticks);
+        for (place, result) in results {
+            let (ClientRack::Remote(rack), Ok(fetched)) = (&mut call.rack, &*result) else {
+                continue;
+            };
+            let (part, plan) = (&call.parts[place.0 as usize], fetched.plan);
+            let (name, id) = &call.topics[part.topic];
+            let view = self.view();
+            let place = view.place_of((name, *id), part.index);
+            let follower = place.and_then(|it| view.follower_in(&rack.name, it, client));
+            let Some(follower) = follower else { continue };
+            if rack.redirected.contains_key(&plan.stream)
+                || (self.requests.redirects).try_redirect((client, plan.stream), now)
+                || is_planted("a leader always redirects")
+            {
+                rack.redirected.insert(plan.stream, (follower, plan));
+                *result = Err(LogError::NotLeader);
+            }
+        }
+        self.requests.calls.open(token, Call::Fetch(call));
+    }
+}
+
+impl BrokerView<'_> {
+    /// Completes the partitions of a response that send the consumer to another replica. Returns
+    /// the preferred read replica of each partition, in order.
+    #[cold]
+    pub(super) fn preferred_replicas(
+        &self,
+        client: ConnectionId,
+        rack: &ClientRack,
+        reply: &mut FetchReply,
+    ) -> Vec<i32> {
+        let mut preferred = Vec::new();
+        for topic in &mut reply.topics {
+            let name = (topic.name.as_str(), Uuid::from_bytes(topic.id));
+            let mut replica_for = |partition: &mut PartitionReply| {
+                if partition.error == ErrorCode::None {
+                    return None;
+                }
+                let place = self.place_of(name, partition.index)?;
+                let node = match rack {
+                    ClientRack::Unused => None,
+                    ClientRack::Local => self.return_to_leader(place, partition),
+                    ClientRack::Remote(rack) => rack.complete_redirect(place, partition),
+                }?;
+                Some(Ids { node, ..self.ids() }.of(place.shard, self.sees_shards(client)))
+            };
+            let replicas = topic.partitions.iter_mut().map(&mut replica_for);
+            preferred.extend(replicas.map(|it| it.unwrap_or(NO_REPLICA)));
+        }
+        preferred
+    }
+
+    /// Turns a follower's error into one on which every client leaves it, and returns the leader to
+    /// name with it. franz-go stays with a follower after any retriable error unless another
+    /// replica is named, and Java stays after UNKNOWN_LEADER_EPOCH.
+    fn return_to_leader(
+        &self,
+        place: PartitionLocation,
+        partition: &mut PartitionReply,
+    ) -> Option<NodeId> {
+        let leader = self.cluster()?.set(place.set?)?.leader;
+        if leader == Some(self.config.node) {
+            return None;
+        }
+        match partition.error {
+            ErrorCode::OffsetNotAvailable | ErrorCode::NotLeaderOrFollower => leader,
+            // The client needs the new leader epoch, which comes with this error (KIP-951).
+            ErrorCode::FencedLeaderEpoch => {
+                partition.error = ErrorCode::NotLeaderOrFollower;
+                None
+            }
+            ErrorCode::UnknownLeaderEpoch
+            | ErrorCode::OffsetOutOfRange
+            | ErrorCode::CorruptMessage
+            | ErrorCode::KafkaStorageError => {
+                partition.error = ErrorCode::NotLeaderOrFollower;
+                leader
+            }
+            _ => None,
+        }
+    }
+
+    fn place_of(&self, (name, id): (&str, Uuid), index: i32) -> Option<PartitionLocation> {
+        let topic = self.metadata.find_topic(name, id).ok()?;
+        self.metadata.find_partition(topic, index).ok()
+    }
+
+    /// Returns a follower in `rack` that can serve a partition which this node leads. If there are
+    /// several, the partitions are spread over them.
+    fn follower_in(
+        &self,
+        rack: &str,
+        place: PartitionLocation,
+        client: ConnectionId,
+    ) -> Option<NodeId> {
+        let known = self.cluster()?;
+        let set = known.set(place.set?)?;
+        // Below the minimum ISR, a follower may never learn the high watermark.
+        if set.leader != Some(self.config.node) || !set.has_min_isr() {
+            return None;
+        }
+        let is_in_rack = |node: &&NodeId| {
+            let member = known
+                .member(**node)
+                .filter(|it| it.level >= ELASTIC_VERSION);
+            member.is_some_and(|it| it.rack.as_deref() == Some(rack))
+        };
+        let is_available = |node: &&NodeId| {
+            set.is_in_sync(**node)
+                && known.is_live(**node)
+                && !self.is_suspected(node.broker_id())
+                && self.endpoint_of(client, **node).is_some()
+        };
+        let followers = set.nodes.iter().filter(is_in_rack).filter(is_available);
+        let followers: Vec<&NodeId> = followers.collect();
+        let chosen = place.stream.0.checked_rem(followers.len() as u64)?;
+        Some(*followers[chosen as usize])
+    }
+}
+
+impl RemoteRack {
+    /// Gives a redirected partition its offsets in place of the error, and returns its follower.
+    fn complete_redirect(
+        &self,
+        place: PartitionLocation,
+        partition: &mut PartitionReply,
+    ) -> Option<NodeId> {
+        let redirect = self.redirected.get(&place.stream);
+        let (node, plan) =
+            redirect.filter(|_| partition.error == ErrorCode::NotLeaderOrFollower)?;
+        partition.error = ErrorCode::None;
+        partition.high_watermark = plan.high_watermark.0;
+        partition.last_stable_offset = plan.last_stable.0;
+        partition.log_start_offset = plan.log_start.0;
+        Some(*node)
+    }
+}
