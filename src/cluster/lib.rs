@@ -38,6 +38,7 @@ pub mod voting;
 mod durability;
 mod encode;
 mod invariants;
+mod layout;
 mod lost;
 mod min_isr;
 mod moves;

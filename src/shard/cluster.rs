@@ -325,6 +325,7 @@ impl Shard {
         if has_unloaded && let Some(lag) = &mut self.lag {
             lag.on_coordinator_moved(&mut self.turn);
         }
+        self.update_readable_sets();
     }
 
     /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.
@@ -372,6 +373,7 @@ impl Shard {
             self.publish_quorum_status();
             self.log_missing_nodes();
         }
+        self.update_readable_sets();
     }
 
     /// Handles the queued link events and peer frames.

@@ -4,6 +4,7 @@
 step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
 step moves          alone fast python,java 'replicas move under load and kills, and lose nothing'
 step members        alone fast python,java 'nodes join, change their address and are removed under load'
+step racks          alone fast python 'a consumer reads in its rack, and outlives that node'
 step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
 step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released idle  slow root   'the broker of the last release is built'
@@ -44,6 +45,14 @@ step_members() {
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/members.py "$TARGET/tests/thalweg" \
         "$SCRATCH/members" java -Xmx256m -XX:TieredStopAtLevel=1 -cp "$TOOL_JARS/*" && return
     log_ends "$SCRATCH"/members/*.log
+    return 1
+}
+
+step_racks() {
+    mkdir "$SCRATCH/racks" || return 1
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/racks.py "$TARGET/tests/thalweg" \
+        "$SCRATCH/racks" && return
+    log_ends "$SCRATCH"/racks/*.log
     return 1
 }
 

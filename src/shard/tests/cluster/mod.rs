@@ -35,6 +35,7 @@ mod min_isr;
 mod moves;
 mod placement;
 mod planted;
+mod racks;
 mod random;
 mod reassignment;
 mod relaxed;

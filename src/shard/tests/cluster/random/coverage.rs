@@ -2,8 +2,9 @@
 //! with relaxed topics, which not every range has.
 
 use super::focus::Focus;
-use super::moves::{self, Mover};
 use super::members;
+use super::moves::{self, Mover};
+use super::racks::{self, RACK_SEEDS};
 use super::scenario::Relaxed;
 
 /// A run of fewer seeds need not reach any event.
@@ -113,6 +114,10 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     if seeds.iter().filter(|it| members::is_drawn(**it)).count() >= SEEDS_MIN / 2 {
         events.extend(members::EVENTS);
     }
+    if seeds.iter().all(|it| RACK_SEEDS.contains(it)) {
+        events.retain(|event| *event != "check: placement");
+        events.extend(racks::EVENTS);
+    }
     for (focus, event) in FOCUSED_EVENTS {
         if with_focus(Some(focus)).count() >= SEEDS_MIN / 100 {
             events.push(event);
@@ -131,7 +136,14 @@ fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
     assert_eq!(expected(1_700_000), [EVENTS, RELAXED_EVENTS].concat());
     assert_eq!(
         expected(20_000_000),
-        [EVENTS, RELAXED_EVENTS, moves::EVENTS, members::EVENTS, &focused].concat()
+        [
+            EVENTS,
+            RELAXED_EVENTS,
+            moves::EVENTS,
+            members::EVENTS,
+            &focused
+        ]
+        .concat()
     );
     assert!(expected_events(&[1, 2, 3]).is_empty());
 }

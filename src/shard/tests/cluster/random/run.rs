@@ -14,8 +14,8 @@ use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::lag::Metrics;
 use super::ledger::PartitionId;
-use super::moves::Mover;
 use super::members::{Members, SPARES};
+use super::moves::Mover;
 use super::producer::Producer;
 use super::scenario::{DiskLoss, Relaxed, Scenario};
 use super::secured::{Secured, Security};
@@ -118,6 +118,7 @@ impl Run {
         if let Some(focus) = Focus::of(seed) {
             scenario.narrow(focus, &mut random);
         }
+        scenario.racks = super::racks::draw(seed, scenario.nodes());
         scenario.relaxed = Relaxed::of(seed, &scenario);
         scenario.secured = Secured::of(seed);
         scale_down(Some(scenario.has_small_limits));
