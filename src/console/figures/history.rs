@@ -81,10 +81,7 @@ impl Series {
 
 #[derive(Debug)]
 struct Entry {
-    #[expect(
-        clippy::vec_box,
-        reason = "one size class makes the memory predictable"
-    )]
+    /// Boxed one by one, because one size class makes the memory predictable.
     series: Vec<Box<Series>>,
     /// The first second that was recorded.
     since: usize,
