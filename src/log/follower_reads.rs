@@ -55,8 +55,8 @@ impl Partitions {
         stream: StreamId,
         params: &FetchParams,
     ) -> Result<ReadPlan, LogError> {
-        let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
-        let Some(set) = partition.set().filter(|set| !self.led.contains(set)) else {
+        let followed = self.set_of(stream).filter(|set| !self.led.contains(set));
+        let Some((partition, set)) = self.find(stream).zip(followed) else {
             return self.plan_read(stream, params);
         };
         partition.check_epoch(params.leader_epoch)?;
