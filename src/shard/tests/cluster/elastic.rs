@@ -96,6 +96,11 @@ impl Cluster {
         self.net.name(&self.peer_on(machine).host, machine);
     }
 
+    /// Returns the number of machines that run a node, or may come to.
+    pub fn machines(&self) -> usize {
+        self.wiped.len()
+    }
+
     pub fn has_moved(&self, machine: usize) -> bool {
         self.deployment.moves.contains_key(&machine)
     }

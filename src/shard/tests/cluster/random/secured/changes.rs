@@ -67,7 +67,7 @@ impl Changes {
             frozen: BTreeSet::new(),
             has_quota: bytes_per_second.is_some(),
             confirm_by: None,
-            states: vec![AclStates::default(); sim.cluster.nodes],
+            states: vec![AclStates::default(); sim.cluster.machines()],
             unapplied: Vec::new(),
             version: sim.metadata.version(),
         }
@@ -196,7 +196,7 @@ impl Changes {
         if &*acl.name == GUARDED_TOPIC {
             sim.event(CHANGED, detail);
             let of_node = |node| (node, self.version, acl.clone(), exists);
-            self.unapplied.extend((0..sim.cluster.nodes).map(of_node));
+            self.unapplied.extend((0..self.states.len()).map(of_node));
         } else if !exists {
             sim.event(REPLACED, acl);
         }
