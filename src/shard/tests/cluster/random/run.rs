@@ -118,7 +118,7 @@ impl Run {
         if let Some(focus) = Focus::of(seed) {
             scenario.narrow(focus, &mut random);
         }
-        scenario.racks = super::racks::draw(seed, scenario.nodes());
+        scenario.racks = super::racks::draw(seed, scenario.nodes() + SPARES);
         scenario.relaxed = Relaxed::of(seed, &scenario);
         scenario.secured = Secured::of(seed);
         scale_down(Some(scenario.has_small_limits));
