@@ -126,7 +126,7 @@ fn produce(stream: &Stream, servers: &str) -> Result<(), Failure> {
             let key = format!("customer-{}", random.below(40).pow(2) / 8 + 100);
             let partition = partition_of(key.as_bytes(), stream.partitions as usize) as i32;
             let value = (stream.value)(&mut random).to_string();
-            let batch = batches.entry(partition).or_insert_with(BatchBuilder::new);
+            let batch = batches.entry(partition).or_default();
             batch.push(NewRecord {
                 timestamp,
                 key: Some(key.as_bytes()),
