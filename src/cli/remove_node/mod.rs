@@ -45,6 +45,8 @@ pub struct RemoveNode {
 enum Progress {
     Moving,
     Done,
+    /// The cluster does not know the node, perhaps because an earlier attempt has removed it.
+    Unknown,
 }
 
 struct Removal<'a> {
@@ -76,10 +78,10 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
         reported: String::new(),
     };
     let mut retry = RetryPolicy::default();
-    loop {
+    let outcome = loop {
         let connected = (client.take()).map_or_else(|| Client::connect(&removal.servers), Ok);
         match connected.and_then(|mut it| Ok((removal.step(&mut it)?, it))) {
-            Ok((Progress::Done, _)) => break,
+            Ok((outcome @ (Progress::Done | Progress::Unknown), _)) => break outcome,
             Ok((Progress::Moving, connected)) => {
                 client = Some(connected);
                 retry.reset();
@@ -88,11 +90,14 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
             Err(failure) if failure.is_retriable() => retry.wait(failure)?,
             Err(failure) => return Err(failure),
         }
-    }
+    };
     let node = options.node;
     match (options.broker.output, options.keep) {
         (Output::Json, keep) => print_line(json!({ "node": node, "removed": !keep })),
         (Output::Text, true) => print_line(format_args!("Node {node} has no replicas.")),
+        (Output::Text, false) if outcome == Progress::Unknown => {
+            print_line(format_args!("Node {node} is not in the cluster."))
+        }
         (Output::Text, false) => print_line(format_args!(
             "Node {node} is removed. Stop it if it still runs, and delete its data directory."
         )),
@@ -123,6 +128,9 @@ impl Removal<'_> {
         }
         let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
         let (_, reply) = client.call(&request)?;
+        if reply.error_code == ErrorCode::BrokerIdNotRegistered.code() {
+            return Ok(Progress::Unknown);
+        }
         let what = format!("node {}", self.options.node);
         let Err(failure) = check(reply.error_code, reply.error_message.as_deref(), &what) else {
             return Ok(Progress::Done);
@@ -147,7 +155,7 @@ impl Removal<'_> {
         let id = match ids.find(|id| numbers.of(*id) == i32::from(node)) {
             Some(id) => id,
             None if self.options.keep => return Err(Failure::failed(format!("no node {node}"))),
-            // The cluster knows whether it was removed before.
+            // A node that was admitted but has never started is not listed.
             None if numbers == NodeNumbers::OfThalweg => NodeId(node).broker_id(),
             None => node.into(),
         };
