@@ -311,7 +311,7 @@ impl Metadata {
     fn widening(&self, topic: &Topic, factor: usize, kind: &SetKind) -> Option<Command> {
         let mut is_wider = false;
         let list = |place: PartitionLocation| {
-            let mut nodes = self.set(place.set?)?.nodes.clone();
+            let mut nodes = self.set(place.set?)?.target().to_vec();
             let free = self.nodes().filter(|(node, shards)| {
                 self.is_live(*node) && shards.contains(&place.shard) && !nodes.contains(node)
             });

@@ -3,7 +3,7 @@
     moves.py THALWEG FOLDER KAFKA_TOOL_JARS
 
 Apache's kafka-reassign-partitions moves a topic from nodes 1 and 2 to nodes 3 and 4. Then
-`thalweg cluster remove-node` empties node 4. Every acknowledged record must be there once.
+`thalweg cluster remove-node` removes node 4. Every acknowledged record must be there once.
 """
 
 import argparse
@@ -118,17 +118,20 @@ def move_with_apaches_tool(cluster, writer, jars):
     assert replica_counts(cluster) == [0, 0, TOPIC.partitions, TOPIC.partitions]
 
 
-def empty_a_node(cluster, writer):
-    line = [cluster.thalweg, "cluster", "remove-node", "4", "--keep",
-            "--bootstrap-server", cluster.servers]
+def remove_a_node(cluster, writer):
+    line = [cluster.thalweg, "cluster", "remove-node", "4", "--bootstrap-server", cluster.servers]
     with subprocess.Popen(line, stderr=subprocess.PIPE, text=True) as removal:
         progress = removal.stderr.readline()
         assert progress.startswith("Replicas left on node 4: 4"), progress
         restart(cluster, 1)
         assert removal.wait(TIMEOUT_S) == 0, removal.stderr.read()
+    # A removed node exits by itself, and the command may be repeated.
+    cluster.processes[4].wait(TIMEOUT_S)
+    del cluster.processes[4]
+    assert cluster.command(cluster.servers, "remove-node", "4").returncode == 0
     writer.await_progress()
     assert cluster.command(cluster.servers, "status", "--wait").returncode == 0
-    assert replica_counts(cluster) == [2, 2, TOPIC.partitions, 0]
+    assert replica_counts(cluster) == [2, 2, TOPIC.partitions]
 
 
 def main():
@@ -149,7 +152,7 @@ def main():
         writer.await_progress()
 
         move_with_apaches_tool(cluster, writer, options.jars)
-        empty_a_node(cluster, writer)
+        remove_a_node(cluster, writer)
 
         writer.check(cluster.servers)
         cluster.verify()
