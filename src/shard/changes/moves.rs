@@ -11,7 +11,7 @@ impl Shard {
     /// the leader would accept records for a set that it does not know yet.
     pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
         self.before_sets_change();
-        if topic.is_internal() && self.is_reassignment(topic, sets) {
+        if topic.is_internal() {
             self.unload_coordinators_of(sets);
         }
         let config = self.metadata.topic_configs.of(topic);
@@ -35,20 +35,6 @@ impl Shard {
             partitions.change_set(stream, set.id);
         }
         self.give_up_replicas(removed);
-    }
-
-    /// Returns true if a replica on this shard enters one of `sets` for a reassignment, and not
-    /// only for another config.
-    fn is_reassignment(&self, topic: &Topic, sets: &[ReplicaSet]) -> bool {
-        topic.partitions().any(|place| {
-            let before = self.owner.partitions.set_of(place.stream);
-            let before = before.and_then(|set| self.metadata.known()?.set(set));
-            let after = sets.iter().find(|set| Some(set.id) == place.set);
-            after.is_some_and(|after| {
-                let differs = |it: &ReplicaSet| it.is_reassigning() || it.nodes != after.nodes;
-                after.is_reassigning() || before.is_some_and(|it| differs(it))
-            })
-        })
     }
 
     pub(super) fn before_sets_change(&mut self) {

@@ -7,7 +7,7 @@ use super::scripted::TOPIC;
 use super::snapshots::reconnect_behind_the_log;
 use super::transactions::{self, Transactor, are_ended};
 use super::{Cluster, Reply};
-use crate::tests::configs::{BROKER, SET, edit_of};
+use crate::tests::configs::{self, BROKER, SET, edit_of};
 use crate::tests::{batch_of, create_topic_request, fetch_of, produce_of};
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
@@ -431,9 +431,9 @@ fn transactions_and_committed_offsets_survive_moves_of_their_topics_and_coordina
     cluster.check_replicas();
 }
 
-/// The commit fails as its partition changes its set, and is committed in the new one.
-#[test]
-fn a_coordinator_that_keeps_its_partition_through_a_move_agrees_with_its_log() {
+/// Checks that a commit which fails as `change` gives its partition another set, and which is
+/// committed in the new one, is also what the coordinator serves. The replicas are then `nodes`.
+fn check_coordinator_agrees_with_its_log(change: impl Fn(&mut Cluster), nodes: &[usize]) {
     let agrees = || {
         let mut cluster = cluster_with(5_219, 5, &[0], &[]);
         let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(7));
@@ -446,7 +446,7 @@ fn a_coordinator_that_keeps_its_partition_through_a_move_agrees_with_its_log() {
             .expect("it is up");
         cluster.advance(Span::millis(20));
 
-        cluster.reassign_all(OFFSETS_TOPIC, Some(&[1, 2, 4]));
+        change(&mut cluster);
         cluster.advance(Span::millis(30));
         let Reply::Received(response) = cluster.reply::<OffsetCommitRequest>(commit) else {
             panic!("the commit still waits");
@@ -454,7 +454,7 @@ fn a_coordinator_that_keeps_its_partition_through_a_move_agrees_with_its_log() {
         let code = response.topics[0].partitions[0].error_code;
         assert_eq!(code, ErrorCode::NotCoordinator.code());
         cluster.net.heal();
-        cluster.until("the move ends", |it| it.is_on(OFFSETS_TOPIC, &[1, 2, 4]));
+        cluster.until("the move ends", |it| it.is_on(OFFSETS_TOPIC, nodes));
         let served = committed_offset(&mut cluster);
         cluster.move_all(OFFSETS_TOPIC, &[4]);
 
@@ -464,6 +464,24 @@ fn a_coordinator_that_keeps_its_partition_through_a_move_agrees_with_its_log() {
     assert!(agrees());
     let _planted = plant("a coordinator outlives its epoch");
     assert!(!agrees(), "the planted bug has no effect");
+}
+
+#[test]
+fn a_coordinator_that_keeps_its_partition_through_a_move_agrees_with_its_log() {
+    let reassign = |cluster: &mut Cluster| cluster.reassign_all(OFFSETS_TOPIC, Some(&[1, 2, 4]));
+
+    check_coordinator_agrees_with_its_log(reassign, &[1, 2, 4]);
+}
+
+#[test]
+fn a_coordinator_agrees_with_its_log_after_a_change_of_the_min_isr() {
+    let lower = |cluster: &mut Cluster| {
+        let edits = [("min.insync.replicas", SET, Some("1"))];
+        let request = edit_of(configs::TOPIC, OFFSETS_TOPIC, &edits);
+        assert_eq!(cluster.call(0, &request, 1).responses[0].error_code, 0);
+    };
+
+    check_coordinator_agrees_with_its_log(lower, &[1, 2, 3]);
 }
 
 fn commit_of(offset: i64) -> OffsetCommitRequest {
