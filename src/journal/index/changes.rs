@@ -4,6 +4,10 @@ use crate::entry::StreamId;
 use thalweg_base::limits::STREAM_CHANGES_SPAN;
 use thalweg_base::{IdMap, Now, Ticks};
 
+/// Beyond this many changed streams all count as changed. A map of 70,000 misses the CPU's cache
+/// for each batch, which took 4.5 % of a busy broker's time (`benches/console.rs`).
+const STREAMS_MAX: usize = 16_384;
+
 /// A point in the sequence of a journal's changes. The default is before all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
@@ -44,8 +48,15 @@ impl StreamChanges {
     }
 
     pub fn note(&mut self, stream: StreamId) {
-        self.last.insert(stream, self.current);
         self.newest = self.current;
+        if self.floor > self.current {
+            return;
+        }
+        self.last.insert(stream, self.current);
+        if self.last.len() > STREAMS_MAX {
+            self.last.clear();
+            self.floor = Generation(self.current.0 + 1);
+        }
     }
 
     pub fn has_any_since(&self, since: Generation) -> bool {
@@ -123,6 +134,19 @@ mod tests {
         assert!(changes.last.is_empty());
         assert_eq!(changes.since(before, 9, Ticks(0)).streams, None);
         assert_eq!(changes.since(after, 9, Ticks(0)).streams, Some(vec![]));
+    }
+
+    #[test]
+    fn too_many_changes_give_no_list_and_later_ones_are_listed_again() {
+        let (mut changes, before) = started(1);
+
+        (0..2 * STREAMS_MAX as u64).for_each(|id| changes.note(StreamId(id)));
+
+        assert!(changes.last.is_empty() && changes.has_any_since(before));
+        let all = changes.since(before, usize::MAX, Ticks(0));
+        changes.note(A);
+        assert_eq!(all.streams, None);
+        assert_eq!(changes.since(all.next, 9, Ticks(0)).streams, Some(vec![A]));
     }
 
     #[test]
