@@ -55,8 +55,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let (listeners, addresses) = bind::bind(&settings, cores, shards)?;
     bind::check_port_conflicts(&settings, &addresses)?;
     let metrics = metrics::bind(&settings)?;
-    let peers = settings.peers.as_ref();
-    let mut peers = peers.map(|list| list.bind(cores)).transpose()?;
+    let mut peers = (settings.peers.as_ref().map(|list| list.bind(cores))).transpose()?;
     if let Some(peers) = &mut peers {
         let is_new = !data_dir::has_manifest(&settings.directories[0]);
         settings.node = Some(peers.join(settings.node, is_new)?);
