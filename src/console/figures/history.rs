@@ -144,12 +144,6 @@ impl History {
         self.entries.insert(subject, entry);
     }
 
-    pub fn remove(&mut self, subject: &Subject) {
-        if self.entries.remove(subject).is_some() {
-            self.bytes -= subject.bytes();
-        }
-    }
-
     /// Notes that a user looks at a subject, which then gets the memory of those that nobody has
     /// looked at for the longest time.
     pub fn view(&mut self, subject: &Subject) {
@@ -160,7 +154,9 @@ impl History {
             let Some((evicted, _)) = named.min_by_key(|(_, entry)| entry.viewed_at) else {
                 return;
             };
-            self.remove(&evicted.clone());
+            let evicted = evicted.clone();
+            self.bytes -= evicted.bytes();
+            self.entries.remove(&evicted);
         }
         self.start(subject.clone());
         if let Some(entry) = self.entries.get_mut(subject) {
@@ -168,8 +164,8 @@ impl History {
         }
     }
 
-    /// Records the next second. `values_of` returns `None` for a subject that does not exist; its
-    /// history is kept for ten minutes, as a group is missing while its coordinator changes.
+    /// Records the next second. `values_of` returns `None` for a subject that does not exist. A
+    /// group's history is then kept for ten minutes, since its coordinator may be changing.
     pub fn record(&mut self, values_of: impl Fn(&Subject) -> Option<Vec<Option<f64>>>) {
         let second = self.clock;
         self.clock += 1;
@@ -180,7 +176,11 @@ impl History {
             for series in &mut entry.series {
                 series.record(second, values.next().flatten());
             }
-            let is_kept = second - entry.existed_at < SECONDS;
+            let missing_for = second - entry.existed_at;
+            let is_kept = match subject {
+                Subject::Topic(_) => missing_for == 0,
+                _ => missing_for < SECONDS,
+            };
             if !is_kept {
                 self.bytes -= subject.bytes();
             }

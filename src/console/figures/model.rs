@@ -61,7 +61,6 @@ impl Model {
                 self.cluster.shapes.insert(name, shape);
             } else {
                 self.cluster.shapes.remove(&name);
-                self.history.remove(&Subject::Topic(name));
             }
         }
         let local = self.local_summary(collector, sample, Seconds { end, count });
