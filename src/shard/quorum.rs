@@ -48,6 +48,8 @@ impl Shard {
             } else {
                 let mut contacts = nodes.peers.contacts();
                 let is_first = contacts.all(|(other, it)| it.link.is_some() && node < other);
+                // The listed nodes may all be wiped, while nodes that have joined run the cluster.
+                let is_first = is_first && !nodes.peers.awaits_discovery(self.turn.now.ticks);
                 let may_found = is_first && !controller.has_lost() || controller.was_standalone();
                 if may_found && !nodes.peers.config().joins {
                     let (id, journal) = (&self.config.cluster_id, &mut self.owner.journal);

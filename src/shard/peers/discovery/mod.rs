@@ -20,13 +20,17 @@ use super::{LinkEvent, Peers};
 use crate::config::cluster::{Peer, PeerUpdate};
 use crate::turn::Turn;
 use thalweg_base::liveness::QUERY_INTERVAL;
-use thalweg_base::{NodeId, ShardId, Ticks};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::roster::{Admission, JoinRequest};
 use thalweg_runtime::{ConnectionId, Dial, DialTicket};
 
 use book::{AddressBook, Source};
 use query::{Announcement, Query, QueryKind, Response, open, seal};
+
+/// The time after a start within which a running member queries this node. It does so in the second
+/// round after the loss of its link, and in each later one.
+const DISCOVERY_WAIT: Span = Span(2 * QUERY_INTERVAL.0 + Span::millis(200).0);
 
 /// A shard's knowledge of the members. Only shard 0 uses more than `update`.
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub(super) struct Discovery {
     book: AddressBook,
     /// The version of the metadata that `book` has followed.
     version: u64,
+    /// The time of the first tick.
+    started_at: Option<Ticks>,
     /// The start of the last round of queries, or of the wait for the first.
     round_at: Option<Ticks>,
     dials: BTreeMap<DialTicket, Peer>,
@@ -61,6 +67,7 @@ impl Discovery {
             update: PeerUpdate::default(),
             book: AddressBook::new(local, configured),
             version: 0,
+            started_at: None,
             round_at: None,
             dials: BTreeMap::new(),
         }
@@ -89,6 +96,12 @@ impl Peers {
         configured.filter(|it| !self.is_removed(it.node)).count() + self.update().unlisted
     }
 
+    /// Returns true while members that are not configured may have yet to query this node.
+    pub fn awaits_discovery(&self, now: Ticks) -> bool {
+        let started_at = self.discovery.started_at.unwrap_or(now);
+        self.config.is_elastic() && now.since(started_at) < DISCOVERY_WAIT
+    }
+
     /// Adds, readdresses and removes peers.
     pub fn apply_update(&mut self, update: &PeerUpdate, now: Ticks) {
         for node in &update.removed {
@@ -113,6 +126,7 @@ impl Peers {
             state.version = known.version();
             state.book.follow(known);
         }
+        state.started_at.get_or_insert(now);
         let is_due = now.since(*state.round_at.get_or_insert(now)) >= QUERY_INTERVAL;
         if is_due && self.config.is_elastic() {
             state.round_at = Some(now);

@@ -40,6 +40,7 @@ mod random;
 mod reassignment;
 mod relaxed;
 mod repair;
+mod replacement;
 mod replicas;
 mod replication;
 mod roster;

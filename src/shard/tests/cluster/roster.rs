@@ -49,7 +49,7 @@ impl Cluster {
     }
 
     /// Joins the next machine, and waits until it is live.
-    fn join_next(&mut self) {
+    pub fn join_next(&mut self) {
         let (node, id) = (self.nodes, NodeId(self.nodes as u16));
         assert_eq!(self.request_id(node, None), JoinProgress::Admitted(id));
         self.nodes += 1;
@@ -59,7 +59,7 @@ impl Cluster {
         });
     }
 
-    fn unregister(&mut self, at: usize, node: usize) -> (i16, String) {
+    pub fn unregister(&mut self, at: usize, node: usize) -> (i16, String) {
         self.may_exit.push(node);
         let response = self.call(at, &unregistration(node), 0);
         let message = response.error_message.unwrap_or_default();
@@ -82,7 +82,7 @@ impl Cluster {
     }
 
     /// Creates `TOPIC` with one partition on these nodes.
-    fn create_assigned(&mut self, nodes: &[usize]) {
+    pub fn create_assigned(&mut self, nodes: &[usize]) {
         let mut request = create_topic_request(TOPIC, -1, &[]);
         let brokers = nodes.iter().map(|node| broker(*node).into()).collect();
         let topic = &mut request.topics[0];
