@@ -83,7 +83,9 @@ impl Metrics {
 
     /// Checks each node's reports of topics and connections, and that it has recent summaries.
     fn compare_nodes(&self, sim: &mut Sim) -> Result<(), String> {
-        for (node, observer) in self.observers.0.iter().enumerate() {
+        // The other machines have not joined, or were removed.
+        let members = self.observers.0.iter().take(sim.cluster.nodes);
+        for (node, observer) in members.enumerate() {
             let compared = observer.others.compare(sim.cluster.net.world(node));
             compared.map_err(|why| format!("node {node}: {why}"))?;
             for sender in (0..sim.cluster.nodes).filter(|it| *it != node) {
