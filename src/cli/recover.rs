@@ -184,7 +184,7 @@ impl RecoveryReport {
         format!(
             "{directory} has node {node} of cluster {}. It joins cluster {new_id} with its \
              records, and discards its metadata: topics that the first survivor does not know are \
-             deleted.\n{next}",
+             deleted, and so are replicas that have moved here without its knowledge.\n{next}",
             self.cluster
         )
     }
