@@ -55,6 +55,8 @@ OURS_ONLY = {
         "metrics": OWN,
         "metrics.allow.remote": OWN,
         "metrics.login": OWN,
+        "peer.address": OWN,
+        "peer.join": OWN,
         "peer.secret.file": OWN,
         "replica.alter.log.dirs.io.max.bytes.per.second": UNTOLD,
         "request.memory.bytes": OWN,
