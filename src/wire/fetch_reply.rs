@@ -146,21 +146,14 @@ pub fn encode_with_replicas(
     out.finish()
 }
 
-enum Part {
-    /// The bytes of `Writer::buffer` up to this position.
-    Copied(usize),
-    Shared(Bytes),
-}
-
 /// A frame writer that shares large record buffers instead of copying them.
 pub(super) struct Writer {
     version: i16,
     flexible: bool,
     /// All bytes of the frame except the shared record buffers.
     pub(super) buffer: BytesMut,
-    parts: Vec<Part>,
-    /// The position in `buffer` where the last `Part::Copied` ends.
-    part_start: usize,
+    /// The shared record buffers, each with its position in `buffer`.
+    shared: Vec<(usize, Bytes)>,
     /// The total size of the shared record buffers.
     shared_bytes: usize,
 }
@@ -176,8 +169,7 @@ impl Writer {
             version: to.version,
             flexible: to.is_flexible(),
             buffer,
-            parts: Vec::new(),
-            part_start: 0,
+            shared: Vec::new(),
             shared_bytes: 0,
         }
     }
@@ -274,9 +266,8 @@ impl Writer {
                 self.buffer.put_slice(&piece);
                 continue;
             }
-            self.close_part();
             self.shared_bytes = self.shared_bytes.saturating_add(piece.len());
-            self.parts.push(Part::Shared(piece));
+            self.shared.push((self.buffer.len(), piece));
         }
         Ok(())
     }
@@ -304,15 +295,7 @@ impl Writer {
         }
     }
 
-    fn close_part(&mut self) {
-        if self.buffer.len() > self.part_start {
-            self.part_start = self.buffer.len();
-            self.parts.push(Part::Copied(self.part_start));
-        }
-    }
-
     pub(super) fn finish(mut self) -> Result<Vec<Bytes>, WireError> {
-        self.close_part();
         let total = self.buffer.len().saturating_add(self.shared_bytes);
         let length = total
             .checked_sub(4)
@@ -326,16 +309,16 @@ impl Writer {
 
         let mut buffer = self.buffer.freeze();
         let mut start = 0usize;
-        let mut slices = Vec::with_capacity(self.parts.len());
-        for part in self.parts {
-            slices.push(match part {
-                Part::Copied(end) => {
-                    let slice = buffer.split_to(end.saturating_sub(start));
-                    start = end;
-                    slice
-                }
-                Part::Shared(piece) => piece,
-            });
+        let mut slices = Vec::with_capacity(self.shared.len().saturating_mul(2).saturating_add(1));
+        for (position, piece) in self.shared {
+            if position > start {
+                slices.push(buffer.split_to(position.saturating_sub(start)));
+                start = position;
+            }
+            slices.push(piece);
+        }
+        if !buffer.is_empty() {
+            slices.push(buffer);
         }
         Ok(slices)
     }

@@ -50,10 +50,11 @@ pub fn error_reply(error: ErrorCode) -> FetchReply {
 
 impl ReplyBuilder {
     pub fn of(call: FetchCall) -> Self {
+        let partitions = call.parts.len() / call.topics.len().max(1);
         let topic = |(name, id): (TopicName, Uuid)| TopicReply {
             name: name.0,
             id: id.into_bytes(),
-            partitions: Vec::new(),
+            partitions: Vec::with_capacity(partitions),
         };
         Self {
             context: call.context,
