@@ -37,10 +37,19 @@ function retry(test) {
   return { retries: test.persistent ? 100 : 1, initialRetryTime: 100, maxRetryTime: 500 }
 }
 
+// kafkajs does not retry a login during which the broker was killed, so an application has to.
+function isLoginInterrupted(test, error) {
+  return test.persistent && /authentication failed: Connection error/.test(error.message)
+}
+
 async function produce(test) {
   const producer = client(test).producer({ createPartitioner: Partitioners.DefaultPartitioner })
   const send = (partition, value) =>
-    producer.send({ topic: test.topic, messages: [{ partition, value }] })
+    producer
+      .send({ topic: test.topic, messages: [{ partition, value }] })
+      .catch((error) =>
+        isLoginInterrupted(test, error) ? send(partition, value) : Promise.reject(error),
+      )
   try {
     await producer.connect()
     let count = 0
@@ -67,14 +76,19 @@ async function consume(test) {
     await consumer.connect()
     await consumer.subscribe({ topic: test.topic, fromBeginning: true })
     return await new Promise((resolve, reject) => {
-      consumer.on(consumer.events.CRASH, ({ payload }) => payload.restart || reject(payload.error))
       const eachMessage = async ({ message }) => {
         const [kind, number] = message.value.toString().trim().split('-')
         if (kind === 'end') count = Number(number)
         else numbers.add(number)
         if (numbers.size === count) resolve(count)
       }
-      consumer.run({ eachMessage }).catch(reject)
+      const start = () => consumer.run({ eachMessage }).catch(reject)
+      consumer.on(consumer.events.CRASH, ({ payload: { restart, error } }) => {
+        if (restart) return
+        if (isLoginInterrupted(test, error)) start()
+        else reject(error)
+      })
+      start()
     })
   } finally {
     await consumer.disconnect()
