@@ -28,7 +28,7 @@ mod web;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thalweg_base::{NodeId, Reading};
 use thalweg_runtime::real::Stats;
@@ -75,4 +75,9 @@ fn spawn_server(
     };
     let thread = std::thread::Builder::new().name(name.to_owned());
     thread.spawn(run).map(drop)
+}
+
+/// Locks `mutex`. The console goes on serving after a panic of another thread.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -17,7 +17,7 @@ mod routes;
 mod rows;
 mod summary;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ use thalweg_runtime::real::Stats;
 
 use crate::api::{ApiError, ApiRequest, Visibility};
 use crate::collector::Collector;
-use crate::{health, text};
+use crate::{health, lock, text};
 use model::{Model, Sample};
 
 static HISTORY_BYTES: Metric = Metric::gauge(
@@ -144,11 +144,6 @@ fn update_each_second(figures: &Weak<Figures>) {
             None => return,
         }
     }
-}
-
-/// Locks `mutex`. Figures stay useful after a panic of another thread.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn now() -> WallMs {

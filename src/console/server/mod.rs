@@ -24,13 +24,14 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use thalweg_access::Secret;
 use thalweg_base::NodeId;
 use thalweg_tls::rustls::ServerConfig;
 
 use crate::api::{ApiError, ApiRequest, ApiResponse, Caller, Visibility};
+use crate::lock;
 
 pub use metrics::serve_metrics;
 pub use routes::serve_console;
@@ -90,8 +91,4 @@ pub struct ConsoleConfig {
 pub fn login_required() -> ApiError {
     let message = "log in first; a session ends after a while, or when its password is changed";
     ApiError::new(401, "login_required", message)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
