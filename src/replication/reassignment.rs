@@ -1,9 +1,9 @@
 //! The leader's part in a reassignment that removes replicas: it decides when they may go.
 //!
-//! The ISR in the metadata is not enough for that. A replica stays in it until somebody notices
-//! that its disk has lost records, and the removed replica may have the only good copy of a damaged
-//! batch. So the successor first leads, has its log confirmed by the whole ISR, and repairs the
-//! damage that it knows of.
+//! The ISR in the metadata is not enough for that. A replica whose disk has lost records stays in
+//! the ISR until the loss is detected, and the removed replica may have the only good copy of a
+//! damaged batch. So the successor first leads, has its log confirmed by the whole ISR, and repairs
+//! the damage that it knows of.
 
 use super::isr::has_caught_up;
 use super::leader::LeaderState;

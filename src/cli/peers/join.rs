@@ -22,7 +22,7 @@ const ADDRESS: &str = "peer.address";
 
 /// How long a new node tries to join. The cluster may be starting too.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The wait after which a join says why it takes so long.
+/// If a node has not joined after these 3 s, it logs the reason.
 const NOTICE_WAIT: Duration = Duration::from_secs(3);
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -144,8 +144,8 @@ impl History {
         self.entries.insert(subject, entry);
     }
 
-    /// Notes that a user looks at a subject, which then gets the memory of those that nobody has
-    /// looked at for the longest time.
+    /// Marks a subject as viewed, and starts its history. If the 32 MiB are in use, evicts the
+    /// least recently viewed subjects first.
     pub fn view(&mut self, subject: &Subject) {
         while !self.entries.contains_key(subject)
             && self.bytes + subject.bytes() > HISTORY_BYTES_MAX

@@ -42,7 +42,7 @@ const UPDATE_AT_NS: u64 = 200_000_000;
 pub struct Figures {
     stats: Arc<Stats>,
     of_process: Box<dyn Fn() -> Vec<Reading> + Send + Sync>,
-    /// Locked before `model` by whoever needs both.
+    /// To avoid a deadlock, a thread that needs both mutexes locks this one before `model`.
     collector: Mutex<Collector>,
     model: Mutex<Model>,
 }

@@ -116,7 +116,7 @@ impl Changes {
         state.map_or(Answer::Unlisted, |state| state.answer)
     }
 
-    /// Returns whether a partition that `lists_any` does not find is unchanged, whoever leads it.
+    /// Returns true if the list covers all leaders, so that an unlisted partition is unchanged.
     pub fn is_complete(&self) -> bool {
         self.is_complete
     }

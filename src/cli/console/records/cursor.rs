@@ -1,6 +1,7 @@
 //! The position of a read in each partition, as text for a URL.
 //!
-//! A cursor grants nothing: whoever changes one only reads other offsets, with their own rights.
+//! A cursor is not signed. A forged one only selects other offsets, and the broker still checks
+//! the user's ACLs.
 
 use std::collections::BTreeMap;
 
