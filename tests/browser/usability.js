@@ -108,11 +108,13 @@ module.exports = {
 
   async "a killed node is down on the map, and its own console says so"({
     cluster,
+    nobody,
     tabs: [tab, lost],
   }) {
     await Promise.all([tab.go("cluster"), lost.go("topics")]);
     await lost.shows("ledger");
-    lost.expectedFailure = /net::ERR_/;
+    // Both tabs of node 2 go on polling, and even an idle one asks for its session.
+    for (const each of [lost, nobody]) each.expectedFailure = /net::ERR_/;
 
     await cluster.kill(2);
 
