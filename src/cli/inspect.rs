@@ -87,6 +87,7 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
         }
     }
     let node = dir.manifest.node;
+    metadata.localize(node);
     let committed = opened.iter_mut();
     let committed = committed.flat_map(|one| std::mem::take(&mut one.committed));
     let replicas = Replicas::of(&metadata, node, committed.collect());

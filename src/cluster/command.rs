@@ -201,6 +201,10 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         flushed: Option<(SetId, u32)>,
     },
+    /// Gives a topic's replicas other shards where their nodes have returned without theirs.
+    ReplaceMissingShards {
+        id: Uuid,
+    },
     /// Deletes those of these replica sets that have no partitions.
     DeleteSets {
         sets: Vec<SetId>,

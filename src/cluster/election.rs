@@ -247,7 +247,7 @@ impl Metadata {
         }
         let is_rolled_back = self.is_rolled_back(mark, started);
         let change = |set: &mut ReplicaSet| {
-            if set.shard != mark.shard || !set.nodes.contains(&node) {
+            if !set.is_on(node, mark.shard) {
                 return;
             }
             if is_rolled_back && set.candidates.restarted.contains(&node) {
@@ -299,11 +299,7 @@ impl Metadata {
         }
         let mut pool = set.nodes.clone();
         // A machine that has replaced another may lack the shard.
-        let has_shard = |node| {
-            self.nodes
-                .get(&node)
-                .is_some_and(|it| it.contains(&set.shard))
-        };
+        let has_shard = |node| usize::from(set.shard_on(node).0) < self.shard_count(node);
         pool.retain(|node| self.is_live(*node) && has_shard(*node));
         if pool.is_empty() {
             return Err(NoCandidate::AllOffline);

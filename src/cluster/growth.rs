@@ -27,17 +27,16 @@ pub struct Follower {
 }
 
 impl Metadata {
-    /// Returns the shard count that `node` needs for its replica sets and for unreplicated
-    /// partitions, if it has fewer. A partition on shard n can only have replicas on nodes with a
-    /// shard n.
+    /// Returns the shard count that `node` needs for its replica sets, if it has fewer. While
+    /// shards cannot be mixed, it also needs those of the unreplicated partitions to get a replica.
     pub fn shards_needed(&self, node: NodeId) -> Option<usize> {
         let present = self.nodes().find(|(id, _)| *id == node)?.1.len();
         let sets = self.sets().filter(|set| set.nodes.contains(&node));
         let of_sets = sets.filter(|set| self.set_load(set.id) > 0);
         let runs = self.topics().flat_map(|topic| topic.runs.iter());
-        let unreplicated = runs.filter(|run| run.sets.is_empty());
+        let unreplicated = runs.filter(|run| run.sets.is_empty() && !self.may_mix_shards());
         let all = unreplicated.flat_map(|run| run.shards.iter().copied());
-        let last = all.chain(of_sets.map(|set| set.shard)).max()?;
+        let last = all.chain(of_sets.map(|set| set.shard_on(node))).max()?;
         Some(usize::from(last.0) + 1).filter(|needed| *needed > present)
     }
 

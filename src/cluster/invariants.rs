@@ -43,6 +43,7 @@ impl Metadata {
         let sets = (before, after);
         assert_eq!(after.version, before.version + 1, "{sets:?}");
         assert_eq!(after.shard, before.shard, "{sets:?}");
+        assert_eq!(after.other_shards, before.other_shards, "{sets:?}");
         assert_eq!(after.nodes, before.nodes, "{sets:?}");
         assert_eq!(after.kind, before.kind, "{sets:?}");
         let is_elected = after.leader.is_some() && after.leader != before.leader;
@@ -62,6 +63,11 @@ impl ReplicaSet {
             (
                 !self.nodes.is_empty() && is_subset(&self.nodes, &self.nodes),
                 "the replicas are missing or not distinct",
+            ),
+            (
+                (self.other_shards.iter())
+                    .all(|it| it.shard != self.shard && self.nodes[1..].contains(&it.node)),
+                "a shard of another number is not that of a follower",
             ),
             (
                 is_subset(&ranked, &self.nodes),

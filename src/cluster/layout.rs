@@ -4,6 +4,8 @@
 //! In each round every node leads one set. The first follower of a set, which is elected if the
 //! leader fails, varies between rounds, so that the load of a dead node spreads over several
 //! others. The number of rounds does not depend on the size of the cluster.
+//!
+//! All replicas of a set have the same shard number here. `weighted_layout` is for unequal nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +27,14 @@ pub(super) struct Host<'a> {
     pub rack: Option<&'a str>,
 }
 
+/// Returns the number of sets that each shard leads, if the smallest node has `shards`.
+pub(super) fn rounds(nodes: usize, shards: usize, factor: usize) -> usize {
+    match factor {
+        1 => 1,
+        _ => (SUCCESSORS_MIN.min(nodes.saturating_sub(1))).div_ceil(shards.max(1)),
+    }
+}
+
 /// Returns the layout over `hosts`. `linked` is the number of shards that all nodes have.
 pub(super) fn layout(hosts: &[Host<'_>], linked: usize, factor: usize) -> Vec<Assignment> {
     let mut layout = Vec::new();
@@ -38,10 +48,7 @@ pub(super) fn layout(hosts: &[Host<'_>], linked: usize, factor: usize) -> Vec<As
         if factor == 0 || hosts.len() < factor {
             break;
         }
-        let rounds = match factor {
-            1 => 1,
-            _ => SUCCESSORS_MIN.min(hosts.len() - 1).div_ceil(linked.max(1)),
-        };
+        let rounds = rounds(hosts.len(), linked, factor);
         for round in shard * rounds..(shard + 1) * rounds {
             let lists = match &mut racks {
                 Some(racks) => racks.next_round(factor),

@@ -41,6 +41,7 @@ mod invariants;
 mod layout;
 mod lost;
 mod min_isr;
+mod mixed_shards;
 mod moves;
 mod offline_storage;
 mod ownership;
@@ -51,6 +52,7 @@ mod replicate;
 mod snapshot;
 #[cfg(test)]
 mod test_world;
+mod weighted_layout;
 
 #[doc(hidden)]
 pub mod compat;
@@ -63,6 +65,7 @@ pub use election::{Candidates, FlushMark, LogEnd, LogReport, NoCandidate};
 pub use members::{Findings, ListenerAddress, Membership, NodeState, Registration, Replicas};
 pub use metadata::Metadata;
 pub use metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
+pub use mixed_shards::NodeShard;
 pub use moves::Move;
 pub use name::{BadTopicName, check_topic_name};
 pub use ownership::MetadataOwner;
@@ -74,7 +77,7 @@ pub use replicate::{
 };
 pub use replicate::{
     END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, METADATA_VERSION,
-    REASSIGNMENT_VERSION, REPAIR_VERSION,
+    MIXED_SHARDS_VERSION, REASSIGNMENT_VERSION, REPAIR_VERSION,
 };
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;

@@ -137,7 +137,7 @@ impl Metadata {
             |set| {
                 // A set without partitions has nothing to lose.
                 let has_data = self.set_load(set.id) > 0 && set.nodes.contains(&node);
-                if has_data && is_new(set.shard) {
+                if has_data && is_new(set.shard_on(node)) {
                     set.remove_from_isr_and_elr(node);
                 }
                 if is_restart {
@@ -204,7 +204,7 @@ impl Metadata {
         let mut changed = self.set_at(set, version)?;
         let member = self.member(node);
         let is_same = member.is_some_and(|it| it.process == process && it.state == NodeState::Live);
-        let is_fit = is_same && !self.is_storage_offline(node, changed.shard);
+        let is_fit = is_same && !self.is_storage_offline(node, changed.shard_on(node));
         if !is_fit || !changed.nodes.contains(&node) {
             return Err(Refusal::NotAReplica { node });
         }

@@ -51,15 +51,15 @@ impl Metadata {
         let epoch = self.next_epoch();
         let mut change = Membership::clone(change);
         for set in &mut change.sets {
-            let shard = set.shard;
-            fail_over(set, epoch, |node| state(node, shard));
+            let before = set.clone();
+            fail_over(set, epoch, |node| state(node, before.shard_on(node)));
         }
         for before in self.sets() {
             if change.sets.iter().any(|set| set.id == before.id) {
                 continue;
             }
             let mut set = ReplicaSet::clone(before);
-            if fail_over(&mut set, epoch, |node| state(node, before.shard)) {
+            if fail_over(&mut set, epoch, |node| state(node, before.shard_on(node))) {
                 set.version += 1;
                 change.sets.push(set);
             }

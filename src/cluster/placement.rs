@@ -7,12 +7,17 @@ use std::sync::Arc;
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
-use super::layout::{Assignment, Host, layout};
+use super::layout::{Host, layout, rounds};
 use super::members::{Replicas, membership};
 use super::metadata::Metadata;
+use super::mixed_shards::NodeShard;
 use super::replicas::{ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_VERSION;
+use super::weighted_layout::weighted_layout;
 use thalweg_base::{NodeId, ShardId};
+
+/// The replicas of a set, the preferred leader first.
+type Assignment = Vec<NodeShard>;
 
 impl Metadata {
     /// Creates the sets that a topic needs and that do not exist yet.
@@ -27,15 +32,17 @@ impl Metadata {
             Replicas::Listed(lists) => self.listed(lists)?,
         };
         let existing = self.sets_of_kind(kind, is_relaxed);
-        let mut existing: BTreeSet<_> = existing.map(|set| (set.shard, &set.nodes)).collect();
+        let mut existing: BTreeSet<_> = existing.map(|set| assignment_of(set)).collect();
         let epoch = self.next_epoch();
         let mut sets: Vec<ReplicaSet> = Vec::new();
-        for (shard, nodes) in &wanted {
-            if !existing.insert((*shard, nodes)) {
+        for replicas in &wanted {
+            if !existing.insert(replicas.clone()) {
                 continue;
             }
             let id = SetId(self.next_set + sets.len() as u32);
-            let mut set = ReplicaSet::new(id, *shard, nodes.clone(), kind.clone(), epoch);
+            let nodes: Vec<NodeId> = replicas.iter().map(|it| it.node).collect();
+            let mut set = ReplicaSet::new(id, ShardId::ZERO, nodes.clone(), kind.clone(), epoch);
+            set.set_shards(replicas);
             set.is_relaxed = is_relaxed;
             let absent = nodes.iter().filter(|node| !self.is_live(**node));
             absent.for_each(|node| set.remove_from_isr_and_elr(*node));
@@ -63,7 +70,7 @@ impl Metadata {
             // Of several sets with one assignment, a set in use makes the others needless.
             sets.sort_by_key(|set| self.set_load(set.id) == 0);
             for set in sets {
-                if layout.remove(&(set.shard, set.nodes.clone())) {
+                if layout.remove(&assignment_of(set)) {
                     unused.remove(&set.id);
                 }
             }
@@ -103,8 +110,8 @@ impl Metadata {
         }
         let led = |set: &ReplicaSet| led[&(set.nodes[0], set.shard)];
         let sets = self.sets_of_kind(kind, is_relaxed);
-        let linked = self.linked_shards();
-        let sets = sets.filter(|set| usize::from(set.shard.0) < linked);
+        let is_usable = self.usable_shards();
+        let sets = sets.filter(|set| set.replicas().all(&is_usable));
         let sets: Vec<&Arc<ReplicaSet>> = sets.collect();
         let chosen: Option<Vec<Arc<ReplicaSet>>> = match replicas {
             Replicas::Factor(factor) => {
@@ -138,7 +145,7 @@ impl Metadata {
             let will_lead = self.is_live(first) && !self.is_storage_offline(first, set.shard);
             let is_led = set.leader.is_some_and(|node| node == first || will_lead);
             if set.nodes.len() == usize::from(factor) {
-                let best = by_assignment.entry((set.shard, set.nodes.clone()));
+                let best = by_assignment.entry(assignment_of(set));
                 let best = best.or_default();
                 if is_led && best.is_none_or(|best| best.in_sync.len() < set.in_sync.len()) {
                     *best = Some(set);
@@ -146,8 +153,8 @@ impl Metadata {
             }
         }
         let mut layout = self.current_layout(factor).unwrap_or_default();
-        let linked = self.linked_shards();
-        layout.retain(|(shard, _)| usize::from(shard.0) < linked);
+        let is_usable = self.usable_shards();
+        layout.retain(|replicas| replicas.iter().copied().all(&is_usable));
         let of_layout = layout.iter().map(|it| by_assignment.get(it).copied());
         let of_layout: Option<Vec<_>> = of_layout.collect();
         let of_layout: Vec<_> = of_layout.into_iter().flatten().flatten().collect();
@@ -183,8 +190,14 @@ impl Metadata {
         })
     }
 
-    /// Returns the number of shards that every node has. A shard has links only to shards of its
-    /// number, and a partition leader must reach every transaction and share coordinator.
+    /// Returns a test for the shards that may get new partitions. In older releases a leader
+    /// reaches transaction and share coordinators only through the shards of its own number.
+    fn usable_shards(&self) -> impl Fn(NodeShard) -> bool {
+        let linked = (!self.may_mix_shards()).then(|| self.linked_shards());
+        move |it| usize::from(it.shard.0) < linked.unwrap_or_else(|| self.shard_count(it.node))
+    }
+
+    /// Returns the number of shards that every node has.
     fn linked_shards(&self) -> usize {
         self.nodes.values().map(|it| it.len()).min().unwrap_or(0)
     }
@@ -211,10 +224,24 @@ impl Metadata {
             rack: self.member(*node).and_then(|it| it.rack.as_deref()),
         };
         let hosts: Vec<Host<'_>> = nodes.iter().map(host).collect();
-        layout(&hosts, self.linked_shards(), factor)
+        if !self.mixes_shards_of(nodes) {
+            let all = layout(&hosts, self.linked_shards(), factor).into_iter();
+            let on = |shard| move |node| NodeShard { node, shard };
+            return (all.map(|(shard, nodes)| nodes.into_iter().map(on(shard)).collect()))
+                .collect();
+        }
+        let smallest = hosts.iter().map(|host| host.shards).min().unwrap_or(0);
+        weighted_layout(&hosts, rounds(hosts.len(), smallest, factor), factor)
     }
 
-    /// Returns assignments for manual replica lists: one per shard that all listed nodes have.
+    /// Returns true if new sets among these nodes have replicas on shards with different numbers.
+    pub fn mixes_shards_of(&self, nodes: &[NodeId]) -> bool {
+        let differ = |pair: &[NodeId]| self.shard_count(pair[0]) != self.shard_count(pair[1]);
+        nodes.windows(2).any(differ) && self.may_mix_shards()
+    }
+
+    /// Returns assignments for manual replica lists: one per shard of the largest listed node, or
+    /// of the smallest while shards cannot be mixed.
     fn listed(&self, lists: &[Vec<NodeId>]) -> Result<Vec<Assignment>, Refusal> {
         let mut wanted = Vec::new();
         for nodes in lists {
@@ -224,12 +251,25 @@ impl Metadata {
             if let Some(node) = nodes.iter().find(is_invalid).copied() {
                 return Err(Refusal::NotAReplica { node });
             }
-            let shared = nodes.iter().map(|node| self.nodes[node].len()).min();
-            let shards = (0..shared.unwrap_or(0) as u16).map(ShardId);
-            wanted.extend(shards.map(|shard| (shard, nodes.clone())));
+            let counts = nodes.iter().map(|node| self.shard_count(*node));
+            let count = match self.may_mix_shards() {
+                true => counts.max(),
+                false => counts.min(),
+            };
+            for index in 0..count.unwrap_or(0) {
+                let replica = |node: &NodeId| NodeShard {
+                    node: *node,
+                    shard: ShardId((index % self.shard_count(*node).max(1)) as u16),
+                };
+                wanted.push(nodes.iter().map(replica).collect());
+            }
         }
         Ok(wanted)
     }
+}
+
+fn assignment_of(set: &ReplicaSet) -> Assignment {
+    set.replicas().collect()
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ fn a_set_is_deleted_when_two_sweeps_find_it_unused_and_unusual() {
     let known = &world.metadata;
     assert!(unused.iter().all(|set| known.set(*set).is_none()));
     let mut left = BTreeSet::from_iter(known.current_layout(3).expect("there are five nodes"));
-    left.insert((used.shard, used.nodes.clone()));
+    left.insert(used.replicas().collect());
     assert_eq!(known.sets().count(), left.len());
     let copy = snapshot::from_bytes(&snapshot::to_bytes(known));
     assert_eq!(copy.as_ref(), Ok(known));

@@ -14,6 +14,7 @@ use super::command::Command;
 use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
+use super::mixed_shards::ShardChooser;
 use super::replicas::{ReplicaSet, SetId, SetKind};
 use super::replicate::{ELASTIC_VERSION, REASSIGNMENT_VERSION};
 use super::topic::{PartitionLocation, Topic};
@@ -36,6 +37,7 @@ impl Metadata {
                 kind,
             } => self.reassign(*id, *first, replicas.iter().map(Option::as_ref), kind),
             Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
+            Command::ReplaceMissingShards { id } => self.replace_missing_shards(*id),
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }
@@ -55,13 +57,16 @@ impl Metadata {
         let mut places = Vec::new();
         let kind = topic.with_min_isr(kind, usize::from(u16::MAX));
         let may_move = self.metadata_version() >= ELASTIC_VERSION;
+        let mut shards = ShardChooser::new(self);
         for (partition, nodes) in (first..).zip(lists) {
             let mut place = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
             let before = self.effective_set(place).ok_or(Refusal::Outdated)?;
             let nodes = nodes.cloned().unwrap_or_else(|| before.former());
             if before.target() != nodes {
                 self.check_target(&before, &nodes)?;
-                let wanted = before.reassigned(&nodes, &kind, may_move);
+                let mut wanted = before.clone().reassigned(&nodes, &kind, may_move);
+                wanted.set_shards(&shards.choose(&before, &wanted.nodes));
+                place.shard = wanted.shard;
                 place.set = Some(self.target_set(wanted, &mut sets));
             }
             places.push(place);
@@ -102,6 +107,7 @@ impl Metadata {
         let mut places: Vec<PartitionLocation> = topic.partitions().collect();
         for place in &mut places {
             if let Some(wanted) = place.set.and_then(|set| wanted(self.set(set)?)) {
+                place.shard = wanted.shard;
                 place.set = Some(self.target_set(wanted, &mut sets));
             }
         }
@@ -159,8 +165,7 @@ impl Metadata {
             return refusal("a broker is listed twice".to_owned());
         }
         let shard = before.shard;
-        let has_shard = |node: &NodeId| self.nodes.get(node).is_some_and(|it| it.contains(&shard));
-        if let Some(node) = nodes.iter().find(|node| !has_shard(node)) {
+        if let Some(node) = nodes.iter().find(|node| !self.can_host(**node, shard)) {
             return refusal(format!(
                 "this partition is on shard {shard}, and broker {} has fewer shards",
                 node.broker_id()
@@ -183,6 +188,7 @@ impl Metadata {
         wanted.candidates.logs.clear();
         let is_compatible = |set: &ReplicaSet| {
             set.shard == wanted.shard
+                && set.other_shards == wanted.other_shards
                 && set.nodes == wanted.nodes
                 && set.kind == wanted.kind
                 && set.is_relaxed == wanted.is_relaxed

@@ -8,6 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::election::Candidates;
+use super::mixed_shards::NodeShard;
 use super::moves::Move;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_log::LeaderEpoch;
@@ -37,11 +38,15 @@ pub struct Joining {
     pub min_in_sync: u16,
 }
 
-/// A group of nodes that replicate the same partitions, each on the shard `shard`.
+/// A group of nodes that replicate the same partitions, each node on one of its shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSet {
     pub id: SetId,
+    /// The shard of the preferred leader, and of all replicas that are not in `other_shards`.
     pub shard: ShardId,
+    /// The replicas on shards with another number: see `mixed_shards`. The list never changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_shards: Vec<NodeShard>,
     /// The replicas, with the preferred leader first. The list never changes.
     pub nodes: Vec<NodeId>,
     pub kind: SetKind,
@@ -83,6 +88,7 @@ impl ReplicaSet {
         Self {
             id,
             shard,
+            other_shards: Vec::new(),
             leader: nodes.first().copied(),
             in_sync: nodes.clone(),
             eligible: Vec::new(),

@@ -29,7 +29,8 @@ use thalweg_base::ShardId;
 /// 9. Relaxed replica sets.
 /// 10. Users, ACLs and client quotas; queries for the lag of groups.
 /// 11. See `ELASTIC_VERSION`.
-pub const METADATA_VERSION: u16 = ELASTIC_VERSION;
+/// 12. See `MIXED_SHARDS_VERSION`.
+pub const METADATA_VERSION: u16 = MIXED_SHARDS_VERSION;
 const REPLICATION_VERSION: u16 = 1;
 pub const EPOCH_BUMP_VERSION: u16 = 2;
 pub(super) const GROUP_CONFIG_VERSION: u16 = 3;
@@ -50,6 +51,8 @@ pub const BACKLOG_VERSION: u16 = 10;
 pub const SUMMARY_VERSION: u16 = 10;
 /// The metadata version that adds the removal of replicas, voters and nodes.
 pub const ELASTIC_VERSION: u16 = 11;
+/// The metadata version that adds sets whose replicas are on shards with different numbers.
+pub const MIXED_SHARDS_VERSION: u16 = 12;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,

@@ -312,8 +312,8 @@ impl Metadata {
         let mut is_wider = false;
         let list = |place: PartitionLocation| {
             let mut nodes = self.set(place.set?)?.target().to_vec();
-            let free = self.nodes().filter(|(node, shards)| {
-                self.is_live(*node) && shards.contains(&place.shard) && !nodes.contains(node)
+            let free = self.nodes().filter(|(node, _)| {
+                self.is_live(*node) && self.can_host(*node, place.shard) && !nodes.contains(node)
             });
             let free: Vec<NodeId> = free.map(|(node, _)| node).collect();
             let count = factor.saturating_sub(nodes.len()).min(free.len());

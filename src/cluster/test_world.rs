@@ -10,7 +10,6 @@ use thalweg_log::{LeaderEpoch, Overrides};
 #[derive(Default)]
 pub struct World {
     pub metadata: Metadata,
-    shards: u16,
     processes: u64,
     /// The last flushed write group of each journal, set explicitly by tests.
     pub flushed: BTreeMap<(NodeId, ShardId), u64>,
@@ -26,16 +25,18 @@ pub fn kind(min_in_sync: u16) -> SetKind {
 impl World {
     /// Creates a cluster with the live nodes 1 to `nodes`.
     pub fn new(nodes: u16, shards: u16) -> Self {
-        let mut world = Self {
-            shards,
-            ..Self::default()
-        };
+        let mut world = Self::default();
         for node in (1..=nodes).map(NodeId) {
-            let shards = (0..shards).map(ShardId).collect();
-            world.apply(&Command::RegisterNode { node, shards });
-            world.start(node);
+            world.add(node, shards);
         }
         world
+    }
+
+    /// Registers and starts a further node.
+    pub fn add(&mut self, node: NodeId, shards: u16) {
+        let shards = (0..shards).map(ShardId).collect();
+        self.apply(&Command::RegisterNode { node, shards });
+        self.start(node);
     }
 
     #[track_caller]
@@ -50,7 +51,7 @@ impl World {
     /// Registers a new incarnation with intact disks. `change` can modify the registration.
     pub fn start_with(&mut self, node: NodeId, change: impl FnOnce(&mut Registration)) {
         self.processes += 1;
-        let shards = usize::from(self.shards);
+        let shards = self.metadata.shard_count(node);
         let known = self.metadata.member(node);
         let mut facts = Registration {
             process: self.processes,
@@ -119,7 +120,7 @@ impl World {
             offsets,
             starts: 0,
         };
-        let (shard, set, epoch) = (set.shard, set.id, set.epoch);
+        let (shard, set, epoch) = (set.shard_on(node), set.id, set.epoch);
         let group = self.flushed.get(&(node, shard)).copied().unwrap_or(0);
         let facts = self.metadata.member(node).expect("it is known");
         let mark = FlushMark {

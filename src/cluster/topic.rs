@@ -34,7 +34,8 @@ pub struct Topic {
 pub struct PartitionLocation {
     pub partition: u32,
     pub stream: StreamId,
-    /// The owning shard, which is the same on every replica.
+    /// The shard of the preferred leader. In a node's own copy of the metadata it is the shard of
+    /// that node's replica, if it has one (`Metadata::localize`).
     pub shard: ShardId,
     /// The replica set, or `None` if the partition exists only on the founding node.
     pub set: Option<SetId>,

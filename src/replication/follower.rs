@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::frame::{Entries, Frame};
 use super::relaxed::StagedFrame;
 use super::replicator::{Replicator, Role, ShardStorage};
-use thalweg_base::{NodeId, Now, is_planted};
-use thalweg_cluster::SetId;
+use thalweg_base::{Now, is_planted};
+use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{CopyNumber, Entry, Journal, JournalError, Sequence, StreamId};
 use thalweg_log::{Followed, LeaderEpoch, LogError};
 
@@ -99,7 +99,7 @@ impl Replicator {
     /// skipped entry is refused first, so that the acknowledgement covers only stored entries.
     pub(super) fn on_entries(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         entries: &Entries,
         may_linger: bool,
         storage: &mut ShardStorage<'_>,
@@ -125,7 +125,7 @@ impl Replicator {
     /// Stores the entries and log start offsets of a frame. Returns its `StagedFrame::copy`.
     fn store_all(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         entries: &Entries,
         storage: &mut ShardStorage<'_>,
         now: Now,
@@ -185,7 +185,7 @@ impl Replicator {
     /// `named`. Refuses the set if `write` fails or finds a gap.
     fn store(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         (stream, named): (StreamId, Option<SetEpoch>),
         storage: &mut ShardStorage<'_>,
         refused: &mut BTreeSet<SetEpoch>,
@@ -221,10 +221,10 @@ impl Replicator {
     /// Returns the sets that a skipped entry may belong to, since a leader below metadata version 8
     /// does not name them. If the partition's local set is not yet reconciled, these are all sets
     /// followed from that leader.
-    fn unnamed_sets(&self, from: NodeId, local: SetId) -> Vec<SetEpoch> {
+    fn unnamed_sets(&self, from: NodeShard, local: SetId) -> Vec<SetEpoch> {
         let is_new = matches!(
             self.roles.get(&local),
-            Some(Role::Follows { leader, is_compared: false, .. }) if *leader == Some(from)
+            Some(Role::Follows { leader, is_compared: false, .. }) if *leader == Some(from.node)
         );
         let sets = self.roles.keys().filter(|_| is_new);
         let followed = sets.filter_map(|set| Some((*set, self.follows(from, *set)?)));
@@ -233,7 +233,7 @@ impl Replicator {
 
     /// Notifies the leader that later acknowledgements do not count for this set, and ignores the
     /// set's entries until the next log reconciliation.
-    pub(super) fn refuse(&mut self, leader: NodeId, (set, epoch): SetEpoch) {
+    pub(super) fn refuse(&mut self, leader: NodeShard, (set, epoch): SetEpoch) {
         if self.follows(leader, set) == Some(epoch)
             && let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set)
         {

@@ -8,7 +8,7 @@ use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use thalweg_base::liveness::{ISOLATION_MAX, LINK_LOST_MAX};
 use thalweg_base::{NodeId, Now, Ticks, is_planted};
-use thalweg_cluster::SetId;
+use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{CopyNumber, Sequence};
 
 impl LeaderState {
@@ -18,13 +18,13 @@ impl LeaderState {
     fn update_high_watermark(
         &mut self,
         flushed: Sequence,
-        links: &BTreeMap<NodeId, Link>,
+        links: &BTreeMap<NodeShard, Link>,
         storage: &mut ShardStorage<'_>,
     ) {
         let (set, partitions) = (self.set.id, &mut *storage.partitions);
-        for (node, link) in links {
+        for (peer, link) in links {
             if let Some(reached) = link.sending.flushed(set) {
-                let known = self.reached.entry(*node).or_default();
+                let known = self.reached.entry(peer.node).or_default();
                 *known = reached.max(*known);
             }
         }
@@ -33,7 +33,7 @@ impl LeaderState {
         }
         if self.set.is_relaxed {
             let followers = self.awaited_followers();
-            let copies = followers.map(|node| buffered(links, *node, set));
+            let copies = followers.map(|node| buffered(links, self.set.replica(*node), set));
             let local = partitions
                 .last_led_copy()
                 .min(storage.journal.stored_copy());
@@ -47,7 +47,7 @@ impl LeaderState {
     /// down (Kafka's `maybeExpandIsr`).
     fn maybe_expand_isr(
         &mut self,
-        links: &BTreeMap<NodeId, Link>,
+        links: &BTreeMap<NodeShard, Link>,
         leaving: &BTreeSet<NodeId>,
     ) -> Option<IsrChange> {
         let may_join = |node: &NodeId| {
@@ -119,39 +119,35 @@ impl Replicator {
                 state.proposed_version = None;
             }
             let set = state.set.clone();
-            for node in set
-                .nodes
-                .iter()
-                .copied()
-                .filter(|it| Some(*it) != set.leader)
-            {
-                let link = self.links.get(&node).filter(|link| link.is_up);
+            for peer in set.replicas().filter(|it| Some(it.node) != set.leader) {
+                let link = self.links.get(&peer).filter(|link| link.is_up);
                 let is_idle = link.is_some_and(|link| !link.sending.sets.contains_key(id));
-                if is_idle && (is_due || !self.offline.contains(node)) {
-                    to_reconcile.push((*id, node));
+                if is_idle && (is_due || !self.offline.contains(peer)) {
+                    to_reconcile.push((*id, peer));
                 }
-                self.maybe_shrink_isr(state, node, now.ticks);
+                self.maybe_shrink_isr(state, peer, now.ticks);
             }
             self.resign_if_isolated(state, now.ticks);
         }
         self.roles = roles;
-        for (set, node) in to_reconcile {
-            self.start_reconciliation(set, node);
+        for (set, peer) in to_reconcile {
+            self.start_reconciliation(set, peer);
         }
     }
 
     /// Proposes to shrink the ISR if this follower lags, is disconnected or has lost records
     /// (Kafka's `maybeShrinkIsr`). Also sends the follower the current high watermark.
-    fn maybe_shrink_isr(&mut self, state: &mut LeaderState, node: NodeId, now: Ticks) {
+    fn maybe_shrink_isr(&mut self, state: &mut LeaderState, peer: NodeShard, now: Ticks) {
+        let node = peer.node;
         let (set, epoch, group) = (state.set.id, state.set.epoch, state.high_watermark);
-        let is_live = is_live(&self.links, node, set);
+        let is_live = is_live(&self.links, peer, set);
         let is_available = self.live.contains(&node) && !self.leaving.contains(&node);
         state.track_rejoining(node, is_live && is_available, now);
         if is_live {
             state.unready.remove(&node);
             if state.sent_watermarks.insert(node, group) != Some(group) {
                 self.out
-                    .push((node, Frame::Committed { set, epoch, group }));
+                    .push((peer, Frame::Committed { set, epoch, group }));
             }
         } else {
             state.unready.entry(node).or_insert(now);
@@ -162,11 +158,11 @@ impl Replicator {
         let unready = state.unready.get(&node).copied();
         let is_lagging = self
             .links
-            .get(&node)
+            .get(&peer)
             .is_none_or(|it| is_lagging(it, unready, now));
         // Shrinking the ISR does not help a leader whose own storage is offline.
-        let is_out_of_sync =
-            is_lagging && state.set.is_in_sync(node) && !self.offline.contains(self.local_node);
+        let is_offline = self.offline.contains(self.direct(self.local_node));
+        let is_out_of_sync = is_lagging && state.set.is_in_sync(node) && !is_offline;
         if is_out_of_sync || state.incomplete.contains(&node) {
             self.proposals.extend(state.propose_isr_shrink(node));
         }
@@ -180,7 +176,7 @@ impl Replicator {
             .nodes
             .iter()
             .filter(|it| **it != self.local_node && self.live.contains(it));
-        let is_linked = |node: &NodeId| self.links.get(node).is_some_and(|link| link.is_up);
+        let is_linked = |node: &NodeId| self.is_linked(set.replica(*node));
         let is_isolated = !set.has_min_isr()
             && others.clone().count() >= usize::from(set.min_isr())
             && others.clone().any(|node| set.may_lead(*node))
@@ -197,31 +193,31 @@ impl Replicator {
 }
 
 /// Returns true if the follower is sent every new entry of the set.
-fn is_live(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> bool {
+fn is_live(links: &BTreeMap<NodeShard, Link>, peer: NodeShard, set: SetId) -> bool {
     let phase = links
-        .get(&node)
+        .get(&peer)
         .and_then(|link| link.sending.sets.get(&set));
     matches!(phase, Some(Phase::Live(_)))
 }
 
 /// Returns the leader's write buffer position up to which the follower has the set's entries.
-fn buffered(links: &BTreeMap<NodeId, Link>, node: NodeId, set: SetId) -> CopyNumber {
-    let link = links.get(&node);
+fn buffered(links: &BTreeMap<NodeShard, Link>, peer: NodeShard, set: SetId) -> CopyNumber {
+    let link = links.get(&peer);
     link.map_or(CopyNumber(0), |link| link.sending.buffered(set))
 }
 
 /// Returns true if the follower has all records up to the high watermark.
 pub(super) fn has_caught_up(
     state: &LeaderState,
-    links: &BTreeMap<NodeId, Link>,
+    links: &BTreeMap<NodeShard, Link>,
     node: NodeId,
 ) -> bool {
-    let reached = state.reached.get(&node);
-    let has_copies = buffered(links, node, state.set.id) >= state.committed_copy
+    let (reached, peer) = (state.reached.get(&node), state.set.replica(node));
+    let has_copies = buffered(links, peer, state.set.id) >= state.committed_copy
         || is_planted("an entrant lacks copies");
     reached.is_some_and(|it| *it >= state.high_watermark)
         && has_copies
-        && is_live(links, node, state.set.id)
+        && is_live(links, peer, state.set.id)
 }
 
 /// Returns true if a follower has blocked the high watermark for too long. `unready` is the start
@@ -269,7 +265,7 @@ mod tests {
             sending,
             receiving: Default::default(),
         };
-        let links = BTreeMap::from([(follower, link)]);
+        let links = BTreeMap::from([(state.set.replica(follower), link)]);
         state.maybe_expand_isr(&links, &BTreeSet::new()).is_some()
     }
 

@@ -212,7 +212,7 @@ pub enum Phase {
     Live(Sequence),
 }
 
-/// The send state of a link to the shard of the same number on another node.
+/// The send state of a link.
 #[derive(Debug)]
 pub struct Sending {
     /// The last sealed write group that was scanned for entries to send.

@@ -1,6 +1,6 @@
 //! Partition replication between the leader of a replica set and its followers.
 //!
-//! Knows: replica sets and their leader epochs, links between shards of equal number, how far each
+//! Knows: replica sets and their leader epochs, links between shards of two nodes, how far each
 //! follower has flushed, when the high watermark advances, when the ISR should change.
 //! Must not know: sockets, clients, requests; how the controller elects leaders.
 //! May use: `base`, `runtime` (data types), `journal`, `log`, `cluster`.
@@ -17,8 +17,9 @@
 //! - A follower truncates in `Replicator::truncate_to_leader`.
 //!
 //! Start reading at `replicator`, then `reconciliation`, `sending`, `follower` and `isr`. `frame`
-//! has the messages, `throttle` the limits on catch-up, and `repair` the replacement of damaged
-//! records. `relaxed` commits the records of relaxed topics before they are flushed, and
+//! has the messages, `links` the start and end of links, `throttle` the limits on catch-up, and
+//! `repair` the replacement of damaged records.
+//! `relaxed` commits the records of relaxed topics before they are flushed, and
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go.
 
@@ -30,6 +31,7 @@ mod health;
 mod isr;
 mod leader;
 mod link_delay;
+mod links;
 mod offline;
 mod readings;
 mod reassignment;

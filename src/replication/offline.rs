@@ -6,28 +6,28 @@
 use std::collections::BTreeSet;
 
 use super::replicator::{Replicator, Role};
-use thalweg_base::{NodeId, Span, Ticks};
-use thalweg_cluster::Metadata;
+use thalweg_base::{Span, Ticks};
+use thalweg_cluster::{Metadata, NodeShard};
 use thalweg_journal::Sequence;
 
 /// The interval between log reconciliations with a replica whose storage is offline.
 const RECONCILE_INTERVAL: Span = Span::seconds(1);
 
-/// The nodes on which this shard's storage is offline.
+/// The shards with offline storage, among this one and those that it has links to.
 #[derive(Debug, Default)]
 pub struct OfflineReplicas {
-    nodes: BTreeSet<NodeId>,
+    shards: BTreeSet<NodeShard>,
     reconciled_at: Ticks,
 }
 
 impl OfflineReplicas {
-    pub fn contains(&self, node: NodeId) -> bool {
-        self.nodes.contains(&node)
+    pub fn contains(&self, peer: NodeShard) -> bool {
+        self.shards.contains(&peer)
     }
 
     /// Returns true, once per interval, if the offline replicas are due for log reconciliation.
     pub fn is_due(&mut self, now: Ticks) -> bool {
-        let is_due = !self.nodes.is_empty() && now.since(self.reconciled_at) >= RECONCILE_INTERVAL;
+        let is_due = !self.shards.is_empty() && now.since(self.reconciled_at) >= RECONCILE_INTERVAL;
         if is_due {
             self.reconciled_at = now;
         }
@@ -40,14 +40,17 @@ impl Replicator {
     pub(super) fn update_offline_replicas(&mut self, metadata: &Metadata) {
         let nodes = || metadata.nodes().map(|(node, _)| node);
         self.leaving = nodes().filter(|node| metadata.is_leaving(*node)).collect();
-        let offline = nodes().filter(|node| metadata.is_storage_offline(*node, self.shard));
-        let nodes: BTreeSet<NodeId> = offline.collect();
-        for node in nodes.difference(&self.offline.nodes) {
-            if let Some(link) = self.links.get_mut(node) {
+        let peers = nodes()
+            .map(|node| self.direct(node))
+            .chain(self.relayed_peers());
+        let offline = peers.filter(|it| metadata.is_storage_offline(it.node, it.shard));
+        let shards: BTreeSet<NodeShard> = offline.collect();
+        for peer in shards.difference(&self.offline.shards) {
+            if let Some(link) = self.links.get_mut(peer) {
                 link.sending.sets.clear();
             }
         }
-        self.offline.nodes = nodes;
+        self.offline.shards = shards;
     }
 
     /// Returns true if a follower is ahead of the local journal, or this replica is out of sync.

@@ -1,5 +1,7 @@
 //! Metrics of the followers' lag.
 
+use std::collections::BTreeMap;
+
 use super::leader::{Phase, Sending};
 use super::replicator::Replicator;
 use thalweg_base::{Metric, NodeId, Reading, Span, Ticks};
@@ -22,7 +24,7 @@ static BEHIND: Metric = Metric::gauge(
 );
 
 /// A follower's lag over all replica sets that this shard leads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Lag {
     unacknowledged_bytes: usize,
     waited: Span,
@@ -48,10 +50,16 @@ impl Replicator {
     /// Appends the leader change count, and the lag metrics of each connected follower.
     pub fn readings(&self, now: Ticks, out: &mut Vec<Reading>) {
         out.push(Reading::whole(&LEADER_CHANGES, self.leader_changes));
-        let connected = self.links.iter().filter(|(_, link)| link.is_up);
-        let followers: Vec<(NodeId, Lag)> = connected
-            .map(|(node, link)| (*node, Lag::of(&link.sending, now)))
-            .collect();
+        let mut followers = BTreeMap::<NodeId, Lag>::new();
+        for (peer, link) in self.links.iter().filter(|(_, link)| link.is_up) {
+            let (sum, lag) = (
+                followers.entry(peer.node).or_default(),
+                Lag::of(&link.sending, now),
+            );
+            sum.unacknowledged_bytes += lag.unacknowledged_bytes;
+            sum.waited = sum.waited.max(lag.waited);
+            sum.behind += lag.behind;
+        }
         let mut add = |node: NodeId, reading: Reading| {
             out.push(reading.of("node", node.broker_id().to_string()));
         };
@@ -68,8 +76,6 @@ impl Replicator {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use thalweg_cluster::SetId;
     use thalweg_journal::{Sequence, StreamId};

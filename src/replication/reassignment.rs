@@ -60,8 +60,9 @@ impl Replicator {
             *node == self.local_node
                 || has_caught_up(state, &self.links, *node) && !state.incomplete.contains(node)
         };
-        let is_available =
-            |node: &NodeId| self.live.contains(node) && !self.offline.contains(*node);
+        let is_available = |node: &NodeId| {
+            self.live.contains(node) && !self.offline.contains(state.set.replica(*node))
+        };
         state.set.in_sync.iter().all(is_confirmed) && !state.set.eligible.iter().any(is_available)
     }
 

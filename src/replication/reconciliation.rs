@@ -9,7 +9,7 @@ use super::leader::Phase;
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
 use thalweg_base::scale::scaled;
 use thalweg_base::{NodeId, is_planted};
-use thalweg_cluster::{Metadata, SetId};
+use thalweg_cluster::{Metadata, NodeShard, SetId};
 use thalweg_journal::{Sequence, StreamId};
 use thalweg_log::{History, LeaderEpoch, LogError, Offset};
 
@@ -25,7 +25,7 @@ impl Replicator {
         else {
             return false;
         };
-        self.links.get(leader).is_some_and(|link| link.is_up)
+        self.is_linked(self.peer_in(set, *leader))
     }
 
     /// Forgets the sets that the metadata has deleted. They had no partitions.
@@ -49,7 +49,7 @@ impl Replicator {
     /// Answers `Frame::Begin` with this follower's offsets and leader epochs for the set.
     pub(super) fn on_epochs_request(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         (set, epoch, round): (SetId, LeaderEpoch, u64),
         storage: &mut ShardStorage<'_>,
     ) -> Result<(), FrameError> {
@@ -71,7 +71,7 @@ impl Replicator {
         else {
             return Ok(());
         };
-        if known != Some(epoch) || *leader != Some(from) {
+        if known != Some(epoch) || *leader != Some(from.node) {
             return Ok(());
         }
         (*is_aligned, *is_compared) = (false, true);
@@ -101,7 +101,7 @@ impl Replicator {
     /// since.
     pub(super) fn on_epochs_response(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         (set, epoch, round): (SetId, LeaderEpoch, u64),
         (histories, is_last): (&[History], bool),
         version: Option<u64>,
@@ -137,7 +137,8 @@ impl Replicator {
             return;
         }
         let forgotten = |stream| storage.partitions.forgotten(storage.journal, stream);
-        let differences = find_divergence(&local, &remote, self.may_lead(set, from), forgotten);
+        let differences =
+            find_divergence(&local, &remote, self.may_lead(set, from.node), forgotten);
         self.start_catch_up(from, (set, epoch), differences, storage);
     }
 
@@ -149,7 +150,7 @@ impl Replicator {
     /// Sends the follower its truncation offsets, and starts its catch-up.
     fn start_catch_up(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         (set, epoch): (SetId, LeaderEpoch),
         Divergence {
             ends,
@@ -158,15 +159,15 @@ impl Replicator {
         }: Divergence,
         storage: &mut ShardStorage<'_>,
     ) {
-        let may_lead = self.may_lead(set, from);
+        let may_lead = self.may_lead(set, from.node);
         let Some(link) = self.links.get_mut(&from) else {
             return;
         };
-        if !discarded.is_empty() && (may_lead || !may_discard(&discarded, from, storage)) {
+        if !discarded.is_empty() && (may_lead || !may_discard(&discarded, from.node, storage)) {
             // Reconcile again later. Until the controller has removed the follower from the ISR, it
             // would conclude that the leader has lost records.
             link.sending.sets.remove(&set);
-            return self.disqualify(set, from);
+            return self.disqualify(set, from.node);
         }
         let mut lacks = behind.iter();
         let lacks = lacks.any(|(stream, next)| storage.partitions.has_shown(*stream, *next));
@@ -185,7 +186,7 @@ impl Replicator {
         };
         self.out.push((from, truncate));
         if lacks && !is_planted("data loss ignored") {
-            self.disqualify(set, from);
+            self.disqualify(set, from.node);
         }
     }
 
@@ -204,7 +205,7 @@ impl Replicator {
     /// starts to follow it. An ISR or ELR member rejects a truncation below its high watermark.
     pub(super) fn truncate_to_leader(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         (set, epoch, version): (SetId, LeaderEpoch, u64),
         group: Sequence,
         ends: &[(StreamId, Offset, Offset)],
@@ -219,7 +220,7 @@ impl Replicator {
                 epoch: local,
                 has_all: is_electable,
                 ..
-            }) if *leader == Some(from) && *local == epoch => *is_electable,
+            }) if *leader == Some(from.node) && *local == epoch => *is_electable,
             _ => return Ok(()),
         };
         if let Err(error) = storage.partitions.truncate_lost_tails(storage.journal, set) {

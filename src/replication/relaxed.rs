@@ -13,8 +13,8 @@ use super::follower::FrameError;
 use super::frame::Entries;
 use super::leader::{LeaderState, Phase, Sending};
 use super::replicator::{Link, Replicator, ShardStorage};
-use thalweg_base::{NodeId, is_planted};
-use thalweg_cluster::SetId;
+use thalweg_base::is_planted;
+use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{CopyNumber, Journal, Sequence};
 
 /// The leader's view of one follower's write buffer.
@@ -62,7 +62,7 @@ impl Sending {
 }
 
 impl Replicator {
-    pub(super) fn on_buffered(&mut self, from: NodeId, frames: u64) -> Result<(), FrameError> {
+    pub(super) fn on_buffered(&mut self, from: NodeShard, frames: u64) -> Result<(), FrameError> {
         if let Some(Link { sending, .. }) = self.links.get_mut(&from) {
             if frames > sending.frames_sent() {
                 return Err(FrameError::Malformed);

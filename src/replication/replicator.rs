@@ -6,10 +6,13 @@ use std::sync::Arc;
 use super::follower::{FrameError, Receiving};
 use super::frame::Frame;
 use super::leader::{LeaderState, Phase, Sending};
+use super::links::Outgoing;
 use super::offline::OfflineReplicas;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
-use thalweg_cluster::{Metadata, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId, Uuid};
+use thalweg_cluster::{
+    Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId, Uuid,
+};
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions};
 
@@ -103,7 +106,7 @@ impl Role {
     }
 }
 
-/// A link to the shard of the same number on another node.
+/// A link to a shard of another node.
 #[derive(Debug)]
 pub struct Link {
     pub is_up: bool,
@@ -139,8 +142,10 @@ pub struct Replicator {
     pub(super) next_set: SetId,
     /// Nodes in controlled shutdown, which may not join an ISR.
     pub(super) leaving: BTreeSet<NodeId>,
-    pub(super) links: BTreeMap<NodeId, Link>,
-    pub(super) reads: BTreeMap<ReadToken, (NodeId, SetId, StreamId)>,
+    pub(super) links: BTreeMap<NodeShard, Link>,
+    /// This shard's sets that have replicas on shards with different numbers.
+    pub(super) mixed_sets: BTreeMap<SetId, Arc<ReplicaSet>>,
+    pub(super) reads: BTreeMap<ReadToken, (NodeShard, SetId, StreamId)>,
     pub(super) next_read: u64,
     /// The number of log reconciliations started, which numbers each `Frame::Begin`.
     rounds: u64,
@@ -149,7 +154,7 @@ pub struct Replicator {
     /// The flushed and the sealed write group, the stored copy and `inputs`, when high watermarks
     /// were last computed. They cannot advance before one of these does.
     progress: (Sequence, Sequence, CopyNumber, u64),
-    pub(super) out: Vec<(NodeId, Frame)>,
+    pub(super) out: Outgoing,
     pub(super) proposals: Vec<IsrChange>,
     /// The number of times that this shard has become the leader of a set.
     pub(super) leader_changes: u64,
@@ -173,12 +178,13 @@ impl Replicator {
             next_set: SetId(0),
             leaving: BTreeSet::new(),
             links: BTreeMap::new(),
+            mixed_sets: BTreeMap::new(),
             reads: BTreeMap::new(),
             next_read: FIRST_READ,
             rounds: 0,
             inputs: 0,
             progress: Default::default(),
-            out: Vec::new(),
+            out: Outgoing::new(shard),
             proposals: Vec::new(),
             leader_changes: 0,
             offline: OfflineReplicas::default(),
@@ -199,11 +205,6 @@ impl Replicator {
             lines += &format!("\n    to {node:?}: {link:?}");
         }
         lines
-    }
-
-    /// Removes and returns the outgoing frames, in order.
-    pub fn frames(&mut self) -> Vec<(NodeId, Frame)> {
-        std::mem::take(&mut self.out)
     }
 
     /// Removes and returns the ISR changes to propose to the controller.
@@ -251,6 +252,7 @@ impl Replicator {
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         self.throttle.on_metadata(metadata, self.local_node);
+        self.update_mixed_sets(metadata);
         self.update_offline_replicas(metadata);
         self.drop_deleted_sets(metadata, storage);
         let may_relax = metadata.metadata_version() >= RELAXED_VERSION;
@@ -260,7 +262,7 @@ impl Replicator {
             .set_relaxed_sets(relaxed.map(|set| set.id).collect());
         let mut refused = Vec::new();
         for set in metadata.sets() {
-            if set.shard == self.shard && set.nodes.contains(&self.local_node) {
+            if set.is_on(self.local_node, self.shard) {
                 self.note_caught_up(set, storage);
                 self.update_role(set, storage, &mut refused);
                 if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
@@ -303,8 +305,8 @@ impl Replicator {
                 ..
             }) => {
                 // This must precede later acknowledgements, which no longer cover this set.
-                let (set, epoch) = (set.id, *epoch);
-                self.out.push((*leader, Frame::Refused { set, epoch }));
+                let (leader, set, epoch) = (set.replica(*leader), set.id, *epoch);
+                self.out.push((leader, Frame::Refused { set, epoch }));
             }
             _ => {}
         }
@@ -326,23 +328,26 @@ impl Replicator {
         };
         self.roles.insert(set.id, role);
         if leads {
-            set.nodes
-                .iter()
-                .for_each(|node| self.start_reconciliation(set.id, *node));
+            set.replicas()
+                .for_each(|peer| self.start_reconciliation(set.id, peer));
         }
     }
 
     /// Requests a follower's offsets and leader epochs for a set that this shard leads.
-    pub(super) fn start_reconciliation(&mut self, set: SetId, node: NodeId) {
+    pub(super) fn start_reconciliation(&mut self, set: SetId, peer: NodeShard) {
         let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
         };
+        let node = peer.node;
+        if state.set.shard_on(node) != peer.shard {
+            return;
+        }
         state.reset_follower(node);
         let (epoch, version) = (state.set.epoch, self.has_new_frames.then_some(self.version));
         let is_replica = node != self.local_node && state.set.nodes.contains(&node);
         if let Some(link) = self
             .links
-            .get_mut(&node)
+            .get_mut(&peer)
             .filter(|link| link.is_up && is_replica)
         {
             self.rounds += 1;
@@ -350,7 +355,7 @@ impl Replicator {
             let phase = Phase::Asked(round, Vec::new());
             link.sending.sets.insert(set, phase);
             self.out.push((
-                node,
+                peer,
                 Frame::Begin {
                     set,
                     epoch,
@@ -361,56 +366,13 @@ impl Replicator {
         }
     }
 
-    /// Handles a new link to a node, and starts log reconciliation for the sets that it follows.
-    pub fn link_began(&mut self, node: NodeId, journal: &Journal, now: Now) {
-        let link = Link {
-            is_up: true,
-            since: now.ticks,
-            sending: Sending::new(journal.sealed()),
-            receiving: Receiving::default(),
-        };
-        self.links.insert(node, link);
-        let sets: Vec<SetId> = self.roles.keys().copied().collect();
-        sets.into_iter()
-            .for_each(|set| self.start_reconciliation(set, node));
-    }
-
-    /// Handles the loss of a link, and discards its frames in flight.
-    pub fn link_ended(&mut self, node: NodeId, journal: &Journal, now: Now) {
-        if let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) {
-            link.is_up = false;
-            link.since = now.ticks;
-            link.sending = Sending::new(journal.sealed());
-            link.receiving = Receiving::default();
-        }
-        for role in self.roles.values_mut() {
-            if let Role::Follows {
-                leader, is_aligned, ..
-            } = role
-                && *leader == Some(node)
-            {
-                *is_aligned = false;
-            }
-        }
-    }
-
-    /// Handles a received frame. Returns false if it is malformed, and the link must be closed.
-    pub fn on_frame(
+    /// Handles queued frames until one must wait. Returns false if one is malformed.
+    pub(super) fn read_inbox(
         &mut self,
-        from: NodeId,
-        frame: Frame,
+        from: NodeShard,
         storage: &mut ShardStorage<'_>,
         now: Now,
     ) -> bool {
-        let Some(link) = self.links.get_mut(&from).filter(|link| link.is_up) else {
-            return true;
-        };
-        link.receiving.inbox.push_back(frame);
-        self.read_inbox(from, storage, now)
-    }
-
-    /// Handles queued frames until one must wait. Returns false if one is malformed.
-    fn read_inbox(&mut self, from: NodeId, storage: &mut ShardStorage<'_>, now: Now) -> bool {
         while let Some(link) = self.links.get_mut(&from)
             && let Some(frame) = link.receiving.inbox.pop_front()
         {
@@ -430,7 +392,7 @@ impl Replicator {
 
     fn handle(
         &mut self,
-        from: NodeId,
+        from: NodeShard,
         frame: &Frame,
         storage: &mut ShardStorage<'_>,
         now: Now,
@@ -484,7 +446,7 @@ impl Replicator {
         }
     }
 
-    fn on_ack(&mut self, from: NodeId, frames: u64, now: Now) -> Result<(), FrameError> {
+    fn on_ack(&mut self, from: NodeShard, frames: u64, now: Now) -> Result<(), FrameError> {
         let Some(Link { sending, .. }) = self.links.get_mut(&from) else {
             return Ok(());
         };
@@ -495,7 +457,7 @@ impl Replicator {
         Ok(())
     }
 
-    fn on_refused(&mut self, from: NodeId, set: SetId, epoch: LeaderEpoch) {
+    fn on_refused(&mut self, from: NodeShard, set: SetId, epoch: LeaderEpoch) {
         let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
         // A refusal that arrives during reconciliation concerns entries that were sent before it.
         if let Some(Link { sending, .. }) = self.links.get_mut(&from).filter(|_| leads)
@@ -507,14 +469,14 @@ impl Replicator {
     }
 
     /// Returns the epoch in which this shard follows `leader`, once their logs are reconciled.
-    pub(super) fn follows(&self, leader: NodeId, set: SetId) -> Option<LeaderEpoch> {
+    pub(super) fn follows(&self, leader: NodeShard, set: SetId) -> Option<LeaderEpoch> {
         match self.roles.get(&set)? {
             Role::Follows {
                 leader: Some(current),
                 epoch,
                 is_aligned: true,
                 ..
-            } if *current == leader => Some(*epoch),
+            } if *current == leader.node => Some(*epoch),
             Role::Follows { .. } | Role::Leads(_) => None,
         }
     }
@@ -525,7 +487,7 @@ impl Replicator {
     }
 
     /// Sends sealed write groups, acknowledges flushed frames, and advances high watermarks. Called
-    /// once per turn, after the journal. Returns the nodes whose links must be closed for a
+    /// once per turn, after the journal. Returns the nodes whose direct links must be closed for a
     /// malformed frame.
     pub fn end_turn(&mut self, storage: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
@@ -534,21 +496,23 @@ impl Replicator {
             .links
             .iter()
             .filter(|(_, it)| it.has_work(storage, flushed));
-        let nodes: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
-        for node in nodes {
-            if !self.read_inbox(node, storage, now) {
-                broken.push(node);
+        let peers: Vec<NodeShard> = busy.map(|(peer, _)| *peer).collect();
+        for peer in peers {
+            match self.read_inbox(peer, storage, now) {
+                true => {}
+                false if peer.shard == self.shard => broken.push(peer.node),
+                false => self.out.broken.push(peer),
             }
-            self.push(node, storage, now);
-            self.drive_catch_up(node, storage, now);
-            if let Some(Link { receiving, .. }) = self.links.get_mut(&node) {
+            self.push(peer, storage, now);
+            self.drive_catch_up(peer, storage, now);
+            if let Some(Link { receiving, .. }) = self.links.get_mut(&peer) {
                 let confirmed = receiving
                     .take_ack(flushed)
                     .map(|frames| Frame::Confirmed { frames });
                 let frames = confirmed
                     .into_iter()
                     .chain(receiving.buffered(storage.journal));
-                self.out.extend(frames.map(|frame| (node, frame)));
+                frames.for_each(|frame| self.out.push((peer, frame)));
             }
         }
         let progress = (

@@ -4,10 +4,11 @@ use bytes::Bytes;
 
 use super::frame::{Entries, Frame};
 use super::leader::{CatchUpPriority, Phase, Sending};
+use super::links::Outgoing;
 use super::replicator::{Link, Replicator, Role, ShardStorage};
 use thalweg_base::scale::scaled_in_tests;
-use thalweg_base::{ByteCount, NodeId, Now, is_planted};
-use thalweg_cluster::SetId;
+use thalweg_base::{ByteCount, Now, is_planted};
+use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{
     Entry, EntryHead, JournalError, ReadDone, ReadRequest, ReadToken, StreamId, TailGroup,
 };
@@ -20,8 +21,8 @@ pub(super) fn unacknowledged_bytes_max() -> usize {
 
 impl Replicator {
     /// Sends the newly sealed write groups, and the open group if it has new relaxed entries.
-    pub(super) fn push(&mut self, node: NodeId, storage: &mut ShardStorage<'_>, now: Now) {
-        let Some(sending) = self.sending_to(node) else {
+    pub(super) fn push(&mut self, peer: NodeShard, storage: &mut ShardStorage<'_>, now: Now) {
+        let Some(sending) = self.sending_to(peer) else {
             return;
         };
         let (sealed, copy) = (storage.journal.sealed(), storage.partitions.last_led_copy());
@@ -37,17 +38,17 @@ impl Replicator {
             sending.sent = sealed;
             return sets
                 .into_iter()
-                .for_each(|set| self.start_reconciliation(set, node));
+                .for_each(|set| self.start_reconciliation(set, peer));
         };
         for group in groups {
-            let Some(sending) = self.sending_to(node).filter(|it| has_capacity(it)) else {
+            let Some(sending) = self.sending_to(peer).filter(|it| has_capacity(it)) else {
                 return;
             };
             sending.sent = group.sequence();
             let rest = group.skip(sending.rows_sent_of(group.sequence()));
-            self.push_rows(node, rest, storage, now);
+            self.push_rows(peer, rest, storage, now);
         }
-        if let Some(sending) = self.sending_to(node)
+        if let Some(sending) = self.sending_to(peer)
             && sending.copies.sent != copy
             && has_capacity(sending)
         {
@@ -56,29 +57,29 @@ impl Replicator {
             let rows = storage.journal.open_rows(skipped);
             if rows.count > 0 {
                 sending.sent_open = (open, skipped + rows.count);
-                self.push_rows(node, rows.group(), storage, now);
+                self.push_rows(peer, rows.group(), storage, now);
             }
-            if let Some(sending) = self.sending_to(node) {
+            if let Some(sending) = self.sending_to(peer) {
                 sending.copies.on_sent(copy);
             }
             self.inputs += 1;
         }
     }
 
-    fn sending_to(&mut self, node: NodeId) -> Option<&mut Sending> {
-        let link = self.links.get_mut(&node).filter(|link| link.is_up);
+    fn sending_to(&mut self, peer: NodeShard) -> Option<&mut Sending> {
+        let link = self.links.get_mut(&peer).filter(|link| link.is_up);
         link.map(|link| &mut link.sending)
     }
 
     /// Sends a write group's entries for this follower's partitions, in one frame.
     fn push_rows(
         &mut self,
-        node: NodeId,
+        peer: NodeShard,
         group: TailGroup<'_>,
         storage: &ShardStorage<'_>,
         now: Now,
     ) {
-        let Some(Link { sending, .. }) = self.links.get_mut(&node) else {
+        let Some(Link { sending, .. }) = self.links.get_mut(&peer) else {
             return;
         };
         let mut entries = Entries {
@@ -119,25 +120,25 @@ impl Replicator {
         if entries.has_relaxed_set(storage) {
             sending.copies.last_frame = sending.frames_sent();
             if !storage.partitions.awaits_flush_of(entries.group) {
-                return self.out.push((node, Frame::RelaxedEntries(entries)));
+                return self.out.push((peer, Frame::RelaxedEntries(entries)));
             }
         }
-        self.out.push((node, Frame::Entries(entries)));
+        self.out.push((peer, Frame::Entries(entries)));
     }
 
     /// Reads and sends catch-up data, the most urgent set first, until a read has to wait for the
     /// disk.
     pub(super) fn drive_catch_up(
         &mut self,
-        node: NodeId,
+        peer: NodeShard,
         storage: &mut ShardStorage<'_>,
         now: Now,
     ) {
         loop {
-            let is_reading = self.reads.values().any(|(reader, _, _)| *reader == node);
+            let is_reading = self.reads.values().any(|(reader, _, _)| *reader == peer);
             let Some(link) = self
                 .links
-                .get_mut(&node)
+                .get_mut(&peer)
                 .filter(|it| it.is_up && it.sending.needs_catch_up && !is_reading)
             else {
                 return;
@@ -147,10 +148,14 @@ impl Replicator {
                 return;
             }
             let priority = |set| match self.roles.get(&set) {
-                Some(Role::Leads(state)) => state.priority_of(node),
+                Some(Role::Leads(state)) => state.priority_of(peer.node),
                 _ => CatchUpPriority::Other,
             };
-            let waits = |(stream, from)| storage.partitions.catch_up_waits_at(stream, from, node);
+            let waits = |(stream, from)| {
+                storage
+                    .partitions
+                    .catch_up_waits_at(stream, from, peer.node)
+            };
             let ready = sending
                 .catch_up_positions()
                 .filter(|(_, next)| !next.is_some_and(waits));
@@ -168,19 +173,19 @@ impl Replicator {
                     version: self.version,
                     ..Entries::default()
                 };
-                send(&mut self.out, node, sending, entries, now);
+                send(&mut self.out, peer, sending, entries, now);
                 continue;
             };
-            let may_send = sending.catch_up.is_open() && self.throttle.allows(node, now.ticks);
+            let may_send = sending.catch_up.is_open() && self.throttle.allows(peer.node, now.ticks);
             if !may_send && priority(set) != CatchUpPriority::Awaited {
                 return;
             }
             self.next_read += 1;
             let token = ReadToken(self.next_read);
             match read_for_catch_up(token, stream, from, storage) {
-                Some(done) => self.send_catch_up(node, set, (stream, done), storage, now),
+                Some(done) => self.send_catch_up(peer, set, (stream, done), storage, now),
                 None => {
-                    self.reads.insert(token, (node, set, stream));
+                    self.reads.insert(token, (peer, set, stream));
                     return;
                 }
             }
@@ -190,7 +195,7 @@ impl Replicator {
     /// Sends the result of a catch-up read, and advances the catch-up position.
     pub(super) fn send_catch_up(
         &mut self,
-        node: NodeId,
+        peer: NodeShard,
         set: SetId,
         (stream, done): (StreamId, ReadDone),
         storage: &mut ShardStorage<'_>,
@@ -199,7 +204,7 @@ impl Replicator {
         if has_found_damage(stream, &done, storage) {
             return;
         }
-        let Some(link) = self.links.get_mut(&node).filter(|link| link.is_up) else {
+        let Some(link) = self.links.get_mut(&peer).filter(|link| link.is_up) else {
             return;
         };
         let sending = &mut link.sending;
@@ -235,26 +240,26 @@ impl Replicator {
                 if self.has_new_frames {
                     entries.name_set(set, state.set.epoch, entries.payloads.len() + 1);
                 }
-                if state.priority_of(node) != CatchUpPriority::Awaited {
+                if state.priority_of(peer.node) != CatchUpPriority::Awaited {
                     let bytes = entries.payloads.iter().map(Bytes::len).sum();
                     let frame = sending.frames_sent() + 1;
                     sending.catch_up.on_sent(frame, bytes, now.ticks);
-                    self.throttle.record(node, bytes, now.ticks);
+                    self.throttle.record(peer.node, bytes, now.ticks);
                 }
             }
-            send(&mut self.out, node, sending, entries, now);
+            send(&mut self.out, peer, sending, entries, now);
         }
     }
 
     /// Handles a completed catch-up read.
     pub fn read_ended(&mut self, done: ReadDone, storage: &mut ShardStorage<'_>, now: Now) {
-        if let Some((node, set, stream)) = self.reads.remove(&done.token) {
+        if let Some((peer, set, stream)) = self.reads.remove(&done.token) {
             // An empty disk read is retried, because only the in-memory state knows the log end.
             let is_empty = matches!(&done.result, Ok(slices) if slices.is_empty());
             if !is_empty {
-                self.send_catch_up(node, set, (stream, done), storage, now);
+                self.send_catch_up(peer, set, (stream, done), storage, now);
             }
-            self.drive_catch_up(node, storage, now);
+            self.drive_catch_up(peer, storage, now);
         }
     }
 }
@@ -325,15 +330,9 @@ fn nonempty(piece: Bytes) -> Option<Bytes> {
     (!piece.is_empty()).then_some(piece)
 }
 
-fn send(
-    out: &mut Vec<(NodeId, Frame)>,
-    node: NodeId,
-    sending: &mut Sending,
-    entries: Entries,
-    now: Now,
-) {
+fn send(out: &mut Outgoing, peer: NodeShard, sending: &mut Sending, entries: Entries, now: Now) {
     count_frame(sending, &entries, now);
-    out.push((node, Frame::Entries(entries)));
+    out.push((peer, Frame::Entries(entries)));
 }
 
 fn count_frame(sending: &mut Sending, entries: &Entries, now: Now) {

@@ -114,7 +114,8 @@ impl Throttle {
         for set in metadata.sets_with_partitions() {
             let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_live(**node);
             for follower in set.nodes.iter().filter(is_behind) {
-                transfers.extend(set.leader.map(|leader| (*follower, leader, set.shard)));
+                let leader = set.leader.map(|leader| set.replica(leader));
+                transfers.extend(leader.map(|it| (*follower, it.node, it.shard)));
             }
         }
         let share = |node, key: &str, fallback: Option<i64>, senders: usize| {

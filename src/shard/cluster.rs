@@ -1,7 +1,8 @@
 //! Cluster mode: connects peer links, the metadata quorum and replication to the rest of the shard.
 //!
-//! Each shard replicates over links to the shards with the same number on other nodes. Shard 0's
-//! links also carry Raft messages; its other quorum duties are in `quorum`.
+//! Each shard replicates over links to the shards with the same number on other nodes, and over
+//! `relayed_links` to others. Shard 0's links also carry Raft messages; its other quorum duties are
+//! in `quorum`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
 use thalweg_cluster::voting::Voting;
-use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
+use thalweg_cluster::{Command, Metadata, NodeShard, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
 use thalweg_journal::Journal;
 use thalweg_replication::{
     FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
@@ -35,6 +36,7 @@ use super::peers::awaited::StartupWaitLog;
 use super::peers::claim::DuplicateRejection;
 use super::peers::events::MembershipLog;
 use super::peers::{LinkEvent, Peers};
+use super::relayed_links::RelayedLinks;
 use super::stop::{ControlledShutdown, EXIT_STORAGE};
 use super::timers::Timer;
 
@@ -43,6 +45,9 @@ pub struct ClusterState {
     pub peers: Peers,
     pub replicator: Replicator,
     pub(super) repairer: Repairer,
+    pub(super) relayed: RelayedLinks,
+    /// The repair messages that wait to be sent on relayed links.
+    pub(super) relayed_repairs: Vec<(NodeShard, PeerMessage)>,
     pub(super) pending: PendingRequests,
     pub(super) storage: StorageStatus,
     /// Whether the registration was rejected and must be retried.
@@ -91,6 +96,8 @@ impl ClusterState {
             peers: Peers::new(config.node, shard, cluster, tls, pool),
             replicator,
             repairer: Repairer::default(),
+            relayed: RelayedLinks::default(),
+            relayed_repairs: Vec::new(),
             pending: PendingRequests::default(),
             storage: StorageStatus::default(),
             must_register: false,
@@ -117,6 +124,8 @@ impl ClusterState {
         self.peers_changed = true;
         self.membership_log.link_began(node);
         self.replicator.link_began(node, journal, now);
+        let process = self.peers.contact(node).map_or(0, |it| it.process);
+        self.relayed.relay.on_connected(node, process);
         if self.peers.has_quorum {
             // This node may have received the metadata after it sent its hello.
             self.peers.send_to(node, PeerMessage::Joined, now.ticks);
@@ -126,6 +135,7 @@ impl ClusterState {
     /// Handles a closed link. `has_left` is true if the peer was in a controlled shutdown.
     fn link_ended(&mut self, node: NodeId, has_left: bool, journal: &Journal, now: Now) {
         self.replicator.link_ended(node, journal, now);
+        self.relayed.relay.on_disconnected(node);
         self.peers.lost(node, has_left, now.ticks);
         self.membership_log.link_ended(node, now.ticks);
     }
@@ -184,9 +194,13 @@ impl ClusterState {
             }
             None => self.repairer.decline_requests(),
         }
-        for (node, pieces) in self.repairer.take_frames() {
-            self.peers
-                .send_to(node, PeerMessage::Repair(pieces), now.ticks);
+        for (peer, pieces) in self.repairer.take_frames() {
+            let message = PeerMessage::Repair(pieces);
+            if peer.shard == self.peers.shard() {
+                self.peers.send_to(peer.node, message, now.ticks);
+            } else {
+                self.relayed_repairs.push((peer, message));
+            }
         }
     }
 
@@ -219,12 +233,16 @@ impl ClusterState {
             IsrChange::Expand { set, version, node } => {
                 // Names the incarnation that caught up. The node may since have restarted with
                 // another disk.
-                let linked = self.peers.contact(node);
+                let peer = self.replicator.peer_in(set, node);
+                let process = match peer.shard == self.peers.shard() {
+                    true => self.peers.contact(node).map(|contact| contact.process),
+                    false => self.relayed.process_of(peer),
+                };
                 Command::EnterInSync {
                     set,
                     version,
                     node,
-                    process: linked.map_or(0, |contact| contact.process),
+                    process: process.unwrap_or(0),
                 }
             }
             IsrChange::Shrink {
@@ -325,6 +343,7 @@ impl Shard {
         if has_unloaded && let Some(lag) = &mut self.lag {
             lag.on_coordinator_moved(&mut self.turn);
         }
+        self.open_relayed_links();
         self.update_readable_sets();
     }
 
@@ -398,11 +417,13 @@ impl Shard {
                     if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
                         quorum.link_began(node);
                     }
+                    self.notify_link_ends();
                 }
                 LinkEvent::Disconnected(node) => {
                     let has_left = self.metadata.known().is_some_and(|it| it.is_leaving(node));
                     nodes.link_ended(node, has_left, &self.owner.journal, now);
                     failed.extend(nodes.pending.on_link_lost(node));
+                    self.notify_link_ends();
                 }
                 LinkEvent::Join(join) => self.on_join_request(&join),
                 LinkEvent::ProcessExited => nodes.peers_changed = true,
@@ -439,10 +460,16 @@ impl Shard {
                 }
             }
             PeerMessage::Repair(pieces) => {
-                if !nodes.repairer.on_frame(from, &pieces[0]) {
+                let (node, shard) = (from, self.id);
+                if !(nodes.repairer).on_frame(NodeShard { node, shard }, &pieces[0]) {
                     peers.disconnect(from);
                 }
             }
+            PeerMessage::Relayed {
+                from: sender,
+                to,
+                mut pieces,
+            } => self.on_relayed_frame(from, (sender, to), pieces.remove(0)),
             PeerMessage::Raft(message) => {
                 let Some(controller) = &mut self.controller else {
                     return;
@@ -488,6 +515,9 @@ impl Shard {
         for change in nodes.replicator.take_isr_changes() {
             let (commands, call) = (vec![nodes.isr_command(change)], Call::Replicas(change));
             self.requests.calls.propose(commands, call, &mut self.turn);
+        }
+        if nodes.replicator.has_relayed() || !nodes.relayed_repairs.is_empty() {
+            self.send_relayed_frames();
         }
     }
 }

@@ -29,6 +29,7 @@ pub mod machine;
 
 mod route;
 
+mod link_message;
 mod message;
 mod timers;
 mod turn;
@@ -65,6 +66,7 @@ mod listener_updates;
 mod membership;
 mod metrics;
 mod quorum;
+mod relayed_links;
 mod start;
 mod stop;
 mod tick;

@@ -279,8 +279,12 @@ impl Shard {
     fn peers_timer(&mut self) {
         if let Some(nodes) = &mut self.nodes {
             let delay_to = |node| nodes.peers.delay_to(node, self.turn.now.ticks);
-            nodes.replicator.set_link_delays(delay_to);
+            nodes.relayed.relay.update_delays(delay_to);
+            let relayed = |peer| nodes.relayed.delay_to(peer);
+            (nodes.replicator)
+                .set_link_delays(|it| relayed(it).unwrap_or_else(|| delay_to(it.node)));
         }
+        self.notify_link_ends();
         self.peers_tick();
     }
 

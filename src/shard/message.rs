@@ -31,6 +31,7 @@ use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
 
+pub use super::link_message::{LinkMessage, Session};
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
@@ -67,10 +68,14 @@ pub enum Message {
     /// Requests the metadata from shard 0, once at startup.
     Join,
     /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
-    Snapshot { metadata: Box<Metadata> },
+    Snapshot {
+        metadata: Box<Metadata>,
+    },
     /// Notifies shard 0 that the sender has opened its partitions, whose latest leader epoch is
     /// `epoch`.
-    Joined { epoch: LeaderEpoch },
+    Joined {
+        epoch: LeaderEpoch,
+    },
     /// Instructs a shard to accept connections. Broadcast once every shard has joined.
     Listen,
 
@@ -86,15 +91,21 @@ pub enum Message {
         outcomes: Vec<Outcome>,
     },
     /// Committed metadata changes, broadcast by shard 0.
-    Changes { changes: Vec<Change> },
+    Changes {
+        changes: Vec<Change>,
+    },
     /// Acknowledges to shard 0 that the sender has applied the metadata up to this version.
-    Applied { version: u64 },
+    Applied {
+        version: u64,
+    },
     /// Announces that the sender's journal has failed, so that its partitions have no leader.
     Failed,
     /// Reports the sender's free disk space to shard 0, or `None` if space is not low.
     Room(Option<u8>),
     /// Reports to shard 0 whether the sender's journal is unable to accept writes.
-    Troubled { is_so: bool },
+    Troubled {
+        is_so: bool,
+    },
     /// The status of the metadata quorum, broadcast by shard 0.
     Quorum(Box<QuorumStatus>),
     /// Announces during shutdown that the sender has no outstanding replies.
@@ -135,7 +146,10 @@ pub enum Message {
     },
 
     /// Reads partitions on the owning shard.
-    Fetch { token: Token, ask: ShardFetch },
+    Fetch {
+        token: Token,
+        ask: ShardFetch,
+    },
     /// The response to `Fetch`. If `waits` is set, `Woken` follows when more data arrives, unless
     /// `Unwatch` comes first. `disk` is the time that the owner has waited for journal reads.
     Fetched {
@@ -145,9 +159,13 @@ pub enum Message {
         disk: Span,
     },
     /// Notifies the sender of a waiting `Fetch` that there is new data and that it should retry.
-    Woken { token: Token },
+    Woken {
+        token: Token,
+    },
     /// Cancels a waiting `Fetch` on the owning shard.
-    Unwatch { token: Token },
+    Unwatch {
+        token: Token,
+    },
     /// Notifies a fetch session's shard of streams that changed since its last `Fetch`, and ends
     /// their watch.
     Changed {
@@ -161,7 +179,10 @@ pub enum Message {
     },
 
     /// Queries partitions or deletes records on the owning shard.
-    Query { token: Token, ask: ShardQuery },
+    Query {
+        token: Token,
+        ask: ShardQuery,
+    },
     /// The response to `Query`, sent once all deletions are durable or the deadline has passed.
     Queried {
         token: Token,
@@ -190,6 +211,7 @@ pub enum Message {
     Share(ShareMessage),
     /// A request that shard 0 relays to a node that lacks the sender's shard, or its response.
     Relay((Token, PartIndex), Box<RelayMessage>),
+    Link(Box<LinkMessage>),
 }
 
 #[derive(Debug)]

@@ -186,7 +186,7 @@ impl Shard {
         };
         let mut led = LeaderCounts::default();
         let is_led_here = |set: &&std::sync::Arc<ReplicaSet>| {
-            set.shard == self.id && set.leader == Some(self.config.node)
+            set.leader == Some(self.config.node) && set.is_on(self.config.node, self.id)
         };
         for set in known.sets().filter(is_led_here) {
             led.add(set, known.set_load(set.id), &seen.missed);

@@ -238,6 +238,7 @@ impl Shard {
         if is_new {
             commands.extend(known.min_isr_changes(minimum));
             commands.extend(known.durability_changes());
+            commands.extend(known.shard_replacements());
             // This also elects a leader for any leaderless set whose election is no longer blocked.
             commands.push(Command::PreferLeaders { of: None });
         } else {
@@ -321,6 +322,10 @@ fn prepare_default_sets(
     let known = context.known;
     let is_complete = known.nodes().len() >= context.listed;
     if !is_complete || !known.nodes().all(|(node, _)| known.is_live(node)) {
+        return Vec::new();
+    }
+    // Older releases cannot read sets with mixed shards, so an upgrade alone must create none.
+    if known.mixes_shards_of(&Vec::from_iter(known.nodes().map(|(node, _)| node))) {
         return Vec::new();
     }
     let command = |(factor, kind): &(u16, SetKind)| Command::PrepareSets {

@@ -80,6 +80,7 @@ impl Shard {
                 answer: response,
             } => self.on_group_response(token, place, *response),
             Message::Relay(id, message) => self.on_relay(from, id, *message),
+            Message::Link(message) => self.on_link_message(from, *message),
             Message::Txn(message) => self.deliver_txn_message(from, message),
             Message::Share(message) => self.deliver_share_message(from, message),
         }

@@ -166,7 +166,7 @@ impl Shard {
 
     /// Takes the first metadata that includes this node's registration, and opens the partitions.
     fn adopt_metadata(&mut self, metadata: Metadata) -> Result<(), Exiting> {
-        self.metadata.known = Some(metadata);
+        self.metadata.replace(metadata);
         self.metadata.is_current = true;
         self.load_broker_configs();
         self.open_partitions()
@@ -302,10 +302,10 @@ impl Shard {
         Ok(())
     }
 
-    /// Returns this shard's partitions that have moved to other nodes.
+    /// Returns this shard's partitions that have moved away, and perhaps back to another shard.
     fn former_replicas(&self, metadata: &Metadata) -> Vec<StreamId> {
         let all = metadata.topics().flat_map(|topic| topic.partitions());
-        let elsewhere = all.filter(|it| it.shard == self.id && !self.metadata.holds(*it));
+        let elsewhere = all.filter(|it| it.shard != self.id || !self.metadata.holds(*it));
         let streams = elsewhere.map(|place| place.stream);
         (streams.filter(|it| self.owner.partitions.contains(*it))).collect()
     }

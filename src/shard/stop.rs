@@ -82,6 +82,7 @@ impl Shard {
             return self.stop();
         };
         let is_linked = nodes.peers.contacts().any(|(_, it)| it.link.is_some());
+        let is_linked = is_linked || nodes.relayed.is_any_up();
         if !is_linked || nodes.local_state(self.metadata.known()) != Some(NodeState::Live) {
             return self.stop();
         }

@@ -135,7 +135,7 @@ impl Replicas {
         let sets = self.sets.values().map(|(set, partitions)| {
             json!({
                 "id": set.id.0,
-                "shard": set.shard.0,
+                "shard": set.shard_on(self.local).0,
                 "nodes": numbers(&set.nodes),
                 "leader": set.leader.map(|node| node.0),
                 "epoch": set.epoch.0,
@@ -167,7 +167,7 @@ impl std::fmt::Display for Replicas {
         for (set, partitions) in self.sets.values() {
             table.row(vec![
                 set.id.0.to_string(),
-                set.shard.0.to_string(),
+                set.shard_on(self.local).0.to_string(),
                 numbers(&set.nodes),
                 set.leader.map_or("none".to_owned(), |it| it.0.to_string()),
                 set.epoch.0.to_string(),

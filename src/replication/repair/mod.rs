@@ -25,7 +25,6 @@ pub use repairer::{Context, Repairer};
 pub use report::RepairEvent;
 
 use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
-use thalweg_base::NodeId;
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_log::LeaderEpoch;
 
@@ -51,18 +50,16 @@ impl Replicator {
         }
     }
 
-    fn is_linked(&self, node: NodeId) -> bool {
-        self.links.get(&node).is_some_and(|link| link.is_up)
-    }
-
     /// Proposes that the controller elect another replica of a set that this shard leads. Returns
     /// false if no ISR or ELR member is reachable.
     fn resign(&mut self, set: SetId) -> bool {
         let Some(Role::Leads(state)) = self.roles.get(&set) else {
             return false;
         };
-        let mut nodes = state.set.nodes.iter().copied();
-        let next = nodes.find(|node| self.is_linked(*node) && state.set.may_lead(*node));
+        let linked = state.set.replicas().filter(|it| self.is_linked(*it));
+        let next = linked
+            .map(|it| it.node)
+            .find(|node| state.set.may_lead(*node));
         let epoch = state.set.epoch;
         self.proposals
             .extend(next.map(|to| IsrChange::Resign { set, epoch, to }));

@@ -9,7 +9,7 @@ use super::report::Report;
 use super::source::Source;
 use crate::Replicator;
 use thalweg_base::{NodeId, Now, Span, Ticks};
-use thalweg_cluster::{Metadata, REPAIR_VERSION, ReplicaSet, SetId};
+use thalweg_cluster::{Metadata, NodeShard, REPAIR_VERSION, ReplicaSet, SetId};
 use thalweg_journal::{Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
 use thalweg_log::{LeaderEpoch, Offset, Partitions};
 
@@ -40,7 +40,7 @@ pub struct Context<'a> {
 pub(super) struct Round {
     pub request: Request,
     deadline: Ticks,
-    pending: Vec<NodeId>,
+    pending: Vec<NodeShard>,
     /// Replicas that were unreachable, or responded without an offer.
     pub unavailable: Vec<NodeId>,
     pub offers: Vec<(NodeId, Offer)>,
@@ -78,9 +78,9 @@ pub struct Repairer {
     queue: VecDeque<StreamId>,
     next_scan: Ticks,
     requests_sent: u64,
-    inbox: Vec<(NodeId, Message)>,
+    inbox: Vec<(NodeShard, Message)>,
     source: Source,
-    out: Vec<(NodeId, Message)>,
+    out: Vec<(NodeShard, Message)>,
     /// The next retry time of each partition whose tail repair had to wait.
     pub(super) tail_retries: BTreeMap<StreamId, Ticks>,
     resigned_at: BTreeMap<SetId, Ticks>,
@@ -101,10 +101,13 @@ impl Context<'_> {
     }
 
     /// Returns the other replicas of the partition.
-    pub(super) fn peers_of(&self, stream: StreamId) -> Vec<NodeId> {
-        let nodes = self.set_of(stream).into_iter().flat_map(|set| &set.nodes);
-        let peers = nodes.filter(|node| **node != self.replicator.local_node);
-        peers.copied().collect()
+    pub(super) fn peers_of(&self, stream: StreamId) -> Vec<NodeShard> {
+        let all = self
+            .set_of(stream)
+            .into_iter()
+            .flat_map(ReplicaSet::replicas);
+        all.filter(|it| it.node != self.replicator.local_node)
+            .collect()
     }
 
     fn role_in(&self, stream: StreamId) -> Option<(SetId, LeaderEpoch)> {
@@ -119,50 +122,50 @@ impl Round {
         self.pending.is_empty()
     }
 
-    fn on_response(&mut self, node: NodeId, id: u64, offer: Option<Offer>) {
-        if id != self.request.id || !self.pending.contains(&node) {
+    fn on_response(&mut self, from: NodeShard, id: u64, offer: Option<Offer>) {
+        if id != self.request.id || !self.pending.contains(&from) {
             return;
         }
-        self.pending.retain(|other| *other != node);
+        self.pending.retain(|other| *other != from);
         match offer.filter(|offer| offer.history.stream == self.request.stream) {
-            Some(offer) => self.offers.push((node, offer)),
-            None => self.unavailable.push(node),
+            Some(offer) => self.offers.push((from.node, offer)),
+            None => self.unavailable.push(from.node),
         }
     }
 
     fn expire_pending(&mut self, context: &Context<'_>) {
         let is_late = context.now.ticks >= self.deadline;
-        let is_silent = |node: &mut NodeId| is_late || !context.replicator.is_linked(*node);
+        let is_silent = |peer: &mut NodeShard| is_late || !context.replicator.is_linked(*peer);
         self.unavailable
-            .extend(self.pending.extract_if(.., is_silent));
+            .extend(self.pending.extract_if(.., is_silent).map(|it| it.node));
     }
 }
 
 impl Repairer {
     /// Queues a peer's message for the next `advance`. Returns false if it is malformed.
-    pub fn on_frame(&mut self, node: NodeId, frame: &Bytes) -> bool {
+    pub fn on_frame(&mut self, from: NodeShard, frame: &Bytes) -> bool {
         let Some(message) = Message::decode(frame) else {
             return false;
         };
         if self.inbox.len() < INBOX_MAX {
-            self.inbox.push((node, message));
+            self.inbox.push((from, message));
         }
         true
     }
 
     /// Answers all queued requests without an offer, while the shard's partitions are not yet open.
     pub fn decline_requests(&mut self) {
-        for (node, message) in self.inbox.drain(..) {
+        for (peer, message) in self.inbox.drain(..) {
             if let Message::Request(Request { id, .. }) = message {
-                self.out.push((node, Message::Response { id, offer: None }));
+                self.out.push((peer, Message::Response { id, offer: None }));
             }
         }
     }
 
     /// Removes and returns the outgoing messages, each encoded as a list of buffers.
-    pub fn take_frames(&mut self) -> impl Iterator<Item = (NodeId, Vec<Bytes>)> {
+    pub fn take_frames(&mut self) -> impl Iterator<Item = (NodeShard, Vec<Bytes>)> {
         let all = self.out.drain(..).chain(self.source.responses.drain(..));
-        all.map(|(node, message)| (node, message.encode()))
+        all.map(|(peer, message)| (peer, message.encode()))
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -209,14 +212,14 @@ impl Repairer {
                 _ => self.source.on_read(done, context),
             }
         }
-        for (node, message) in std::mem::take(&mut self.inbox) {
+        for (peer, message) in std::mem::take(&mut self.inbox) {
             let step = self.job.as_mut().map(|job| &mut job.step);
             match (message, step) {
-                (Message::Request(request), _) => self.source.on_request(node, request, context),
+                (Message::Request(request), _) => self.source.on_request(peer, request, context),
                 (
                     Message::Response { id, offer },
                     Some(Step::FetchRange(round) | Step::FetchTail(round)),
-                ) => round.on_response(node, id, offer),
+                ) => round.on_response(peer, id, offer),
                 (Message::Response { .. }, _) => {}
             }
         }
@@ -296,7 +299,7 @@ impl Repairer {
         };
         let linked = peers.iter().filter(|it| context.replicator.is_linked(**it));
         self.out
-            .extend(linked.map(|node| (*node, Message::Request(request))));
+            .extend(linked.map(|peer| (*peer, Message::Request(request))));
         Some(Round {
             request,
             deadline: now + RESPONSE_TIMEOUT,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::message::{Message, Offer, Request};
 use super::repairer::Context;
-use thalweg_base::{ByteCount, NodeId};
+use thalweg_base::ByteCount;
+use thalweg_cluster::NodeShard;
 use thalweg_journal::{JournalError, ReadDone, ReadRequest, ReadToken, Slice};
 use thalweg_log::Offset;
 
@@ -21,9 +22,9 @@ const FIRST_READ: u64 = 0xD << 60;
 /// The serving side of repair: requests that wait for the disk, and outgoing responses.
 #[derive(Debug, Default)]
 pub struct Source {
-    reads: BTreeMap<ReadToken, (NodeId, Request)>,
+    reads: BTreeMap<ReadToken, (NodeShard, Request)>,
     started: u64,
-    pub responses: Vec<(NodeId, Message)>,
+    pub responses: Vec<(NodeShard, Message)>,
 }
 
 impl Source {
@@ -32,19 +33,19 @@ impl Source {
     }
 
     /// Starts the read for a request, or answers at once.
-    pub fn on_request(&mut self, node: NodeId, mut request: Request, context: &mut Context<'_>) {
+    pub fn on_request(&mut self, peer: NodeShard, mut request: Request, context: &mut Context<'_>) {
         let stream = request.stream;
         let history = context.partitions.stored_history(stream);
         let Some(history) = history.filter(|_| self.reads.len() < READS_MAX) else {
-            return self.respond(node, request, None, context);
+            return self.respond(peer, request, None, context);
         };
         request.from = request.from.max(history.start);
         if request.from >= request.until.min(history.end) {
-            return self.respond(node, request, Some(Vec::new()), context);
+            return self.respond(peer, request, Some(Vec::new()), context);
         }
         self.started += 1;
         let token = ReadToken(FIRST_READ + self.started);
-        self.reads.insert(token, (node, request));
+        self.reads.insert(token, (peer, request));
         let until = context.partitions.next_damage(stream, request.from);
         let done = context.journal.read(ReadRequest {
             token,
@@ -61,7 +62,7 @@ impl Source {
     }
 
     pub fn on_read(&mut self, done: ReadDone, context: &mut Context<'_>) {
-        let Some((node, request)) = self.reads.remove(&done.token) else {
+        let Some((peer, request)) = self.reads.remove(&done.token) else {
             return;
         };
         context.partitions.collect_damage(context.journal);
@@ -78,12 +79,12 @@ impl Source {
             }
             Err(_) => None,
         };
-        self.respond(node, request, batches, context);
+        self.respond(peer, request, batches, context);
     }
 
     fn respond(
         &mut self,
-        node: NodeId,
+        peer: NodeShard,
         request: Request,
         batches: Option<Vec<Slice>>,
         context: &Context<'_>,
@@ -102,6 +103,6 @@ impl Source {
             })
         });
         let id = request.id;
-        self.responses.push((node, Message::Response { id, offer }));
+        self.responses.push((peer, Message::Response { id, offer }));
     }
 }

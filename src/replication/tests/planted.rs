@@ -59,7 +59,7 @@ impl Cluster {
             return;
         };
         let replicator = self.nodes[index].replicator.as_ref().expect("it is up");
-        let sending = &replicator.links[&from].sending;
+        let sending = &replicator.links[&replicator.direct(from)].sending;
         if let Some(last) = frames.checked_sub(sending.confirmed + 1) {
             let mut groups = sending.unacknowledged.iter().skip(last as usize);
             let group = groups.next().expect("the frame was sent").0;
@@ -76,7 +76,9 @@ pub fn plant_leader_state(replicator: &mut Replicator) {
         state.has_partitions |= is_planted("appends stay in the old set");
         if is_planted("progress outlives its epoch") && state.reached.is_empty() {
             let links = replicator.links.iter().filter(|(_, link)| link.is_up);
-            state.reached = links.map(|(node, it)| (*node, it.sending.sent)).collect();
+            state.reached = links
+                .map(|(peer, it)| (peer.node, it.sending.sent))
+                .collect();
         }
     }
 }

@@ -144,7 +144,7 @@ fn a_burst_does_not_remove_a_slow_follower_from_the_isr() {
             cluster.append(leader, roles.stream);
             cluster.pass();
             let replicator = cluster.nodes[leader].replicator.as_ref();
-            let link = replicator.and_then(|replicator| replicator.links.get(&NODES[one]));
+            let link = replicator.and_then(|it| it.links.get(&it.direct(NODES[one])));
             unacknowledged_max =
                 unacknowledged_max.max(link.map_or(0, |link| link.sending.unacknowledged_bytes));
             assert!(cluster.is_in_sync(one, roles.stream), "round {round}");

@@ -70,6 +70,7 @@ impl Shard {
 
     /// Applies a change within the `partitions` budget.
     fn apply_slice(&mut self, change: &Change, partitions: &mut usize) -> Progress {
+        let change = &self.metadata.localized(change);
         let ChangeKind::Topic { topic, what } = &change.kind else {
             self.apply_whole(change);
             return Progress::Complete;
@@ -232,12 +233,16 @@ impl Owner {
 
         let slice = topic.partitions_from(range.start);
         let slice = slice.take_while(|place| place.partition < range.end);
-        for place in slice.filter(|place| place.shard == shard) {
-            // A former replica has left an empty stream.
-            if !metadata.holds(place) && what != TopicChange::Deleted {
+        for place in slice {
+            let stream = place.stream;
+            let is_affected = match what {
+                // A former replica has left an empty stream, on any shard.
+                TopicChange::Deleted => place.shard == shard || self.partitions.contains(stream),
+                _ => place.shard == shard && metadata.holds(place),
+            };
+            if !is_affected {
                 continue;
             }
-            let stream = place.stream;
             let epoch = metadata.epoch_of(place);
 
             match what {

@@ -17,20 +17,24 @@ impl Shard {
         let config = self.metadata.topic_configs.of(topic);
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
         let mut removed = Vec::new();
-        for place in topic.partitions().filter(|place| place.shard == self.id) {
+        for place in topic.partitions() {
             let stream = place.stream;
+            if place.shard != self.id && !partitions.contains(stream) {
+                continue;
+            }
             // A min ISR change may come with other config changes.
             partitions.configure(stream, self.metadata.epoch_of(place), config.clone());
             let Some(set) = sets.iter().find(|set| Some(set.id) == place.set) else {
                 continue;
             };
-            if !set.nodes.contains(&self.config.node) {
+            if !set.is_on(self.config.node, self.id) {
                 removed.push(stream);
                 continue;
             }
             if !partitions.contains(stream) {
                 partitions.create(stream, set.epoch, config.clone());
                 journal.create_stream(stream, partitions);
+                (self.owner.topic_history).partitions_created(&topic.name, [stream].into_iter());
             }
             partitions.change_set(stream, set.id);
         }

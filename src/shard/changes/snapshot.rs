@@ -11,8 +11,8 @@ impl Shard {
     /// Replaces the metadata of a shard that is serving.
     pub(crate) fn install_snapshot(&mut self, after: Metadata) -> Result<(), Exiting> {
         self.finish_changes();
-        let before = self.metadata.known.replace(after.clone());
-        let before = before.unwrap_or_default();
+        let before = self.metadata.replace(after).unwrap_or_default();
+        let after = self.metadata.known.clone().unwrap_or_default();
         self.metadata.is_current = true;
         // The difference does not show a topic that was both created and deleted in between.
         self.owner.topic_history.clear();

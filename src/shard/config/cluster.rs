@@ -1,7 +1,7 @@
 //! The static cluster configuration of a node.
 
 use thalweg_base::NodeId;
-use thalweg_cluster::{ListenerAddress, Recovery};
+use thalweg_cluster::{ListenerAddress, METADATA_VERSION, Recovery};
 
 /// The nodes of the cluster, and this node's identity among them.
 #[derive(Clone, Debug)]
@@ -14,6 +14,9 @@ pub struct ClusterConfig {
     /// seeds depend on every message of their runs.
     #[cfg(test)]
     pub is_static: bool,
+    /// The metadata version that a simulated node claims to support.
+    #[cfg(test)]
+    pub level: u16,
     /// The port on which this node accepts peer connections.
     pub port: u16,
     /// The random incarnation id of this process. It distinguishes restarts and copies of a data
@@ -74,6 +77,15 @@ impl ClusterConfig {
             return false;
         }
         true
+    }
+
+    /// Returns the highest metadata version that this node supports.
+    pub(crate) fn metadata_version(&self) -> u16 {
+        #[cfg(test)]
+        if self.level != METADATA_VERSION {
+            return self.level;
+        }
+        METADATA_VERSION
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Peer> {

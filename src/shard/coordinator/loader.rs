@@ -107,9 +107,13 @@ impl Loader {
     ) -> LeadershipChanges {
         let local = turn.shard_id;
         let mut moved = LeadershipChanges::default();
-        for place in topic.partitions().filter(|place| place.shard == local) {
+        for place in topic.partitions() {
             let partition = place.partition;
-            match (is_led(place), self.streams.contains_key(&partition)) {
+            // A replica that has left this node is no longer listed with its former shard.
+            match (
+                place.shard == local && is_led(place),
+                self.streams.contains_key(&partition),
+            ) {
                 (true, false) => {
                     self.streams.insert(partition, place.stream);
                     self.loading.push_back(partition);

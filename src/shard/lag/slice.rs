@@ -325,6 +325,7 @@ impl Collector<'_> {
             return Some(((None, location.shard), metadata.epoch_of(location)));
         }
         let (node, epoch) = self.known.leader_of(location)?;
-        (self.may_query_peers).then_some(((Some(node), location.shard), epoch))
+        let shard = self.known.shard_on(node, location);
+        (self.may_query_peers).then_some(((Some(node), shard), epoch))
     }
 }

@@ -129,9 +129,7 @@ impl LogReports {
             self.pending.clear();
             return None;
         }
-        let is_local = |set: &&ReplicaSet| {
-            set.shard == shard && set.nodes.contains(&node) && known.set_load(set.id) > 0
-        };
+        let is_local = |set: &&ReplicaSet| set.is_on(node, shard) && known.set_load(set.id) > 0;
         let sets: Vec<&ReplicaSet> = known.sets().map(|set| &**set).filter(is_local).collect();
         let report = |set: &ReplicaSet| {
             let logs = partitions.stored_histories(set.id);

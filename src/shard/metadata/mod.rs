@@ -34,7 +34,8 @@ pub struct MetadataCopy {
     node: NodeId,
     /// The shards that this node runs.
     shards: Vec<ShardId>,
-    /// The metadata, or `None` until shard 0 has sent it.
+    /// The metadata with this node's shards (`Metadata::localize`), or `None` until shard 0 has
+    /// sent it.
     pub known: Option<Metadata>,
     /// Whether the metadata includes this node's registration. Until then, a cluster member has
     /// only the metadata from its disk, whose leaders may be stale.
@@ -70,7 +71,8 @@ impl Unapplied {
 }
 
 impl MetadataCopy {
-    pub fn new(known: Option<Metadata>, config: &ShardConfig) -> Self {
+    pub fn new(mut known: Option<Metadata>, config: &ShardConfig) -> Self {
+        known.iter_mut().for_each(|it| it.localize(config.node));
         Self {
             node: config.node,
             shards: config.shards.clone(),
@@ -164,6 +166,20 @@ impl MetadataCopy {
     /// Returns the broker's effective config, given the static part in `config`.
     pub fn broker_config<'a>(&'a self, config: &'a ShardConfig) -> InForce<'a> {
         InForce::of(&config.broker, config.node, self.known())
+    }
+
+    /// Replaces the whole metadata, and returns the former.
+    pub fn replace(&mut self, mut metadata: Metadata) -> Option<Metadata> {
+        metadata.localize(self.node);
+        self.known.replace(metadata)
+    }
+
+    /// Returns the next change with this node's shards.
+    pub fn localized(&self, change: &Change) -> Change {
+        let localized = self
+            .known()
+            .map(|it| it.localized_change(change, self.node));
+        localized.unwrap_or_else(|| change.clone())
     }
 
     pub fn copy_change(&mut self, change: &Change) {

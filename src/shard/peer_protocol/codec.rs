@@ -32,6 +32,12 @@ pub enum PeerMessage {
     Replication(Frame),
     /// An encoded repair message. A received one has exactly one piece.
     Repair(Vec<Bytes>),
+    /// An encoded message of a relayed link. A received one has exactly one piece.
+    Relayed {
+        from: ShardId,
+        to: ShardId,
+        pieces: Vec<Bytes>,
+    },
     /// An encoded message of the metadata quorum.
     Raft(Bytes),
     /// Announces that the sender now has the cluster's metadata.
@@ -68,6 +74,15 @@ impl PeerMessage {
                 pieces.insert(0, Bytes::from_static(&[REPAIR]));
                 pieces
             }
+            Self::Relayed {
+                from,
+                to,
+                mut pieces,
+            } => {
+                let header = [&[RELAYED][..], &from.0.to_be_bytes(), &to.0.to_be_bytes()];
+                pieces.insert(0, header.concat().into());
+                pieces
+            }
             Self::Raft(message) => vec![Bytes::from_static(&[RAFT]), message],
             Self::Joined => vec![Bytes::from_static(&[JOINED])],
             Self::Summary(summary) => vec![Bytes::from_static(&[SUMMARY]), summary],
@@ -85,6 +100,11 @@ impl PeerMessage {
         Ok(match kind {
             ..=REPLICATION_MAX => Self::Replication(Frame::decode(frame).ok_or(MalformedFrame)?),
             REPAIR => Self::Repair(vec![frame.slice(1..)]),
+            RELAYED => Self::Relayed {
+                from: ShardId(body.try_get_u16()?),
+                to: ShardId(body.try_get_u16()?),
+                pieces: vec![frame.slice(frame.len() - body.len()..)],
+            },
             RAFT => Self::Raft(frame.slice(1..)),
             JOINED => Self::Joined,
             SUMMARY if body.len() > SUMMARY_BYTES_MAX.as_usize() => return Err(MalformedFrame),

@@ -17,6 +17,9 @@ pub const ADD_PARTITIONS: u8 = 71;
 pub const DUPLICATE_NODE: u8 = 72;
 /// A part of a frame that is too large for the link.
 pub const FRAGMENT: u8 = 73;
+/// Wraps a replication or repair frame of a relayed link with the shards of its sender and its
+/// receiver. Supported from `MIXED_SHARDS_VERSION` on.
+pub const RELAYED: u8 = 74;
 pub const REPAIR: u8 = 80;
 /// Wraps a `VERIFY` or `ADD_PARTITIONS` frame with a token and the newest stream it refers to.
 /// Supported from `REPAIR_VERSION` on.

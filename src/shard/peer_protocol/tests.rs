@@ -175,6 +175,12 @@ fn other_frames_keep_their_kinds() {
     check(PeerMessage::Raft("body".into()), &[&[64], b"body"], 1);
     check(PeerMessage::Joined, &[&[65]], 1);
     check(PeerMessage::Repair(vec!["a".into()]), &[&[80], b"a"], 1);
+    let (from, to, pieces) = (ShardId(3), ShardId(1), vec!["a".into()]);
+    check(
+        PeerMessage::Relayed { from, to, pieces },
+        &[&[74, 0, 3, 0, 1], b"a"],
+        5,
+    );
     let link_kinds = [kind::HEARTBEAT, kind::DUPLICATE_NODE, kind::FRAGMENT];
     assert_eq!(link_kinds, [66, 72, 73]);
 }

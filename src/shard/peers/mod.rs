@@ -30,6 +30,7 @@ mod heartbeat;
 mod majority;
 mod migration;
 pub mod probe;
+pub mod relay;
 mod round_trips;
 
 use std::collections::BTreeMap;
@@ -154,6 +155,10 @@ impl Peers {
     /// Returns this node's id.
     pub fn local_node(&self) -> NodeId {
         self.local_node
+    }
+
+    pub fn shard(&self) -> ShardId {
+        self.shard
     }
 
     pub fn config(&self) -> &Arc<ClusterConfig> {

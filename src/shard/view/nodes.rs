@@ -24,9 +24,8 @@ pub struct ReplicaView {
 }
 
 impl ReplicaView {
-    /// Converts node broker ids to shard broker ids. All replicas are on shards with the same
-    /// number.
-    fn shift_ids(&mut self, by: i32) {
+    /// Converts node broker ids to shard broker ids.
+    fn show_shards(&mut self, id_of: impl Fn(NodeId) -> i32) {
         let lists = [
             &mut self.replicas,
             &mut self.isr,
@@ -36,7 +35,7 @@ impl ReplicaView {
         ];
         let leader = Some(&mut self.leader).filter(|id| **id >= 0);
         for id in lists.into_iter().flatten().chain(leader) {
-            *id += by;
+            *id = NodeId::named_by(*id).map_or(*id, &id_of);
         }
     }
 
@@ -61,7 +60,10 @@ impl BrokerView<'_> {
             if self.metadata.is_cut_off(place) {
                 view.mark_unreachable(&self.metadata.quorum.missed);
             }
-            view.shift_ids(self.ids().of(place.shard, sees_shards) - self.config.node.broker_id());
+            if sees_shards {
+                let ids = |node| Ids { node, ..self.ids() };
+                view.show_shards(|node| ids(node).of(known.shard_on(node, place), true));
+            }
             return view;
         }
         let id = self.ids().of(place.shard, sees_shards);

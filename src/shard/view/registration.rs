@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use crate::config::cluster::{ClusterConfig, Peer};
 use crate::view::BrokerView;
-use thalweg_cluster::{
-    Command, Findings, ListenerAddress, METADATA_VERSION, NodeState, Registration,
-};
+use thalweg_cluster::{Command, Findings, ListenerAddress, NodeState, Registration};
 
 impl BrokerView<'_> {
     /// Returns the command that registers this incarnation, or `None` on a standalone node.
@@ -23,7 +21,7 @@ impl BrokerView<'_> {
             journals: config.journals.clone(),
             troubled: offline_shards,
             room: free_space,
-            level: METADATA_VERSION,
+            level: config.metadata_version(),
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
         });
@@ -45,7 +43,7 @@ impl BrokerView<'_> {
         let (offline_shards, free_space) = nodes.storage.report();
         // A controller running an older release does not record the metadata version.
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
-            && member.level == METADATA_VERSION
+            && member.level == nodes.peers.config().metadata_version()
             && member.listeners == self.registered_listeners(nodes.peers.config())
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.

@@ -152,7 +152,8 @@ impl BrokerView<'_> {
                     ClientRack::Local => self.return_to_leader(place, partition),
                     ClientRack::Remote(rack) => rack.complete_redirect(place, partition),
                 }?;
-                Some(Ids { node, ..self.ids() }.of(place.shard, self.sees_shards(client)))
+                let shard = self.metadata.known()?.shard_on(node, place);
+                Some(Ids { node, ..self.ids() }.of(shard, self.sees_shards(client)))
             };
             let replicas = topic.partitions.iter_mut().map(&mut replica_for);
             preferred.extend(replicas.map(|it| it.unwrap_or(NO_REPLICA)));

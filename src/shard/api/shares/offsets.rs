@@ -199,8 +199,9 @@ fn partition_home(metadata: &MetadataCopy, at: request::TopicIdPartition) -> Opt
     if metadata.is_led_here(place) {
         return Some((None, place.shard));
     }
-    let (leader, _) = metadata.known()?.leader_of(place)?;
-    Some((Some(leader), place.shard))
+    let known = metadata.known()?;
+    let (leader, _) = known.leader_of(place)?;
+    Some((Some(leader), known.shard_on(leader, place)))
 }
 
 /// Looks up a partition's placement by topic id and index.

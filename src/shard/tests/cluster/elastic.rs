@@ -6,13 +6,15 @@ use super::logins::SUPER_USER;
 use super::{ClientSocket, Cluster, PEER_PORT};
 use crate::{ClusterConfig, JoinClient, JoinProgress, Peer};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
-use thalweg_cluster::{ListenerAddress, QuorumLog};
+use thalweg_cluster::{ListenerAddress, METADATA_VERSION, MIXED_SHARDS_VERSION, QuorumLog};
 
 /// What operators have done to the nodes. By default all have the same, unchanging list.
 #[derive(Default)]
 pub struct Deployment {
     /// Whether nodes query addresses and choose voters, as they always do outside of tests.
     pub is_elastic: bool,
+    /// Whether nodes claim the last metadata version whose sets have one shard number.
+    pub has_unmixed_shards: bool,
     /// How often each node has changed its address.
     moves: BTreeMap<usize, u32>,
     /// The nodes that have joined, and so have no list.
@@ -78,6 +80,10 @@ impl Cluster {
             peers,
             joins,
             is_static: !self.deployment.is_elastic,
+            level: match self.deployment.has_unmixed_shards {
+                true => MIXED_SHARDS_VERSION - 1,
+                false => METADATA_VERSION,
+            },
             port: PEER_PORT,
             process: self.processes,
             listeners: vec![listener],

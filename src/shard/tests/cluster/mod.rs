@@ -32,6 +32,7 @@ mod logins;
 mod losses;
 mod members;
 mod min_isr;
+mod mixed_shards;
 mod moves;
 mod placement;
 mod planted;
@@ -444,6 +445,9 @@ impl Cluster {
             };
             all.push(metadata.clone());
         }
+        if all.iter().all(|it| it.version() == all[0].version()) {
+            all.iter_mut().for_each(|it| it.localize(NodeId(0)));
+        }
         let nodes = self.nodes;
         let mut votes = |node: &usize| {
             let machine = self.net.world(*node).machine(ShardId::ZERO);
@@ -460,7 +464,9 @@ impl Cluster {
         let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
         let in_sync = all[0].sets().all(|set| set.has_full_isr());
         let has_sets = all[0].sets().any(|set| set.nodes.len() == nodes.min(NODES));
-        is_same && are_live && in_sync && has_sets
+        // Sets with mixed shards are only created for a topic.
+        let is_mixed = all[0].mixes_shards_of(&Vec::from_iter((0..nodes as u16).map(NodeId)));
+        is_same && are_live && in_sync && (has_sets || is_mixed)
     }
 
     /// Returns a partition's shard, stream and replica set.

@@ -61,24 +61,22 @@ impl Cluster {
         (0..self.nodes).any(|node| {
             let known = self.metadata(node).cloned().unwrap_or_default();
             let mut places = known.topics().flat_map(|topic| topic.partitions());
+            let shards = self.shards(node);
             places.any(|place| {
-                let owner = self
-                    .net
-                    .world(node)
-                    .machine(place.shard)
-                    .map(|it| &it.owner);
-                let is_stored = owner.is_some_and(|it| {
-                    it.partitions.contains(place.stream)
-                        || it.journal.stream_bytes(place.stream).0 > 0
-                });
-                is_stored && !known.holds(NodeId(node as u16), place)
+                let is_held = known.holds(NodeId(node as u16), place);
+                let others = shards.iter().filter(|it| !is_held || **it != place.shard);
+                let world = self.net.world(node);
+                others.filter_map(|it| world.machine(*it)).any(|it| {
+                    it.owner.partitions.contains(place.stream)
+                        || it.owner.journal.stream_bytes(place.stream).0 > 0
+                })
             })
         })
     }
 
     /// Reassigns all partitions of a topic through node 0. `None` cancels.
     #[track_caller]
-    fn reassign_all(&mut self, topic: &str, nodes: Option<&[usize]>) {
+    pub fn reassign_all(&mut self, topic: &str, nodes: Option<&[usize]>) {
         let ids = brokers(nodes.unwrap_or_default());
         let found = self.metadata(0).and_then(|known| known.topic(topic));
         let count = found.expect("it exists").partition_count() as i32;
@@ -93,7 +91,7 @@ impl Cluster {
     }
 
     /// Returns true if, for node 0, all partitions of a topic are on exactly these nodes.
-    fn is_on(&mut self, topic: &str, nodes: &[usize]) -> bool {
+    pub fn is_on(&mut self, topic: &str, nodes: &[usize]) -> bool {
         let Some(known) = self.metadata(0) else {
             return false;
         };
@@ -106,7 +104,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn move_all(&mut self, topic: &str, nodes: &[usize]) {
+    pub fn move_all(&mut self, topic: &str, nodes: &[usize]) {
         self.reassign_all(topic, Some(nodes));
         self.until("the move ends", |cluster| cluster.is_on(topic, nodes));
     }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::clients::Committer;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
+use crate::machine::Shard;
 use crate::tests::{produce_of, values_in};
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
@@ -49,12 +50,25 @@ struct CheckedPartition {
 }
 
 impl Cluster {
+    /// Returns the shard of a node's replica, by the metadata of any node that knows its set.
+    pub fn shard_on(&mut self, node: usize, place: PartitionLocation) -> ShardId {
+        let set = (0..self.nodes).find_map(|by| self.metadata(by)?.set(place.set?).cloned());
+        set.map_or(place.shard, |set| set.shard_on(NodeId(node as u16)))
+    }
+
+    /// Returns the running shard that has a node's replica.
+    pub fn owner_of(&mut self, node: usize, place: PartitionLocation) -> Option<&Shard> {
+        let shard = self.shard_on(node, place);
+        self.net.world(node).machine(shard)
+    }
+
     /// Returns a partition's records that would survive a power cut of the node now. Returns none
     /// if the log would have a gap.
     pub fn on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Record> {
         let slices = self.shards(node).into_iter().find_map(|shard| {
             self.with_journal_of(node, shard, |journal, directory, _| {
-                read(journal, directory, stream)
+                // A former replica leaves an empty stream on its shard.
+                read(journal, directory, stream).filter(|slices| !slices.is_empty())
             })
         });
         let records = slices.into_iter().flatten().flat_map(|slice| {
@@ -79,10 +93,10 @@ impl Cluster {
         node: usize,
         place: PartitionLocation,
     ) -> Option<(BTreeMap<Bytes, i64>, i64)> {
-        let (slices, (_, end)) =
-            self.with_journal_of(node, place.shard, |journal, directory, _| {
-                read(journal, directory, place.stream).zip(journal.range(place.stream))
-            })?;
+        let shard = self.shard_on(node, place);
+        let (slices, (_, end)) = self.with_journal_of(node, shard, |journal, directory, _| {
+            read(journal, directory, place.stream).zip(journal.range(place.stream))
+        })?;
         if slices.iter().any(|it| it.head.is_gap_marker()) || slices.last()?.head.end() < end {
             return None;
         }
@@ -231,13 +245,13 @@ impl Cluster {
 
     /// Returns a replica's offsets and epochs, or `None` if the node is down or lacks the replica.
     fn history(&mut self, node: usize, place: PartitionLocation) -> Option<History> {
-        let partitions = &self.net.world(node).machine(place.shard)?.owner.partitions;
+        let partitions = &self.owner_of(node, place)?.owner.partitions;
         let histories = partitions.histories(partitions.set_of(place.stream)?);
         histories.into_iter().find(|it| it.stream == place.stream)
     }
 
     fn stable_end(&mut self, node: usize, place: PartitionLocation) -> Option<i64> {
-        let owner = &self.net.world(node).machine(place.shard)?.owner;
+        let owner = &self.owner_of(node, place)?.owner;
         Some(
             owner
                 .partitions
@@ -248,7 +262,7 @@ impl Cluster {
     }
 
     fn is_settled(&mut self, node: usize, place: PartitionLocation) -> bool {
-        let Some(machine) = self.net.world(node).machine(place.shard) else {
+        let Some(machine) = self.owner_of(node, place) else {
             return false;
         };
         let owner = &machine.owner;
@@ -259,7 +273,7 @@ impl Cluster {
     /// Serializes a running replica's epochs, producers and transactions, and its compaction
     /// progress, which may differ between replicas.
     fn snapshot(&mut self, node: usize, place: PartitionLocation) -> Vec<u8> {
-        let machine = self.net.world(node).machine(place.shard);
+        let machine = self.owner_of(node, place);
         let partitions = &machine.expect("it is up").owner.partitions;
         let mut state = Vec::new();
         partitions.snapshot(place.stream, &mut state);
@@ -267,9 +281,9 @@ impl Cluster {
     }
 
     fn producers(&mut self, node: usize, place: PartitionLocation) -> Option<Vec<ProducerFacts>> {
-        let world = self.net.world(node);
-        let partitions = &world.machine(place.shard)?.owner.partitions;
-        Some(producers_in(partitions, place.stream, world.clocks()))
+        let now = self.net.world(node).clocks();
+        let partitions = &self.owner_of(node, place)?.owner.partitions;
+        Some(producers_in(partitions, place.stream, now))
     }
 
     /// Reads the given partitions from a node's disks. Opening a journal is slow, so it is done
@@ -277,11 +291,13 @@ impl Cluster {
     fn stored(&mut self, node: usize, all: &[CheckedPartition]) -> BTreeMap<StreamId, Stored> {
         let now = self.net.world(node).clocks();
         let mut found = BTreeMap::new();
+        let local = Vec::from_iter(
+            all.iter()
+                .map(|it| (self.shard_on(node, it.place), it.place)),
+        );
         for shard in self.shards(node) {
             self.with_journal_of(node, shard, |journal, directory, partitions| {
-                for CheckedPartition { place, .. } in
-                    all.iter().filter(|it| it.place.shard == shard)
-                {
+                for (_, place) in local.iter().filter(|it| it.0 == shard) {
                     let slices = read(journal, directory, place.stream).into_iter().flatten();
                     let stored = Stored {
                         batches: slices.map(|slice| (slice.head, slice.payload)).collect(),

@@ -118,6 +118,7 @@ impl Run {
 
     fn check_replicas(&mut self) {
         let sim = &mut self.sim;
+        sim.count_mixed_sets();
         for node in 0..sim.cluster.nodes {
             for shard in sim.cluster.shards(node) {
                 let machine = sim.cluster.net.world(node).machine(shard);
@@ -283,6 +284,9 @@ impl Run {
             return sim.check_racks_of("large");
         }
         let metadata = sim.cluster.metadata(0)?;
+        if metadata.mixes_shards_of(&Vec::from_iter(metadata.nodes().map(|it| it.0))) {
+            return sim.check_leaders_per_shard("large");
+        }
         let mut counts = vec![0; nodes];
         for place in metadata.topic("large")?.partitions() {
             for node in &metadata.set(place.set?)?.nodes {

@@ -3,6 +3,7 @@
 
 use super::focus::Focus;
 use super::members;
+use super::mixed_shards;
 use super::moves::{self, Mover};
 use super::racks::{self, RACK_SEEDS};
 use super::scenario::Relaxed;
@@ -114,6 +115,9 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     if seeds.iter().filter(|it| members::is_drawn(**it)).count() >= SEEDS_MIN / 2 {
         events.extend(members::EVENTS);
     }
+    if seeds.iter().all(|it| mixed_shards::is_drawn(*it)) {
+        events.push(mixed_shards::MIXED);
+    }
     if seeds.iter().all(|it| RACK_SEEDS.contains(it)) {
         events.retain(|event| *event != "check: placement");
         events.extend(racks::EVENTS);
@@ -141,6 +145,7 @@ fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
             RELAXED_EVENTS,
             moves::EVENTS,
             members::EVENTS,
+            &[mixed_shards::MIXED],
             &focused
         ]
         .concat()

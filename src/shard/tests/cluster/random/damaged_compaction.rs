@@ -72,13 +72,13 @@ impl Run {
 
     fn is_compacting(&mut self, node: usize) -> bool {
         let place = Tombstones::place(&self.sim);
-        let shard = self.sim.cluster.net.world(node).machine(place.shard);
+        let shard = self.sim.cluster.owner_of(node, place);
         shard.is_some_and(|it| it.owner.compactor.current() == Some(place.stream))
     }
 
     fn is_repairing(&mut self, node: usize) -> bool {
         let place = Tombstones::place(&self.sim);
-        let shard = self.sim.cluster.net.world(node).machine(place.shard);
+        let shard = self.sim.cluster.owner_of(node, place);
         shard.is_some_and(|it| it.owner.partitions.has_repairable_damage(place.stream))
     }
 }

@@ -117,8 +117,9 @@ impl Faults {
         if self.damaged.range(neighbours).next().is_some() {
             return;
         }
-        let node = usize::from(pick(&mut sim.random, &set.in_sync).0);
-        let disk = sim.cluster.net.world(node).disk(set.shard);
+        let replica = set.replica(pick(&mut sim.random, &set.in_sync));
+        let node = usize::from(replica.node.0);
+        let disk = sim.cluster.net.world(node).disk(replica.shard);
         if disk.rot_bytes(&label_of(record)) {
             self.damaged.insert(record);
             sim.suspects.insert(node);
@@ -139,8 +140,9 @@ impl Faults {
         else {
             return;
         };
-        let node = usize::from(pick(&mut sim.random, &set.in_sync).0);
-        let disk = sim.cluster.net.world(node).disk(set.shard);
+        let replica = set.replica(pick(&mut sim.random, &set.in_sync));
+        let node = usize::from(replica.node.0);
+        let disk = sim.cluster.net.world(node).disk(replica.shard);
         if disk.rot_bytes(super::run::GROUP.as_bytes()) {
             sim.suspects.insert(node);
             let detail = format_args!("a committed offset on {node}");

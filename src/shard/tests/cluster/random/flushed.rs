@@ -75,8 +75,9 @@ impl Sim {
         let newest = partition.records.range(partition.deletion_requested..);
         let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
         for record in Vec::from_iter(newest.map(|(_, record)| *record)) {
-            for node in set.in_sync.iter().map(|it| usize::from(it.0)) {
-                if !self.suspects.contains(&node) && !self.is_flushed(node, set.shard, record) {
+            for replica in set.in_sync.iter().map(|node| set.replica(*node)) {
+                let (node, shard) = (usize::from(replica.node.0), replica.shard);
+                if !self.suspects.contains(&node) && !self.is_flushed(node, shard, record) {
                     let name = self.ledger.name(id);
                     let detail = format!("record {record} of {name} on node {node}, {set:?}");
                     return self.violate(MOVED_UNFLUSHED, detail);
@@ -100,7 +101,8 @@ impl Sim {
         let founder = self.metadata.founder().filter(|_| set.is_none());
         for node in in_sync.copied().chain(founder).map(|it| usize::from(it.0)) {
             self.tally.hit("check: acknowledged record is flushed");
-            if !self.suspects.contains(&node) && !self.is_stored(node, place.shard, record) {
+            let shard = self.shard_on(node, place);
+            if !self.suspects.contains(&node) && !self.is_stored(node, shard, record) {
                 let name = self.ledger.name(id);
                 let detail = format!("record {record} of {name} on node {node}, {set:?}");
                 self.violate(NOT_FLUSHED, detail);

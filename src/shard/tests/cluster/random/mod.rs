@@ -15,8 +15,8 @@
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
-//! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
-//! `racks` lets consumers read from followers.
+//! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes,
+//! `racks` lets consumers read from followers, and `mixed_shards` uses all shards of unequal nodes.
 
 mod admin;
 mod checks;
@@ -33,6 +33,7 @@ mod groups;
 mod lag;
 mod ledger;
 mod members;
+mod mixed_shards;
 mod moves;
 mod outage;
 mod producer;
@@ -245,6 +246,20 @@ fn a_few_runs_add_move_and_remove_nodes() {
     });
 
     assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn a_few_runs_replicate_between_shards_with_different_numbers() {
+    let mut tally = Tally::default();
+
+    for seed in mixed_shards::UNEQUAL_SEEDS.take(3) {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+    }
+
+    assert!(tally.count(mixed_shards::MIXED) > 0, "{tally}");
 }
 
 #[test]

@@ -122,7 +122,8 @@ impl Run {
         self.admin.set_flush_messages(&mut self.sim, id, "1000000");
         self.advance_under_load(Span::millis(500));
         // The hang ends before the node or its leader would report it.
-        self.sim.cluster.set_faults(node, set.shard.0, HANGS);
+        let shard = set.shard_on(NodeId(node as u16));
+        self.sim.cluster.set_faults(node, shard.0, HANGS);
         self.advance_under_load(Span::millis(100));
         self.admin.set_flush_messages(&mut self.sim, id, "1");
         let wait = pick(&mut self.sim.random, &[100, 300, 600]);

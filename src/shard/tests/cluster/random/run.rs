@@ -118,6 +118,7 @@ impl Run {
         if let Some(focus) = Focus::of(seed) {
             scenario.narrow(focus, &mut random);
         }
+        super::mixed_shards::resize(seed, &mut scenario);
         scenario.racks = super::racks::draw(seed, scenario.nodes() + SPARES);
         scenario.relaxed = Relaxed::of(seed, &scenario);
         scenario.secured = Secured::of(seed);

@@ -201,6 +201,7 @@ impl Scenario {
     /// Creates the scenario's cluster, without booting any node.
     pub fn cluster(&self, seed: u64, random: &mut Random) -> Cluster {
         let mut cluster = super::members::machines(seed, self);
+        cluster.deployment.has_unmixed_shards = !super::mixed_shards::is_drawn(seed);
         let journal = &mut cluster.journal;
         if self.has_huge_batch {
             journal.segment_bytes = ByteCount::mib(64);

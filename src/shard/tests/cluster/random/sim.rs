@@ -12,7 +12,7 @@ use crate::clients::listeners::ListenState;
 use crate::config::RACK_AWARE_SELECTOR;
 use crate::tests::name;
 use thalweg_base::random::Random;
-use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{Metadata, PartitionLocation, ReplicaSet, Uuid};
 use thalweg_log::LeaderEpoch;
 use thalweg_runtime::sim::Tally;
@@ -197,6 +197,11 @@ impl Sim {
     pub fn place(&self, id: PartitionId) -> Option<PartitionLocation> {
         let topic = self.metadata.topic_by_id(id.topic)?;
         topic.partition(id.index as u32)
+    }
+
+    /// Returns the shard of a node's replica.
+    pub fn shard_on(&self, node: usize, place: PartitionLocation) -> ShardId {
+        self.metadata.shard_on(NodeId(node as u16), place)
     }
 
     /// Returns a partition's replica set, or `None` if it is deleted or unreplicated.

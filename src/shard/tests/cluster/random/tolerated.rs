@@ -98,7 +98,8 @@ impl Run {
         sim.cluster.stop(node);
         self.until("a node does not stop", |run| !run.sim.cluster.is_up(node))?;
         let sim = &mut self.sim;
-        let disk = sim.cluster.net.world(node).disk(place.shard);
+        let shard = sim.shard_on(node, place);
+        let disk = sim.cluster.net.world(node).disk(shard);
         disk.rot_bytes(&LAST_OFFSET.to_be_bytes());
         thalweg_base::info!("{DAMAGE_BEGINS}");
         restart(sim, node);

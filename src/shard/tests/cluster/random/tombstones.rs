@@ -96,7 +96,8 @@ impl Tombstones {
         if !has_replica || !set.has_full_isr() || self.damaged.contains(&number) {
             return None;
         }
-        let disk = sim.cluster.net.world(node).disk(place.shard);
+        let shard = sim.shard_on(node, place);
+        let disk = sim.cluster.net.world(node).disk(shard);
         let in_page = hits_group.then(|| random.below(100));
         if disk.rot_some_copies(label(number).as_bytes(), in_page) {
             self.damaged.insert(number);
@@ -140,7 +141,7 @@ impl Tombstones {
     pub fn count_compacted(sim: &mut Sim) {
         let place = Self::place(sim);
         let is_compacted = (0..sim.cluster.nodes).any(|node| {
-            let shard = sim.cluster.net.world(node).machine(place.shard);
+            let shard = sim.cluster.owner_of(node, place);
             let owner = shard.map(|it| &it.owner);
             owner.is_some_and(|it| it.partitions.forgotten(&it.journal, place.stream).0 > 0)
         });

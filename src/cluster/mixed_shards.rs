@@ -1,0 +1,242 @@
+//! Replica sets whose replicas are on shards with different numbers.
+//!
+//! Nodes with as many shards keep a partition on the same number, because those shards have a
+//! connection of their own. A node of another size may have it on any shard.
+//!
+//! The stored metadata has the shards in the sets. Each node also writes its own shards into the
+//! topics of its copy, so that a request finds the owner of a partition without a look at its set.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::change::{Change, ChangeKind};
+use super::command::Command;
+use super::decide::Refusal;
+use super::metadata::Metadata;
+use super::min_isr::TOPICS_MOVED_MAX;
+use super::reassignment::moved;
+use super::replicas::{ReplicaSet, SetId};
+use super::replicate::MIXED_SHARDS_VERSION;
+use super::topic::{PartitionLocation, Topic};
+use thalweg_base::{NodeId, ShardId};
+
+/// One shard of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NodeShard {
+    pub node: NodeId,
+    pub shard: ShardId,
+}
+
+impl ReplicaSet {
+    /// Returns the shard of a node's replica, or the preferred leader's if the node has none.
+    #[inline]
+    pub fn shard_on(&self, node: NodeId) -> ShardId {
+        let other = self.other_shards.iter().find(|it| it.node == node);
+        other.map_or(self.shard, |it| it.shard)
+    }
+
+    /// Returns `node` with the shard of its replica.
+    #[inline]
+    pub fn replica(&self, node: NodeId) -> NodeShard {
+        let shard = self.shard_on(node);
+        NodeShard { node, shard }
+    }
+
+    /// Returns all replicas, the preferred leader first.
+    pub fn replicas(&self) -> impl Iterator<Item = NodeShard> + '_ {
+        self.nodes.iter().map(|node| self.replica(*node))
+    }
+
+    /// Returns true if the set has a replica on this shard of this node.
+    pub fn is_on(&self, node: NodeId, shard: ShardId) -> bool {
+        self.shard_on(node) == shard && self.nodes.contains(&node)
+    }
+
+    /// Sets the shards of a new set. `replicas` has the order of its nodes.
+    pub(super) fn set_shards(&mut self, replicas: &[NodeShard]) {
+        self.shard = replicas[0].shard;
+        let others = replicas.iter().filter(|it| it.shard != self.shard);
+        self.other_shards = others.copied().collect();
+    }
+}
+
+/// Chooses the shards of the replicas that a reassignment adds.
+pub(super) struct ShardChooser<'a> {
+    metadata: &'a Metadata,
+    /// The partitions on each shard of the nodes that were needed so far.
+    loads: BTreeMap<NodeId, Vec<u32>>,
+}
+
+impl<'a> ShardChooser<'a> {
+    pub fn new(metadata: &'a Metadata) -> Self {
+        let loads = BTreeMap::new();
+        Self { metadata, loads }
+    }
+
+    /// Returns the replicas of one partition that moves from `before` to `nodes`. An existing
+    /// replica keeps its shard. A new one gets that of a replica on a node of the same size, or
+    /// else its node's shard with the fewest partitions.
+    pub fn choose(&mut self, before: &ReplicaSet, nodes: &[NodeId]) -> Vec<NodeShard> {
+        let known = self.metadata;
+        let mut chosen: Vec<NodeShard> = before.replicas().collect();
+        for node in nodes.iter().copied() {
+            if before.nodes.contains(&node) {
+                continue;
+            }
+            let count = known.shard_count(node);
+            let is_alike = |other: &&NodeShard| {
+                known.shard_count(other.node) == count && usize::from(other.shard.0) < count
+            };
+            let shard = match chosen.iter().find(is_alike) {
+                _ if !known.may_mix_shards() => before.shard,
+                Some(other) => other.shard,
+                None => self.emptiest_shard(node),
+            };
+            let loads = self.loads.get_mut(&node);
+            if let Some(load) = loads.and_then(|it| it.get_mut(usize::from(shard.0))) {
+                *load += 1;
+            }
+            chosen.push(NodeShard { node, shard });
+        }
+        let replica = |node: &NodeId| chosen.iter().copied().find(|it| it.node == *node);
+        nodes.iter().filter_map(replica).collect()
+    }
+
+    fn emptiest_shard(&mut self, node: NodeId) -> ShardId {
+        let known = self.metadata;
+        let loads = self.loads.entry(node).or_insert_with(|| {
+            let mut loads = vec![0; known.shard_count(node)];
+            let sets = known.sets_with_partitions();
+            for set in sets.filter(|set| set.target().contains(&node)) {
+                if let Some(load) = loads.get_mut(usize::from(set.shard_on(node).0)) {
+                    *load += known.set_load(set.id);
+                }
+            }
+            loads
+        });
+        let emptiest = (0..).map(ShardId).zip(&*loads).min_by_key(|it| it.1);
+        emptiest.map_or(ShardId::ZERO, |it| it.0)
+    }
+}
+
+impl Metadata {
+    /// Returns the number of a node's shards, which is 0 for an unknown node.
+    pub fn shard_count(&self, node: NodeId) -> usize {
+        self.nodes.get(&node).map_or(0, |shards| shards.len())
+    }
+
+    /// Returns true if all nodes can replicate between shards with different numbers.
+    pub fn may_mix_shards(&self) -> bool {
+        self.metadata_version() >= MIXED_SHARDS_VERSION
+    }
+
+    /// Returns true if a node can get a new replica of a partition that is on `shard` elsewhere.
+    pub(super) fn can_host(&self, node: NodeId, shard: ShardId) -> bool {
+        let needed = if self.may_mix_shards() { 0 } else { shard.0 };
+        usize::from(needed) < self.shard_count(node)
+    }
+
+    /// Returns the shard of a partition's replica on any node.
+    pub fn shard_on(&self, node: NodeId, place: PartitionLocation) -> ShardId {
+        let set = place.set.and_then(|set| self.set(set));
+        set.map_or(place.shard, |set| set.shard_on(node))
+    }
+
+    /// Returns commands for topics with a replica on a shard that its node no longer has, because a
+    /// smaller machine has replaced it.
+    pub fn shard_replacements(&self) -> Vec<Command> {
+        let sets = self.sets_with_partitions();
+        let sets = sets.filter(|set| set.replicas().any(|it| self.has_lost_shard(set, it)));
+        let sets: BTreeSet<SetId> = sets.map(|set| set.id).collect();
+        if sets.is_empty() || !self.may_mix_shards() {
+            return Vec::new();
+        }
+        let must_move = |topic: &&Arc<Topic>| {
+            let mut used = topic.runs.iter().flat_map(|run| run.set_counts());
+            used.any(|(set, count)| count > 0 && sets.contains(&set))
+        };
+        let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
+        (topics.map(|topic| Command::ReplaceMissingShards { id: topic.id })).collect()
+    }
+
+    /// Moves a topic's partitions to sets in which no replica is on a missing shard.
+    pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(MIXED_SHARDS_VERSION)?;
+        let replaced = |before: &ReplicaSet| {
+            let replace = |mut replica: NodeShard| {
+                if self.has_lost_shard(before, replica) {
+                    replica.shard.0 %= self.shard_count(replica.node).max(1) as u16;
+                }
+                replica
+            };
+            let mut after = before.clone();
+            after.set_shards(&Vec::from_iter(before.replicas().map(replace)));
+            (after != *before).then_some(after)
+        };
+        let mut topic = Topic::clone(self.require_topic(id)?);
+        let sets = self.move_partitions(&mut topic, replaced);
+        moved(topic, sets)
+    }
+
+    /// Returns true if a running node lacks its replica's shard, and nothing counts on its records.
+    fn has_lost_shard(&self, set: &ReplicaSet, NodeShard { node, shard }: NodeShard) -> bool {
+        usize::from(shard.0) >= self.shard_count(node)
+            && self.is_live(node)
+            && !set.may_lead(node)
+            && !set.candidates.suspect.contains(&node)
+    }
+
+    /// Makes this the copy of `node`, in which `PartitionLocation::shard` names that node's shards.
+    /// Later changes must pass through `localized_change`.
+    pub fn localize(&mut self, node: NodeId) {
+        let localized = |topic: &Arc<Topic>| self.localized_topic(topic, &[], node);
+        for topic in Vec::from_iter(self.topics().filter_map(localized)) {
+            self.restore_topic(topic);
+        }
+    }
+
+    /// Returns the next change as the copy of `node` must apply it.
+    pub fn localized_change(&self, change: &Change, node: NodeId) -> Change {
+        let mut change = change.clone();
+        let (topic, sets) = match &mut change.kind {
+            ChangeKind::Topic { topic, .. } => (topic, &[][..]),
+            ChangeKind::Moved { topic, sets } => (topic, &sets[..]),
+            _ => return change,
+        };
+        if let Some(localized) = self.localized_topic(topic, sets, node) {
+            *topic = localized;
+        }
+        change
+    }
+
+    /// Returns the topic with the shards of `node`, or `None` if it has them already. `changed` has
+    /// sets that may not exist yet.
+    fn localized_topic(
+        &self,
+        topic: &Topic,
+        changed: &[ReplicaSet],
+        node: NodeId,
+    ) -> Option<Arc<Topic>> {
+        let changed = BTreeMap::from_iter(changed.iter().map(|set| (set.id, set)));
+        let shard_in = |id: &SetId| {
+            let set = changed.get(id).copied().or_else(|| Some(&**self.set(*id)?));
+            set.map(|set| set.shard_on(node))
+        };
+        let mut localized: Option<Topic> = None;
+        for (index, run) in topic.runs.iter().enumerate() {
+            for (slot, set) in run.sets.iter().enumerate() {
+                if let Some(shard) = shard_in(set).filter(|it| *it != run.shards[slot]) {
+                    localized.get_or_insert_with(|| topic.clone()).runs[index].shards[slot] = shard;
+                }
+            }
+        }
+        localized.map(Arc::new)
+    }
+}
+
+#[cfg(test)]
+#[path = "mixed_shards_tests.rs"]
+mod tests;
