@@ -45,12 +45,11 @@ impl Metadata {
     /// they are replicated automatically.
     pub fn has_unreplicated_data(&self) -> bool {
         let mut topics = self.topics().filter(|topic| !topic.is_internal());
-        let mut sets = self.sets().filter(|set| !set.kind.is_internal);
+        let mut sets = self
+            .sets_with_partitions()
+            .filter(|set| !set.kind.is_internal);
         topics.any(|topic| topic.runs.iter().any(|run| run.sets.is_empty()))
-            || sets.any(|set| {
-                let is_left = set.nodes.len() > 1 && set.in_sync.len() < 2;
-                is_left && self.set_load(set.id) > 0
-            })
+            || sets.any(|set| set.nodes.len() > 1 && set.in_sync.len() < 2)
     }
 }
 

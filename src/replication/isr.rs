@@ -22,8 +22,9 @@ impl LeaderState {
         storage: &mut ShardStorage<'_>,
     ) {
         let (set, partitions) = (self.set.id, &mut *storage.partitions);
-        for (node, link) in links {
-            if let Some(reached) = link.sending.flushed(set) {
+        let is_follower = |node: &&NodeId| Some(**node) != self.set.leader;
+        for node in self.set.nodes.iter().filter(is_follower) {
+            if let Some(reached) = links.get(node).and_then(|it| it.sending.flushed(set)) {
                 let known = self.reached.entry(*node).or_default();
                 *known = reached.max(*known);
             }
@@ -64,12 +65,10 @@ impl Replicator {
     /// Updates each set that this shard leads, after a flush or an acknowledgement.
     pub(super) fn on_progress(&mut self, storage: &mut ShardStorage<'_>) {
         let flushed = storage.journal.flushed();
-        for role in self.roles.values_mut() {
-            let Role::Leads(state) = role else { continue };
-            // Most sets have no partitions, and this runs in every turn.
-            if !state.has_partitions && state.set.has_full_isr() {
+        for set in &self.active {
+            let Some(Role::Leads(state)) = self.roles.get_mut(set) else {
                 continue;
-            }
+            };
             state.update_high_watermark(flushed, &self.links, storage);
             self.proposals.extend(state.maybe_propose_move());
             if !state.set.has_full_isr() {

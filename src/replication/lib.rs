@@ -38,6 +38,7 @@ mod rejoining;
 mod relaxed;
 mod repair;
 mod sending;
+mod set_changes;
 mod throttle;
 mod topic_move;
 
@@ -51,4 +52,5 @@ pub use frame::Frame;
 pub use health::{Health, JournalSample};
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{IsrChange, Replicator, ShardStorage};
+pub use set_changes::ChangedSets;
 pub use throttle::{FOLLOWER_RATE, LEADER_RATE};

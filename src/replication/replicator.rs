@@ -135,6 +135,8 @@ pub struct Replicator {
     /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
     pub(super) roles: BTreeMap<SetId, Role>,
+    /// The sets whose high watermark or ISR may advance, in order. Most sets have no partitions.
+    pub(super) active: Vec<SetId>,
     /// The id of the next new set: a lower one without a role here is deleted.
     pub(super) next_set: SetId,
     /// Nodes in controlled shutdown, which may not join an ISR.
@@ -142,6 +144,9 @@ pub struct Replicator {
     pub(super) links: BTreeMap<NodeId, Link>,
     pub(super) reads: BTreeMap<ReadToken, (NodeId, SetId, StreamId)>,
     pub(super) next_read: u64,
+    /// The last led copy, if no link had work in the last turn. None has any until it or `progress`
+    /// changes, a frame must wait, or a log reconciliation starts.
+    idle_at: Option<CopyNumber>,
     /// The number of log reconciliations started, which numbers each `Frame::Begin`.
     rounds: u64,
     /// Counts the frames, ticks and metadata changes that have been handled.
@@ -170,11 +175,13 @@ impl Replicator {
             version_without_moves: 0,
             has_new_frames: false,
             roles: BTreeMap::new(),
+            active: Vec::new(),
             next_set: SetId(0),
             leaving: BTreeSet::new(),
             links: BTreeMap::new(),
             reads: BTreeMap::new(),
             next_read: FIRST_READ,
+            idle_at: None,
             rounds: 0,
             inputs: 0,
             progress: Default::default(),
@@ -259,20 +266,31 @@ impl Replicator {
             .partitions
             .set_relaxed_sets(relaxed.map(|set| set.id).collect());
         let mut refused = Vec::new();
+        self.active.clear();
         for set in metadata.sets() {
             if set.shard == self.shard && set.nodes.contains(&self.local_node) {
-                self.note_caught_up(set, storage);
-                self.update_role(set, storage, &mut refused);
-                if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
-                    state.has_partitions = metadata.set_load(set.id) > 0;
-                }
-                let (is_under_min_isr, is_shared) = (!set.has_min_isr(), set.nodes.len() > 1);
-                storage
-                    .partitions
-                    .note_replicas(set.id, is_under_min_isr, is_shared);
+                self.update_set(set, metadata, storage, &mut refused);
             }
         }
         refused
+    }
+
+    /// Applies the state of a set that has a replica on this shard.
+    pub(super) fn update_set(
+        &mut self,
+        set: &Arc<ReplicaSet>,
+        metadata: &Metadata,
+        storage: &mut ShardStorage<'_>,
+        refused: &mut Vec<AckToken>,
+    ) {
+        self.note_caught_up(set, storage);
+        self.update_role(set, storage, refused);
+        if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
+            state.has_partitions = metadata.set_load(set.id) > 0;
+        }
+        self.update_active(set.id);
+        let (is_under_min_isr, is_shared) = (!set.has_min_isr(), set.nodes.len() > 1);
+        (storage.partitions).note_replicas(set.id, is_under_min_isr, is_shared);
     }
 
     /// Becomes the leader or a follower of a set (Kafka's `makeLeader` and `makeFollower`).
@@ -346,6 +364,7 @@ impl Replicator {
             .filter(|link| link.is_up && is_replica)
         {
             self.rounds += 1;
+            self.idle_at = None;
             let round = self.rounds;
             let phase = Phase::Asked(round, Vec::new());
             link.sending.sets.insert(set, phase);
@@ -418,6 +437,7 @@ impl Replicator {
                 Ok(()) => self.inputs += 1,
                 Err(FrameError::Malformed) => return false,
                 Err(FrameError::RetryLater) => {
+                    self.idle_at = None;
                     if let Some(link) = self.links.get_mut(&from) {
                         link.receiving.inbox.push_front(frame);
                     }
@@ -530,6 +550,11 @@ impl Replicator {
     pub fn end_turn(&mut self, storage: &mut ShardStorage<'_>, now: Now) -> Vec<NodeId> {
         let mut broken = Vec::new();
         let flushed = storage.journal.flushed();
+        let copy = storage.partitions.last_led_copy();
+        if self.idle_at == Some(copy) && self.progress == self.progress_in(storage.journal) {
+            return broken;
+        }
+        self.idle_at = Some(copy);
         let busy = self
             .links
             .iter()
@@ -539,6 +564,7 @@ impl Replicator {
             if !self.read_inbox(node, storage, now) {
                 broken.push(node);
             }
+            self.idle_at = None;
             self.push(node, storage, now);
             self.drive_catch_up(node, storage, now);
             if let Some(Link { receiving, .. }) = self.links.get_mut(&node) {
@@ -551,15 +577,15 @@ impl Replicator {
                 self.out.extend(frames.map(|frame| (node, frame)));
             }
         }
-        let progress = (
-            flushed,
-            storage.journal.sealed(),
-            storage.journal.stored_copy(),
-            self.inputs,
-        );
+        let progress = self.progress_in(storage.journal);
         if std::mem::replace(&mut self.progress, progress) != progress {
             self.on_progress(storage);
         }
         broken
+    }
+
+    fn progress_in(&self, journal: &Journal) -> (Sequence, Sequence, CopyNumber, u64) {
+        let (flushed, sealed) = (journal.flushed(), journal.sealed());
+        (flushed, sealed, journal.stored_copy(), self.inputs)
     }
 }

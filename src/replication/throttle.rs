@@ -136,6 +136,12 @@ impl Throttle {
         }
     }
 
+    /// Returns true if a rate is configured for this node as a leader, or for any follower.
+    pub fn has_rates(&self) -> bool {
+        let mut quotas = self.followers.values().chain([&self.leader]);
+        quotas.any(|quota| quota.bytes_per_second.is_some())
+    }
+
     pub fn allows(&self, follower: NodeId, now: Ticks) -> bool {
         let quota = self.followers.get(&follower);
         self.leader.allows(now) && quota.is_none_or(|quota| quota.allows(now))

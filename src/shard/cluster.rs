@@ -16,7 +16,7 @@ use thalweg_cluster::voting::Voting;
 use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
 use thalweg_journal::Journal;
 use thalweg_replication::{
-    FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
+    ChangedSets, FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
 };
 use thalweg_runtime::{Actions, BlockPool};
 
@@ -314,11 +314,16 @@ impl Shard {
 
     /// Applies leader and replica changes in the metadata to replication and the coordinators.
     pub(super) fn replicas_changed(&mut self) {
+        self.sets_changed(&ChangedSets::ALL);
+    }
+
+    /// Like `replicas_changed`, for a caller that knows what has changed.
+    pub(super) fn sets_changed(&mut self, changed: &ChangedSets) {
         let (Some(nodes), Some(known)) = (&mut self.nodes, &self.metadata.known) else {
             return;
         };
         let mut storage = self.owner.storage();
-        let tokens = nodes.replicator.metadata_changed(known, &mut storage);
+        let tokens = nodes.replicator.sets_changed(known, changed, &mut storage);
         self.owner.depose(tokens, &mut self.turn.outbox);
         let is_led = |_: &Topic, place| self.metadata.is_led_here(place);
         let has_unloaded = (self.coordinators).follow_leaders(known, is_led, &mut self.turn);

@@ -79,4 +79,7 @@ pub fn plant_leader_state(replicator: &mut Replicator) {
             state.reached = links.map(|(node, it)| (*node, it.sending.sent)).collect();
         }
     }
+    for set in Vec::from_iter(replicator.roles.keys().copied()) {
+        replicator.update_active(set);
+    }
 }

@@ -244,8 +244,11 @@ impl SimFile {
             let count = (data.len() - done).min(PAGE_BYTES as usize - inside);
             let part = &data[done..done + count];
             let number = position / PAGE_BYTES;
-            if count == PAGE_BYTES as usize && part.iter().all(|byte| *byte == 0) {
+            if part == [0; PAGE_BYTES as usize] {
                 self.pages.remove(&number);
+            } else if count == PAGE_BYTES as usize {
+                let page = Arc::<[u8]>::from(part).try_into().expect("it is a page");
+                self.pages.insert(number, page);
             } else {
                 let fresh = || Arc::new([0; PAGE_BYTES as usize]);
                 let page = self.pages.entry(number).or_insert_with(fresh);

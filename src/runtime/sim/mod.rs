@@ -9,6 +9,7 @@
 //! Start reading at `disk`, then `file` for the effects of a crash.
 
 pub mod disk;
+mod earliest;
 pub mod faults;
 pub mod world;
 mod write_buffer;

@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use tracing::debug_span;
 
+use super::earliest::Earliest;
 use super::network::Packet;
 use super::queue::EventQueue;
 use super::world::{Notice, START, SocketId, World};
 use crate::event::DialRefusal;
 use crate::machine::Machine;
 use thalweg_base::random::Random;
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{IdMap, Span, Ticks};
 
 /// The connect timeout, as in the real driver.
 const DIAL_WAIT: Span = Span::seconds(1);
@@ -75,10 +76,16 @@ struct Syn {
 /// Worlds, numbered from 0, and the network between them. World N is the host `node-N`.
 pub struct Net<M: Machine> {
     worlds: Vec<World<M>>,
+    /// The time of each world's first event. That of `lent` may be outdated.
+    earliest: Earliest,
+    /// The last world that was borrowed mutably.
+    lent: usize,
     now: Ticks,
     hosts: BTreeMap<String, usize>,
     /// The flows, by sending end.
-    flows: BTreeMap<End, Flow>,
+    flows: IdMap<End, Flow>,
+    /// The flows that may be using the bandwidth of a slow link, by (sender, receiver).
+    transmitting: BTreeMap<(usize, usize), Vec<End>>,
     /// The senders that are blocked by flow control.
     blocked: BTreeSet<End>,
     /// The partitioned (sender, receiver) pairs.
@@ -99,11 +106,18 @@ pub struct Net<M: Machine> {
 impl<M: Machine> Net<M> {
     pub fn new(seed: u64, worlds: Vec<World<M>>) -> Self {
         let name = |node| (format!("node-{node}"), node);
+        let mut earliest = Earliest::new(worlds.len());
+        for (node, world) in worlds.iter().enumerate() {
+            earliest.set(node, world.due_at());
+        }
         Self {
+            earliest,
+            lent: 0,
             now: worlds.iter().map(World::now).max().unwrap_or(Ticks(0)),
             hosts: (0..worlds.len()).map(name).collect(),
             worlds,
-            flows: BTreeMap::new(),
+            flows: IdMap::default(),
+            transmitting: BTreeMap::new(),
             blocked: BTreeSet::new(),
             cuts: BTreeSet::new(),
             speeds: BTreeMap::new(),
@@ -132,9 +146,24 @@ impl<M: Machine> Net<M> {
     /// Returns a node's world, to boot, crash or pause it or to act as its clients. Advance time
     /// only with `Net::next`, never with `World::next`.
     pub fn world(&mut self, node: usize) -> &mut World<M> {
-        let world = &mut self.worlds[node];
-        world.catch_up(self.now);
+        let now = self.now;
+        let world = self.lend(node);
+        world.catch_up(now);
         world
+    }
+
+    /// Returns a world whose events may change.
+    fn lend(&mut self, node: usize) -> &mut World<M> {
+        if node != self.lent {
+            self.update_earliest();
+            self.lent = node;
+        }
+        &mut self.worlds[node]
+    }
+
+    fn update_earliest(&mut self) {
+        self.earliest
+            .set(self.lent, self.worlds[self.lent].due_at());
     }
 
     /// Partitions two nodes. Dials time out, and a connection is reset once its data stays
@@ -160,7 +189,7 @@ impl<M: Machine> Net<M> {
             let nodes = (from.0, flow.to.0);
             (nodes == (one, other) || nodes == (other, one)).then_some(*from)
         };
-        let ends: Vec<End> = self.flows.iter().filter_map(between).collect();
+        let ends: BTreeSet<End> = self.flows.iter().filter_map(between).collect();
         for end in ends {
             self.hang_up(end);
             self.flows.remove(&end);
@@ -178,14 +207,14 @@ impl<M: Machine> Net<M> {
     pub fn heal_link(&mut self, one: usize, other: usize) {
         self.cuts.remove(&(one, other));
         self.cuts.remove(&(other, one));
-        let mut held = Vec::new();
+        let mut held = BTreeSet::new();
         for (from, flow) in &mut self.flows {
             if ![(one, other), (other, one)].contains(&(from.0, flow.to.0)) {
                 continue;
             }
             flow.unacked_since = None;
             if !flow.packets.is_empty() {
-                held.push(*from);
+                held.insert(*from);
             }
         }
         for from in held {
@@ -211,7 +240,8 @@ impl<M: Machine> Net<M> {
                 continue;
             };
             let _span = debug_span!("sim", node, ms = self.now.0 / 1_000_000).entered();
-            let notice = self.worlds[node].next(self.now);
+            let now = self.now;
+            let notice = self.lend(node).next(now);
             if let Some(notice) = notice.and_then(|notice| self.intercept(node, notice)) {
                 return Some((node, notice));
             }
@@ -219,11 +249,13 @@ impl<M: Machine> Net<M> {
     }
 
     /// Returns the next event's time and node. The node is `None` for a network event.
-    fn earliest(&self) -> Option<(Ticks, Option<usize>)> {
-        let network = self.queue.due_at().map(|time| (time, None));
-        let worlds = self.worlds.iter().enumerate();
-        let worlds = worlds.filter_map(|(node, world)| Some((world.due_at()?, Some(node))));
-        network.into_iter().chain(worlds).min()
+    fn earliest(&mut self) -> Option<(Ticks, Option<usize>)> {
+        self.update_earliest();
+        match (self.queue.due_at(), self.earliest.first()) {
+            (Some(network), Some((world, _))) if network <= world => Some((network, None)),
+            (_, Some((time, node))) => Some((time, Some(node))),
+            (network, None) => Some((network?, None)),
+        }
     }
 
     fn schedule(&mut self, time: Ticks, event: NetEvent) {
@@ -373,10 +405,15 @@ impl<M: Machine> Net<M> {
         let mut sent = now;
         if let (Packet::Bytes(bytes), Some(rate)) = (packet, speed.bytes_per_second) {
             // Busy connections get equal shares of the bandwidth, as with TCP.
-            let is_busy = |(end, flow): &(&End, &Flow)| {
-                **end != from && (end.0, flow.to.0) == (from.0, to) && flow.transmitted_at > now
+            let is_busy = |end: &End| {
+                self.flows
+                    .get(end)
+                    .is_some_and(|it| it.transmitted_at > now)
             };
-            let sharing = 1 + self.flows.iter().filter(is_busy).count() as u64;
+            let busy = self.transmitting.entry((from.0, to)).or_default();
+            busy.retain(|end| *end != from && is_busy(end));
+            busy.push(from);
+            let sharing = busy.len() as u64;
             let flow = self.flows.get_mut(&from)?;
             let span = Span(bytes.len() as u64 * sharing * 1_000_000_000 / rate);
             flow.transmitted_at = flow.transmitted_at.max(now) + span;

@@ -5,10 +5,13 @@ use std::collections::BinaryHeap;
 
 use thalweg_base::Ticks;
 
+const SLOT_BITS: u32 = 24;
+
 /// Events ordered by time, and for equal times by the order in which they were pushed. Events are
 /// large, so the heap holds only their slots.
 pub(super) struct EventQueue<T> {
-    heap: BinaryHeap<Reverse<(Ticks, u64, usize)>>,
+    /// From the highest bits on, each key has the time, the count of pushes and the slot.
+    heap: BinaryHeap<Reverse<u128>>,
     slots: Vec<Option<T>>,
     free: Vec<usize>,
     pushed: u64,
@@ -31,18 +34,20 @@ impl<T> EventQueue<T> {
         });
         self.slots[slot] = Some(event);
         self.pushed += 1;
-        self.heap.push(Reverse((time, self.pushed, slot)));
+        assert!(slot < 1 << SLOT_BITS && self.pushed < 1 << (64 - SLOT_BITS));
+        let order = self.pushed << SLOT_BITS | slot as u64;
+        (self.heap).push(Reverse(u128::from(time.0) << 64 | u128::from(order)));
     }
 
     /// Returns the time of the first event.
     pub fn due_at(&self) -> Option<Ticks> {
-        self.heap.peek().map(|Reverse((time, ..))| *time)
+        self.heap.peek().map(|key| Ticks((key.0 >> 64) as u64))
     }
 
     /// Removes the first event, unless it is due later than `until`.
     pub fn pop_until(&mut self, until: Ticks) -> Option<(Ticks, T)> {
-        self.due_at().filter(|time| *time <= until)?;
-        let Reverse((time, _, slot)) = self.heap.pop()?;
+        let time = self.due_at().filter(|time| *time <= until)?;
+        let slot = self.heap.pop()?.0 as usize % (1 << SLOT_BITS);
         self.free.push(slot);
         Some((time, self.slots[slot].take()?))
     }

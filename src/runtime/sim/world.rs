@@ -18,7 +18,7 @@ use crate::disk::Ticket;
 use crate::event::{Actions, Bound, ConnectionId, Dial, Event, ListenerId};
 use crate::machine::{Boot, Machine};
 use thalweg_base::random::Random;
-use thalweg_base::{Now, ShardId, Span, Ticks, WallMs};
+use thalweg_base::{IdMap, Now, ShardId, Span, Ticks, WallMs};
 
 /// A client's end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -132,7 +132,7 @@ pub struct World<M: Machine> {
     pub(super) actions: Actions<M::Message>,
     /// When each core has finished its turn.
     pub(super) core_free_at: Vec<Ticks>,
-    pub(super) links: BTreeMap<SocketId, Link>,
+    pub(super) links: IdMap<SocketId, Link>,
     /// The sockets that are migrating between shards.
     pub(super) detached: Vec<SocketId>,
     next_socket: u64,
@@ -190,7 +190,7 @@ impl<M: Machine> World<M> {
             slots: slots.collect(),
             actions: Actions::default(),
             core_free_at: Vec::new(),
-            links: BTreeMap::new(),
+            links: IdMap::default(),
             detached: Vec::new(),
             next_socket: 0,
             pending_dials: BTreeMap::new(),
@@ -361,7 +361,7 @@ impl<M: Machine> World<M> {
         self.pending_dials.clear();
         self.bound.clear();
         let open = self.links.iter().filter(|(_, link)| link.machine_open);
-        let open: Vec<SocketId> = open.map(|(socket, _)| *socket).collect();
+        let open: BTreeSet<SocketId> = open.map(|(socket, _)| *socket).collect();
         for socket in open {
             let link = self.links.get_mut(&socket).expect("it was listed");
             link.drop_machine_side();

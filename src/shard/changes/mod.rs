@@ -30,6 +30,7 @@ use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::{Change, ChangeKind, Metadata, PartitionLocation, Topic, TopicChange};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
+use thalweg_replication::ChangedSets;
 
 impl Shard {
     /// Queues, applies and acknowledges metadata changes from shard 0.
@@ -52,17 +53,21 @@ impl Shard {
             return;
         }
         let mut applied = None;
+        let mut changed = ChangedSets::since(self.metadata.known().map_or(0, Metadata::version));
         while partitions > 0
             && let Some(change) = self.metadata.changes.queue.front().cloned()
-            && self.apply_slice(&change, &mut partitions) == Progress::Complete
         {
+            changed.add(&change);
+            if self.apply_slice(&change, &mut partitions) == Progress::Partial {
+                break;
+            }
             applied = Some(change.version);
             self.metadata.changes.queue.pop_front();
             // Every change costs at least one unit of the budget.
             partitions = partitions.saturating_sub(1);
         }
         if let Some(version) = applied {
-            self.replicas_changed();
+            self.sets_changed(&changed);
             self.report_logs();
             self.turn.send(ShardId::ZERO, Message::Applied { version });
         }

@@ -129,10 +129,9 @@ impl LogReports {
             self.pending.clear();
             return None;
         }
-        let is_local = |set: &&ReplicaSet| {
-            set.shard == shard && set.nodes.contains(&node) && known.set_load(set.id) > 0
-        };
-        let sets: Vec<&ReplicaSet> = known.sets().map(|set| &**set).filter(is_local).collect();
+        let is_local = |set: &&ReplicaSet| set.shard == shard && set.nodes.contains(&node);
+        let sets = known.sets_with_partitions().map(|set| &**set);
+        let sets: Vec<&ReplicaSet> = sets.filter(is_local).collect();
         let report = |set: &ReplicaSet| {
             let logs = partitions.stored_histories(set.id);
             let (epoch, end) = (set.epoch, LogEnd::of(known.set_load(set.id), &logs));

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
+use super::Peers;
 use super::discovery::SentQuery;
 use super::fragments::LINK_FRAME_BYTES_MAX;
 use super::fragments::{self, Reassembly};
@@ -11,9 +12,11 @@ use super::handshake::{Exporter, Greetings, Hello, Purpose};
 use super::round_trips::RoundTrips;
 use crate::connection::inbound::Inbound;
 use crate::connection::outbound::Outbound;
+use crate::message::Message;
 use thalweg_base::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
 use thalweg_base::{NodeId, ShardId, Ticks};
-use thalweg_runtime::{ConnectionId, Send};
+use thalweg_runtime::event::Receive;
+use thalweg_runtime::{Actions, ConnectionId, Send};
 
 /// The handshake state of a peer connection.
 #[derive(Debug)]
@@ -156,4 +159,69 @@ fn with_length(mut frame: Vec<Bytes>) -> Vec<Bytes> {
     let length = length_of(&frame) as u32;
     frame.insert(0, Bytes::copy_from_slice(&length.to_be_bytes()));
     frame
+}
+
+/// The connections that may lack a pending receive. It saves a scan of all of them in most turns.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Unread {
+    None,
+    One(ConnectionId),
+    Any,
+}
+
+impl Unread {
+    pub fn add(&mut self, id: ConnectionId) {
+        *self = match self {
+            Self::None => Self::One(id),
+            Self::One(_) | Self::Any => Self::Any,
+        };
+    }
+}
+
+impl Peers {
+    pub(super) fn add_connection(&mut self, id: ConnectionId, connection: PeerConnection) {
+        self.connections.insert(id, connection);
+        self.unread.add(id);
+    }
+
+    /// Starts a receive on each connection that is read and has none pending.
+    pub(super) fn start_receives(&mut self, actions: &mut Actions<Message>) {
+        let unread = std::mem::replace(&mut self.unread, Unread::None);
+        let mut start = |id: ConnectionId, connection: &mut PeerConnection| {
+            if is_read(connection) {
+                connection.is_receiving = true;
+                let buffer = connection.inbound.take_buffer(&self.pool);
+                actions.receive.push(Receive {
+                    connection: id,
+                    into: buffer.into,
+                    want: buffer.want,
+                });
+            } else if !connection.is_closing {
+                // The connection is paused, and may be read again in any later turn.
+                self.unread = Unread::Any;
+            }
+        };
+        match unread {
+            Unread::None => {}
+            Unread::One(id) => {
+                (self.connections.get_mut(&id).into_iter()).for_each(|it| start(id, it))
+            }
+            Unread::Any => {
+                let unread = self
+                    .connections
+                    .iter_mut()
+                    .filter(|(_, it)| !it.is_receiving);
+                unread.for_each(|(id, it)| start(*id, it));
+            }
+        }
+    }
+}
+
+/// Returns whether this shard takes bytes and frames from the connection.
+pub(super) fn is_read(connection: &PeerConnection) -> bool {
+    let is_paused = matches!(
+        connection.stage,
+        Stage::Migrating { .. } | Stage::Securing(_)
+    );
+    !connection.is_closing && !is_paused
 }

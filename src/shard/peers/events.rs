@@ -131,13 +131,11 @@ impl MembershipLog {
     pub fn caught_up(&mut self, known: &Metadata) -> Vec<(NodeId, u32)> {
         let mut done = Vec::new();
         self.behind.retain(|node| {
-            let is_used = |set: &&std::sync::Arc<ReplicaSet>| {
-                set.nodes.contains(node) && known.set_load(set.id) > 0
-            };
-            let mut sets = known.sets().filter(is_used);
+            let is_used = |set: &&std::sync::Arc<ReplicaSet>| set.nodes.contains(node);
+            let mut sets = known.sets_with_partitions().filter(is_used);
             let is_behind = !known.is_live(*node) || sets.any(|set| !set.is_in_sync(*node));
             if !is_behind {
-                let sets = known.sets().filter(is_used);
+                let sets = known.sets_with_partitions().filter(is_used);
                 done.push((*node, sets.map(|set| known.set_load(set.id)).sum()));
             }
             is_behind

@@ -73,7 +73,7 @@ impl Peers {
             return false;
         };
         let connection = PeerConnection::new(Stage::Accepted, from, turn.now.ticks);
-        self.connections.insert(id, connection);
+        self.add_connection(id, connection);
         self.on_frame(id, greeting, turn);
         true
     }

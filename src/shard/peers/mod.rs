@@ -49,11 +49,10 @@ use crate::turn::Turn;
 use thalweg_base::limits::{SUMMARY_BACKLOG_MAX, SUMMARY_STALL_MAX};
 use thalweg_base::liveness::{HANDSHAKE_TIMEOUT, REDIAL_WAIT_MAX, REDIAL_WAIT_MIN};
 use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
-use thalweg_runtime::event::Receive;
 use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialRefusal, DialTicket};
 
 use claim::DuplicateRejection;
-use connection::{PeerConnection, Role, Stage};
+use connection::{PeerConnection, Role, Stage, Unread, is_read};
 use contact::Contact;
 use dial_failures::DialFailures;
 use discovery::Discovery;
@@ -91,6 +90,7 @@ pub struct Peers {
     /// stale.
     due_version: Option<u64>,
     connections: IdMap<ConnectionId, PeerConnection>,
+    unread: Unread,
     migrations: Migrations,
     encryption: Encryption,
     contacts: BTreeMap<NodeId, Contact>,
@@ -134,6 +134,7 @@ impl Peers {
             version: 0,
             due_version: None,
             connections: IdMap::default(),
+            unread: Unread::None,
             migrations: Migrations::default(),
             encryption: Encryption::new(tls),
             dials: BTreeMap::new(),
@@ -186,7 +187,7 @@ impl Peers {
     /// Registers an incoming peer connection.
     pub fn accepted(&mut self, id: ConnectionId, from: SocketAddr, now: Ticks) {
         let connection = PeerConnection::new(Stage::Accepted, Some(from), now);
-        self.connections.insert(id, connection);
+        self.add_connection(id, connection);
     }
 
     /// Sends heartbeats and dials, and closes silent links and handshakes that take too long.
@@ -293,7 +294,7 @@ impl Peers {
             Stage::HelloSent(hello, purpose)
         };
         let connection = PeerConnection::new(stage, None, turn.now.ticks);
-        self.connections.insert(id, connection);
+        self.add_connection(id, connection);
         self.send(id, vec![greeting.into()], turn.now.ticks);
     }
 
@@ -307,7 +308,7 @@ impl Peers {
         let Some(link) = self.awaits_records(control) else {
             // The link has ended during the dial.
             let connection = PeerConnection::new(Stage::Accepted, None, turn.now.ticks);
-            self.connections.insert(id, connection);
+            self.add_connection(id, connection);
             return self.end(id);
         };
         self.send_hello(id, node, Purpose::Records { link }, turn);
@@ -320,6 +321,7 @@ impl Peers {
             return;
         };
         connection.is_receiving = false;
+        self.unread.add(id);
         connection.inbound.received(block);
         if count == 0 {
             return self.end(id);
@@ -562,25 +564,6 @@ impl Peers {
             .extend(self.close.drain(..).map(|id| (id, true)));
         self.migrations.end_turn(actions);
         self.encryption.end_turn(actions);
-        for (id, connection) in &mut self.connections {
-            if !connection.is_receiving && is_read(connection) {
-                connection.is_receiving = true;
-                let buffer = connection.inbound.take_buffer(&self.pool);
-                actions.receive.push(Receive {
-                    connection: *id,
-                    into: buffer.into,
-                    want: buffer.want,
-                });
-            }
-        }
+        self.start_receives(actions);
     }
-}
-
-/// Returns whether this shard takes bytes and frames from the connection.
-fn is_read(connection: &PeerConnection) -> bool {
-    let is_paused = matches!(
-        connection.stage,
-        Stage::Migrating { .. } | Stage::Securing(_)
-    );
-    !connection.is_closing && !is_paused
 }

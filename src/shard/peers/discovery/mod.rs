@@ -168,7 +168,7 @@ impl Peers {
         let mut connection = PeerConnection::new(stage, None, turn.now.ticks);
         // The list of members may be longer than a greeting.
         connection.authenticate(Purpose::Link);
-        self.connections.insert(id, connection);
+        self.add_connection(id, connection);
         self.send(id, vec![frame.into()], turn.now.ticks);
     }
 
