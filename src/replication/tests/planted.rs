@@ -81,4 +81,7 @@ pub fn plant_leader_state(replicator: &mut Replicator) {
                 .collect();
         }
     }
+    for set in Vec::from_iter(replicator.roles.keys().copied()) {
+        replicator.update_active(set);
+    }
 }

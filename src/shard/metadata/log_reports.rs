@@ -129,8 +129,8 @@ impl LogReports {
             self.pending.clear();
             return None;
         }
-        let is_local = |set: &&ReplicaSet| set.is_on(node, shard) && known.set_load(set.id) > 0;
-        let sets: Vec<&ReplicaSet> = known.sets().map(|set| &**set).filter(is_local).collect();
+        let sets = known.sets_with_partitions().map(|set| &**set);
+        let sets: Vec<&ReplicaSet> = sets.filter(|set| set.is_on(node, shard)).collect();
         let report = |set: &ReplicaSet| {
             let logs = partitions.stored_histories(set.id);
             let (epoch, end) = (set.epoch, LogEnd::of(known.set_load(set.id), &logs));
