@@ -1,11 +1,19 @@
 # shellcheck shell=bash
-# The web console, in a browser.
+# The web console in a browser, and its HTTP API.
 
 step console shared fast chromium,browser_tools,kafkajs 'each page shows what commands report'
+step http_api shared fast curl,python "the manual's examples work, and a search is bounded"
 
 step_console() {
     NODE_PATH=$CACHE/browser/node_modules:$CACHE/kafkajs/node_modules \
         timeout -k 9 600 node tests/browser/run.js "$TARGET/tests/thalweg" "$SCRATCH" && return
+    log_ends "$SCRATCH"/n?.log
+    return 1
+}
+
+step_http_api() {
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/http_api.py "$TARGET/tests/thalweg" \
+        "$TARGET/tests/loadgen" "$SCRATCH" && return
     log_ends "$SCRATCH"/n?.log
     return 1
 }

@@ -21,7 +21,8 @@ step_format() {
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
-        tests/nodes/{members,moves,racks}.py tests/nodes/secured*.py tests/clients/security.py
+        tests/nodes/{http_api,members,moves,racks}.py tests/nodes/secured*.py \
+        tests/clients/security.py
 }
 
 step_shell_lint() {

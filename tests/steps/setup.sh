@@ -37,7 +37,7 @@ step_packages() {
     local venv=()
     has_venv || venv=(ensurepip:python3-venv)
     install kcat shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
-        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl "${venv[@]}" \
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl "${venv[@]}" \
         javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
         return 1
     is_available chromium || install chromium || [ $? = "$SKIP" ] || return 1
