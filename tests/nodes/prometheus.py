@@ -229,6 +229,13 @@ def end_offsets(nodes: Nodes, topic: str) -> list[int | None]:
     return [it["end_offset"] for it in described["partitions"]]
 
 
+def check_stored_bytes(nodes: Nodes, prometheus: Prometheus) -> None:
+    [described] = json.loads(nodes.run("topic describe orders --output json"))
+    of_replicas = sum(it["size_bytes"] * len(it["replicas"]) for it in described["partitions"])
+
+    prometheus.await_values('sum(thalweg_topic_stored_bytes{topic="orders"})', of_replicas)
+
+
 def check_stopped_consumer(nodes: Nodes, prometheus: Prometheus, first_s: float) -> None:
     consume(nodes, COMMITS)
 
@@ -469,6 +476,7 @@ def main(thalweg: str, folder: str) -> None:
         prometheus.await_values('sum(thalweg_topic_in_records_total{topic="orders"})',
                                 PARTITIONS * RECORDS)
         await_equal("end offsets", lambda: end_offsets(nodes, "orders"), [RECORDS] * PARTITIONS)
+        check_stored_bytes(nodes, prometheus)
         prometheus.await_values("thalweg_group_lag_seconds", 0)
         check_queries(nodes, prometheus)
         check_format(nodes)
