@@ -74,6 +74,18 @@ def check_examples(node: Node) -> None:
     assert values(node.curl(newest)) == list("bcde1")
 
 
+def check_lag_history(node: Node) -> None:
+    """The group `behind` has had a lag of 7, and then the posted record."""
+    line = "curl localhost:9592/api/v1/history?of=group&name=behind"
+    deadline = time.monotonic() + TIMEOUT_S
+    while (lags := node.curl(line)["series"]["lag_records"])[-1:] != [8]:
+        assert time.monotonic() < deadline, lags
+        time.sleep(POLL_S)
+
+    known = [it for it in lags if it is not None]
+    assert known == sorted(known) and set(known) <= {7, 8}, lags
+
+
 def check_search_bound(node: Node) -> None:
     node.run("topic create large --partitions 1")
     producer = Producer({"bootstrap.servers": node.servers, "compression.type": "zstd",
@@ -110,6 +122,7 @@ def main(thalweg: str, loadgen: str, folder: str) -> None:
         check_examples(node)
         check_search_bound(node)
         check_loadgen_stages(node, loadgen)
+        check_lag_history(node)
 
 
 if __name__ == "__main__":
