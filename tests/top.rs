@@ -101,7 +101,7 @@ fn top_prints_the_figures_once_with_names_escaped() {
     assert!(!(text + &json).contains(['\x1b', '\u{9b}']));
     let (_, only) = piped(&url, &["--only", "topics", "--filter", "a&b"]);
     assert!(
-        only.ends_with("\n\nTopics: none\n") && !only.contains("Nodes"),
+        only.ends_with("\n\nTopics: nothing matches the filter 'a&b'\n") && !only.contains("Nodes"),
         "{only}"
     );
 }

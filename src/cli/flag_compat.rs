@@ -79,6 +79,17 @@ const EQUIVALENTS: &[Equivalent] = &[
     ("acl", &["--resource-pattern-type"], "--topic-prefix PREFIX"),
     ("user", &["--password"], "--password-file FILE"),
     (
+        "top",
+        &[
+            "--bootstrap-server",
+            "--port",
+            "--host",
+            "-b",
+            "--broker-list",
+        ],
+        "--console URL",
+    ),
+    (
         "",
         &["--producer.config", "--consumer.config", "-F"],
         "--command-config FILE",
@@ -158,7 +169,10 @@ fn rewrite_flag(mut args: Vec<OsString>, flag: &str, usage: &str) -> Option<Vec<
 
 /// Returns Thalweg's equivalent of a flag of kcat or the Kafka tools.
 fn equivalent_of(flag: &str, usage: &str) -> Option<String> {
-    let is_of = |command: &str| usage.contains(&format!("thalweg {command}"));
+    // Whole words, since `top` is a prefix of `topic`.
+    let words = usage.split_once("thalweg ").map(|(_, rest)| rest);
+    let used = words.and_then(|it| it.split_whitespace().next());
+    let is_of = |command: &str| command.is_empty() || used == Some(command);
     let mut entries = EQUIVALENTS.iter();
     let entry = entries.find(|(command, flags, _)| is_of(command) && flags.contains(&flag));
     let is_file = flag.ends_with(".properties") || flag.ends_with(".toml");
@@ -186,6 +200,20 @@ mod tests {
             Ok(arguments) => Ok(format!("{:?}", arguments.command)),
             Err(error) => Err(error.to_string()),
         }
+    }
+
+    #[test]
+    fn top_names_its_own_flag_for_a_broker_address_and_topic_does_not() {
+        for args in [
+            "top --bootstrap-server a:1",
+            "--bootstrap-server a:1 top",
+            "top -b a:1",
+        ] {
+            let error = typed(args).unwrap_err();
+            assert!(error.contains("use '--console URL' instead"), "{error}");
+        }
+        let error = typed("topic list -b a:1").unwrap_err();
+        assert!(error.contains("use '--bootstrap-server HOST"), "{error}");
     }
 
     #[test]

@@ -125,7 +125,7 @@ fn overview(overview: &Value) -> Vec<String> {
     let silent: Vec<String> = silent.map(|node| text(Kind::Exact, node)).collect();
     if !silent.is_empty() {
         lines.push(format!(
-            "Silent, and missing from the sums: node {}",
+            "Silent, and missing from the rates and latencies: node {}",
             silent.join(", ")
         ));
     }
@@ -146,6 +146,10 @@ fn list(snapshot: &Value, view: &View, section: Section, count: usize) -> Vec<St
             return vec![format!(
                 "{title}: this needs the permission Describe on the cluster"
             )];
+        }
+        Some(_) if rows.is_empty() && !view.filter.is_empty() => {
+            let filter = escape(&view.filter);
+            return vec![format!("{title}: nothing matches the filter '{filter}'")];
         }
         Some(_) if rows.is_empty() => return vec![format!("{title}: none")],
         Some(list) => list["total"].as_u64().unwrap_or(rows.len() as u64),
@@ -197,7 +201,7 @@ mod tests {
 
         for expected in [
             r"a\u{1b}]0;b\u{7}\n\u{9b}\u{202e}  9007199254740993  90.0 s",
-            "missing from the sums: node 2",
+            "missing from the rates and latencies: node 2",
             "silent for 7.0 s",
             "Topics: 50 of 70",
             "Clients: this needs the permission Describe",

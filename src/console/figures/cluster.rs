@@ -126,7 +126,7 @@ impl Cluster {
         });
     }
 
-    /// Returns the peers whose figures are missing from the sums.
+    /// Returns the peers whose rates and latencies are missing from the sums.
     pub fn silent_nodes(&self) -> Vec<NodeId> {
         let peers = self.local_state().figures.links.iter().map(|it| it.node);
         let is_silent = |node: &NodeId| self.nodes.get(node).is_none_or(NodeState::is_silent);

@@ -39,7 +39,7 @@ export const overviewPage = () => () => {
     ),
     cluster && (cluster.data || cluster.error) && loaded(cluster, findings),
     silent.length > 0 &&
-      notice("warn", `The figures below lack node ${silent.join(", ")}, which sends none.`),
+      notice("warn", `The rates below lack node ${silent.join(", ")}, which sends none.`),
     loaded(overview, stats),
     cluster &&
       h(
