@@ -105,6 +105,21 @@ fn a_reset_changes_offsets_only_when_it_is_executed() {
 }
 
 #[test]
+fn a_refused_reset_names_the_field_of_the_request_and_no_flag() {
+    let node = Node::open(&ANY_PORT);
+
+    for body in [
+        json!({"name": "new", "to": "latest"}),
+        json!({"name": "new", "to": "latest", "topic": "orders:x"}),
+    ] {
+        let reply = node.browser().post("group/reset", &body);
+
+        assert_eq!(reply.status, 400, "{reply:?}");
+        assert!(reply.text.contains("the field topic"), "{reply:?}");
+    }
+}
+
+#[test]
 fn the_cluster_route_reports_a_killed_node_with_a_remedy() {
     let scratch = Scratch::new("console");
     let peers = free_ports(3).expect("free ports");

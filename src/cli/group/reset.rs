@@ -10,6 +10,7 @@ use super::offsets::{self, EARLIEST, LATEST, PartitionOf};
 use super::shares;
 use crate::arguments::{Broker, Output};
 use crate::client::check;
+use crate::console::caller;
 use crate::coordinator::Coordinator;
 use crate::table::Table;
 use crate::time::parse_time;
@@ -122,8 +123,8 @@ impl Reset {
             }
         }
         if scope.is_empty() {
-            let group = &self.group;
-            let message = format!("group {group} has no offsets; name a topic with --topic");
+            let (group, option) = (&self.group, topic_option());
+            let message = format!("group {group} has no offsets; name a topic with {option}");
             return Err(Failure::failed(message));
         }
         Ok(scope)
@@ -239,11 +240,17 @@ fn parse_partitions(flag: &str) -> Result<(&str, Vec<i32>), Failure> {
         let number = number.trim();
         number.parse().map_err(|_| {
             Failure::usage(format!(
-                "--topic '{flag}': '{number}' is not a partition number; write it like orders:0,1"
+                "{} '{flag}': '{number}' is not a partition number; write it like orders:0,1",
+                topic_option()
             ))
         })
     });
     Ok((topic, numbers.collect::<Result<_, _>>()?))
+}
+
+/// Returns how the user names the topic: on the command line, or in the console's API.
+fn topic_option() -> &'static str {
+    caller::current().map_or("--topic", |_| "the field topic")
 }
 
 #[cfg(test)]
