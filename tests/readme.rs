@@ -133,6 +133,8 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "text" if block.text.starts_with("{\"time\"") => {}
             // tests/nodes/prometheus.py evaluates the queries.
             "text" if block.text.contains("(thalweg_") => {}
+            // tests/nodes/http_api.py runs the examples of the HTTP API.
+            "text" if block.commands().iter().all(|it| it.starts_with("curl ")) => {}
             // tests/nodes/alert_rules.py checks Prometheus' configuration.
             "yaml" if block.text.contains("scrape_configs") => {}
             "properties" => examples.properties.push(block.text.clone()),

@@ -88,6 +88,12 @@ class Cluster {
     return (await this.lines(line, ...more)).at(-1);
   }
 
+  /** Returns the figures of `thalweg top`, from the console of `node`. */
+  async top(node) {
+    const client = ["--command-config", `${this.secrets}/admin.properties`, "--output", "json"];
+    return JSON.parse(await this.run("top", "--console", this.url(node), ...client));
+  }
+
   async addUser(name) {
     this.passwords.set(name, `the password of ${name}`);
     writeFileSync(`${this.folder}/password`, this.passwords.get(name), { mode: 0o600 });

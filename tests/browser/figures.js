@@ -13,6 +13,17 @@ const NONZERO = /^[\d.]*[1-9]/;
 /** Returns the node of a broker id. */
 const nodeOf = (broker) => Math.floor(broker / 1000);
 
+/** The page and the command read a figure up to two seconds apart, and on different nodes. */
+const DRIFT_MAX = 0.25;
+const UNITS = { k: 1e3, KiB: 2 ** 10, MiB: 2 ** 20, µs: 1e-6, ms: 1e-3 };
+
+/** Asserts that a page's text, such as "4.2 KiB/s", is close to a figure above zero. */
+function assertNear(text, figure, what) {
+  const [, number, unit] = /^([\d.]+) ?([^/]*)/.exec(text);
+  const shown = number * (UNITS[unit] ?? 1);
+  assert.ok(Math.abs(shown - figure) < DRIFT_MAX * figure, `${what}: ${text}, not ${figure}`);
+}
+
 async function listedTopics(cluster) {
   const names = (await cluster.command("topic list")).filter((it) => !it.startsWith("__"));
   const described = await Promise.all(names.map((it) => cluster.command("topic describe", it)));
@@ -172,6 +183,31 @@ module.exports = {
 
     await tab.shows(`to node ${NODES.join(", ")}`);
     await eventually(async () => assert.match((await tab.rows("main", "Bytes in"))[0][0], /KiB/));
+  },
+
+  async "the overview, clients and latency have the figures of thalweg top"({ cluster, tab }) {
+    const hasStat = (label, field) =>
+      eventually(async () => {
+        const { overview } = await cluster.top(2);
+        assertNear(await tab.stat(label), overview[field], label);
+      });
+
+    await tab.go("");
+    await hasStat("Records in", "in_records_per_second");
+    await hasStat("Records out", "out_records_per_second");
+    await hasStat("Produce p99", "produce_p99_seconds");
+    await hasStat("Stored", "stored_bytes");
+    await tab.go("latency");
+    await hasStat("Produce p99", "produce_p99_seconds");
+    await hasStat("Fetch p99", "fetch_p99_seconds");
+    await tab.go("clients?filter=checkout");
+    await eventually(async () => {
+      const client = (await cluster.top(2)).clients.rows.find((it) => it.client_id === "checkout");
+      const [row] = await tab.rows("main", "User", "Connections", "Requests", "Bytes in");
+      assert.deepEqual(row.slice(0, 2), [client.user, String(client.connections)]);
+      assertNear(row[2], client.requests_per_second, "Requests");
+      assertNear(row[3], client.in_bytes_per_second, "Bytes in");
+    });
   },
 
   async "latency has stages that add up, the flush time and the slowest requests"({ tab }) {

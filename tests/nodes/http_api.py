@@ -1,5 +1,5 @@
-"""The examples in the manual of the HTTP API work, a search ends at its bound in bytes, and
-`loadgen` reports the stages of a real broker.
+"""The examples in the manual of the HTTP API work, a search ends at its bounds in bytes and time,
+and `loadgen` reports the stages of a real broker.
 
 usage: http_api.py THALWEG LOADGEN FOLDER
 """
@@ -19,6 +19,8 @@ MANUAL = Path(__file__).parents[2] / "src/docs/http-api.md"
 #: The second id is the first one after rounding to a float.
 ORDERS = ['{"customer":{"id":9007199254740993}}', '{"customer":{"id":9007199254740992}}']
 SEARCH_BYTES_MAX, RECORD_BYTES = 1 << 30, 16 << 20
+#: Less than any machine needs to decompress and search half of that.
+BUDGET_MS = 5
 #: Far below what a search reads, and several times what it needs.
 RESIDENT_BYTES_MAX = SEARCH_BYTES_MAX // 2
 
@@ -106,6 +108,19 @@ def check_search_bound(node: Node) -> None:
     assert node.peak_resident_bytes() < RESIDENT_BYTES_MAX, node.peak_resident_bytes()
 
 
+def check_search_time(node: Node) -> None:
+    """`budget_ms` lowers the same limit that ends other searches after 30 s."""
+    search = "curl localhost:9592/api/v1/topics/large/records?contains=needle"
+
+    first = node.curl(f"{search}&budget_ms={BUDGET_MS}")
+    second = node.curl(f"{search}&budget_ms={BUDGET_MS}&cursor={first['cursor']}")
+
+    for page in first, second:
+        assert not page["is_complete"] and not values(page), page
+        assert 0 < page["scanned_bytes"] < SEARCH_BYTES_MAX // 2, page
+    assert 0 < first["progress"] < second["progress"] < 1, (first, second)
+
+
 def check_loadgen_stages(node: Node, loadgen: str) -> None:
     line = (f"produce --broker {node.servers} --broker-metrics http://{node.metrics}/metrics "
             "--rate 1000 --seconds 3 --warm-up 0 --no-limits")
@@ -121,6 +136,7 @@ def main(thalweg: str, loadgen: str, folder: str) -> None:
         node.run(f"cluster status --wait {TIMEOUT_S}s")
         check_examples(node)
         check_search_bound(node)
+        check_search_time(node)
         check_loadgen_stages(node, loadgen)
         check_lag_history(node)
 

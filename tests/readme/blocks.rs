@@ -12,7 +12,7 @@ pub struct Block {
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 15] = [
+const PAGES: [&str; 17] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/compatibility.md",
@@ -20,6 +20,8 @@ const PAGES: [&str; 15] = [
     "src/docs/cluster.md",
     "src/docs/security.md",
     "src/docs/operations.md",
+    "src/docs/console.md",
+    "src/docs/http-api.md",
     "src/docs/reference.md",
     "src/docs/configuration.md",
     "src/docs/internals.md",

@@ -186,3 +186,25 @@ impl FromStr for Format {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_budget_raises_the_time_limit_of_a_search_an_export_or_a_page() {
+        let seconds = |parameters: &[(&str, &str)]| {
+            let query = parameters.iter().chain(&[("budget_ms", "3600000")]);
+            let request = ApiRequest {
+                query: query.map(|it| (it.0.into(), it.1.into())).collect(),
+                ..ApiRequest::default()
+            };
+            Query::parse(&request).unwrap().time_max().as_secs()
+        };
+
+        assert_eq!(seconds(&[("contains", "a")]), 30);
+        assert_eq!(seconds(&[("format", "csv")]), 30);
+        assert_eq!(seconds(&[("contains", "a"), ("tail", "true")]), 5);
+        assert_eq!(seconds(&[]), 5);
+    }
+}
