@@ -492,6 +492,9 @@ fn next_step(error: ErrorCode) -> Option<&'static str> {
              moves a group there"
         }
         ErrorCode::KafkaStorageError => "see the broker's log: its disk is full or has failed",
+        ErrorCode::CoordinatorNotAvailable => {
+            "`thalweg cluster status` shows whether a node is missing or a disk is full"
+        }
         ErrorCode::SecurityDisabled => {
             "ACLs need the broker setting \
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"

@@ -25,6 +25,8 @@ pub struct Coordinator {
     key: String,
     /// The connection, or `None` if the coordinator must be rediscovered.
     client: Option<Client>,
+    /// Whether a response was COORDINATOR_NOT_AVAILABLE since the last `take_unavailable`.
+    was_unavailable: bool,
 }
 
 impl Coordinator {
@@ -47,6 +49,7 @@ impl Coordinator {
             kind,
             key: key.to_owned(),
             client: Some(Client::connect_advertised(&address)?),
+            was_unavailable: false,
         })
     }
 
@@ -57,6 +60,7 @@ impl Coordinator {
             kind: self.kind,
             key: self.key.clone(),
             client: None,
+            was_unavailable: false,
         }
     }
 
@@ -89,6 +93,7 @@ impl Coordinator {
             client.call_at_most(request, max_version)?
         };
         let code = code_of(&reply);
+        self.was_unavailable |= code == ErrorCode::CoordinatorNotAvailable.code();
         if is_coordinator_error(code) {
             let kind = match self.kind {
                 KeyType::Group => "group",
@@ -98,6 +103,24 @@ impl Coordinator {
         }
         self.client = Some(client);
         Ok(reply)
+    }
+
+    /// Returns whether a response was COORDINATOR_NOT_AVAILABLE since the last call of this.
+    pub(super) fn take_unavailable(&mut self) -> bool {
+        std::mem::take(&mut self.was_unavailable)
+    }
+
+    /// Returns the failure for a group whose state cannot be written. The error code has no cause,
+    /// so that is taken from the cluster's status, if the user may see it.
+    pub(super) fn write_failure(&self) -> Failure {
+        let cause = match super::status::problems(&self.servers) {
+            Ok(problems) if !problems.is_empty() => problems.join("; "),
+            _ => "its disk may be full, or too few replicas in sync".to_owned(),
+        };
+        Failure::try_again(format!(
+            "the coordinator of group {} cannot store the group's assignment: {cause}",
+            shown(&self.key)
+        ))
     }
 
     /// Returns true if the coordinator supports requests of type `R`.

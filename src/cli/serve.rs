@@ -169,7 +169,8 @@ impl Startup<'_> {
         let peers = self.settings.peers.as_ref();
         let start = (started, peers.map(|_| self.plaintext_address()));
         report_startup(stats.clone(), self.options, start, self.next_command());
-        let (security, disks) = (self.security.clone(), DataDisks::of(&homes));
+        let shards = self.shard_configs();
+        let (security, disks) = (self.security.clone(), DataDisks::of(&homes, &shards));
         let of_process = move || [security.readings(), disks.readings()].concat();
         let served = servers.start(stats.clone(), self.data_dir.manifest.node, of_process);
         served.map_err(|error| Failure::unavailable(format!("console and metrics: {error}")))?;
@@ -183,7 +184,6 @@ impl Startup<'_> {
             idle_poll: self.settings.idle_poll,
             stopper,
         };
-        let shards = self.shard_configs();
         let zero_copy = super::driver::zero_copy_mode(&self.settings.broker);
         let code = thalweg_server::run(self.machine.driver, zero_copy, config, shards);
         self.security.finish();

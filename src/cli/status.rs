@@ -40,7 +40,7 @@ use racks::Racks;
 use unhealthy::UnhealthyPartitions;
 
 pub use health::{HealthFlags, run_with};
-pub(crate) use report::report;
+pub(crate) use report::{problems, report};
 pub(crate) use unhealthy::Partitions;
 
 /// `endpoint_type` of DescribeCluster.
@@ -181,6 +181,8 @@ struct Node {
     is_unreachable: bool,
     /// Whether the node's disk is full, failed or hung, so that its leaderships were moved away.
     is_storage_offline: bool,
+    /// Whether the cause is known to be a full disk, which only a standalone node reports.
+    is_disk_full: bool,
     /// Whether the node is an observer of the metadata quorum, not a voter.
     is_observer: bool,
     /// Whether an operator has removed the node's vote, so that it is not promoted.
@@ -220,6 +222,7 @@ impl Node {
     fn state(&self) -> String {
         let since = self.missing_since.map(Timestamp::from_millisecond);
         match (self.is_up, since) {
+            _ if self.is_disk_full => "up, its disk is full".to_owned(),
             _ if self.is_empty => "back with an empty disk".to_owned(),
             (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
             (true, _) if self.is_observer && self.is_vote_removed => "up, vote removed".to_owned(),
@@ -270,6 +273,7 @@ impl Status {
                 rack: broker.rack.as_ref().map(ToString::to_string),
                 is_up: !broker.is_fenced,
                 is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
+                is_disk_full: tags.contains_key(&thalweg_wire::codes::DISK_FULL),
                 is_observer: tags.contains_key(&WITHOUT_VOTE),
                 is_vote_removed: tags.contains_key(&VOTE_REMOVED),
                 is_empty: tags.contains_key(&EMPTY),

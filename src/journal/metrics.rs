@@ -27,6 +27,10 @@ static STALLS: Metric = Metric::counter(
     "thalweg_journal_write_stalls_total",
     "Times that a small write took 3 ms or longer.",
 );
+static FULL: Metric = Metric::gauge(
+    "thalweg_journal_full",
+    "1: the journal has refused records because its disk is full, and still has no space.",
+);
 static ENTRIES: Metric = Metric::counter(
     "thalweg_journal_entries_total",
     "Batches and other entries that were staged.",
@@ -107,6 +111,7 @@ impl Journal {
         whole(&FLUSHES, counts.flushes);
         whole(&FLUSH_LIMIT, self.writer.pacer.rate().unwrap_or(0));
         whole(&STALLS, self.writer.pacer.stalls);
+        whole(&FULL, self.is_full().into());
         whole(&ENTRIES, counts.entries);
         whole(&STAGED, counts.staged.0);
         whole(&WRITTEN, counts.written.0);

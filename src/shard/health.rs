@@ -1,5 +1,7 @@
 //! Storage health. A shard whose journal cannot accept writes reports it, and its leaderships move
 //! to other nodes until it recovers. Shard 0 reports for all shards of its node.
+//!
+//! A standalone node has no leaderships to move, so it only reports a full disk in DescribeCluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,14 +104,26 @@ impl StorageStatus {
 }
 
 impl Shard {
-    /// Records on shard 0 that a shard's storage went offline or recovered.
+    /// Tells all shards of a standalone node when this shard's disk fills up or has space again,
+    /// since any of them may receive DescribeCluster. Runs on each tick.
+    pub(super) fn announce_full_disk(&mut self) {
+        let is_so = self.owner.journal.is_full();
+        if self.nodes.is_none() && is_so != self.metadata.full.contains(&self.id) {
+            self.turn.broadcast(|| Message::Troubled { is_so });
+            self.on_storage_offline(self.id, is_so);
+        }
+    }
+
+    /// Records that a shard's storage went offline or recovered. In a cluster, runs on shard 0.
     pub(super) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
-        if let Some(nodes) = &mut self.nodes {
-            if is_offline {
-                nodes.storage.offline.insert(shard)
-            } else {
-                nodes.storage.offline.remove(&shard)
-            };
+        let offline = match &mut self.nodes {
+            Some(nodes) => &mut nodes.storage.offline,
+            None => &mut self.metadata.full,
+        };
+        if is_offline {
+            offline.insert(shard);
+        } else {
+            offline.remove(&shard);
         }
         self.update_registration();
     }

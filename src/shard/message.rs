@@ -93,7 +93,7 @@ pub enum Message {
     Failed,
     /// Reports the sender's free disk space to shard 0, or `None` if space is not low.
     Room(Option<u8>),
-    /// Reports to shard 0 whether the sender's journal is unable to accept writes.
+    /// Whether the sender's journal refuses writes. Sent to shard 0, or to all if standalone.
     Troubled { is_so: bool },
     /// The status of the metadata quorum, broadcast by shard 0.
     Quorum(Box<QuorumStatus>),

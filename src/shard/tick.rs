@@ -40,6 +40,7 @@ impl Shard {
             self.propose_initial_users();
         }
 
+        self.announce_full_disk();
         self.owner
             .scrub(&self.metadata, &self.config, self.turn.now);
         let Some(ClockReading { time, event, saves }) = self.owner.retention.tick(&self.turn)

@@ -20,6 +20,10 @@ pub const EMPTY: i32 = 10_003;
 /// number it needs, as an i16.
 pub const SHARDS_NEEDED: i32 = 10_004;
 
+/// A Thalweg tagged field on a standalone DescribeCluster broker, beside `DISK_IN_TROUBLE`: the
+/// cause is a full disk. A cluster's metadata does not record the cause.
+pub const DISK_FULL: i32 = 10_060;
+
 /// `replica_id` of a Fetch or ListOffsets that any replica answers, not only the leader. Kafka has
 /// it for debugging and for its replica verification tool.
 pub const DEBUGGING_REPLICA_ID: i32 = -2;

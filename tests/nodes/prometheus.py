@@ -45,6 +45,8 @@ STOP_S = 0.03
 PAUSE_S = 0.8
 #: More than a shard has written, except for the one whose journal is to fail.
 SEARCHED_BYTES = 8 << 20
+#: The size of the records that fill a disk.
+RECORD_BYTES = 900_000
 #: The nodes in the order in which they are killed. The last one stays, and its disk gets full.
 FIRST, SECOND, LAST = 1, 2, 3
 #: These depend on the machine, or on the elections of a start.
@@ -358,16 +360,29 @@ def check_slow_follower(nodes: Nodes, prometheus: Prometheus) -> None:
     await_equal("ProduceSlow", fires_after_pause, True)
 
 
-def check_full_disk(nodes: Nodes, prometheus: Prometheus, disk: Path | None) -> None:
+def check_full_disk(nodes: Nodes, prometheus: Prometheus, disk: Path | None,
+                    partition: int) -> None:
+    """Shrinks the last node's disk until most of the reserve is all that is free, which is still
+    far more than 10 %. Then writes to that node's `partition` of the topic `local`."""
     if disk is None:
-        print("SKIPPED ThalwegDiskSpaceLow: only root can mount a file system", flush=True)
+        print("SKIPPED ThalwegDiskSpaceLow, ThalwegDiskFull: only root can mount a file system",
+              flush=True)
         return
+    instance = nodes.metrics[LAST]
+    [reserve] = prometheus.values(f'thalweg_disk_reserve_bytes{{instance="{instance}"}}')
     space = os.statvfs(disk)
-    used = (space.f_blocks - space.f_bfree) * space.f_frsize
+    used, free = (space.f_blocks - space.f_bfree) * space.f_frsize, int(reserve) * 3 // 4
+    assert free > used / 4 and not prometheus.fires_on("DiskSpaceLow", instance), (free, used)
 
-    subprocess.run(["mount", "-o", f"remount,size={used * 105 // 100}", disk], check=True)
+    subprocess.run(["mount", "-o", f"remount,size={used + free}", disk], check=True)
 
-    prometheus.await_alert_on("DiskSpaceLow", nodes.metrics[LAST])
+    prometheus.await_alert_on("DiskSpaceLow", instance)
+    assert not prometheus.fires_on("DiskFull", instance), "the warning must come first"
+    producer = Producer(nodes.client_settings())
+    for _ in range(used // RECORD_BYTES):
+        producer.produce("local", bytes(RECORD_BYTES), partition=partition)
+    prometheus.await_alert_on("DiskFull", instance)
+    producer.purge()
 
 
 def write(nodes: Nodes, topic: str, partition: int, values: list[bytes]) -> None:
@@ -440,6 +455,7 @@ def check_failing_nodes_and_disks(nodes: Nodes, prometheus: Prometheus, disk: Pa
     partition = [set(it) for it in nodes.replicas("paired")].index({FIRST, SECOND})
     write(nodes, "paired", partition, [b"one of two copies"])
     of_second = [index for index, it in enumerate(nodes.replicas("local")) if it == [SECOND]]
+    of_last = nodes.replicas("local").index([LAST])
     damage_only_copy(nodes)
     check_killed_node(nodes, prometheus)
 
@@ -452,8 +468,8 @@ def check_failing_nodes_and_disks(nodes: Nodes, prometheus: Prometheus, disk: Pa
     prometheus.await_alert_on("JournalFailed", nodes.metrics[SECOND])
     producer.purge()
 
+    check_full_disk(nodes, prometheus, disk, of_last)
     nodes.end([SECOND], signal.SIGKILL)
-    check_full_disk(nodes, prometheus, disk)
     prometheus.await_alerts("QuorumLost", "NoActiveController")
 
 

@@ -11,11 +11,13 @@ use std::process::{Command, Stdio};
 
 use bytes::Bytes;
 use thalweg::base::limits::RESERVE_BYTES;
+use thalweg::runtime::probe::free_ports;
 use thalweg::wire::ErrorCode;
 use thalweg::wire::messages::DeleteTopicsRequest;
 
 use super::number;
 use super::support::client::topic_name;
+use super::support::http::get;
 use super::support::{Broker, Client, Scratch, batch_of, run_failing, skip, system, wait_for};
 
 const ONE_SHARD: &[&str] = &["--cores", "1", "--shards", "1"];
@@ -229,6 +231,73 @@ fn a_full_disk_refuses_producers_before_the_reserve_and_serves_all_others() {
         let batch = Some(batch_of(&[&number(1)]));
         (client.produce("small", 0, batch).0 == 0).then_some(())
     });
+}
+
+/// Runs a command, and returns its exit code and all of its output.
+fn run(line: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+    command.args(line.split(' ')).stdin(Stdio::null());
+    system::die_with_parent(&mut command);
+    let output = command.output().expect("it runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    (output.status.code(), text.expect("text"))
+}
+
+#[test]
+fn a_single_node_names_its_full_disk_wherever_it_reports_and_stays_ready() {
+    if !skip::is_root("a_single_node_names_its_full_disk", "mount file systems") {
+        return;
+    }
+    let scratch = Scratch::new("serve-full-reports");
+    let point = scratch.path("point");
+    fs::create_dir(&point).expect("a mount point");
+    let ports = free_ports(2).expect("two are free");
+    let (console, metrics) = (ports[0], ports[1]);
+    let flags = format!("--dev --cores 1 --shards 1 --console {console} --metrics {metrics}");
+    let flags: Vec<&str> = flags.split(' ').collect();
+    let mount = ["-t", "tmpfs", "-o", "size=140m", "none"];
+    let broker = Broker::start_command(&point, serve_on(&mount, &point, &flags));
+    let command = |line: &str| run(&format!("{line} --bootstrap-server {}", broker.address));
+    let page = |at, path| get(at, path).expect("it responds").1;
+    let top = || run(&format!("top --console {console}")).1;
+    let mut client = broker.connect();
+    client.create_topic("large", 1);
+    let reset = command("group reset-offsets g --topic large --to-earliest --execute");
+    assert_eq!(reset.0, Some(0), "{reset:?}");
+    assert_eq!(command("cluster status --check").0, Some(0));
+
+    fill(&mut client, "large");
+    // Smaller batches take the rest of the segment, until a group's assignment does not fit.
+    for size in [10_000, 1] {
+        while client
+            .produce("large", 0, Some(batch_of(&[&vec![0; size]])))
+            .0
+            == 0
+        {}
+    }
+
+    let (code, text) = command("consume large --group g --max-messages 1");
+    assert_eq!(code, Some(75), "{text}");
+    assert!(
+        text.contains("assignment: node 1 has a full disk"),
+        "{text}"
+    );
+    let (code, text) = command("cluster status --check");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("up, its disk is full"), "{text}");
+    let report = page(console, "/api/v1/cluster");
+    assert!(report.contains("node 1 has a full disk"), "{report}");
+    assert!(top().contains("  disk full  "), "{}", top());
+    let gauges = page(metrics, "/metrics");
+    assert!(gauges.contains("thalweg_journal_full{shard=\"0\"} 1\n"));
+    let mut lines = gauges.lines();
+    let reserve = lines.find(|it| it.starts_with("thalweg_disk_reserve_bytes{"));
+    assert!(reserve.is_some_and(|it| it.ends_with(&format!(" {}", 80 << 20))));
+    assert_eq!(page(metrics, "/readyz"), "ready\n");
+
+    assert_eq!(command("topic delete large").0, Some(0));
+    assert_eq!(command("cluster status --wait 60s").0, Some(0));
+    wait_for("top", || top().contains("up, controller").then_some(()));
 }
 
 /// A restart with more cores must leave the data usable if the disk cannot hold more shards.

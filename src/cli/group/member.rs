@@ -59,6 +59,7 @@ impl Member {
     /// Joins the next generation and restarts the heartbeats.
     pub fn rejoin(&mut self) -> Result<(), Failure> {
         self.heartbeat = None;
+        let mut was_unavailable = false;
         for _ in 0..JOINS_MAX {
             if let Some(partitions) = self.join_once()? {
                 self.partitions = partitions;
@@ -66,6 +67,11 @@ impl Member {
                 self.heartbeat = Some(HeartbeatThread::start(coordinator, self.member.clone()));
                 return Ok(());
             }
+            was_unavailable = self.coordinator.take_unavailable();
+        }
+        // A coordinator that fails to write the assignment also starts another rebalance.
+        if was_unavailable {
+            return Err(self.coordinator.write_failure());
         }
         Err(Failure::try_again(
             "the group keeps rebalancing, because members join and leave; try again",

@@ -25,13 +25,22 @@ groups:
           summary: "{{ $labels.instance }} has read damaged records."
           description: "Its log names the offsets. Replace the disk if this continues."
       - alert: ThalwegDiskSpaceLow
-        expr: thalweg_disk_free_bytes / thalweg_disk_size_bytes < 0.1
+        expr: >-
+          clamp_min(thalweg_disk_free_bytes - thalweg_disk_reserve_bytes, 0)
+          / thalweg_disk_size_bytes < 0.1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free.
+            {{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free
+            above the reserve.
           description: "A full disk refuses producers. Add space, or lower the retention."
+      - alert: ThalwegDiskFull
+        expr: thalweg_journal_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is full, and takes no records."
+          description: "Delete topics, shorten their retention, or add space."
       - alert: ThalwegProduceSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le)

@@ -126,6 +126,15 @@ impl Status {
     }
 
     fn finding_of(&self, node: &Node) -> Option<Finding> {
+        if node.is_disk_full {
+            let remedy = "Producers and offset commits are refused until there is space. Delete \
+                          topics, shorten their retention or delete other files.";
+            return Some(Finding {
+                message: format!("node {} has a full disk", self.numbers.of(node.id)),
+                is_outage: true,
+                remedy: Some(remedy.to_owned()),
+            });
+        }
         // Voters are added two at a time, so with an even number of nodes one stays an observer.
         let may_vote = |node: &Node| node.is_observer && !node.is_vote_removed;
         let candidates = self.nodes.values().filter(|node| may_vote(node)).count();

@@ -40,6 +40,11 @@ pub(crate) fn report(client: Client) -> Result<(Value, usize), Failure> {
     Ok((report, status.partitions))
 }
 
+/// Returns what `cluster status --check` would report, to explain another command's failure.
+pub(crate) fn problems(servers: &str) -> Result<Vec<String>, Failure> {
+    Ok(gather(Client::connect(servers)?)?.problems())
+}
+
 fn state(node: &Node) -> &'static str {
     match node {
         Node { is_empty: true, .. } => "empty",

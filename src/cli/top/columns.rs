@@ -185,6 +185,7 @@ fn state(node: &Value) -> String {
     }
     let state = match (node["is_ready"] == true, node["is_controller"] == true) {
         (false, _) => "not ready",
+        _ if node["is_disk_full"] == true => "disk full",
         (true, true) => "up, controller",
         (true, false) => "up",
     };

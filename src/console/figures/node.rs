@@ -17,6 +17,8 @@ use crate::stages::Stages;
 pub(super) struct NodeFigures {
     pub is_ready: bool,
     pub is_controller: bool,
+    /// Whether a shard refuses records for lack of space.
+    pub is_disk_full: bool,
     /// The sum over the node's topics.
     pub topics: TopicRow,
     pub leader_partitions: u64,
@@ -95,6 +97,7 @@ impl NodeSampler {
         };
         NodeFigures {
             is_controller: links.is_empty() || all.sum("thalweg_active_controller") > 0,
+            is_disk_full: all.sum("thalweg_journal_full") > 0,
             leader_partitions: all.sum(led),
             under_replicated_partitions: all.sum("thalweg_under_replicated_partitions"),
             shards: shards.collect(),

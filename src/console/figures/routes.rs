@@ -92,6 +92,7 @@ fn nodes(cluster: &Cluster) -> Value {
             "is_silent": state.is_silent(),
             "is_ready": figures.is_ready,
             "is_controller": figures.is_controller,
+            "is_disk_full": figures.is_disk_full,
             "connections": figures.shards.iter().map(|it| it.connections).sum::<u64>(),
             "leader_partitions": figures.leader_partitions,
             "under_replicated_partitions": figures.under_replicated_partitions,

@@ -50,6 +50,7 @@ interface NodeRow extends Rates {
   age_seconds: Figure;
   is_silent: boolean;
   is_ready: boolean;
+  is_disk_full: boolean;
   is_controller: boolean;
   connections: Figure;
   leader_partitions: Figure;

@@ -45,6 +45,8 @@ pub struct MetadataCopy {
     pub topic_configs: TopicConfigs,
     /// Shards whose journals have failed: their partitions have no leader.
     pub failed: BTreeSet<ShardId>,
+    /// Shards whose disks are full, on a standalone node. A cluster has them in its metadata.
+    pub full: BTreeSet<ShardId>,
     /// The status of the metadata quorum, in cluster mode.
     pub quorum: QuorumStatus,
     /// The state of this shard's log reports to the controller.
@@ -79,6 +81,7 @@ impl MetadataCopy {
             changes: Unapplied::default(),
             topic_configs: TopicConfigs::new(InForce::fixed(&config.broker)),
             failed: BTreeSet::new(),
+            full: BTreeSet::new(),
             quorum: QuorumStatus::default(),
             log_reports: LogReports::default(),
             timeouts: Timeouts::default(),

@@ -1,5 +1,8 @@
 use super::*;
+use thalweg_base::limits::TICK_WAIT;
 use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::{DISK_FULL, DISK_IN_TROUBLE};
+use thalweg_wire::messages::DescribeClusterRequest;
 
 #[test]
 fn a_produce_is_not_answered_before_its_flush_completes() {
@@ -196,6 +199,35 @@ fn a_full_disk_refuses_producers_and_serves_readers() {
     broker.advance(Span::seconds(20));
     broker.create_topic("again", 1);
     assert_eq!(broker.produce(socket, "again", 0, b"x").error_code, 0);
+}
+
+#[test]
+fn every_shard_of_a_standalone_node_reports_a_full_disk_until_it_has_space() {
+    let faults = DiskFaults {
+        capacity: ByteCount::mib(64),
+        ..DiskFaults::NONE
+    };
+    let mut broker = Broker::start_on(2, faults);
+    broker.create_topic("t", 1);
+    let sockets = [0, 1].map(|shard| broker.connect_to(shard));
+    let reported = |broker: &mut Broker| {
+        sockets.map(|socket| {
+            let reply = broker.call(socket, &DescribeClusterRequest::default(), 0);
+            let tags = &reply.brokers[0].unknown_tagged_fields;
+            [DISK_IN_TROUBLE, DISK_FULL].map(|tag| tags.contains_key(&tag))
+        })
+    };
+    assert_eq!(reported(&mut broker), [[false; 2]; 2]);
+
+    let mut codes = (0..200).map(|_| broker.produce(sockets[0], "t", 0, &[7; 900_000]).error_code);
+    assert!(codes.any(|code| code != 0));
+    broker.advance(TICK_WAIT);
+
+    assert_eq!(reported(&mut broker), [[true; 2]; 2]);
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
+    broker.call(sockets[0], &request, 5);
+    broker.advance(Span::seconds(20));
+    assert_eq!(reported(&mut broker), [[false; 2]; 2]);
 }
 
 #[test]

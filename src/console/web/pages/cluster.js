@@ -71,6 +71,7 @@ function merge(cluster, rows) {
 
 /** Returns a node's state and its tone. @param {MapNode} node */
 function stateOf({ status, figures }) {
+  if (figures?.is_disk_full && !figures.is_silent) return ["Disk full", "bad"];
   if (status && status.state !== "up") {
     return [words(status.state), status.state === "empty" ? "warn" : "bad"];
   }

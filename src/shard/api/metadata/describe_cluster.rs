@@ -10,6 +10,7 @@ use crate::config::awaited::{AWAITED_TAG, Awaited};
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
+use thalweg_wire::codes::DISK_FULL;
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -75,8 +76,10 @@ fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
     };
     let quorum = &view.metadata.quorum;
     let is_offline = known.member(node).is_some_and(|it| !it.troubled.is_empty());
+    let is_full = !view.metadata.full.is_empty();
     let flags = [
-        (DISK_IN_TROUBLE, is_offline),
+        (DISK_FULL, is_full),
+        (DISK_IN_TROUBLE, is_offline || is_full),
         (WITHOUT_VOTE, quorum.learners.contains(&node)),
         (VOTE_REMOVED, !known.roster().may_vote(node)),
         (EMPTY, quorum.empty.contains(&node)),
