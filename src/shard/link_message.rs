@@ -1,10 +1,19 @@
-//! The messages between the shard at the local end of a relayed link and the shard that relays it.
-//! Each names the link by its remote end. See `peers::relay`.
+//! The messages with which a shard reaches another node through the connection of another shard.
 
 use bytes::Bytes;
 
-use thalweg_base::Span;
+use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use thalweg_base::{NodeId, Span};
 use thalweg_cluster::NodeShard;
+
+/// A request to another node, or its response.
+#[derive(Debug)]
+pub enum RelayMessage {
+    Request(NodeId, PeerRequest),
+    Response(PeerResponse),
+    /// `Backlogs` or `Changes`, about the receiver's own partitions. `Response` follows.
+    Lag(PeerRequest),
+}
 
 /// One lifetime of the connection that carries a relayed link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +24,8 @@ pub struct Session {
     pub process: u64,
 }
 
+/// A message between the local end of a relayed link and the shard that relays it. Each names the
+/// link by its remote end. See `peers::relay`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkMessage {
     /// Requests `Up` now or once there is a connection, and for every later one.
