@@ -7,6 +7,7 @@ use strsim::osa_distance;
 
 use thalweg_log::config_table::{Bounds, ConfigKind};
 
+use super::balance_table::BALANCE_CONFIGS;
 use super::broker_table::BROKER_CONFIGS;
 use super::console_table::CONSOLE_CONFIGS;
 use super::group_bounds::GROUP_BOUNDS;
@@ -77,6 +78,7 @@ impl BrokerKey {
     pub fn all() -> impl Iterator<Item = &'static Self> {
         BROKER_CONFIGS
             .iter()
+            .chain(BALANCE_CONFIGS)
             .chain(CONSOLE_CONFIGS)
             .chain(GROUP_BOUNDS)
             .chain(STREAMS_CONFIGS)
@@ -138,7 +140,8 @@ impl BrokerKey {
 
     /// Returns whether Kafka has this key too.
     pub fn is_kafkas(&self) -> bool {
-        !THALWEG_KEYS.contains(&self.name) && !CONSOLE_CONFIGS.contains(self)
+        let has_table = CONSOLE_CONFIGS.contains(self) || BALANCE_CONFIGS.contains(self);
+        !THALWEG_KEYS.contains(&self.name) && !has_table
     }
 }
 
@@ -236,6 +239,7 @@ mod tests {
     #[test]
     fn the_table_is_sorted_and_every_key_is_found_by_both_its_names() {
         assert!(BROKER_CONFIGS.is_sorted_by_key(|key| key.name));
+        assert!(BALANCE_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(CONSOLE_CONFIGS.is_sorted_by_key(|key| key.name));
         assert!(GROUP_BOUNDS.is_sorted_by_key(|key| key.name));
         assert!(NO_OP_CONFIGS.is_sorted_by_key(|key| key.name));

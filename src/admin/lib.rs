@@ -8,6 +8,7 @@
 //! Start reading at `broker_table`, then `broker_config` and `in_force`; for requests at
 //! `creation`, then `alteration`.
 
+mod balance_table;
 pub mod broker_config;
 pub mod broker_key;
 mod broker_table;

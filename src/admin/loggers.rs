@@ -72,6 +72,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.api.security.control",
     "thalweg.shard.api.shares",
     "thalweg.shard.api.shares.dead_letters",
+    "thalweg.shard.balance",
     "thalweg.shard.boot",
     "thalweg.shard.changes",
     "thalweg.shard.clients",

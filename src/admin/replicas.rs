@@ -27,7 +27,9 @@ impl PlacementContext<'_> {
     /// nodes, so that groups are always available.
     pub fn default_replicas(self, is_internal: bool) -> Replicas {
         let (name, max) = if is_internal {
-            ("offsets.topic.replication.factor", self.known.nodes().len())
+            let nodes = self.known.nodes();
+            let hosts = nodes.filter(|(node, _)| self.known.takes_replicas(*node));
+            ("offsets.topic.replication.factor", hosts.count())
         } else {
             ("default.replication.factor", usize::from(u16::MAX))
         };

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::acl::AclCommand;
+use super::balance::Balance;
 use super::byte_count::{parse_bytes, parse_setting};
 use super::config::Config;
 use super::doctor::Doctor;
@@ -153,6 +154,12 @@ pub enum Cluster {
     /// Refuses if a last copy would go. It can be interrupted and run again.
     #[command(after_help = "Example:\n  thalweg cluster remove-node 4")]
     RemoveNode(RemoveNode),
+    /// Show the moves that would make the nodes evenly loaded, which the cluster makes by itself.
+    ///
+    /// With --wait, exits with 1 if moves are left at the end.
+    #[command(after_help = "Examples:\n  thalweg cluster balance\n  \
+        thalweg cluster balance --wait 1h")]
+    Balance(Balance),
 }
 
 /// Flags of `serve`.

@@ -47,6 +47,10 @@ const NEEDS: &[(&str, &str)] = &[
         "Describe on the topics, and Alter on the cluster",
     ),
     (
+        "cluster balance",
+        "Describe on the cluster; Alter for --wait, and AlterConfigs for --on and --off",
+    ),
+    (
         "cluster remove-node",
         "Describe and Alter on the cluster, and Describe on all topics",
     ),

@@ -10,6 +10,7 @@
 pub mod acl;
 pub mod arguments;
 mod assignments;
+pub mod balance;
 pub mod bind;
 pub mod byte_count;
 pub mod client;
@@ -166,6 +167,7 @@ fn run(command: Command) -> Result<u8, Failure> {
         Command::Secure(command) => secure::run(&command),
         Command::User(command) => user::run(&command),
         Command::Acl(command) => acl::run(&command),
+        Command::Cluster(Cluster::Balance(options)) => balance::run(&options),
         Command::Cluster(Cluster::Elect(options)) => elect::run(&options),
         Command::Cluster(Cluster::Status { health, broker }) => status::run_with(&health, &broker),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),

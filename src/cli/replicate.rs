@@ -1,6 +1,5 @@
 //! `thalweg topic replicate`: changes the replication factor of an existing topic.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use serde_json::json;
@@ -11,6 +10,9 @@ use super::client::{Client, NEWEST, check, shown};
 use super::config::{self, Resource};
 use super::topic::{call_controller, fetch_metadata};
 use super::{Failure, print_line};
+use thalweg_cluster::balance::{Host, Loads};
+use thalweg_wire::codes::{CORDONED, SHARD_COUNT};
+use thalweg_wire::messages::{DescribeClusterRequest, MetadataResponse};
 
 /// Sets the topic's replication factor to `wanted`. `None` raises it to the broker's default.
 pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Failure> {
@@ -18,8 +20,9 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
     // Raising the factor needs no permission to list reassignments.
     let listed = assignments::list(&mut client).unwrap_or_default();
     let reply = fetch_metadata(Some(name), &mut client)?;
-    let mut brokers: Vec<i32> = reply.brokers.iter().map(|node| node.node_id.0).collect();
-    brokers.sort_unstable();
+    let hosts = hosts(&reply, &mut client);
+    let available = hosts.iter().filter(|(_, host)| host.is_available);
+    let brokers: Vec<i32> = available.map(|(id, _)| *id).collect();
     for topic in &reply.topics {
         check(topic.error_code, None, &shown(name))?;
     }
@@ -37,7 +40,10 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
     ) {
         return Err(Failure::failed(format!("{}: {why}", shown(name))));
     }
-    let assigned = plan(&partitions, &brokers, count, wanted.is_some());
+    let all = Assignment::all(&listed, &fetch_metadata(None, &mut client)?);
+    let mut chooser = Chooser::new(hosts, all.iter().chain(&partitions));
+    all.iter().for_each(|it| chooser.add(it));
+    let assigned = chooser.plan(&partitions, count, wanted.is_some());
     if !assigned.is_empty() {
         let request = assignments::request_of(&assigned);
         let reply = call_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
@@ -46,48 +52,99 @@ pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Fai
     report(name, count, assigned.len(), &partitions, broker)
 }
 
-/// Returns the reassignments that give each partition `count` replicas, or at least that many
-/// without `may_shrink`.
-fn plan(
-    partitions: &[Assignment],
-    brokers: &[i32],
-    count: usize,
-    may_shrink: bool,
-) -> Vec<Reassignment> {
-    let mut loads = BTreeMap::<i32, usize>::new();
-    for id in partitions.iter().flat_map(Assignment::target) {
-        *loads.entry(id).or_default() += 1;
+/// Returns the brokers with their racks and sizes. Those that are down are not available.
+fn hosts(metadata: &MetadataResponse, client: &mut Client) -> BTreeMap<i32, Host> {
+    let request = DescribeClusterRequest::default()
+        .with_include_fenced_brokers(true)
+        .with_unknown_tagged_field(SHARD_COUNT, bytes::Bytes::new());
+    // An old broker cannot describe its cluster. Its Metadata has all that it could tell.
+    let described = client.call(&request).unwrap_or_default().1.brokers;
+    let live = metadata.brokers.iter();
+    let live = live.map(|it| (it.node_id.0, host(it.rack.as_deref(), true)));
+    let mut hosts: BTreeMap<i32, Host> = live.collect();
+    for it in &described {
+        let (entry, tags) = (hosts.entry(it.broker_id.0), &it.unknown_tagged_fields);
+        let known = entry.or_insert_with(|| host(it.rack.as_deref(), false));
+        let shards = tags.get(&SHARD_COUNT).and_then(|it| it.first_chunk());
+        known.shards = shards.map_or(1, |it| u16::from_be_bytes(*it).into());
+        known.is_available &= !tags.contains_key(&CORDONED);
     }
-    let reassign = |it: &Assignment| {
-        let current = it.target();
-        let replicas = match current.len().cmp(&count) {
-            Ordering::Less => extend_replicas(&current, brokers, count, it.partition as usize),
-            Ordering::Greater if may_shrink => shrink_replicas(it, count, &mut loads),
-            Ordering::Greater | Ordering::Equal => return None,
-        };
-        Some(it.reassigned_to(replicas))
-    };
-    partitions.iter().filter_map(reassign).collect()
+    hosts
 }
 
-/// Shortens a partition's replica list to `count`. Replicas outside the ISR go first, then the
-/// followers on the brokers with the highest `loads`.
-fn shrink_replicas(it: &Assignment, count: usize, loads: &mut BTreeMap<i32, usize>) -> Vec<i32> {
-    let mut replicas = it.target();
-    while replicas.len() > count {
-        let rank = |at: &usize| {
-            (
-                !it.isr.contains(&replicas[*at]),
-                *at > 0,
-                loads[&replicas[*at]],
-            )
-        };
-        let removed = (0..replicas.len()).max_by_key(rank).unwrap_or(0);
-        loads
-            .entry(replicas.remove(removed))
-            .and_modify(|load| *load -= 1);
+fn host(rack: Option<&str>, is_available: bool) -> Host {
+    Host {
+        shards: 1,
+        rack: rack.map(str::to_owned),
+        is_available,
+        free_bytes: None,
     }
-    replicas
+}
+
+/// Chooses replicas as the controller's balancer does, by rack and by the number of replicas.
+struct Chooser {
+    /// The broker id of each host of `loads`, in ascending order.
+    ids: Vec<i32>,
+    loads: Loads,
+}
+
+impl Chooser {
+    /// Creates a chooser without any load, which knows every broker that `partitions` name.
+    fn new<'a>(
+        mut hosts: BTreeMap<i32, Host>,
+        partitions: impl Iterator<Item = &'a Assignment>,
+    ) -> Self {
+        for id in partitions.flat_map(|it| &it.replicas) {
+            hosts.entry(*id).or_insert_with(|| host(None, false));
+        }
+        Self {
+            ids: hosts.keys().copied().collect(),
+            loads: Loads::new(hosts.into_values().collect()),
+        }
+    }
+
+    fn list_of(&self, it: &Assignment) -> Vec<usize> {
+        let host = |id: i32| self.ids.binary_search(&id).ok();
+        it.target().into_iter().filter_map(host).collect()
+    }
+
+    fn add(&mut self, it: &Assignment) {
+        self.loads.add(&self.list_of(it), 0);
+    }
+
+    /// Returns the reassignments that give each partition `count` replicas, or at least that many
+    /// without `may_shrink`.
+    fn plan(&mut self, of: &[Assignment], count: usize, may_shrink: bool) -> Vec<Reassignment> {
+        let reassign = |it: &Assignment| {
+            let before = self.list_of(it);
+            let mut list = self.extended(&before, count);
+            while may_shrink && list.len() > count {
+                let is_behind = |host: &usize| !it.isr.contains(&self.ids[*host]);
+                let behind = list.iter().rposition(is_behind);
+                list.remove(behind.unwrap_or_else(|| self.loads.most_dispensable(&list)));
+            }
+            self.loads.change(0, &before, &list);
+            let ids = list.iter().map(|host| self.ids[*host]);
+            (list != before).then(|| it.reassigned_to(ids.collect()))
+        };
+        of.iter().filter_map(reassign).collect()
+    }
+
+    /// Extends a list to `count` replicas. For an unreplicated partition it also chooses the
+    /// preferred leader, so that the leaders are spread over the nodes.
+    fn extended(&self, before: &[usize], count: usize) -> Vec<usize> {
+        let mut list = before.to_vec();
+        while list.len() < count
+            && let Some(host) = self.loads.successors(&list, 0).first()
+        {
+            list.push(*host);
+        }
+        if before.len() == 1 {
+            let leader = self.loads.best_leader(&list);
+            list.rotate_left(leader);
+        }
+        list
+    }
 }
 
 /// Returns the broker's `default.replication.factor`.
@@ -116,22 +173,6 @@ fn refusal(count: usize, current_max: usize, nodes: usize, is_explicit: bool) ->
     }
     (count > nodes)
         .then(|| format!("{count} replicas need as many nodes, and only {nodes} are available"))
-}
-
-/// Extends a partition's replica list to `count`. For an unreplicated topic, also rotates the list
-/// so that preferred leaders are spread across the nodes.
-fn extend_replicas(current: &[i32], brokers: &[i32], count: usize, index: usize) -> Vec<i32> {
-    let others = brokers.iter().filter(|id| !current.contains(id));
-    let others: Vec<i32> = others.copied().collect();
-    let added = count.saturating_sub(current.len()).min(others.len());
-    let from = index / count.max(1);
-    let next = (from..from + added).map(|position| others[position % others.len()]);
-    let mut all: Vec<i32> = current.iter().copied().chain(next).collect();
-    if current.len() == 1 {
-        let turn = index % all.len();
-        all.rotate_left(turn);
-    }
-    all
 }
 
 fn report(
@@ -172,34 +213,51 @@ fn report(
 mod tests {
     use super::*;
 
-    #[test]
-    fn partitions_keep_their_replicas_and_unreplicated_ones_get_spread_leaders() {
-        let brokers = [1, 2, 3, 4];
-        let alone = [0, 1, 2, 3].map(|index| extend_replicas(&[1], &brokers, 3, index));
-        let pair = [0, 1, 2, 3].map(|index| extend_replicas(&[4, 1], &brokers, 3, index));
-
-        assert_eq!(alone, [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 4]]);
-        assert_eq!(pair, [[4, 1, 2], [4, 1, 2], [4, 1, 2], [4, 1, 3]]);
-    }
-
-    #[test]
-    fn a_lower_factor_removes_replicas_outside_the_isr_first_and_then_followers_evenly() {
-        let assignment = |(replicas, isr): ([i32; 3], &[i32])| Assignment {
+    /// Plans a factor for a topic. Each letter of `racks` is the rack of one broker, from 1 on.
+    fn plan(
+        racks: &str,
+        lists: &[(&[i32], &[i32])],
+        count: usize,
+        may_shrink: bool,
+    ) -> Vec<Vec<i32>> {
+        let assignment = |(replicas, isr): &(&[i32], &[i32])| Assignment {
             replicas: replicas.to_vec(),
             isr: isr.to_vec(),
             ..Assignment::default()
         };
+        let partitions = Vec::from_iter(lists.iter().map(assignment));
+        let hosts = racks.chars().map(|it| host(Some(&it.to_string()), true));
+        let mut chooser = Chooser::new((1..).zip(hosts).collect(), partitions.iter());
+        partitions.iter().for_each(|it| chooser.add(it));
+        let planned = chooser.plan(&partitions, count, may_shrink).into_iter();
+        planned.map(|it| it.replicas).collect()
+    }
+
+    #[test]
+    fn partitions_keep_their_replicas_and_unreplicated_ones_get_spread_leaders() {
+        let alone = plan("aaaa", &[(&[1], &[1]); 4], 3, false);
+        let pair = plan("aaaa", &[(&[4, 1], &[4, 1]); 4], 3, false);
+
+        assert_eq!(alone, [[2, 3, 1], [4, 2, 1], [3, 4, 1], [1, 2, 3]]);
+        assert_eq!(pair, [[4, 1, 2], [4, 1, 3], [4, 1, 2], [4, 1, 3]]);
+    }
+
+    #[test]
+    fn replicas_are_added_in_other_racks_and_removed_from_shared_ones() {
+        let more = plan("aabbc", &[(&[1, 3], &[1, 3]); 2], 3, true);
+        let fewer = plan("aab", &[(&[1, 2, 3], &[1, 2, 3]); 2], 2, true);
+
+        assert_eq!(more, [[1, 3, 5]; 2]);
+        assert_eq!(fewer, [[1, 3]; 2]);
+    }
+
+    #[test]
+    fn a_lower_factor_removes_replicas_outside_the_isr_first_and_then_followers_evenly() {
         let all = &[1, 2, 3][..];
-        let lists = [([1, 2, 3], &[2, 3][..]), ([2, 3, 1], all), ([3, 1, 2], all)];
-        let partitions = lists.map(assignment);
+        let lists = [(all, &[2, 3][..]), (&[2, 3, 1], all), (&[3, 1, 2], all)];
 
-        let planned = plan(&partitions, all, 2, true).into_iter();
-
-        assert_eq!(
-            Vec::from_iter(planned.map(|it| it.replicas)),
-            [[2, 3], [2, 1], [3, 1]]
-        );
-        assert_eq!(plan(&partitions, all, 2, false), []);
+        assert_eq!(plan("aaa", &lists, 2, true), [[2, 3], [2, 1], [3, 1]]);
+        assert!(plan("aaa", &lists, 2, false).is_empty());
     }
 
     #[test]

@@ -18,6 +18,7 @@ use thalweg_base::NodeId;
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_cluster::growth::STEADY;
 use thalweg_shard::{AWAITED_TAG, Awaited};
+use thalweg_wire::codes::CORDONED;
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -185,6 +186,8 @@ struct Node {
     is_observer: bool,
     /// Whether an operator has removed the node's vote, so that it is not promoted.
     is_vote_removed: bool,
+    /// Whether `cluster remove-node` has made the node give up its replicas.
+    is_cordoned: bool,
     /// Whether the node has a new data directory and is waiting to be admitted.
     is_empty: bool,
     /// The shard count that the node needs to host its replicas, if it has too few.
@@ -208,6 +211,7 @@ impl Node {
             "has_disk_trouble": self.is_storage_offline,
             "has_vote": !self.is_observer,
             "is_empty": self.is_empty,
+            "is_cordoned": self.is_cordoned,
             "shards_needed": self.shards_needed,
             "missing_since_ms": self.missing_since,
             "leads": self.leads,
@@ -222,6 +226,7 @@ impl Node {
         match (self.is_up, since) {
             _ if self.is_empty => "back with an empty disk".to_owned(),
             (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
+            (true, _) if self.is_cordoned => "up, cordoned".to_owned(),
             (true, _) if self.is_observer && self.is_vote_removed => "up, vote removed".to_owned(),
             (true, _) if self.is_observer => "up, without a vote".to_owned(),
             (true, _) => "up".to_owned(),
@@ -272,6 +277,7 @@ impl Status {
                 is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
                 is_observer: tags.contains_key(&WITHOUT_VOTE),
                 is_vote_removed: tags.contains_key(&VOTE_REMOVED),
+                is_cordoned: tags.contains_key(&CORDONED),
                 is_empty: tags.contains_key(&EMPTY),
                 shards_needed: needed.copied().map(i16::from_be_bytes),
                 ..Node::default()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::balance::BalanceCommand;
 use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
 use super::members::{Findings, Registration, Replicas};
@@ -119,6 +120,8 @@ pub enum Command {
     },
     /// Adds or removes a node, or its vote.
     Roster(NodeId, RosterCommand),
+    /// Cordons a node, or throttles the controller's moves.
+    Balance(BalanceCommand),
     /// Creates the replica sets that a topic will need.
     PrepareSets {
         replicas: Replicas,
@@ -222,6 +225,19 @@ pub enum Command {
         set: SetId,
         version: u32,
     },
+}
+
+impl Command {
+    /// Returns true if the command names the nodes of partitions.
+    pub(super) fn is_placement(&self) -> bool {
+        match self {
+            Self::CreateTopic { placement, .. } | Self::CreatePartitions { placement, .. } => {
+                let is_listed = |replicas: &Replicas| matches!(replicas, Replicas::Listed(_));
+                matches!(placement, Placement::Replicated { replicas, .. } if is_listed(replicas))
+            }
+            _ => matches!(self, Self::AddReplicas { .. } | Self::Reassign { .. }),
+        }
+    }
 }
 
 /// The brokers to which a dynamic config applies.

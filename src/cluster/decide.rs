@@ -91,11 +91,7 @@ impl Metadata {
                 placement,
                 configs,
             } => self.create_topic((name, *id), *partitions, placement, configs),
-            Command::DeleteTopic { id } => {
-                let topic = self.require_topic(*id)?.clone();
-                let what = TopicChange::Deleted;
-                Ok(ChangeKind::Topic { topic, what })
-            }
+            Command::DeleteTopic { id } => self.delete_topic(*id),
             Command::CreatePartitions {
                 id,
                 total,
@@ -127,6 +123,7 @@ impl Metadata {
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
             Command::Access(command) => self.decide_access(command),
+            Command::Balance(command) => self.decide_balance(*command),
             Command::AddReplicas { .. }
             | Command::Reassign { .. }
             | Command::CompleteMove { .. } => self.decide_reassignment(command),
@@ -234,6 +231,11 @@ impl Metadata {
         let change = self.decide(command)?;
         self.apply_change(&change);
         Ok(change)
+    }
+
+    fn delete_topic(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
+        let (topic, what) = (self.require_topic(id)?.clone(), TopicChange::Deleted);
+        Ok(ChangeKind::Topic { topic, what })
     }
 
     fn first_start(&self, cluster_id: &str) -> Result<ChangeKind, Refusal> {

@@ -13,10 +13,13 @@
 //! nodes, and `voting` chooses the voters. The log stores changes rather than commands, so that a
 //! later release with other rules replays an old log to the same state.
 //!
+//! `balance` moves replicas until the nodes are evenly loaded.
+//!
 //! Start reading at `command`, then `Metadata::decide`, then `metadata_log`.
 
 pub mod command;
 
+pub mod balance;
 pub mod change;
 pub mod decide;
 pub mod edit;

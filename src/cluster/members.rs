@@ -390,6 +390,9 @@ pub(super) struct Members {
     /// The time at which each fenced node was fenced. Older logs do not record it.
     pub fenced_at: BTreeMap<NodeId, WallMs>,
     pub roster: Arc<Roster>,
+    /// Whether a node has run a release before `ELASTIC_VERSION`, and the roster has not changed
+    /// since. The balancer then waits for an operator, because its moves prevent a downgrade.
+    pub may_downgrade: bool,
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost its unreplicated partitions.
     pub lost: BTreeSet<ShardId>,

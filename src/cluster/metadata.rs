@@ -10,6 +10,7 @@ use super::command::BrokerScope;
 use super::members::{Members, Membership, NodeState, Registration};
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
+use super::replicate::ELASTIC_VERSION;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_access::AccessState;
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -102,6 +103,7 @@ impl Metadata {
             ChangeKind::Roster(change) => {
                 self.apply_sets(&change.sets);
                 self.apply_roster(&change.roster);
+                self.members.may_downgrade = self.has_older_node();
             }
             ChangeKind::LeadersElected { epoch } => self.apply_election(*epoch),
             ChangeKind::Topic { topic, what } => self.apply_topic(topic, *what),
@@ -134,6 +136,7 @@ impl Metadata {
 
     pub(super) fn apply_membership(&mut self, membership: &Membership) {
         if let Some((node, facts)) = &membership.node {
+            self.members.may_downgrade |= facts.level < ELASTIC_VERSION;
             let facts = Arc::new(facts.clone());
             self.members.facts.insert(*node, facts);
             match membership.gone_at {

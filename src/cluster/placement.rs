@@ -54,7 +54,8 @@ impl Metadata {
     /// Returns the sets without partitions, except those in the full layout for one of the
     /// replication factors and kinds in `usual`.
     pub fn unused_sets(&self, usual: &[(u16, SetKind)]) -> BTreeSet<SetId> {
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        nodes.retain(|node| self.takes_replicas(*node));
         let unused = self.sets().filter(|set| self.set_load(set.id) == 0);
         let mut unused: BTreeSet<SetId> = unused.map(|set| set.id).collect();
         for (factor, kind) in usual {
@@ -137,7 +138,8 @@ impl Metadata {
             let first = set.nodes[0];
             let will_lead = self.is_live(first) && !self.is_storage_offline(first, set.shard);
             let is_led = set.leader.is_some_and(|node| node == first || will_lead);
-            if set.nodes.len() == usize::from(factor) {
+            let is_open = set.nodes.iter().all(|node| self.takes_replicas(*node));
+            if set.nodes.len() == usize::from(factor) && is_open {
                 let best = by_assignment.entry((set.shard, set.nodes.clone()));
                 let best = best.or_default();
                 if is_led && best.is_none_or(|best| best.in_sync.len() < set.in_sync.len()) {
@@ -193,6 +195,7 @@ impl Metadata {
     /// offline node gets its replicas when it returns, as in Kafka.
     fn current_layout(&self, factor: u16) -> Result<Vec<Assignment>, Refusal> {
         let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        nodes.retain(|node| self.takes_replicas(*node));
         if factor == 0 || usize::from(factor) > nodes.len() {
             let (found, live) = (factor, nodes.len() as u16);
             return Err(Refusal::TooFewNodes { found, live });

@@ -37,6 +37,12 @@ pub struct Roster {
     pub removing: BTreeSet<NodeId>,
     /// The ids of former nodes, which are never used again.
     pub removed: BTreeSet<NodeId>,
+    /// The nodes that get no new replicas, and that the controller empties: see `balance`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub cordoned: BTreeSet<NodeId>,
+    /// While the controller moves replicas: the bytes a second that a node receives for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub move_rate: Option<u64>,
 }
 
 impl Roster {
@@ -207,6 +213,7 @@ impl Metadata {
                 if roster.removing.remove(&node) && self.check_removal(node).is_ok() {
                     roster.reserved.remove(&node);
                     roster.observers.remove(&node);
+                    roster.cordoned.remove(&node);
                     roster.removed.insert(node);
                     let of_node = self.sets().filter(|set| set.nodes.contains(&node));
                     sets.extend(of_node.map(|set| set.tombstone()));
@@ -315,6 +322,7 @@ impl Metadata {
             let free = self.nodes().filter(|(node, shards)| {
                 self.is_live(*node) && shards.contains(&place.shard) && !nodes.contains(node)
             });
+            let free = free.filter(|(node, _)| self.takes_replicas(*node));
             let free: Vec<NodeId> = free.map(|(node, _)| node).collect();
             let count = factor.saturating_sub(nodes.len()).min(free.len());
             let rotated = free.iter().cycle().skip(place.partition as usize);

@@ -61,6 +61,9 @@ struct HeadRecord {
     members: Vec<Membership>,
     #[serde(default, skip_serializing_if = "Roster::is_empty")]
     roster: Roster,
+    /// `Members::may_downgrade`, unless the registrations imply it. Older releases ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_downgrade: bool,
     /// The next replica set id, stored so that the ids of deleted sets are not reused.
     #[serde(default, skip_serializing_if = "is_zero")]
     next_set: u32,
@@ -110,6 +113,7 @@ impl Writer {
             founder: metadata.founder.filter(|_| metadata.nodes.len() > 1),
             members: metadata.members.as_memberships(),
             roster: metadata.roster().clone(),
+            may_downgrade: metadata.members.may_downgrade && !metadata.has_older_node(),
             next_set: metadata.next_set,
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
@@ -237,6 +241,7 @@ impl<'a> Part<'a> {
                     metadata.apply_membership(membership);
                 }
                 metadata.apply_roster(&head.roster);
+                metadata.members.may_downgrade |= head.may_downgrade;
                 metadata.elections = (head.elections_ms.into_iter())
                     .map(|(epoch, began)| (LeaderEpoch(epoch), WallMs(began)))
                     .collect();

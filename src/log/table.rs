@@ -1,5 +1,6 @@
 //! The partition table: creating, configuring, finding and deleting partitions.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::config::TopicConfig;
@@ -7,7 +8,7 @@ use super::error::LogError;
 use super::offset::LeaderEpoch;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
-use thalweg_base::is_planted;
+use thalweg_base::{ByteCount, is_planted};
 use thalweg_journal::{Journal, JournalError, StreamId};
 
 impl Partitions {
@@ -17,6 +18,20 @@ impl Partitions {
 
     pub fn contains(&self, stream: StreamId) -> bool {
         self.slot_of.contains_key(&stream)
+    }
+
+    /// Returns the bytes of the partitions that this node leads among these slots of the table,
+    /// and the next slot if there is one.
+    pub fn led_sizes(
+        &self,
+        journal: &Journal,
+        slots: Range<usize>,
+    ) -> (Vec<(StreamId, ByteCount)>, Option<usize>) {
+        let next = Some(slots.end).filter(|end| *end < self.slots.len());
+        let all = slots.map_while(|slot| self.slots.get(slot)).flatten();
+        let led = all.filter(|partition| !partition.is_led_elsewhere(&self.led));
+        let sizes = led.map(|it| (it.stream, journal.stream_bytes(it.stream)));
+        (sizes.collect(), next)
     }
 
     /// Returns the streams whose producer state was lost to an unreadable checkpoint.

@@ -3,7 +3,8 @@
 //! Two limits apply. A window keeps so few catch-up bytes in flight that live writes on the same
 //! link wait about `QUEUE_DELAY_MAX` behind them, whatever the link's bandwidth. Kafka's throttle
 //! keys (KIP-73) limit the rate besides. A replica in the ISR is not throttled, as in Kafka:
-//! producers wait for it.
+//! producers wait for it. Without a follower rate, the controller's own moves have the rate that it
+//! has stored in the metadata.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -111,10 +112,13 @@ impl Throttle {
     /// Divides each node's rate evenly among the shards that have catch-up to send.
     pub fn on_metadata(&mut self, metadata: &Metadata, local_node: NodeId) {
         let mut transfers = BTreeSet::<(NodeId, NodeId, ShardId)>::new();
+        // The rate of moves must not slow a node that restores lost redundancy.
+        let mut repairing = BTreeSet::new();
         for set in metadata.sets_with_partitions() {
             let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_live(**node);
             for follower in set.nodes.iter().filter(is_behind) {
                 transfers.extend(set.leader.map(|leader| (*follower, leader, set.shard)));
+                repairing.extend((!set.has_former_in_sync()).then_some(*follower));
             }
         }
         let share = |node, key: &str, fallback: Option<i64>, senders: usize| {
@@ -132,7 +136,10 @@ impl Throttle {
         for (node, _) in metadata.nodes() {
             let senders = transfers.iter().filter(|it| it.0 == node).count();
             let quota = self.followers.entry(node).or_default();
-            quota.set_rate(share(node, FOLLOWER_RATE, follower_rate, senders));
+            let of_moves = metadata.roster().move_rate;
+            let of_moves = of_moves.filter(|_| !repairing.contains(&node));
+            let of_moves = of_moves.map(|rate| rate.div_ceil(senders.max(1) as u64));
+            quota.set_rate(share(node, FOLLOWER_RATE, follower_rate, senders).or(of_moves));
         }
     }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
+use thalweg_cluster::balance::Balancer;
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
 use thalweg_cluster::voting::Voting;
@@ -71,6 +72,8 @@ pub struct ClusterState {
     pub(super) membership_log: MembershipLog,
     /// The promotion of learners to voters, while this node leads the quorum.
     pub(super) growth: Growth,
+    /// The balancer, while this node is the active controller.
+    pub(super) balancer: Option<Box<Balancer>>,
     /// Each node's newest summary until it is reported, or `None` while metrics have no reader.
     pub(super) summaries: Option<BTreeMap<NodeId, Arc<[u8]>>>,
     pub(super) voting: Voting,
@@ -103,6 +106,7 @@ impl ClusterState {
             rejoin_sent_at: Ticks(0),
             admitted: BTreeMap::new(),
             growth: Growth::default(),
+            balancer: None,
             summaries: None,
             voting: Voting::default(),
         }))
@@ -368,6 +372,7 @@ impl Shard {
             self.exit_if_duplicate();
             self.find_quorum();
             self.run_controller();
+            self.run_balancer();
             self.rejoin_if_fenced();
             self.update_registration();
             self.publish_quorum_status();

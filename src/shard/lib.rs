@@ -57,6 +57,7 @@ mod lag;
 
 mod api;
 
+mod balance;
 mod boot;
 mod changes;
 mod cluster;

@@ -198,6 +198,7 @@ pub enum RelayMessage {
     Response(PeerResponse),
     /// `Backlogs` or `Changes`, about the receiver's own partitions. `Response` follows.
     Lag(PeerRequest),
+    Balance(thalweg_cluster::balance::BalanceRequest),
 }
 
 #[derive(Debug)]

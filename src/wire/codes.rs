@@ -13,6 +13,17 @@ pub const WITHOUT_VOTE: i32 = 10_002;
 /// A Thalweg tagged field on a DescribeCluster broker: an operator has taken the node's vote.
 pub const VOTE_REMOVED: i32 = 10_030;
 
+/// A Thalweg tagged field on a DescribeCluster broker: the node takes no replicas.
+pub const CORDONED: i32 = 10_040;
+
+/// A Thalweg tagged field on a DescribeCluster broker: its number of shards, as an i16. It is sent
+/// only if the request has an empty field with this tag.
+pub const SHARD_COUNT: i32 = 10_041;
+
+/// A Thalweg tagged field in AlterPartitionReassignments and ListPartitionReassignments: a request
+/// to the controller's balancer, or its response, in JSON.
+pub const BALANCE: i32 = 10_042;
+
 /// A Thalweg tagged field on a DescribeCluster broker: the node runs with an empty data directory.
 pub const EMPTY: i32 = 10_003;
 

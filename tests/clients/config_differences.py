@@ -33,6 +33,10 @@ OURS_ONLY = {
     "topic": {"compression.validation.enable": OWN},
     "broker": {
         "allow.buffered": OWN,
+        "auto.balance.delay.ms": OWN,
+        "auto.balance.enable": OWN,
+        "auto.balance.excluded.topics": OWN,
+        "auto.balance.throttled.rate": OWN,
         "cache.bytes": OWN,
         "client.workarounds.enable": OWN,
         "compression.validation.enable": OWN,

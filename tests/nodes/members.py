@@ -26,7 +26,9 @@ class GrowingCluster(Cluster):
     def __init__(self, thalweg, folder):
         secret = Path(folder, "secret")
         secret.write_text("a secret\n", encoding="ascii")
-        super().__init__(thalweg, folder, 1, ["--shards", "2", "--peer-secret-file", secret])
+        # Kafka's tool can unregister the fourth node only while it has no replicas.
+        super().__init__(thalweg, folder, 1, ["--shards", "2", "--peer-secret-file", secret,
+                                              "--override", "auto.balance.enable=false"])
         self.spare = [f"127.0.0.1:{port}" for port in free_ports(12)]
         self.spare = [it for it in self.spare if it not in (self.servers, self.peers)]
         self.flags = {1: ["--peer-address", self.peers]}

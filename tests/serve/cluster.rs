@@ -295,6 +295,38 @@ fn a_node_can_be_emptied_once_its_topic_has_a_lower_replication_factor() {
 }
 
 #[test]
+fn a_node_that_takes_replicas_again_gets_its_share_once_balancing_is_on() {
+    let mut nodes = Nodes::start("balance");
+    nodes.await_healthy();
+    let run = |command: &str| nodes.try_run(command, "").expect(command);
+    let plan = |flags: &str| {
+        let text = run(&format!("cluster balance{flags} --output json"));
+        serde_json::from_str::<serde_json::Value>(&text).expect("it is JSON")
+    };
+    run("cluster balance --off");
+    run("cluster remove-node 3 --keep");
+    let status = run("cluster status");
+    run("topic create orders --partitions 6 --replication-factor 2");
+    nodes.produce(0, 1_000);
+
+    run("cluster remove-node 3 --cancel");
+    let refused = nodes.try_run("cluster balance --wait 1m", "");
+    let (before, after) = (plan(""), plan(" --on --wait 1m"));
+
+    assert!(status.contains("up, cordoned"), "{status}");
+    let refused = refused.expect_err("it is off");
+    assert!(refused.contains("balance --on"), "{refused}");
+    assert_eq!(before["nodes"][2]["replicas"], 0, "{before}");
+    assert_eq!(before["moves"][0]["topic"], "orders", "{before}");
+    assert_eq!(after["moves"], serde_json::json!([]), "{after}");
+    for node in after["nodes"].as_array().expect("it is a list") {
+        assert!(node["replicas"] == 4 && node["leads"] == 2, "{after}");
+    }
+    nodes.kill(0);
+    nodes.check(1_000);
+}
+
+#[test]
 fn cluster_recover_rebuilds_a_cluster_from_its_last_disk() {
     let mut nodes = Nodes::start("recovery");
     wait_for("the cluster", || {

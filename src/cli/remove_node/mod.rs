@@ -1,9 +1,9 @@
 //! `thalweg cluster remove-node`: moves all replicas off a node, and then unregisters it.
 //!
-//! The command keeps no state that matters. The moves are ordinary reassignments, which the cluster
-//! completes by itself, so it can be interrupted and run again. Start reading at `Removal::step`.
+//! The command cordons the node, and the controller empties it. So the command can be interrupted,
+//! and is needed again only to unregister the node. Start reading at `Removal::step`.
 
-mod plan;
+mod obstacles;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,15 +12,17 @@ use clap::Args;
 use serde_json::json;
 
 use super::arguments::{Broker, Output};
-use super::assignments::{self, Assignment, Reassignment, Wait};
+use super::assignments::{Assignment, Wait};
+use super::balance;
 use super::client::{Client, check};
 use super::node_numbers::NodeNumbers;
 use super::retry::RetryPolicy;
 use super::{Failure, print_line};
-use plan::{Layout, Obstacle, plan};
+use obstacles::{Layout, Obstacle};
 use thalweg_base::NodeId;
+use thalweg_cluster::balance::BalanceRequest;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::codes::{DISK_IN_TROUBLE, SHARDS_NEEDED};
+use thalweg_wire::codes::{CORDONED, DISK_IN_TROUBLE, SHARDS_NEEDED};
 use thalweg_wire::messages::{
     DescribeClusterRequest, ListPartitionReassignmentsRequest, MetadataRequest,
     UnregisterBrokerRequest,
@@ -34,9 +36,12 @@ pub struct RemoveNode {
     /// The node's id, as `cluster status` shows it.
     #[arg(value_name = "NODE")]
     pub node: u16,
-    /// Only move its replicas away, and keep the node in the cluster.
+    /// Only move its replicas away, and keep the node in the cluster. It gets no new ones.
     #[arg(long)]
     pub keep: bool,
+    /// Stop emptying the node, and let it take replicas again.
+    #[arg(long, conflicts_with = "keep")]
+    pub cancel: bool,
     #[command(flatten)]
     pub broker: Broker,
 }
@@ -49,15 +54,19 @@ enum Progress {
     Unknown,
 }
 
+/// How far the cordoning of the node has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cordon {
+    Absent,
+    Requested,
+    Committed,
+}
+
 struct Removal<'a> {
     options: &'a RemoveNode,
     /// The bootstrap servers and all nodes seen since, so that any of them may fail.
     servers: String,
-    /// Whether moves have been requested, or found complete.
-    has_started: bool,
-    refused: Vec<Reassignment>,
-    /// The broker's reason for the last of them.
-    refusal: Option<String>,
+    cordon: Cordon,
     /// The last progress report.
     reported: String,
 }
@@ -72,9 +81,7 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
     let mut removal = Removal {
         options,
         servers: options.broker.bootstrap_server.clone(),
-        has_started: false,
-        refused: Vec::new(),
-        refusal: None,
+        cordon: Cordon::Absent,
         reported: String::new(),
     };
     let mut retry = RetryPolicy::default();
@@ -92,8 +99,11 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
         }
     };
     let node = options.node;
-    match (options.broker.output, options.keep) {
+    match (options.broker.output, options.keep || options.cancel) {
         (Output::Json, keep) => print_line(json!({ "node": node, "removed": !keep })),
+        (Output::Text, _) if options.cancel => {
+            print_line(format_args!("Node {node} takes replicas."))
+        }
         (Output::Text, true) => print_line(format_args!("Node {node} has no replicas.")),
         (Output::Text, false) if outcome == Progress::Unknown => {
             print_line(format_args!("Node {node} is not in the cluster."))
@@ -106,26 +116,43 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
 }
 
 impl Removal<'_> {
-    /// Starts the moves that are missing, or unregisters the node once it has no replicas.
+    /// Cordons the node, follows its emptying, and unregisters it once it has no replicas.
     fn step(&mut self, client: &mut Client) -> Result<Progress, Failure> {
         let (id, layout) = self.read_layout(client)?;
-        let planned = plan(id, &layout, &self.refused, !self.has_started);
-        let planned = planned.map_err(|obstacle| self.failure_of(&obstacle))?;
-        if !planned.is_empty() {
-            self.request(planned, client)?;
-        }
-        self.has_started = true;
-        let left = layout
-            .partitions
-            .iter()
-            .filter(|it| it.replicas.contains(&id));
-        if left.clone().next().is_some() {
-            self.report(left, &layout, client.node_numbers());
-            return Ok(Progress::Moving);
-        }
-        if self.options.keep {
+        let (node, is_open) = (NodeId(self.options.node), layout.open.contains(&id));
+        if self.options.cancel && is_open {
             return Ok(Progress::Done);
+        } else if self.options.cancel {
+            return balance::call(client, BalanceRequest::Uncordon(node)).map(|_| Progress::Moving);
         }
+        if !is_open {
+            self.cordon = Cordon::Committed;
+        } else if self.cordon == Cordon::Committed {
+            // A node whose metadata lags may still show it as open.
+            let why = format!("the removal of node {} was cancelled", node.0);
+            return Err(Failure::try_again(why));
+        }
+        let checked = obstacles::check(id, &layout, self.cordon != Cordon::Absent);
+        checked.map_err(|obstacle| self.failure_of(&obstacle))?;
+        let left = layout.partitions.iter();
+        let left = left.filter(|it| it.replicas.contains(&id));
+        let has_replicas = left.clone().next().is_some();
+        if is_open && (has_replicas || self.options.keep) {
+            // The request is repeated until it shows, because a controller may fail before that.
+            balance::call(client, BalanceRequest::Cordon(node))?;
+            self.cordon = Cordon::Requested;
+        }
+        if has_replicas {
+            self.report(left, &layout, client.node_numbers());
+        }
+        match (has_replicas, self.options.keep) {
+            (false, false) => self.unregister(id, client),
+            (false, true) if !is_open => Ok(Progress::Done),
+            _ => Ok(Progress::Moving),
+        }
+    }
+
+    fn unregister(&mut self, id: i32, client: &mut Client) -> Result<Progress, Failure> {
         let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
         let (_, reply) = client.call(&request)?;
         if reply.error_code == ErrorCode::BrokerIdNotRegistered.code() {
@@ -154,7 +181,9 @@ impl Removal<'_> {
         let mut ids = cluster.brokers.iter().map(|it| it.broker_id.0);
         let id = match ids.find(|id| numbers.of(*id) == i32::from(node)) {
             Some(id) => id,
-            None if self.options.keep => return Err(Failure::failed(format!("no node {node}"))),
+            None if self.options.keep || self.options.cancel => {
+                return Err(Failure::failed(format!("no node {node}")));
+            }
             // A node that was admitted but has never started is not listed.
             None if numbers == NodeNumbers::OfThalweg => NodeId(node).broker_id(),
             None => node.into(),
@@ -178,30 +207,14 @@ impl Removal<'_> {
             let has_tag = |tag| it.unknown_tagged_fields.contains_key(&tag);
             !it.is_fenced && !has_tag(DISK_IN_TROUBLE) && !has_tag(SHARDS_NEEDED)
         });
+        let open = cluster.brokers.iter();
+        let open = open.filter(|it| !it.unknown_tagged_fields.contains_key(&CORDONED));
         let layout = Layout {
+            open: open.map(|it| it.broker_id.0).collect(),
             up: up.map(|it| it.broker_id.0).collect(),
             partitions: Assignment::all(&listed, &metadata),
         };
         Ok((id, layout))
-    }
-
-    /// Requests reassignments. Those to a node that lacks the partition's shard are planned again.
-    fn request(&mut self, planned: Vec<Reassignment>, client: &mut Client) -> Result<(), Failure> {
-        let mut request = assignments::request_of(&planned);
-        // The plan may rest on a list of replicas that has changed since.
-        request.allow_replication_factor_change = false;
-        let (_, reply) = client.call(&request)?;
-        let invalid = ErrorCode::InvalidReplicaAssignment.code();
-        let deleted = ErrorCode::UnknownTopicOrPartition.code();
-        assignments::check_response(&reply, |code| code == invalid || code == deleted)?;
-        let results = reply.responses.iter().flat_map(|topic| &topic.partitions);
-        for (reassignment, result) in planned.into_iter().zip(results) {
-            if result.error_code == invalid {
-                self.refused.push(reassignment);
-                self.refusal = result.error_message.as_ref().map(|it| it.to_string());
-            }
-        }
-        Ok(())
     }
 
     fn failure_of(&self, obstacle: &Obstacle) -> Failure {
@@ -215,11 +228,8 @@ impl Removal<'_> {
             )),
             Obstacle::NoSuccessor(partitions) => Failure::failed(format!(
                 "node {node} is not removed, as no other running node can take its replicas of \
-                 {partitions}: {}",
-                self.refusal.as_deref().unwrap_or(
-                    "add a node, or lower their replication factor with 'thalweg topic replicate \
-                     NAME --replicas N'"
-                )
+                 {partitions}: add a node, or lower their replication factor with 'thalweg topic \
+                 replicate NAME --replicas N'"
             )),
         }
     }

@@ -5,9 +5,13 @@ use thalweg_base::is_planted;
 
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.
-    #[cfg(any(test, feature = "testing"))]
     pub fn proposed(&self) -> Option<&super::Metadata> {
         self.speculative.as_ref()
+    }
+
+    /// Counts the commands with which clients have placed replicas through this controller.
+    pub fn placements(&self) -> u64 {
+        self.placements
     }
 
     /// Returns true if `settle` would send a command to the controller.

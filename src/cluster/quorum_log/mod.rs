@@ -101,6 +101,7 @@ pub struct QuorumLog {
     outbox: Vec<QuorumMessage>,
     settled: Vec<Settlement>,
     is_replaced: bool,
+    placements: u64,
 }
 
 impl QuorumLog {
@@ -200,6 +201,7 @@ impl QuorumLog {
             outbox: Vec::new(),
             settled: Vec::new(),
             is_replaced: false,
+            placements: 0,
         }
     }
 
@@ -306,7 +308,9 @@ impl QuorumLog {
         }
         self.next_id += 1;
         let (node, id) = (self.local_node, self.next_id);
+        let placements = self.placements;
         self.decide(Origin { node, id }, command);
+        self.placements = placements;
         true
     }
 
@@ -354,6 +358,7 @@ impl QuorumLog {
                 data.0.extend_from_slice(&encode_change(&change));
                 if self.quorum.propose(data.0) {
                     speculative.apply_change(&change);
+                    self.placements += u64::from(command.is_placement());
                 } else {
                     // Leadership is being transferred. If that fails, this node continues in the
                     // same term.

@@ -12,6 +12,7 @@ use crate::api::queries::QueryCall;
 use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
 use crate::api::shares::groups::ShareGroupCall;
+use crate::api::topics::balance::BalanceCall;
 use crate::api::topics::create_partitions::CreatePartitionsCall;
 use crate::api::topics::create_topics::CreateTopicsCall;
 use crate::api::topics::delete_topics::DeleteTopicsCall;
@@ -126,6 +127,8 @@ pub struct Calls {
     pub waiting_log_dirs: VecDeque<RequestContext>,
     /// Committed changes of members and voters that the controller has yet to carry out.
     pub members: Vec<MemberCall>,
+    /// Requests that wait for the controller's balancer.
+    pub balance: IdMap<Token, BalanceCall>,
 }
 
 impl Calls {

@@ -180,6 +180,16 @@ impl Shard {
             Request::ListTransactions(request) => self.list_transactions(context, request),
             Request::DescribeLogDirs(request) => self.describe_log_dirs(context, request),
             Request::ElectLeaders(request) => self.elect_leaders(context, request),
+            Request::ListPartitionReassignments(it)
+                if topics::has_balance_request(&it.unknown_tagged_fields) =>
+            {
+                self.balance(context, &it.unknown_tagged_fields, false);
+            }
+            Request::AlterPartitionReassignments(it)
+                if topics::has_balance_request(&it.unknown_tagged_fields) =>
+            {
+                self.balance(context, &it.unknown_tagged_fields, true);
+            }
             Request::AlterPartitionReassignments(request) => {
                 self.alter_partition_reassignments(context, request);
             }

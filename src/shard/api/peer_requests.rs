@@ -12,6 +12,7 @@ use crate::peer_protocol::pending::Requester;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::PartitionLocation;
+use thalweg_cluster::balance::BalanceResponse;
 use thalweg_shares::{SHARES_TOPIC, ShareError, ShareResponse};
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
@@ -30,7 +31,7 @@ impl Shard {
     }
 
     /// Sends a request to another node. `complete_request` always follows.
-    pub(super) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
+    pub(crate) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
         let lacks_shard = self.metadata.known().is_some_and(|known| {
             let mut nodes = known.nodes();
             nodes.any(|(node, shards)| node == to && !shards.contains(&self.id))
@@ -62,6 +63,7 @@ impl Shard {
                 self.send_to_peer(to, (token, id.1), request);
             }
             RelayMessage::Response(response) => self.complete_request(id, response),
+            RelayMessage::Balance(request) => self.answer_balance_request(from, id, request),
             RelayMessage::Lag(request) => self.answer_lag_request(from, id, request),
         }
     }
@@ -107,6 +109,7 @@ impl Shard {
                     return self.append_dlq_batch(id.0, at, batch);
                 }
             }
+            PeerRequest::Balance(request) => return self.route_balance_request(id, request),
             PeerRequest::EndOffsets(of) => return self.query_local_end_offsets(id, &of),
             PeerRequest::Backlogs(shard, _) | PeerRequest::Changes(shard, _) => {
                 if self.config.shards.contains(&shard) {
@@ -154,6 +157,7 @@ impl Shard {
                 self.share_partitions
                     .on_response(token, response, &self.owner, turn);
             }
+            PeerResponse::Balance(response) => self.on_balance_response(token, response),
             PeerResponse::Backlogs(backlogs) => {
                 if let Some(lag) = &mut self.lag {
                     lag.on_response((token, part), backlogs, turn);
@@ -181,6 +185,7 @@ fn refusal_of(request: &PeerRequest) -> PeerResponse {
             PeerResponse::Share(ShareResponse::Done(Err(unavailable)))
         }
         PeerRequest::EndOffsets(_) => PeerResponse::Share(ShareResponse::Ends(Vec::new())),
+        PeerRequest::Balance(_) => PeerResponse::Balance(BalanceResponse::Unavailable),
         PeerRequest::Backlogs(..) => PeerResponse::Backlogs(Vec::new()),
         PeerRequest::Changes(..) => PeerResponse::Changes(None),
     }

@@ -91,6 +91,9 @@ impl PeerMessage {
             SUMMARY => Self::Summary(frame.slice(1..)),
             FORWARDED_BATCH => Self::ForwardedBatch(take_id(kind, body)?),
             FORWARDED_BATCH_RESPONSE => Self::BatchRejected(take_id(kind, body)?),
+            BALANCE_RESPONSE => {
+                Self::Response(take_id(kind, body)?, PeerResponse::Balance(json(body)?))
+            }
             MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE | CHANGES_RESPONSE => {
                 Self::Response(take_id(kind, body)?, decode_response(kind, body)?)
             }
@@ -143,6 +146,7 @@ fn encode_request(id: RequestId, request: &PeerRequest) -> Vec<u8> {
                 None => inner,
             }
         }
+        PeerRequest::Balance(request) => with_json(header(BALANCE, id), request),
         PeerRequest::Share(request) => with_json(header(SHARE_REQUEST, id), request),
         PeerRequest::DeadLetters {
             topic,
@@ -188,6 +192,7 @@ fn decode_request(kind: u8, mut body: &[u8]) -> Result<PeerRequest, MalformedFra
             let request = decode_verification(kind, body)?;
             PeerRequest::Verify { request, newest }
         }
+        BALANCE => PeerRequest::Balance(json(body)?),
         SHARE_REQUEST => PeerRequest::Share(json(body)?),
         DEAD_LETTERS => PeerRequest::DeadLetters {
             topic: Uuid::from_u128(body.try_get_u128()?),
@@ -278,6 +283,7 @@ fn encode_response(id: RequestId, response: &PeerResponse) -> Vec<u8> {
     let (mut frame, code) = match response {
         PeerResponse::MarkerWritten { is_done } => (header(MARKER_WRITTEN, id), u8::from(*is_done)),
         PeerResponse::Verified(code) => (header(VERIFIED, id), *code),
+        PeerResponse::Balance(it) => return with_json(header(BALANCE_RESPONSE, id), it),
         PeerResponse::Share(response) => return with_json(header(SHARE_RESPONSE, id), response),
         PeerResponse::Backlogs(all) => return put_backlogs(header(BACKLOGS_RESPONSE, id), all),
         PeerResponse::Changes(changes) => {

@@ -37,6 +37,9 @@ pub const CHANGES_RESPONSE: u8 = 103;
 pub const SUMMARY: u8 = 104;
 pub const FORWARDED_BATCH: u8 = 112;
 pub const FORWARDED_BATCH_RESPONSE: u8 = 113;
+/// This and the next are supported from `ELASTIC_VERSION` on.
+pub const BALANCE: u8 = 123;
+pub const BALANCE_RESPONSE: u8 = 124;
 
 /// Returns whether frames of this kind must not wait behind records. Such frames are not ordered
 /// relative to other kinds.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use thalweg_base::ShardId;
 use thalweg_cluster::Uuid;
+use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
 use thalweg_journal::{ChangedStreams, Generation, StreamId};
 use thalweg_log::{Backlog, BacklogQuery};
 use thalweg_shares::request::TopicIdPartition;
@@ -27,6 +28,8 @@ pub enum PeerRequest {
         request: TxnRequest,
         newest: Option<StreamId>,
     },
+    /// To the controller's balancer, or from it.
+    Balance(BalanceRequest),
     /// To a share coordinator.
     Share(ShareRequest),
     /// To a partition leader: appends a batch to a dead-letter topic (KIP-1191).
@@ -46,9 +49,12 @@ pub enum PeerRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerResponse {
     /// The response to `WriteMarker`. The coordinator sends the marker again unless `is_done`.
-    MarkerWritten { is_done: bool },
+    MarkerWritten {
+        is_done: bool,
+    },
     /// The response to `Verify`, encoded by `VerificationError::encode`.
     Verified(u8),
+    Balance(BalanceResponse),
     /// The response to `Share`, `DeadLetters` and `EndOffsets`.
     Share(ShareResponse),
     /// The response to `Backlogs`, in the same order. Empty if the shard was not reached.

@@ -10,6 +10,7 @@ use crate::config::awaited::{AWAITED_TAG, Awaited};
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
+use thalweg_wire::codes::{CORDONED, SHARD_COUNT};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -55,6 +56,9 @@ pub fn describe_cluster(
                     .with_unknown_tagged_fields(tags_of(view, id))
             });
             response.brokers = brokers.collect();
+            if request.unknown_tagged_fields.contains_key(&SHARD_COUNT) {
+                add_shard_counts(view, &mut response.brokers);
+            }
         }
         other => {
             response.error_code = match other {
@@ -68,6 +72,17 @@ pub fn describe_cluster(
     response
 }
 
+fn add_shard_counts(view: &BrokerView<'_>, brokers: &mut [DescribeClusterBroker]) {
+    let nodes = view.cluster().into_iter().flat_map(|known| known.nodes());
+    let counts = nodes.map(|(node, shards)| (node.broker_id(), shards.len() as i16));
+    let counts: BTreeMap<i32, i16> = counts.collect();
+    for broker in brokers {
+        let count = counts.get(&broker.broker_id.0);
+        let tag = count.map(|it| (SHARD_COUNT, Bytes::copy_from_slice(&it.to_be_bytes())));
+        broker.unknown_tagged_fields.extend(tag);
+    }
+}
+
 /// Returns the tagged fields with a node's extra status for `thalweg cluster status`.
 fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
     let (Some(node), Some(known)) = (NodeId::named_by(broker), view.metadata.known()) else {
@@ -79,6 +94,7 @@ fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
         (DISK_IN_TROUBLE, is_offline),
         (WITHOUT_VOTE, quorum.learners.contains(&node)),
         (VOTE_REMOVED, !known.roster().may_vote(node)),
+        (CORDONED, known.roster().cordoned.contains(&node)),
         (EMPTY, quorum.empty.contains(&node)),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set);

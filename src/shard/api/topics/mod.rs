@@ -1,9 +1,11 @@
 //! Requests that the controller on shard 0 decides: changes of topics and partition leaders.
 
+pub mod balance;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_topics;
 pub mod elect_leaders;
 pub mod reassignments;
 
+pub use balance::has_balance_request;
 pub use reassignments::list_partition_reassignments;

@@ -9,6 +9,7 @@
 
 mod access;
 mod acks_one;
+mod balance;
 mod chance;
 mod clients;
 mod compaction;
@@ -259,6 +260,7 @@ impl Cluster {
             config.security = security.clone();
             if is_clustered {
                 config.cluster = Some(cluster.clone());
+                balance::turn_off_by_default(&mut config);
                 replicate(Arc::make_mut(&mut config.broker), cluster.peers.len());
             }
             Shard::open(boot, config)

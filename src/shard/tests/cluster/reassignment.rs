@@ -104,7 +104,20 @@ impl Clients {
     /// Asserts that these nodes have all acknowledged records once and in order, and that
     /// consumers read a prefix of them.
     pub fn check_on(&mut self, cluster: &mut Cluster, nodes: &[usize]) {
+        self.check_each(cluster, |_, _| nodes.to_vec());
+    }
+
+    /// Like `check_on`, for the present replicas of each partition.
+    pub fn check_on_replicas(&mut self, cluster: &mut Cluster) {
+        self.check_each(cluster, |cluster, partition| {
+            let nodes = cluster.set_of(TOPIC, partition).nodes;
+            nodes.iter().map(|node| node.0.into()).collect()
+        });
+    }
+
+    fn check_each(&self, cluster: &mut Cluster, nodes: impl Fn(&mut Cluster, u32) -> Vec<usize>) {
         for partition in 0..PARTITIONS {
+            let nodes = nodes(cluster, partition as u32);
             let stream = cluster.place(TOPIC, partition as u32).stream;
             cluster.until("the replicas are equal", |cluster| {
                 let first = cluster.on_disk(nodes[0], stream);

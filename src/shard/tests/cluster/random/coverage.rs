@@ -1,6 +1,7 @@
 //! The faults and events that a long range of seeds must reach. Some occur only with a focus or
 //! with relaxed topics, which not every range has.
 
+use super::balance::{self, Operator};
 use super::focus::Focus;
 use super::members;
 use super::moves::{self, Mover};
@@ -108,6 +109,9 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     if relaxed.count() >= SEEDS_MIN / 5 {
         events.extend(RELAXED_EVENTS);
     }
+    if seeds.iter().filter(|it| Operator::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
+        events.extend(balance::EVENTS);
+    }
     if seeds.iter().filter(|it| Mover::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
         events.extend(moves::EVENTS);
     }
@@ -139,6 +143,7 @@ fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
         [
             EVENTS,
             RELAXED_EVENTS,
+            balance::EVENTS,
             moves::EVENTS,
             members::EVENTS,
             &focused

@@ -16,9 +16,10 @@
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
 //! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
-//! `racks` lets consumers read from followers.
+//! `racks` lets consumers read from followers. `balance` lets the controller move replicas.
 
 mod admin;
+mod balance;
 mod checks;
 mod consumer;
 mod coverage;
@@ -218,6 +219,21 @@ fn a_few_runs_with_moves_reach_each_kind_of_move() {
         assert!(violations.is_empty(), "seed {seed}: {violations:?}");
         tally.merge(&outcome.tally);
         moves::EVENTS.iter().all(|event| tally.count(event) > 0)
+    });
+
+    assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn a_few_runs_balance_and_empty_nodes() {
+    let mut tally = Tally::default();
+
+    let is_reached = balance::SEEDS[0].clone().take(20).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+        balance::EVENTS.iter().all(|event| tally.count(event) > 0)
     });
 
     assert!(is_reached, "{tally}");

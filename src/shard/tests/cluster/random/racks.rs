@@ -45,7 +45,8 @@ pub fn draw(seed: u64, nodes: usize) -> Vec<&'static str> {
         true => racks[node % racks.len()],
         false => pick(&mut random, racks),
     };
-    let nodes = (0..nodes).filter(|_| RACK_SEEDS.contains(&seed));
+    let is_balanced = super::balance::SEEDS[0].contains(&seed) && seed % 3 == 2;
+    let nodes = (0..nodes).filter(|_| RACK_SEEDS.contains(&seed) || is_balanced);
     nodes.map(rack).collect()
 }
 

@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::super::clients::Committer;
 use super::super::consumer_group::SimGroup;
 use super::admin::{Admin, FIRST_TOPIC, draw_topic};
+use super::balance::Operator;
 use super::consumer::Consumer;
 use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
@@ -59,6 +60,7 @@ pub struct Run {
     pub sim: Sim,
     pub faults: Faults,
     pub admin: Admin,
+    pub balance: Option<Operator>,
     pub mover: Option<Mover>,
     pub producers: Vec<Producer>,
     pub transactors: Vec<Transactor>,
@@ -146,6 +148,7 @@ impl Run {
             members,
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
+            balance: Operator::of(seed, &mut sim),
             mover: Mover::of(seed, nodes),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
             transactors: (2..2 + transactors)
@@ -199,6 +202,7 @@ impl Run {
             self.check_status();
         }
         self.heal()?;
+        self.check_balancing_ends()?;
         self.check_removed_node()?;
         self.check_all()?;
         if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
@@ -404,6 +408,7 @@ impl Run {
             return;
         };
         self.admin.step(sim, self.is_admin_active);
+        (self.balance.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         (self.mover.iter_mut()).for_each(|it| it.step(sim, self.is_admin_active));
         if let Some(security) = &mut self.security {
             security.step(sim, self.is_admin_active, is_writing);

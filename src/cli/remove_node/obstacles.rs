@@ -1,0 +1,91 @@
+//! Finds the partitions that prevent the emptying of a node.
+
+use std::collections::BTreeSet;
+
+use crate::assignments::Assignment;
+use crate::status::Partitions;
+
+/// The state of the cluster. All ids are broker ids.
+#[derive(Debug, Default)]
+pub struct Layout {
+    /// The brokers that are running, with working disks.
+    pub up: BTreeSet<i32>,
+    /// The brokers that are not cordoned, whether they are up or not.
+    pub open: BTreeSet<i32>,
+    pub partitions: Vec<Assignment>,
+}
+
+/// Why a node cannot be emptied.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// These partitions have no leader to copy from, so the node may have their last copy.
+    NoLeader(Partitions),
+    /// No other broker can take a replica of these partitions.
+    NoSuccessor(Partitions),
+}
+
+/// Checks that each replica of `node` has a source and a successor. Once the emptying `has_started`
+/// a successor may be down, as the controller waits for it.
+pub fn check(node: i32, layout: &Layout, has_started: bool) -> Result<(), Obstacle> {
+    let (mut leaderless, mut stuck) = (Partitions::default(), Partitions::default());
+    let all = layout.partitions.iter();
+    for it in all.filter(|it| it.replicas.contains(&node)) {
+        if it.leader.is_none() {
+            leaderless.add(&it.topic, it.partition);
+        }
+        let target = it.target();
+        let is_successor =
+            |id: &i32| !target.contains(id) && (has_started || layout.up.contains(id));
+        if target.contains(&node) && !layout.open.iter().any(is_successor) {
+            stuck.add(&it.topic, it.partition);
+        }
+    }
+    match (leaderless.is_empty(), stuck.is_empty()) {
+        (false, _) => Err(Obstacle::NoLeader(leaderless)),
+        (true, false) => Err(Obstacle::NoSuccessor(stuck)),
+        (true, true) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks the removal of broker 1 of four, for a topic with one partition per list.
+    fn obstacle(up: &[i32], lists: &[&[i32]], has_started: bool) -> String {
+        let assignment = |(partition, replicas): (i32, &&[i32])| Assignment {
+            topic: "t".to_owned(),
+            partition,
+            leader: replicas.iter().copied().find(|id| up.contains(id)),
+            replicas: replicas.to_vec(),
+            ..Assignment::default()
+        };
+        let layout = Layout {
+            up: up.iter().copied().collect(),
+            open: (1..=4).collect(),
+            partitions: (0..).zip(lists).map(assignment).collect(),
+        };
+        match check(1, &layout, has_started) {
+            Err(Obstacle::NoLeader(partitions)) => format!("no leader: {partitions}"),
+            Err(Obstacle::NoSuccessor(partitions)) => format!("no successor: {partitions}"),
+            Ok(()) => "none".to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_last_copy_or_a_missing_successor_prevents_the_removal_and_is_named() {
+        let dead = obstacle(&[2, 3], &[&[1, 2], &[1], &[1, 4]], false);
+        let full = obstacle(&[1, 2, 3], &[&[1, 2], &[1, 2, 3]], false);
+
+        assert_eq!([dead, full], ["no leader: t 1-2", "no successor: t 1"]);
+    }
+
+    #[test]
+    fn a_successor_that_restarts_does_not_end_a_removal_in_progress() {
+        assert_eq!(obstacle(&[1, 2, 3], &[&[1, 2, 3]], true), "none");
+        assert_eq!(
+            obstacle(&[1, 2, 3], &[&[1, 2, 3, 4]], true),
+            "no successor: t 0"
+        );
+    }
+}

@@ -1,0 +1,301 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::moves::{NODE_BYTES_MAX, NODE_MOVES_MAX};
+use super::planner_tests::{MIB, listed};
+use super::*;
+use crate::roster::RosterCommand;
+use crate::test_world::{World, kind};
+use crate::{Command, Refusal, Replicas, SUMMARY_VERSION, snapshot};
+use thalweg_base::{NodeId, Span, Ticks};
+
+const DELAY: u64 = 300;
+const RATE: u64 = 64 * MIB;
+
+/// A balancer with its metadata, and with leaders that report the same size for each partition.
+struct Controller {
+    world: World,
+    balancer: Balancer,
+    settings: Settings,
+    placements: u64,
+    now: Ticks,
+    bytes: u64,
+    /// Whether new replicas catch up.
+    copies: bool,
+}
+
+impl Controller {
+    fn of(world: World) -> Self {
+        let mut controller = Self {
+            world,
+            balancer: Balancer::default(),
+            settings: Settings {
+                is_enabled: None,
+                delay: Span::seconds(DELAY),
+                rate: RATE,
+                excluded: BTreeSet::new(),
+            },
+            placements: 0,
+            now: Ticks(0),
+            bytes: 10 * MIB,
+            copies: true,
+        };
+        controller.run(1);
+        controller
+    }
+
+    /// Three nodes with an even topic of two replicas.
+    fn even() -> Self {
+        let mut world = World::new(3, 1);
+        world.create("t", 60, Replicas::Factor(2), 1);
+        Self::of(world)
+    }
+
+    /// Four nodes, of which two have all replicas.
+    fn uneven() -> Self {
+        let mut world = World::new(4, 1);
+        world.create("t", 40, listed(&[&[1, 2][..]; 40]), 1);
+        Self::of(world)
+    }
+
+    fn call<T>(&mut self, call: impl FnOnce(&mut Balancer, Context<'_>) -> T) -> T {
+        let context = Context {
+            metadata: &self.world.metadata,
+            settings: &self.settings,
+            placements: self.placements,
+            now: self.now,
+        };
+        call(&mut self.balancer, context)
+    }
+
+    /// Returns the number of commands that moved partitions.
+    fn run(&mut self, seconds: u64) -> usize {
+        let mut moves = 0;
+        for _ in 0..seconds * 5 {
+            self.now = self.now + Span::millis(200);
+            for command in self.call(Balancer::tick) {
+                moves += usize::from(command.is_placement());
+                self.world.apply(&command);
+            }
+            while let Some((id, node, _)) = self.balancer.next_query(|| 7) {
+                let led = self.world.lists().into_iter().filter(|it| it.1[0] == node);
+                let sizes = led.map(|(stream, _)| (stream, self.bytes)).collect();
+                let page = SizePage { sizes, next: None };
+                self.balancer.on_sizes(id, Some(page), self.now);
+            }
+            if self.copies && moves + self.moving() > 0 {
+                self.world.advance_moves();
+            }
+        }
+        moves
+    }
+
+    fn report(&mut self) -> Report {
+        let mut number = None;
+        for _ in 0..10 {
+            match self.call(|it, context| it.report(context, number)) {
+                BalanceResponse::Plan(report) => return *report,
+                BalanceResponse::Planning(pending) => number = Some(pending),
+                other => panic!("{other:?}"),
+            }
+            self.run(1);
+        }
+        panic!("no plan is made");
+    }
+
+    fn moving(&self) -> usize {
+        let known = &self.world.metadata;
+        let sets = known.sets().filter(|set| set.is_reassigning());
+        sets.map(|set| known.set_load(set.id) as usize).sum()
+    }
+
+    fn replicas(&self) -> Vec<usize> {
+        let mut counts = BTreeMap::from_iter(self.world.metadata.nodes().map(|it| (it.0, 0)));
+        for node in self.world.lists().into_values().flatten() {
+            counts.entry(node).and_modify(|count| *count += 1);
+        }
+        counts.into_values().collect()
+    }
+
+    fn rate(&self) -> Option<u64> {
+        self.world.metadata.roster().move_rate
+    }
+
+    fn cordon(&mut self, node: u16) {
+        (self.world).apply(&Command::Balance(BalanceCommand::Cordon(NodeId(node))));
+    }
+}
+
+#[test]
+fn a_new_node_gets_its_share_at_once_and_an_even_cluster_is_not_changed() {
+    let mut it = Controller::even();
+    let version = it.world.metadata.version();
+    it.run(2 * DELAY + 10);
+    assert_eq!(it.world.metadata.version(), version);
+
+    it.world.join(1, None);
+    it.run(10);
+
+    assert!(it.replicas().iter().all(|it| (28..=32).contains(it)));
+    assert_eq!((it.rate(), it.moving()), (None, 0));
+    assert!(it.report().is_balanced());
+    assert_eq!(it.run(2 * DELAY), 0);
+}
+
+#[test]
+fn a_manual_placement_stands_for_the_delay_and_ends_a_run() {
+    let mut it = Controller::uneven();
+    assert_eq!(it.run(DELAY - 10), 0);
+    it.placements += 1;
+    assert_eq!(it.run(DELAY - 10), 0);
+    let report = it.report();
+    assert!(matches!(report.hold, Some(Hold::Delay { .. })) && report.moves_left > 8);
+
+    it.copies = false;
+    assert!(it.run(20) > 0);
+    (it.placements, it.copies) = (2, true);
+
+    assert_eq!((it.run(DELAY - 10), it.rate()), (0, None));
+    assert!(it.run(30) > 0);
+    assert!(it.report().is_balanced());
+}
+
+#[test]
+fn nothing_moves_while_the_cluster_is_unhealthy_or_an_operator_moves_replicas() {
+    let reassign = |it: &mut Controller| {
+        let (id, replicas) = (it.world.id("t"), vec![Some(vec![NodeId(3), NodeId(1)])]);
+        it.world.apply(&Command::Reassign {
+            id,
+            first: 0,
+            replicas,
+            kind: kind(1),
+        });
+    };
+    let restart = |it: &mut Controller, node, level| {
+        it.world.fence(&[NodeId(node)]);
+        it.world.start_with(NodeId(node), |it| it.level -= level);
+    };
+    type Fault<'a> = &'a dyn Fn(&mut Controller);
+    let faults: [(Hold, Fault<'_>); 4] = [
+        (Hold::Missing(NodeId(4)), &|it| it.world.fence(&[NodeId(4)])),
+        (Hold::OlderVersion, &|it| restart(it, 4, 1)),
+        (Hold::UnderReplicated, &|it| restart(it, 2, 0)),
+        (Hold::Moves, &reassign),
+    ];
+    for (hold, fault) in faults {
+        let mut it = Controller::uneven();
+        it.copies = false;
+
+        fault(&mut it);
+        it.call(Balancer::start);
+
+        assert_eq!(it.run(DELAY + 10), 0, "{hold:?}");
+        let report = it.report();
+        assert_eq!((report.hold, report.is_balanced()), (Some(hold), false));
+    }
+}
+
+#[test]
+fn the_switch_stops_balancing_but_not_the_emptying_of_a_node() {
+    let mut it = Controller::uneven();
+    it.settings.is_enabled = Some(false);
+    assert!(matches!(
+        it.call(Balancer::start),
+        BalanceResponse::Refused(_)
+    ));
+    it.world.join(1, None);
+    assert_eq!(it.run(DELAY + 10), 0);
+    assert!(it.report().moves_left > 0);
+
+    it.cordon(2);
+    it.run(10);
+    assert_eq!((&it.replicas()[..2], it.rate()), (&[40, 0][..], None));
+
+    it.settings.is_enabled = Some(true);
+    it.run(10);
+    assert_eq!(it.replicas()[1], 0);
+    assert!(it.replicas()[0] <= 22, "{:?}", it.replicas());
+}
+
+#[test]
+fn moves_are_bounded_also_under_a_new_controller_which_goes_on_at_once() {
+    for (bytes, expected) in [(MIB, NODE_MOVES_MAX), (NODE_BYTES_MAX / 2, 2), (1 << 40, 1)] {
+        let mut it = Controller::even();
+        (it.bytes, it.copies) = (bytes, false);
+        it.world.join(1, None);
+
+        it.run(5);
+        it.balancer = Balancer::default();
+        it.run(5);
+        assert_eq!((it.moving(), it.rate()), (expected, Some(RATE)));
+
+        it.copies = true;
+        it.run(20);
+        assert!(it.replicas()[3] >= 27, "{:?}", it.replicas());
+    }
+}
+
+#[test]
+fn the_rate_doubles_while_no_move_ends() {
+    let mut it = Controller::even();
+    it.copies = false;
+    it.world.join(1, None);
+
+    let rates = [25, 25, 25].map(|seconds| (it.run(seconds), it.rate()).1);
+
+    assert_eq!(rates, [1, 2, 4].map(|times| Some(times * RATE)));
+}
+
+#[test]
+fn emptying_waits_for_a_restart_and_then_replaces_a_new_replica_that_stays_down() {
+    let mut it = Controller::uneven();
+    it.copies = false;
+    it.cordon(2);
+    it.run(3);
+    assert_eq!(it.moving(), NODE_MOVES_MAX);
+    assert!(it.replicas()[2] > 0);
+
+    it.world.fence(&[NodeId(3)]);
+    it.world.fence(&[NodeId(2)]);
+    it.copies = true;
+    assert_eq!(it.run(20), 0);
+    it.run(30);
+
+    assert_eq!((it.replicas(), it.moving()), (vec![40, 0, 0, 40], 0));
+    for command in [RosterCommand::Unregister, RosterCommand::FinishRemoval] {
+        it.world.apply(&Command::Roster(NodeId(2), command));
+    }
+    assert!(it.world.metadata.roster().cordoned.is_empty());
+}
+
+#[test]
+fn an_unknown_node_and_the_last_one_cannot_be_cordoned() {
+    let mut world = World::new(2, 1);
+    let cordon = |node| Command::Balance(BalanceCommand::Cordon(NodeId(node)));
+    world.apply(&cordon(1));
+
+    for node in [2, 3] {
+        let decided = world.metadata.decide(&cordon(node));
+        assert!(matches!(decided, Err(Refusal::NotPossible { .. })));
+    }
+}
+
+#[test]
+fn an_upgraded_cluster_stores_nothing_new_until_an_operator_agrees() {
+    let mut it = Controller::uneven();
+    for level in [SUMMARY_VERSION, crate::METADATA_VERSION] {
+        it.world.fence(&[NodeId(4)]);
+        it.world.start_with(NodeId(4), |it| it.level = level);
+    }
+    it.world.advance_moves();
+    let restored = snapshot::from_bytes(&snapshot::to_bytes(&it.world.metadata));
+    let restored = restored.expect("it is readable");
+    assert_eq!(restored, it.world.metadata);
+
+    it.run(2 * DELAY);
+    assert_eq!(it.world.metadata.version(), restored.version());
+    assert_eq!(it.report().hold, Some(Hold::Upgraded));
+
+    it.settings.is_enabled = Some(true);
+    assert!(it.run(10) > 0);
+    assert!(!it.world.metadata.members.may_downgrade);
+}

@@ -1,0 +1,165 @@
+//! What the controller, other nodes and `thalweg cluster` exchange about balancing, as JSON.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use thalweg_base::{NodeId, ShardId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BalanceRequest {
+    /// To the controller: returns the plan with this number, or a later one. `None` begins one.
+    Plan(Option<u64>),
+    /// To the controller: balances without waiting for the delay.
+    Start,
+    Cordon(NodeId),
+    Uncordon(NodeId),
+    /// From the controller: returns the sizes of the partitions that a shard leads.
+    Sizes {
+        shard: ShardId,
+        from: usize,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BalanceResponse {
+    /// The plan with this number is not ready yet.
+    Planning(u64),
+    Plan(Box<Report>),
+    /// The request is proposed. It is lost if the controller fails before the commit.
+    Accepted,
+    Refused(String),
+    Sizes(SizePage),
+    /// The controller, or the shard, was not reached.
+    Unavailable,
+}
+
+/// Some of the partitions that a shard leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SizePage {
+    /// Stream ids with their bytes.
+    pub sizes: Vec<(u64, u64)>,
+    /// The `from` of the next page, if there is one.
+    pub next: Option<usize>,
+}
+
+/// The balancer's plan, and what it waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub hold: Option<Hold>,
+    /// The loads when the plan was made. Empty if no plan can be made now.
+    pub nodes: Vec<NodeLoad>,
+    /// The first moves that are left, beginning with those in progress.
+    pub moves: Vec<PlannedMove>,
+    pub moves_left: usize,
+    pub bytes_left: u64,
+}
+
+impl Report {
+    /// Returns true if a plan has found nothing to move.
+    pub fn is_balanced(&self) -> bool {
+        self.moves_left == 0 && self.hold.is_none_or(Hold::allows_planning)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLoad {
+    pub node: NodeId,
+    pub shards: usize,
+    pub leaders: u64,
+    pub replicas: u64,
+    pub bytes: u64,
+}
+
+/// New replicas for a partition, with the preferred leader first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedMove {
+    pub topic: Arc<str>,
+    pub id: Uuid,
+    pub partition: u32,
+    pub from: Vec<NodeId>,
+    pub to: Vec<NodeId>,
+    /// The size of one replica.
+    pub bytes: u64,
+    pub reason: Reason,
+}
+
+impl PlannedMove {
+    /// Returns the nodes that get a copy.
+    pub fn added(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let added = self.to.iter().filter(|node| !self.from.contains(node));
+        added.copied()
+    }
+
+    pub fn copied_bytes(&self) -> u64 {
+        self.bytes.saturating_mul(self.added().count() as u64)
+    }
+}
+
+/// The most important purpose of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Reason {
+    Removal,
+    Racks,
+    Bytes,
+    Replicas,
+    Leaders,
+}
+
+impl Reason {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Removal => "removal",
+            Self::Racks => "racks",
+            Self::Bytes => "bytes",
+            Self::Replicas => "replicas",
+            Self::Leaders => "leaders",
+        }
+    }
+}
+
+/// Why the balancer starts no move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hold {
+    OlderVersion,
+    /// The node is fenced or shutting down, or its storage is offline.
+    Missing(NodeId),
+    Emptying(NodeId),
+    UnderReplicated,
+    /// Reassignments or elections are in progress.
+    Moves,
+    Off,
+    /// The cluster could still be downgraded, which a move would prevent.
+    Upgraded,
+    Delay {
+        seconds_left: u64,
+    },
+}
+
+impl Hold {
+    /// Returns true if the cluster is in a state from which a plan can be made.
+    pub fn allows_planning(self) -> bool {
+        matches!(self, Self::Off | Self::Upgraded | Self::Delay { .. })
+    }
+}
+
+/// Completes the sentence "balancing waits for".
+impl fmt::Display for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OlderVersion => write!(f, "the upgrade of all nodes"),
+            Self::Missing(node) => write!(f, "node {} to be up, with working disks", node.0),
+            Self::Emptying(node) => write!(f, "node {} to be emptied", node.0),
+            Self::UnderReplicated => write!(f, "all replicas to be in sync"),
+            Self::Moves => write!(f, "the moves in progress"),
+            Self::Off => write!(f, "'thalweg cluster balance --on'"),
+            Self::Upgraded => write!(
+                f,
+                "'thalweg cluster balance --on', because its moves rule out a downgrade"
+            ),
+            Self::Delay { seconds_left } => write!(f, "its next check, in {seconds_left} s"),
+        }
+    }
+}

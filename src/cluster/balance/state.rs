@@ -1,0 +1,73 @@
+//! The balancer's state in the metadata: cordoned nodes, and the rate of its moves.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::change::ChangeKind;
+use crate::decide::Refusal;
+use crate::metadata::Metadata;
+use crate::replicas::ReplicaSet;
+use crate::replicate::ELASTIC_VERSION;
+use crate::roster::RosterChange;
+use thalweg_base::NodeId;
+
+/// A request to change the balancer's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BalanceCommand {
+    /// Gives a node no new replicas, and has the controller move away those that it has.
+    Cordon(NodeId),
+    Uncordon(NodeId),
+    /// Sets `Roster::move_rate`.
+    Throttle(Option<u64>),
+}
+
+impl ReplicaSet {
+    /// Returns true if the ISR has all replicas that the set had before any reassignment.
+    pub fn has_former_in_sync(&self) -> bool {
+        self.former().into_iter().all(|node| self.is_in_sync(node))
+    }
+}
+
+impl Metadata {
+    /// Returns true if new partitions and moves may choose this node.
+    pub fn takes_replicas(&self, node: NodeId) -> bool {
+        !self.roster().cordoned.contains(&node)
+    }
+
+    pub(crate) fn decide_balance(&self, command: BalanceCommand) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(ELASTIC_VERSION)?;
+        let mut roster = self.roster().clone();
+        match command {
+            BalanceCommand::Cordon(node) => {
+                self.check_cordon(node)?;
+                roster.cordoned.insert(node);
+            }
+            BalanceCommand::Uncordon(node) => drop(roster.cordoned.remove(&node)),
+            BalanceCommand::Throttle(rate) => roster.move_rate = rate,
+        }
+        if roster == *self.roster() {
+            return Err(Refusal::Unchanged);
+        }
+        let sets = Vec::new();
+        Ok(ChangeKind::Roster(Arc::new(RosterChange { roster, sets })))
+    }
+
+    fn check_cordon(&self, node: NodeId) -> Result<(), Refusal> {
+        let mut others = self.nodes.keys().filter(|other| **other != node);
+        let why = if !self.nodes.contains_key(&node) {
+            format!("there is no node {}", node.0)
+        } else if !others.any(|other| self.takes_replicas(*other)) {
+            format!("only node {} takes replicas", node.0)
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::NotPossible { why: why.into() })
+    }
+
+    /// Returns true if a registered node does not support `ELASTIC_VERSION`.
+    pub(crate) fn has_older_node(&self) -> bool {
+        let mut members = self.members.facts.values();
+        members.any(|it| it.level < ELASTIC_VERSION)
+    }
+}

@@ -1,0 +1,204 @@
+//! Reads the nodes and partitions of the metadata into the model on which a plan is made.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::loads::{Host, Loads, Measure};
+use super::protocol::{NodeLoad, Reason};
+use super::sizes::Sizes;
+use crate::metadata::Metadata;
+use crate::replicas::ReplicaSet;
+use crate::topic::{PartitionLocation, Topic};
+use thalweg_base::NodeId;
+use thalweg_base::random::Random;
+
+/// The `Registration::room` from which a node has 1 GiB of free space.
+const SPACE_STEPS_MIN: u8 = 7;
+
+/// A replica list, as indexes of hosts.
+pub(super) type List = Arc<[usize]>;
+
+/// The order in which partitions are visited. Those with the same list are adjacent, so that they
+/// can move to the same new list. The rest is pseudo-random, so that no topic moves as a whole.
+pub(super) type Key = (u64, u64, u64);
+
+/// What a plan is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// Even loads. The named topics count, but stay where they are.
+    Balance { excluded: BTreeSet<String> },
+    /// No replica on a node that takes none.
+    Empty,
+}
+
+/// A partition that may move.
+#[derive(Clone, Debug)]
+pub(super) struct Partition {
+    pub topic: Arc<str>,
+    pub id: Uuid,
+    pub place: PartitionLocation,
+    pub bytes: u64,
+    pub before: List,
+    /// The list in the plan so far.
+    pub list: List,
+    /// The first purpose for which the list was changed.
+    pub reason: Option<Reason>,
+    /// The hosts that the list must do without.
+    pub leaving: Vec<usize>,
+}
+
+#[derive(Debug)]
+pub(super) struct Model {
+    /// The node of each host, in ascending order.
+    pub nodes: Vec<NodeId>,
+    pub loads: Loads,
+    pub partitions: BTreeMap<Key, Partition>,
+    /// The lists that the cluster has, or that the plan has used.
+    pub lists: BTreeSet<List>,
+}
+
+impl Metadata {
+    /// Returns true if a node is live, and all its shards can write.
+    pub(super) fn is_working(&self, node: NodeId) -> bool {
+        self.is_live(node) && self.member(node).is_some_and(|it| it.troubled.is_empty())
+    }
+
+    pub(super) fn host(&self, node: NodeId, shards: usize) -> Host {
+        let member = self.member(node);
+        // A plan may use half of what is known to be free.
+        let free_bytes = |steps: u8| match steps.checked_sub(SPACE_STEPS_MIN) {
+            Some(doublings) => 512 << 20 << doublings.min(16),
+            None => 0,
+        };
+        Host {
+            shards,
+            rack: member.and_then(|it| it.rack.clone()),
+            is_available: self.takes_replicas(node) && self.is_working(node),
+            free_bytes: member.and_then(|it| it.room).map(free_bytes),
+        }
+    }
+
+    /// Returns a partition's replicas after any reassignment in progress.
+    pub(super) fn target_of(&self, place: PartitionLocation) -> &[NodeId] {
+        match place.set {
+            None => self.founder.as_slice(),
+            Some(set) => self.set(set).map_or(&[], |set| set.target()),
+        }
+    }
+
+    /// Returns the replicas that must be replaced so that nodes become empty. They include a new
+    /// replica that is down, for which such a move would wait.
+    fn leaving_replicas(&self, place: PartitionLocation) -> Vec<NodeId> {
+        let mut leaving = self.target_of(place).to_vec();
+        leaving.retain(|node| !self.takes_replicas(*node));
+        let set = place.set.and_then(|set| self.set(set));
+        let empties = |set: &&Arc<ReplicaSet>| {
+            set.is_reassigning() && set.nodes.iter().any(|it| !self.takes_replicas(*it))
+        };
+        let adding = set.filter(empties).into_iter().flat_map(|set| set.adding());
+        leaving.extend(adding.filter(|it| self.takes_replicas(*it) && !self.is_working(*it)));
+        leaving
+    }
+}
+
+impl Model {
+    pub fn new(metadata: &Metadata) -> Self {
+        let nodes = metadata.nodes();
+        let hosts = nodes.map(|(node, shards)| metadata.host(node, shards.len()));
+        Self {
+            nodes: metadata.nodes().map(|(node, _)| node).collect(),
+            loads: Loads::new(hosts.collect()),
+            partitions: BTreeMap::new(),
+            lists: BTreeSet::new(),
+        }
+    }
+
+    /// Counts a partition, and keeps it if the goal may move it.
+    pub fn add(
+        &mut self,
+        metadata: &Metadata,
+        (topic, place): (&Topic, PartitionLocation),
+        sizes: &Sizes,
+        goal: &Goal,
+    ) {
+        let list = self.hosts_of(metadata.target_of(place));
+        let (list, bytes) = (self.intern(&list), sizes.of(place.stream));
+        self.loads.add(&list, bytes);
+        let (leaving, may_move) = match goal {
+            // The controller is about to replicate an internal topic that has no set.
+            Goal::Balance { excluded } => {
+                let is_fixed = place.set.is_none() && topic.is_internal();
+                (Vec::new(), !is_fixed && !excluded.contains(&*topic.name))
+            }
+            Goal::Empty => {
+                let leaving = self.hosts_of(&metadata.leaving_replicas(place));
+                let may_move = !leaving.is_empty();
+                (leaving, may_move)
+            }
+        };
+        if !may_move || metadata.leader_of(place).is_none() {
+            return;
+        }
+        let scatter = |seed: u64| Random::with_seed(seed).next_u64();
+        let of_list = (list.iter()).fold(0, |hash, host| scatter(hash ^ *host as u64));
+        let partition = Partition {
+            topic: topic.name.clone(),
+            id: topic.id,
+            place,
+            bytes,
+            before: list.clone(),
+            list,
+            reason: None,
+            leaving,
+        };
+        let key = (of_list, scatter(place.stream.0), place.stream.0);
+        self.partitions.insert(key, partition);
+    }
+
+    /// Gives a partition a new list in the plan.
+    pub fn change(&mut self, key: Key, list: &[usize], reason: Reason) {
+        let list = self.intern(list);
+        if let Some(it) = self.partitions.get_mut(&key) {
+            self.loads.change(it.bytes, &it.list, &list);
+            it.list = list;
+            it.reason.get_or_insert(reason);
+        }
+    }
+
+    /// Returns true if the metadata would accept this list for a partition.
+    pub fn is_possible(&self, metadata: &Metadata, it: &Partition, list: &[usize]) -> bool {
+        // The partition may have changed its set since it was read.
+        let place = metadata.partition(&it.topic, it.place.partition);
+        place.is_some_and(|at| metadata.check_replicas(at, &self.nodes_of(list)).is_ok())
+    }
+
+    pub fn nodes_of(&self, list: &[usize]) -> Vec<NodeId> {
+        list.iter().map(|host| self.nodes[*host]).collect()
+    }
+
+    pub fn node_loads(&self) -> Vec<NodeLoad> {
+        let row = |(host, node): (usize, &NodeId)| NodeLoad {
+            node: *node,
+            shards: self.loads.size(host) as usize,
+            leaders: self.loads.load(host, Measure::Leaders) as u64,
+            replicas: self.loads.load(host, Measure::Replicas) as u64,
+            bytes: self.loads.load(host, Measure::Bytes) as u64,
+        };
+        self.nodes.iter().enumerate().map(row).collect()
+    }
+
+    fn hosts_of(&self, nodes: &[NodeId]) -> Vec<usize> {
+        let host = |node| self.nodes.binary_search(node).ok();
+        nodes.iter().filter_map(host).collect()
+    }
+
+    fn intern(&mut self, list: &[usize]) -> List {
+        self.lists.get(list).cloned().unwrap_or_else(|| {
+            let list = List::from(list);
+            self.lists.insert(list.clone());
+            list
+        })
+    }
+}

@@ -1,0 +1,85 @@
+//! The requests of `thalweg cluster balance` and `remove-node`, which the controller answers.
+//!
+//! They are a tagged field of ListPartitionReassignments if they only read, and otherwise of
+//! AlterPartitionReassignments, so the ACLs of these APIs apply. Other brokers ignore the field.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_cluster::ELASTIC_VERSION;
+use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, Hold, Report};
+use thalweg_wire::codes::BALANCE;
+use thalweg_wire::messages::{
+    AlterPartitionReassignmentsResponse, ListPartitionReassignmentsResponse,
+};
+
+/// A request that waits for the controller.
+#[derive(Debug)]
+pub struct BalanceCall {
+    context: RequestContext,
+    /// Whether it came in an AlterPartitionReassignments.
+    may_alter: bool,
+}
+
+pub fn has_balance_request(tags: &BTreeMap<i32, Bytes>) -> bool {
+    tags.contains_key(&BALANCE)
+}
+
+impl Shard {
+    pub(in crate::api) fn balance(
+        &mut self,
+        context: RequestContext,
+        tags: &BTreeMap<i32, Bytes>,
+        may_alter: bool,
+    ) {
+        let call = BalanceCall { context, may_alter };
+        let request = tags.get(&BALANCE).map(|it| serde_json::from_slice(it));
+        let request = request.and_then(Result::ok).filter(|it| match it {
+            BalanceRequest::Plan(_) => true,
+            BalanceRequest::Start | BalanceRequest::Cordon(_) | BalanceRequest::Uncordon(_) => {
+                may_alter
+            }
+            BalanceRequest::Sizes { .. } => false,
+        });
+        let refused = |why: &str| BalanceResponse::Refused(why.to_owned());
+        let report = |hold| {
+            BalanceResponse::Plan(Box::new(Report {
+                hold,
+                ..Report::default()
+            }))
+        };
+        let version = self.view().cluster().map(|it| it.metadata_version());
+        let is_supported = version.map(|version| version >= ELASTIC_VERSION);
+        let response = match (request, is_supported, self.metadata.quorum.leader) {
+            (None, ..) => refused("the request is malformed, or not allowed in this API"),
+            (Some(BalanceRequest::Plan(_)), None, _) => report(None),
+            (Some(_), None, _) => refused("the cluster has one node"),
+            (Some(BalanceRequest::Plan(_)), Some(false), _) => report(Some(Hold::OlderVersion)),
+            (Some(_), Some(false), _) => {
+                refused("some nodes run a version that does not know this")
+            }
+            (Some(_), Some(true), None) => BalanceResponse::Unavailable,
+            (Some(request), Some(true), Some(controller)) => {
+                let token = self.turn.next_token();
+                self.requests.calls.balance.insert(token, call);
+                return self.send_balance_request(controller, token, request);
+            }
+        };
+        self.respond_to_balance_call(call, &response);
+    }
+
+    pub(crate) fn respond_to_balance_call(&mut self, call: BalanceCall, it: &BalanceResponse) {
+        let json = serde_json::to_vec(it).expect("a response is representable in JSON");
+        let tags = BTreeMap::from([(BALANCE, json.into())]);
+        if call.may_alter {
+            let response = AlterPartitionReassignmentsResponse::default().with_error_message(None);
+            self.respond(call.context, &response.with_unknown_tagged_fields(tags));
+        } else {
+            let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
+            self.respond(call.context, &response.with_unknown_tagged_fields(tags));
+        }
+    }
+}
