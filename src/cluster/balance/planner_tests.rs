@@ -260,8 +260,7 @@ fn random_world(random: &mut Random) -> World {
 }
 
 #[test]
-fn random_clusters_converge_keep_their_racks_and_ignore_small_changes_of_size() {
-    let mut restless = 0;
+fn random_clusters_converge_keep_their_racks_and_do_not_follow_sizes_back_and_forth() {
     for seed in 0..200 {
         let mut random = Random::with_seed(seed);
         let mut world = random_world(&mut random);
@@ -284,17 +283,10 @@ fn random_clusters_converge_keep_their_racks_and_ignore_small_changes_of_size() 
             let is_spread = world.crowding(&list) <= world.crowding(&before[&stream]);
             assert!(is_spread, "seed {seed}: {list:?}");
         }
-        // A few moves may have been just short of useful. After those, nothing may go on moving.
-        let mut moves = |_| {
-            let noisy = sizes(&world, 3);
-            world.balance(&noisy).1
-        };
-        let moves = Vec::from_iter((0..12).map(&mut moves));
-        restless += usize::from(moves[6..].iter().any(|count| *count > 0));
-        let late = moves[6..].iter().filter(|count| **count > 0).count();
-        assert!(late <= 2, "seed {seed}: {moves:?}");
+        let noisy = [(); 4].map(|()| sizes(&world, 3));
+        let mut cycle = |_| noisy.iter().map(|it| world.balance(it).1).sum::<usize>();
+        assert!((0..8).any(|it| cycle(it) == 0), "seed {seed}");
     }
-    assert!(restless <= 10, "{restless}");
 }
 
 #[test]

@@ -211,7 +211,11 @@ impl Search {
             let position = (0..first.len()).find(|at| first[*at] != it.list[*at])?;
             let (from, to) = (it.list[position], first[position]);
             let partners = model.partitions.iter();
-            let partners = partners.filter(|(_, other)| other.place != it.place);
+            // Partitions of nearly one size would change places whenever the other is ahead.
+            let partners = partners.filter(|(_, other)| match measure {
+                Measure::Bytes => other.bytes < it.bytes - it.bytes / 10,
+                _ => other.place != it.place,
+            });
             let seconds = partners.flat_map(|(key, other)| {
                 let lists = counterparts(loads, other, (from, to), measure).into_iter();
                 lists.map(move |list| (*key, other, list))

@@ -37,6 +37,21 @@ fn check(message: PeerMessage, pieces: &[&[u8]], length_min: usize) {
 }
 
 #[test]
+fn balance_frames_keep_their_bytes() {
+    use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, SizePage};
+    let (shard, sizes) = (ShardId(1), vec![(16, 500)]);
+    let query = PeerRequest::Balance(BalanceRequest::Sizes { shard, from: 0 });
+    let page = PeerResponse::Balance(BalanceResponse::Sizes(SizePage { sizes, next: None }));
+
+    let json = br#"{"Sizes":{"shard":1,"from":0}}"#;
+    let message = PeerMessage::Request(SHARE_ID, query);
+    check(message, &[&[123], TOKEN, THREE, json], 20);
+    let json = br#"{"Sizes":{"sizes":[[16,500]],"next":null}}"#;
+    let message = PeerMessage::Response(SHARE_ID, page);
+    check(message, &[&[124], TOKEN, THREE, json], 20);
+}
+
+#[test]
 fn transaction_frames_keep_their_bytes() {
     let marker = Marker {
         producer_id: 9,

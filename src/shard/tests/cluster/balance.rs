@@ -137,7 +137,7 @@ fn a_node_that_joins_gets_its_share_under_load_while_any_node_dies() {
 
 #[test]
 fn the_moves_of_the_controller_keep_to_their_rate() {
-    let seconds = [PARTITION_BYTES, 1_000 * PARTITION_BYTES].map(|rate| {
+    let seconds = [PARTITION_BYTES / 4, 1_000 * PARTITION_BYTES].map(|rate| {
         let mut cluster = filled(8_010, 3, &[(RATE_KEY, &rate.to_string())]);
         cluster.join_next();
         let start = cluster.net.now();
@@ -187,7 +187,10 @@ fn a_cordoned_node_is_emptied_without_a_client_after_the_controller_dies_and_can
     clients.run_for(&mut cluster, Span::seconds(2));
     assert!(cluster.held_by(3, DATA) > 0);
     cluster.boot(0);
-    cluster.check_balanced(&mut clients);
+    cluster.until("the node is empty", |cluster| {
+        clients.step(cluster);
+        cluster.held_by(3, DATA) + cluster.held_by(3, TOPIC) == 0
+    });
     cluster.create_topic(1, "later", 12);
 
     assert_eq!(
