@@ -57,7 +57,6 @@ mod lag;
 
 mod api;
 
-mod balance;
 mod boot;
 mod changes;
 mod cluster;

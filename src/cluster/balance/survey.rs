@@ -72,10 +72,12 @@ impl Metadata {
             Some(doublings) => 512 << 20 << doublings.min(16),
             None => 0,
         };
+        // A replica would cancel the removal of an empty node.
+        let stays = !self.roster().removing.contains(&node);
         Host {
             shards,
             rack: member.and_then(|it| it.rack.clone()),
-            is_available: self.takes_replicas(node) && self.is_working(node),
+            is_available: stays && self.takes_replicas(node) && self.is_working(node),
             free_bytes: member.and_then(|it| it.room).map(free_bytes),
         }
     }

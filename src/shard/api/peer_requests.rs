@@ -31,7 +31,7 @@ impl Shard {
     }
 
     /// Sends a request to another node. `complete_request` always follows.
-    pub(crate) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
+    pub(super) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
         let lacks_shard = self.metadata.known().is_some_and(|known| {
             let mut nodes = known.nodes();
             nodes.any(|(node, shards)| node == to && !shards.contains(&self.id))

@@ -71,7 +71,7 @@ impl Shard {
         self.respond_to_balance_call(call, &response);
     }
 
-    pub(crate) fn respond_to_balance_call(&mut self, call: BalanceCall, it: &BalanceResponse) {
+    pub(super) fn respond_to_balance_call(&mut self, call: BalanceCall, it: &BalanceResponse) {
         let json = serde_json::to_vec(it).expect("a response is representable in JSON");
         let tags = BTreeMap::from([(BALANCE, json.into())]);
         if call.may_alter {

@@ -1,6 +1,7 @@
 //! Requests that the controller on shard 0 decides: changes of topics and partition leaders.
 
 pub mod balance;
+mod balancer;
 pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_topics;

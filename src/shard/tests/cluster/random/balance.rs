@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use super::super::balance::{request_of, response_in};
 use super::super::clients::{ClientChannel, RequestState};
-use super::run::Run;
 use super::scenario::pick;
 use super::secured::OPERATOR;
 use super::sim::Sim;
@@ -24,7 +23,7 @@ const MOVED: &str = "balance: the controller moves replicas";
 const RESUMED: &str = "balance: a node is fenced during the controller's moves";
 const CORDONED: &str = "balance: node cordoned";
 const EMPTIED: &str = "balance: cordoned node emptied";
-const AT_REST: &str = "check: the balancer comes to rest";
+pub const AT_REST: &str = "check: the balancer comes to rest";
 pub const EVENTS: &[&str] = &[MOVED, RESUMED, CORDONED, EMPTIED, AT_REST];
 
 pub struct Operator {
@@ -119,7 +118,7 @@ impl Operator {
     }
 
     /// Uncordons all nodes. Returns true once the controller has found nothing left to move.
-    fn settle(&mut self, sim: &Sim) -> bool {
+    pub fn settle(&mut self, sim: &Sim) -> bool {
         if self.request.is_some() {
             return false;
         }
@@ -144,27 +143,10 @@ impl Operator {
     }
 
     /// Returns true once the switch is off.
-    fn turn_off(&mut self, sim: &mut Sim) -> bool {
+    pub fn turn_off(&mut self, sim: &mut Sim) -> bool {
         let request = || edit_of(BROKER, "", &[(ENABLE_KEY, SET, Some("false"))]);
         let state = self.client.poll_request(&mut sim.cluster, request, 1);
         let overrides = sim.metadata.broker_overrides(BrokerScope::Cluster);
         matches!(state, RequestState::Received(_)) && overrides.contains_key(ENABLE_KEY)
-    }
-}
-
-impl Run {
-    /// Checks that balancing ends in a healthy cluster while clients write, and turns it off.
-    pub fn check_balancing_ends(&mut self) -> Option<()> {
-        if self.balance.is_none() {
-            return Some(());
-        }
-        self.until("balancing does not end", |run| {
-            run.balance.iter_mut().all(|it| it.settle(&run.sim))
-        })?;
-        self.sim.tally.hit(AT_REST);
-        self.until("balancing cannot be turned off", |run| {
-            run.balance.iter_mut().all(|it| it.turn_off(&mut run.sim))
-        })?;
-        self.heal()
     }
 }

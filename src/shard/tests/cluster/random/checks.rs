@@ -72,6 +72,21 @@ impl Run {
         Some(())
     }
 
+    /// Checks that balancing ends in a healthy cluster while clients write, and turns it off.
+    pub fn check_balancing_ends(&mut self) -> Option<()> {
+        if self.balance.is_none() {
+            return Some(());
+        }
+        self.until("balancing does not end", |run| {
+            run.balance.iter_mut().all(|it| it.settle(&run.sim))
+        })?;
+        self.sim.tally.hit(super::balance::AT_REST);
+        self.until("balancing cannot be turned off", |run| {
+            run.balance.iter_mut().all(|it| it.turn_off(&mut run.sim))
+        })?;
+        self.heal()
+    }
+
     /// Checks that a removed node which starts again exits. The cluster must be healthy.
     pub fn check_removed_node(&mut self) -> Option<()> {
         let members = self.members.as_ref();

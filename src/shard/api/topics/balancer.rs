@@ -1,6 +1,6 @@
 //! Runs the balancer on the controller's shard 0, and routes its requests between nodes and shards.
 //!
-//! `thalweg_cluster::balance` decides. Requests of clients enter through `api::topics::balance`.
+//! `thalweg_cluster::balance` decides. Requests of clients enter through `balance`.
 
 use thalweg_admin::InForce;
 use thalweg_base::limits::QUERIES_PER_TURN_MAX;
@@ -10,15 +10,15 @@ use thalweg_cluster::balance::{
 };
 use thalweg_cluster::{Command, QuorumLog, Refusal};
 
-use super::machine::Shard;
-use super::message::{Message, PartIndex, RelayMessage};
-use super::peer_protocol::codec::RequestId;
-use super::peer_protocol::request::{PeerRequest, PeerResponse};
-use super::timers::Token;
+use crate::machine::Shard;
+use crate::message::{Message, PartIndex, RelayMessage};
+use crate::peer_protocol::codec::RequestId;
+use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use crate::timers::Token;
 
 impl Shard {
     /// Advances the balancer, if this node is the controller. Runs on each peer tick of shard 0.
-    pub(super) fn run_balancer(&mut self) {
+    pub(crate) fn run_balancer(&mut self) {
         let Some(commands) = self.with_balancer(Balancer::tick) else {
             return;
         };
@@ -61,7 +61,7 @@ impl Shard {
     }
 
     /// Sends a request to any node, which may be this one. `on_balance_response` always follows.
-    pub(crate) fn send_balance_request(&mut self, to: NodeId, token: Token, it: BalanceRequest) {
+    pub(super) fn send_balance_request(&mut self, to: NodeId, token: Token, it: BalanceRequest) {
         let id = (token, PartIndex(0));
         if to == self.config.node {
             self.route_balance_request(id, it)
