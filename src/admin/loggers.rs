@@ -72,6 +72,8 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.api.security.control",
     "thalweg.shard.api.shares",
     "thalweg.shard.api.shares.dead_letters",
+    "thalweg.shard.api.topics",
+    "thalweg.shard.api.topics.balancer",
     "thalweg.shard.boot",
     "thalweg.shard.changes",
     "thalweg.shard.clients",

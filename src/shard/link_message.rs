@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::NodeShard;
+use thalweg_cluster::balance::BalanceRequest;
 
 /// A request to another node, or its response.
 #[derive(Debug)]
@@ -13,6 +14,7 @@ pub enum RelayMessage {
     Response(PeerResponse),
     /// `Backlogs` or `Changes`, about the receiver's own partitions. `Response` follows.
     Lag(PeerRequest),
+    Balance(BalanceRequest),
 }
 
 /// One lifetime of the connection that carries a relayed link.

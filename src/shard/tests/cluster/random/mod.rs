@@ -15,10 +15,12 @@
 //! `focused_faults`, `damaged_compaction`, `fewer_shards` and `outage`. `run` combines them, and
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
-//! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes,
-//! `racks` lets consumers read from followers, and `mixed_shards` uses all shards of unequal nodes.
+//! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
+//! `racks` lets consumers read from followers. `balance` lets the controller move replicas, and
+//! `mixed_shards` uses all shards of unequal nodes.
 
 mod admin;
+mod balance;
 mod checks;
 mod consumer;
 mod coverage;
@@ -219,6 +221,21 @@ fn a_few_runs_with_moves_reach_each_kind_of_move() {
         assert!(violations.is_empty(), "seed {seed}: {violations:?}");
         tally.merge(&outcome.tally);
         moves::EVENTS.iter().all(|event| tally.count(event) > 0)
+    });
+
+    assert!(is_reached, "{tally}");
+}
+
+#[test]
+fn a_few_runs_balance_and_empty_nodes() {
+    let mut tally = Tally::default();
+
+    let is_reached = balance::SEEDS[0].clone().take(20).any(|seed| {
+        let outcome = run(seed);
+        let violations = outcome.violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+        tally.merge(&outcome.tally);
+        balance::EVENTS.iter().all(|event| tally.count(event) > 0)
     });
 
     assert!(is_reached, "{tally}");
