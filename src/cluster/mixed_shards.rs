@@ -23,6 +23,9 @@ use super::replicate::MIXED_SHARDS_VERSION;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, ShardId};
 
+/// The partitions by which a shard may be fuller than another, for the sake of a direct link.
+const IMBALANCE_TOLERATED: u32 = 8;
+
 /// One shard of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeShard {
@@ -77,48 +80,37 @@ impl<'a> ShardChooser<'a> {
     }
 
     /// Returns the replicas of one partition that moves from `before` to `nodes`. An existing
-    /// replica keeps its shard. A new one gets that of a replica on a node of the same size, or
-    /// else its node's shard with the fewest partitions.
+    /// replica keeps its shard.
     pub fn choose(&mut self, before: &ReplicaSet, nodes: &[NodeId]) -> Vec<NodeShard> {
-        let known = self.metadata;
         let mut chosen: Vec<NodeShard> = before.replicas().collect();
-        for node in nodes.iter().copied() {
-            if before.nodes.contains(&node) {
-                continue;
-            }
-            let count = known.shard_count(node);
-            let is_alike = |other: &&NodeShard| {
-                known.shard_count(other.node) == count && usize::from(other.shard.0) < count
+        for node in (nodes.iter().copied()).filter(|node| !before.nodes.contains(node)) {
+            let shard = match self.metadata.may_mix_shards() {
+                true => self.take_shard(node, &chosen),
+                false => before.shard,
             };
-            let shard = match chosen.iter().find(is_alike) {
-                _ if !known.may_mix_shards() => before.shard,
-                Some(other) => other.shard,
-                None => self.emptiest_shard(node),
-            };
-            let loads = self.loads.get_mut(&node);
-            if let Some(load) = loads.and_then(|it| it.get_mut(usize::from(shard.0))) {
-                *load += 1;
-            }
             chosen.push(NodeShard { node, shard });
         }
         let replica = |node: &NodeId| chosen.iter().copied().find(|it| it.node == *node);
         nodes.iter().filter_map(replica).collect()
     }
 
-    fn emptiest_shard(&mut self, node: NodeId) -> ShardId {
+    /// Chooses the shard of a new replica: that of another replica on a node of the same size,
+    /// unless it is much fuller than the emptiest. So cores that were added later fill up too.
+    fn take_shard(&mut self, node: NodeId, others: &[NodeShard]) -> ShardId {
         let known = self.metadata;
-        let loads = self.loads.entry(node).or_insert_with(|| {
-            let mut loads = vec![0; known.shard_count(node)];
-            let sets = known.sets_with_partitions();
-            for set in sets.filter(|set| set.target().contains(&node)) {
-                if let Some(load) = loads.get_mut(usize::from(set.shard_on(node).0)) {
-                    *load += known.set_load(set.id);
-                }
-            }
-            loads
-        });
-        let emptiest = (0..).map(ShardId).zip(&*loads).min_by_key(|it| it.1);
-        emptiest.map_or(ShardId::ZERO, |it| it.0)
+        let loads = (self.loads.entry(node)).or_insert_with(|| known.shard_loads(node));
+        let Some(emptiest) = (0..loads.len()).min_by_key(|shard| loads[*shard]) else {
+            return ShardId::ZERO;
+        };
+        let load_max = loads[emptiest] * 3 / 2 + IMBALANCE_TOLERATED;
+        let alike = others
+            .iter()
+            .filter(|it| known.shard_count(it.node) == loads.len());
+        let mut alike = alike.map(|it| usize::from(it.shard.0));
+        let shard = alike.find(|shard| loads.get(*shard).is_some_and(|load| *load < load_max));
+        let shard = shard.unwrap_or(emptiest);
+        loads[shard] += 1;
+        ShardId(shard as u16)
     }
 }
 
@@ -126,6 +118,17 @@ impl Metadata {
     /// Returns the number of a node's shards, which is 0 for an unknown node.
     pub fn shard_count(&self, node: NodeId) -> usize {
         self.nodes.get(&node).map_or(0, |shards| shards.len())
+    }
+
+    /// Returns the partitions on each shard of a node, once all moves have ended.
+    fn shard_loads(&self, node: NodeId) -> Vec<u32> {
+        let mut loads = vec![0; self.shard_count(node)];
+        for set in (self.sets_with_partitions()).filter(|set| set.target().contains(&node)) {
+            if let Some(load) = loads.get_mut(usize::from(set.shard_on(node).0)) {
+                *load += self.set_load(set.id);
+            }
+        }
+        loads
     }
 
     /// Returns true if all nodes can replicate between shards with different numbers.

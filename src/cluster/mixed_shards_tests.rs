@@ -122,6 +122,22 @@ fn moved_partitions_spread_over_a_larger_node_and_fit_on_a_smaller_one() {
 }
 
 #[test]
+fn partitions_from_before_all_nodes_got_more_cores_use_them_once_they_move() {
+    let mut world = world_of(&[1, 1]);
+    world.create("t", 200, Replicas::Factor(2), 1);
+    for node in [1, 2].map(NodeId) {
+        let shards = (0..4).map(ShardId).collect();
+        world.apply(&Command::RegisterNode { node, shards });
+    }
+    world.add(NodeId(3), 4);
+
+    move_all(&mut world, &[3, 1]);
+
+    let loads = world.metadata.shard_loads(NodeId(3));
+    assert!(loads.iter().all(|it| (40..75).contains(it)), "{loads:?}");
+}
+
+#[test]
 fn a_copy_that_follows_the_changes_has_the_shards_of_its_node() {
     let mut world = world_of(&[1, 4, 2]);
     world.create("t", 14, Replicas::Factor(2), 1);
