@@ -26,6 +26,9 @@ def free_ports(count):
 class Cluster:
     """Node N has the data directory FOLDER/nN and the log FOLDER/nN.log."""
 
+    #: With more cores than there are, no node pins its threads to those that others use.
+    mode = ("--dev", "--cores", "8")
+
     def __init__(self, thalweg, folder, count, options=()):
         self.thalweg, self.folder, self.options = thalweg, folder, list(options)
         self.nodes = list(range(1, count + 1))
@@ -60,9 +63,7 @@ class Cluster:
                 "--listen", self.addresses[node], "--peers", self.peers]
 
     def start(self, node):
-        # With more cores than there are, no node pins its threads to those that others use.
-        command = [self.thalweg, "serve", "--dev", "--cores", "8", *self.options,
-                   *self.node_options(node)]
+        command = [self.thalweg, "serve", *self.mode, *self.options, *self.node_options(node)]
         with open(f"{self.data(node)}.log", "ab") as log:
             self.processes[node] = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

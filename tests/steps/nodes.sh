@@ -4,11 +4,12 @@
 step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
 step moves          alone fast python,java 'replicas move under load and kills, and lose nothing'
 step members        alone fast python,java 'nodes join, change their address and are removed under load'
+step elastic        alone fast python,java,go 'transactions survive growing and shrinking with kills'
 step racks          alone fast python 'a consumer reads in its rack, and outlives that node'
 step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
 step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released idle  slow root   'the broker of the last release is built'
-step upgrade        last  slow root,python,java,go 'a rolling upgrade and downgrade lose nothing'
+step upgrade        last  slow root,python,java,go 'upgrade, downgrade and later growth lose nothing'
 
 # Its brokers forget what they have not flushed: each kill is a power cut, too. Writers of
 # transactions meet the faults by which they lose their coordinator, or are lost themselves; the
@@ -48,6 +49,20 @@ step_members() {
     return 1
 }
 
+# As in `cluster`, each kill is a power cut too.
+step_elastic() {
+    local python=$CACHE/venv/bin/python go=$TARGET/tests/go
+    local java="java -Xmx256m -XX:TieredStopAtLevel=1 -cp $TARGET/tests/java:$TOOL_JARS/*"
+    THALWEG_FAULTS=volatile-disk timeout -k 9 600 "$python" -B tests/nodes/elastic.py \
+        "$TARGET/tests/thalweg-faults" "$SCRATCH" \
+        --client librdkafka "$python tests/clients/transaction_writer.py" \
+        "$python tests/clients/reader.py" \
+        --client franz-go "$go/transaction_writer franz-go" "$go/reader" \
+        --client java "$java TransactionWriter" "$java CommittedReader" && return
+    log_ends "$SCRATCH"/*.log
+    return 1
+}
+
 step_racks() {
     mkdir "$SCRATCH/racks" || return 1
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/racks.py "$TARGET/tests/thalweg" \
@@ -71,7 +86,17 @@ try_storm() { # the seconds after which no round of faults starts, and options o
 
 step_upgrade() {
     step_build_released || return
-    try_nodes 300 "$TARGET/tests/thalweg" "$UPGRADED_CLIENTS" --earlier "$RELEASED_BROKER"
+    try_nodes 300 "$TARGET/tests/thalweg" "$UPGRADED_CLIENTS" --earlier "$RELEASED_BROKER" &&
+        grow_released 1 && grow_released 3
+}
+
+grow_released() { # the number of nodes that the release has
+    local folder=$SCRATCH/upgraded-$1
+    mkdir "$folder" || return 1
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/upgraded.py "$TARGET/tests/thalweg" \
+        "$RELEASED_BROKER" "$folder" "$1" && return
+    log_ends "$folder"/*.log
+    return 1
 }
 
 released_commit() {
