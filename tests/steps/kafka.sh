@@ -5,6 +5,7 @@ step differential alone  fast java           'every difference in the responses 
 step decisions    alone  fast java           'logins and ACLs are decided as Kafka decides them'
 step commands     alone  fast python,java,go 'tools print the same, and Kafka passes our tests'
 step failover     last   slow root,python,java,go 'the unavailability after each fault is measured'
+step beside_moves last   slow python,java    'moves and balancing are measured'
 step beside       shared slow python,java    'transactions, compaction and groups can be measured'
 
 step_differential() {
@@ -97,4 +98,10 @@ step_beside() {
         "$CACHE/venv/bin/python" -B tests/clients/beside.py "$what" --small --rounds 1 \
             --data-dir "$SCRATCH" || return 1
     done
+}
+
+step_beside_moves() {
+    [ -n "${THALWEG_LONG:-}" ] || skip 'a measurement that only --long takes' || return
+    "$CACHE/venv/bin/python" -B tests/nodes/beside_moves.py "$TARGET"/tests/{thalweg,loadgen} \
+        "$SCRATCH"
 }

@@ -21,6 +21,7 @@ step_format() {
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
+        tests/nodes/{beside_moves,beside_release,elastic,resizing,upgraded}.py \
         tests/nodes/{members,moves,racks}.py tests/nodes/secured*.py tests/clients/security.py
 }
 
@@ -28,7 +29,7 @@ step_shell_lint() {
     shellcheck --external-sources --check-sourced tests/run .ci/run tuning/packages/debian/preinst
 }
 
-step_go_lint() { (cd tests/clients/go && go_tool vet ./security); }
+step_go_lint() { (cd tests/clients/go && go_tool vet ./security ./reader); }
 
 step_js_lint() {
     run_eslint tests/clients/kafkajs tests/clients/kafkajs/{eslint.config,security}.js &&
