@@ -67,6 +67,8 @@ struct Removal<'a> {
     /// The bootstrap servers and all nodes seen since, so that any of them may fail.
     servers: String,
     cordon: Cordon,
+    /// The obstacle that the previous step found.
+    obstacle: Option<Obstacle>,
     /// The last progress report.
     reported: String,
 }
@@ -82,6 +84,7 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
         options,
         servers: options.broker.bootstrap_server.clone(),
         cordon: Cordon::Absent,
+        obstacle: None,
         reported: String::new(),
     };
     let mut retry = RetryPolicy::default();
@@ -133,7 +136,12 @@ impl Removal<'_> {
             return Err(Failure::try_again(why));
         }
         let checked = obstacles::check(id, &layout, self.cordon != Cordon::Absent);
-        checked.map_err(|obstacle| self.failure_of(&obstacle))?;
+        let previous = std::mem::replace(&mut self.obstacle, checked.err());
+        match &self.obstacle {
+            Some(it) if it.is_confirmed(previous.as_ref()) => return Err(self.failure_of(it)),
+            Some(_) => return Ok(Progress::Moving),
+            None => {}
+        }
         let left = layout.partitions.iter();
         let left = left.filter(|it| it.replicas.contains(&id));
         let has_replicas = left.clone().next().is_some();

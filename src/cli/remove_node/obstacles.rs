@@ -24,6 +24,15 @@ pub enum Obstacle {
     NoSuccessor(Partitions),
 }
 
+impl Obstacle {
+    /// Returns false if the obstacle may be the product of an inconsistent layout. Reassignments
+    /// and replicas are read by two requests, and a move that starts between them looks like a
+    /// higher replication factor. The `previous` check cannot have been misled by the same moves.
+    pub fn is_confirmed(&self, previous: Option<&Self>) -> bool {
+        matches!(self, Self::NoLeader(_)) || previous == Some(self)
+    }
+}
+
 /// Checks that each replica of `node` has a source and a successor. Once the emptying `has_started`
 /// a successor may be down, as the controller waits for it.
 pub fn check(node: i32, layout: &Layout, has_started: bool) -> Result<(), Obstacle> {
@@ -70,6 +79,19 @@ mod tests {
             Err(Obstacle::NoSuccessor(partitions)) => format!("no successor: {partitions}"),
             Ok(()) => "none".to_owned(),
         }
+    }
+
+    #[test]
+    fn a_missing_successor_counts_only_if_two_checks_in_a_row_name_the_same_partitions() {
+        let stuck = |partition| {
+            let mut partitions = Partitions::default();
+            partitions.add("t", partition);
+            Obstacle::NoSuccessor(partitions)
+        };
+
+        assert!(!stuck(0).is_confirmed(None));
+        assert!(!stuck(0).is_confirmed(Some(&stuck(1))));
+        assert!(stuck(0).is_confirmed(Some(&stuck(0))));
     }
 
     #[test]
