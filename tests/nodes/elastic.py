@@ -3,7 +3,8 @@
     elastic.py THALWEG FOLDER (--client NAME WRITER READER)...
 
 WRITER and READER are commands that take the arguments of transaction_writer.py and reader.py in
-tests/clients. All clients are given only the address of node 1, and none is restarted.
+tests/clients. All clients are given only the address of node 1, and none is restarted. The nodes
+have different numbers of shards.
 """
 
 import argparse
@@ -13,6 +14,13 @@ import signal
 import time
 
 from resizing import ResizedCluster, Topic
+
+SHARDS = {1: 2, 2: 2, 3: 1, 4: 3, 5: 3, 6: 1}
+
+
+class UnequalCluster(ResizedCluster):
+    def node_options(self, node):
+        return [*super().node_options(node), "--shards", str(SHARDS[node])]
 
 
 def grow_to_three(cluster, topics):
@@ -55,7 +63,7 @@ def main():
     parser.add_argument("folder")
     parser.add_argument("--client", nargs=3, action="append", required=True)
     options = parser.parse_args()
-    cluster = ResizedCluster(options.thalweg, options.folder, 1)
+    cluster = UnequalCluster(options.thalweg, options.folder, 1, ())
     cluster.open_peer_port(1)
     with cluster, contextlib.ExitStack() as stack:
         cluster.await_check()
