@@ -39,6 +39,8 @@ mod refusals;
 mod retention;
 #[path = "serve/security.rs"]
 mod security;
+#[path = "serve/separate.rs"]
+mod separate;
 #[path = "serve/sizes.rs"]
 mod sizes;
 #[path = "serve/verify.rs"]

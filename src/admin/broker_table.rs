@@ -85,7 +85,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "controller.quorum.voters",
         String,
         "The nodes of a cluster, N@HOST:PORT each, or HOST:PORT in the order of their numbers. Not \
-         set, or one: this node is alone.",
+         set, or one: this node is alone. With a single role in process.roles: the controllers.",
     )
     .short("peers"),
     key(
@@ -503,11 +503,11 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "process.roles",
         List,
-        "The roles of a process in Kafka. Here every node has all.",
+        "`controller` for a node that only votes on the metadata, and `broker` for one that only \
+         hosts replicas.",
     )
     .default("broker,controller")
-    .bounds(SomeOf(&["broker", "controller"]))
-    .without_effect(),
+    .bounds(SomeOf(&["broker", "controller"])),
     key(
         "producer.id.expiration.ms",
         Int,

@@ -1,6 +1,7 @@
 //! Replica placement and min ISR of new partitions in a multi-node cluster.
 
 use thalweg_base::NodeId;
+use thalweg_cluster::roles::BrokerDefaults;
 use thalweg_cluster::{MIN_ISR_KEY, Metadata, Placement, Replicas, SetKind, Topic};
 use thalweg_log::Overrides;
 use thalweg_wire::messages::BrokerId;
@@ -11,6 +12,8 @@ use super::broker_key::BrokerKey;
 use super::error::AdminError;
 use super::in_force::InForce;
 
+const INTERNAL_FACTOR_KEY: &str = "offsets.topic.replication.factor";
+
 /// The cluster state and broker config that replica placement depends on.
 #[derive(Clone, Copy)]
 pub struct PlacementContext<'a> {
@@ -18,7 +21,7 @@ pub struct PlacementContext<'a> {
     pub broker: InForce<'a>,
     /// The only voter of the metadata quorum, if there is exactly one.
     pub decides_alone: Option<NodeId>,
-    /// The number of nodes, including configured ones that have not registered.
+    /// The number of brokers, including configured ones that have not registered.
     pub listed: usize,
 }
 
@@ -27,7 +30,7 @@ impl PlacementContext<'_> {
     /// nodes, so that groups are always available.
     pub fn default_replicas(self, is_internal: bool) -> Replicas {
         let (name, max) = if is_internal {
-            ("offsets.topic.replication.factor", self.known.nodes().len())
+            (INTERNAL_FACTOR_KEY, self.known.brokers().count())
         } else {
             ("default.replication.factor", usize::from(u16::MAX))
         };
@@ -52,7 +55,11 @@ impl PlacementContext<'_> {
         // Partitions without a replica set are stored on the founder.
         let alone = self.known.founder().filter(|_| kind.is_internal);
         let alone = alone.filter(|founder| self.decides_alone == Some(*founder))?;
-        let is_one_missing = self.known.nodes().len() < self.listed;
+        // Separate brokers never become voters, and a separate controller stores no partition.
+        if !self.known.roster().brokers.is_empty() || !self.known.is_broker(alone) {
+            return None;
+        }
+        let is_one_missing = self.known.brokers().count() < self.listed;
         if !is_one_missing && (kind.min_in_sync < 2 || !self.known.has_unreplicated_data()) {
             return None;
         }
@@ -71,8 +78,7 @@ impl PlacementContext<'_> {
         let mut nodes = Vec::new();
         for broker in brokers {
             let node = NodeId::named_by(broker.0);
-            let node =
-                node.filter(|node| self.known.nodes().any(|(metadata, _)| metadata == *node));
+            let node = node.filter(|node| self.known.brokers().any(|it| it == *node));
             let Some(node) = node else {
                 let message = format!("there is no broker {}", broker.0);
                 return Err(AdminError::Assignment(message));
@@ -144,6 +150,35 @@ pub fn replicate(broker: &mut BrokerConfig, nodes: usize) {
             broker.derived.insert(name);
         }
     }
+}
+
+/// Returns the values of a static config that a separate controller needs to know.
+pub fn configured_defaults(broker: &BrokerConfig) -> BrokerDefaults {
+    let configured = |name| {
+        broker
+            .given(name)
+            .filter(|_| !broker.derived.contains(name))?;
+        Some(u16::try_from(broker.number(name)?).unwrap_or(u16::MAX))
+    };
+    BrokerDefaults {
+        min_isr: configured(MIN_ISR_KEY),
+        internal_factor: configured(INTERNAL_FACTOR_KEY),
+    }
+}
+
+/// Returns a separate controller's static config with the values of its brokers.
+pub fn with_defaults(controller: &BrokerConfig, defaults: BrokerDefaults) -> BrokerConfig {
+    let mut config = controller.clone();
+    for (name, value) in [
+        (MIN_ISR_KEY, defaults.min_isr),
+        (INTERNAL_FACTOR_KEY, defaults.internal_factor),
+    ] {
+        if let Some((key, value)) = BrokerKey::find(name).zip(value) {
+            // A value that this release rejects leaves the controller's in force.
+            let _ = config.set(key, &value.to_string());
+        }
+    }
+    config
 }
 
 /// Returns the number of replicas per partition.

@@ -66,6 +66,10 @@ pub fn bind(
         advertised.push(Listener::new(id, listener, sockets.addresses()));
         bound.push(sockets);
     }
+    if bound.is_empty() {
+        // A separate controller has no socket for clients.
+        bound.push(Listeners::none(cores));
+    }
     let addresses = Addresses {
         listeners: advertised,
         ports: u16::try_from(ports).unwrap_or(u16::MAX),

@@ -4,6 +4,7 @@ pub mod bootstrap;
 mod controller_listener;
 pub(super) mod duplicates;
 pub(super) mod join;
+pub(super) mod separate;
 pub(super) mod topology;
 
 use std::io::ErrorKind;
@@ -14,6 +15,7 @@ use uuid::Uuid;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::listeners::is_secured;
 use thalweg_base::NodeId;
+use thalweg_cluster::roles::Role;
 use thalweg_runtime::real::Listeners;
 use thalweg_shard::{Addresses, ClusterConfig, Manifest, Peer};
 
@@ -32,10 +34,13 @@ pub struct PeerList {
     /// The peer listen address: the controller listener, or else this node's entry in the list.
     listener: HostPort,
     secrets: Secrets,
-    /// The address of `--join`.
-    seed: Option<HostPort>,
-    /// Whether the node has `--join`, or had it once.
+    /// The address of `--join`, or those of a separate broker's controllers.
+    seeds: Vec<HostPort>,
+    /// Whether the node has `seeds`, or had them once.
     joins: bool,
+    role: Role,
+    /// Whether `locate` chooses this node's address.
+    must_locate: bool,
 }
 
 /// The shared secrets with which the nodes of a cluster authenticate each other.
@@ -155,7 +160,7 @@ pub(super) fn resolve_for(
         };
     };
     let secret = broker.given(SECRET_FILE);
-    if !is_flag && !list.contains(',') {
+    if !is_flag && !list.contains(',') && !separate::is_controller(broker) {
         return Ok(None);
     }
     match read(list) {
@@ -195,7 +200,13 @@ impl PeerList {
         node: Option<NodeId>,
         may_lack_secret: bool,
     ) -> Result<Self, String> {
-        let peers = read(list)?;
+        // A single controller needs a cluster too, for its brokers to join.
+        let is_controller = separate::is_controller(broker);
+        let peers = if is_controller {
+            parse(list)
+        } else {
+            read(list)
+        }?;
         duplicates::check(&peers)?;
         let local = local_peer(&peers, node)?.clone();
         Self::of(peers, local, broker, may_lack_secret)
@@ -225,8 +236,10 @@ impl PeerList {
             local,
             listener: HostPort { host, port },
             secrets,
-            seed: None,
+            seeds: Vec::new(),
             joins: false,
+            role: Role::Combined,
+            must_locate: false,
         })
     }
 
@@ -253,9 +266,14 @@ impl PeerList {
         self.local.node
     }
 
+    #[cfg(test)]
+    pub(super) fn role(&self) -> Role {
+        self.role
+    }
+
     /// Returns false if the cluster may assign another id than `node`.
     pub(super) fn has_id(&self) -> bool {
-        self.seed.is_none()
+        self.seeds.is_empty()
     }
 
     /// Returns the address on which this node listens for peers.
@@ -265,7 +283,7 @@ impl PeerList {
 
     /// Binds the port for the other nodes.
     pub fn bind(&self, cores: usize) -> Result<Peers, Failure> {
-        let is_listed = self.peers.len() > 1;
+        let is_listed = self.peers.len() > 1 && !self.joins;
         let flag = if is_listed {
             "--peers"
         } else {
@@ -334,6 +352,15 @@ fn local_peer(peers: &[Peer], node: Option<NodeId>) -> Result<&Peer, String> {
 
 /// Parses a list of `host:port` (ids count from 1) or of Kafka-style `id@host:port` entries.
 pub fn read(list: &str) -> Result<Vec<Peer>, String> {
+    let peers = parse(list)?;
+    match peers.len() {
+        0..=1 => Err("list all nodes, including this one".to_owned()),
+        _ => Ok(peers),
+    }
+}
+
+/// Like `read`, but also accepts a single entry.
+fn parse(list: &str) -> Result<Vec<Peer>, String> {
     let mut peers: Vec<Peer> = Vec::new();
     for (position, text) in (1..).zip(list.split(',').map(str::trim)) {
         let (node, address) = match text.split_once('@') {
@@ -356,10 +383,7 @@ pub fn read(list: &str) -> Result<Vec<Peer>, String> {
         }
         peers.push(Peer { node, host, port });
     }
-    match peers.len() {
-        0..=1 => Err("list all nodes, including this one".to_owned()),
-        _ => Ok(peers),
-    }
+    Ok(peers)
 }
 
 /// Reads the secret file. Without a file, returns an empty secret if all peers are on loopback.
@@ -400,6 +424,11 @@ fn is_loopback(host: &str) -> bool {
 }
 
 impl Peers {
+    /// The number of nodes that the shards start from, which a join has filled in.
+    pub fn count(&self) -> usize {
+        self.list.count()
+    }
+
     /// Builds the cluster configuration for the shards.
     pub fn config(&self, addresses: &Addresses, manifest: &Manifest) -> ClusterConfig {
         let listeners = addresses.listeners.iter();
@@ -408,6 +437,7 @@ impl Peers {
         ClusterConfig {
             peers: self.list.peers.clone(),
             joins: self.list.joins,
+            role: self.list.role,
             port: self.list.listener.port,
             process: Uuid::new_v4().as_u128() as u64,
             listeners: listeners.collect(),

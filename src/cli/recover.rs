@@ -12,10 +12,11 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::arguments::Output;
-use super::data_dir::{self, DataDir, random_id};
+use super::data_dir::{self, DataDir};
 use super::inspect::Nothing;
 use super::{Failure, paths, print_line};
 use thalweg_base::{NodeId, Now};
+use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
 use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
 use thalweg_journal::{Journal, StreamId};
 use thalweg_runtime::BlockPool;
@@ -48,9 +49,9 @@ pub struct Recover {
 /// Reports what would be recovered and, with `--execute`, schedules the recovery.
 pub fn run(options: &Recover) -> Result<u8, Failure> {
     let mut dir = data_dir::hold(&options.data_dir)?;
-    let metadata = read_metadata(&dir)?;
-    let recovery = plan_recovery(options, &metadata)?;
-    let report = RecoveryReport::of(&metadata, dir.manifest.node, &recovery.survivors);
+    let (metadata, end) = read_metadata(&dir)?;
+    let recovery = plan_recovery(options, &metadata, end)?;
+    let report = RecoveryReport::of((&metadata, end), dir.manifest.node, &recovery.survivors);
     if options.execute {
         let mut manifest = dir.manifest.clone();
         manifest.recovery = Some(recovery.clone());
@@ -65,7 +66,11 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
 }
 
 /// Validates the flags against the node's metadata, and returns the recovery request.
-fn plan_recovery(options: &Recover, metadata: &Metadata) -> Result<Recovery, Failure> {
+fn plan_recovery(
+    options: &Recover,
+    metadata: &Metadata,
+    end: MetadataEnd,
+) -> Result<Recovery, Failure> {
     let named = |typed: &u16| NodeId(*typed).or_by_broker_id(|it| metadata.member(it).is_some());
     let survivors: Vec<NodeId> = options.survivor.iter().map(named).collect();
     if let Some(unknown) = survivors.iter().find(|it| metadata.member(**it).is_none()) {
@@ -78,16 +83,40 @@ fn plan_recovery(options: &Recover, metadata: &Metadata) -> Result<Recovery, Fai
              recover --execute' printed on the first survivor",
         ));
     }
+    let from = metadata.cluster_id();
+    if let Some(id) = &options.join {
+        let checked = end.check_join(from, id);
+        checked.map_err(|refusal| Failure::failed(explain(refusal, end)))?;
+    }
+    let new_id = || end.recovered_id(from, uuid::Uuid::new_v4().as_u64_pair().1);
     Ok(Recovery {
-        from: metadata.cluster_id().to_owned(),
-        to: options.join.clone().unwrap_or_else(random_id),
+        from: from.to_owned(),
+        to: options.join.clone().unwrap_or_else(new_id),
         survivors,
         joins: options.join.is_some(),
     })
 }
 
+/// Says why a node whose metadata ends at `end` must not join, and what to do instead.
+fn explain(refusal: JoinRefusal, end: MetadataEnd) -> String {
+    match refusal {
+        JoinRefusal::UnknownId => {
+            "--join: no recovery of this node's cluster has that id; name the \
+            one that 'cluster recover --execute' printed on the first survivor"
+                .to_owned()
+        }
+        JoinRefusal::Newer(first) => format!(
+            "--join: this node's metadata ({end}) is newer than the first survivor's ({first}). It \
+             would delete the topics and replicas that the other does not know, and may have their \
+             last copies. Nothing was changed. Recover from this node instead, with --survivor for \
+             each of the others, and then run --join with the new id on those. If they have been \
+             started since, copy this directory, and start the node with an empty one"
+        ),
+    }
+}
+
 /// Reads the node's copy of the cluster metadata without writing anything.
-fn read_metadata(dir: &DataDir) -> Result<Metadata, Failure> {
+fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd), Failure> {
     let shard = &dir.manifest.shards[0];
     let path = dir.path.join(&shard.directory);
     let unreadable = |error: &dyn std::fmt::Debug| {
@@ -108,12 +137,15 @@ fn read_metadata(dir: &DataDir) -> Result<Metadata, Failure> {
     }
     let log = MetadataLog::open(&mut journal, &mut shadow).map_err(|it| unreadable(&it))?;
     let opened = QuorumLog::open(dir.manifest.node, log, &mut journal, &mut shadow, 0);
-    let archive = match opened.map_err(|it| unreadable(&it))? {
+    let opened = opened.map_err(|it| unreadable(&it))?;
+    let term = opened.as_ref().map_or(0, |quorum| quorum.end().term);
+    let archive = match opened {
         Ok(quorum) => quorum.into_archive(&mut journal),
         Err(archive) => Ok(archive),
     };
     let archive = archive.map_err(|it| unreadable(&it))?;
-    Ok(archive.metadata().clone())
+    let version = archive.metadata().version();
+    Ok((archive.metadata().clone(), MetadataEnd { term, version }))
 }
 
 /// A summary of the data that the surviving nodes hold.
@@ -122,6 +154,7 @@ struct RecoveryReport {
     cluster: String,
     node: NodeId,
     others: Vec<u16>,
+    end: MetadataEnd,
     /// The latest timestamp in the node's metadata, in milliseconds since the Unix epoch.
     known_until: Option<i64>,
     /// The number of partitions with a survivor in the ISR, according to the node's metadata.
@@ -134,7 +167,7 @@ struct RecoveryReport {
 
 impl RecoveryReport {
     /// Classifies each partition by its best replica on `node` and the other `survivors`.
-    fn of(metadata: &Metadata, node: NodeId, survivors: &[NodeId]) -> Self {
+    fn of((metadata, end): (&Metadata, MetadataEnd), node: NodeId, survivors: &[NodeId]) -> Self {
         let (mut in_sync, mut older, mut lost) = (0, Vec::new(), Vec::new());
         for topic in metadata.topics() {
             for partition in topic.partitions() {
@@ -152,6 +185,7 @@ impl RecoveryReport {
             cluster: metadata.cluster_id().to_owned(),
             node,
             others: others.filter(|it| *it != node).map(|it| it.0).collect(),
+            end,
             known_until: metadata.retention_clock().map(|at| at.0),
             in_sync,
             older,
@@ -165,6 +199,8 @@ impl RecoveryReport {
             "cluster_id": self.cluster,
             "node": self.node.0,
             "other_nodes": self.others,
+            "metadata_term": self.end.term,
+            "metadata_version": self.end.version,
             "known_until_ms": self.known_until,
             "in_sync": self.in_sync,
             "older": self.older,
@@ -183,8 +219,8 @@ impl RecoveryReport {
         };
         format!(
             "{directory} has node {node} of cluster {}. It joins cluster {new_id} with its \
-             records, and discards its metadata: topics that the first survivor does not know are \
-             deleted, and so are replicas that have moved here without its knowledge.\n{next}",
+             records, and discards its metadata, which is not newer than the first survivor's.\n\
+             {next}",
             self.cluster
         )
     }
@@ -197,9 +233,9 @@ impl RecoveryReport {
             _ => "until an unknown time".to_owned(),
         };
         let mut text = format!(
-            "{directory} has node {} of cluster {}, with metadata that is current {until}. \
+            "{directory} has node {} of cluster {}, with metadata ({}) that is current {until}. \
              According to it:\n",
-            self.node.0, self.cluster
+            self.node.0, self.cluster, self.end
         );
         let flags = options
             .survivor
@@ -226,8 +262,8 @@ impl RecoveryReport {
             format!(
                 "The next start of this node with --peers rebuilds the cluster with a new id. \
                  Start the others with empty data directories: they replicate everything from it. \
-                 A node that still has its data keeps its records after:\n  thalweg cluster \
-                 recover --data-dir DIR --join {new_id} --execute"
+                 A node that still has its data keeps its records after this, which comes before \
+                 any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} --execute"
             )
         } else {
             format!(

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use thalweg_admin::Loggers;
+use thalweg_admin::replicas::replicate;
 use thalweg_base::{ByteCount, ShardId};
+use thalweg_cluster::roles::Role;
 use thalweg_runtime::Watched;
 use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
 use thalweg_shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, ShardConfig};
@@ -23,6 +25,7 @@ use super::data_dir::{self, DataDir};
 use super::disk_space::DataDisks;
 use super::foreign_files;
 use super::metrics;
+use super::peers::Peers;
 use super::requirements::{self, Machine, Storage};
 use super::security::Security;
 use super::settings::Settings;
@@ -53,13 +56,10 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let cores = machine.cores.len();
     let shards = data_dir::shards_to_be(&settings.directories, settings.shards, cores)?;
     let (listeners, addresses) = bind::bind(&settings, cores, shards)?;
+    locate(&mut settings, &addresses)?;
     bind::check_port_conflicts(&settings, &addresses)?;
     let metrics = metrics::bind(&settings)?;
-    let mut peers = (settings.peers.as_ref().map(|list| list.bind(cores))).transpose()?;
-    if let Some(peers) = &mut peers {
-        let is_new = !data_dir::has_manifest(&settings.directories[0]);
-        settings.node = Some(peers.join(settings.node, is_new)?);
-    }
+    let peers = join(&mut settings, cores)?;
     let servers = Servers::bind(&settings, &security, &addresses, metrics)?;
     // From here on, a signal must trigger a clean shutdown.
     let stopper = stopper(options)?;
@@ -98,6 +98,26 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
         data_dir.remove();
     }
     code
+}
+
+/// Chooses the peer address of a separate broker.
+fn locate(settings: &mut Settings, clients: &Addresses) -> Result<(), Failure> {
+    let ports = clients.listeners.iter().map(|it| it.port);
+    let ports = Vec::from_iter(ports.chain(settings.metrics.as_ref().map(|it| it.port)));
+    (settings.peers.iter_mut()).try_for_each(|list| list.locate(&ports))
+}
+
+/// Binds the port for other nodes, and joins the cluster if this node has no place in its list.
+fn join(settings: &mut Settings, cores: usize) -> Result<Option<Peers>, Failure> {
+    let Some(list) = &settings.peers else {
+        return Ok(None);
+    };
+    let mut peers = list.bind(cores)?;
+    let is_new = !data_dir::has_manifest(&settings.directories[0]);
+    settings.node = Some(peers.join(settings.node, is_new)?);
+    // The shards derive these defaults again only when the number of nodes changes.
+    replicate(&mut settings.broker, peers.count());
+    Ok(Some(peers))
 }
 
 /// Returns the properties of the data directory, in case it is new.
@@ -241,7 +261,6 @@ impl Startup<'_> {
         let shards = self.data_dir.manifest.shards.len();
         let cores = self.machine.cores.len();
         let metrics = servers.metrics_url();
-        let shown = self.advertised().join(" and ");
         let notes = self.settings.notes.iter().chain(&self.machine.notes);
         let notes: Vec<&String> = notes.chain(&self.storage.notes).collect();
         if self.options.output == Output::Json {
@@ -249,7 +268,7 @@ impl Startup<'_> {
             let summary = json!({
                 "version": env!("CARGO_PKG_VERSION"),
                 "listens_on": bind::all(firsts, self.addresses.ports),
-                "clients_use": shown,
+                "clients_use": self.advertised().join(" and "),
                 "listeners": self.listeners(),
                 "directory": display(&self.data_dir.path),
                 "is_new": self.data_dir.is_new,
@@ -268,8 +287,7 @@ impl Startup<'_> {
         }
         let mut lines = vec![
             format!("thalweg {VERSION}"),
-            format!("  listens on   {}", bind::shown(listeners).join(" and ")),
-            format!("  clients use  {shown}"),
+            self.address_lines(listeners),
             format!("  directory    {} ({state})", display(&self.data_dir.path)),
             format!("  shards       {shards} on {cores} cores"),
             format!("  driver       {}", self.machine.driver.name()),
@@ -289,6 +307,23 @@ impl Startup<'_> {
         lines.extend((servers.console_line()).map(|line| format!("  console      {line}")));
         lines.extend(notes.iter().map(|note| format!("  note         {note}")));
         print_line(&lines.join("\n"));
+    }
+
+    /// Returns the summary's lines about addresses.
+    fn address_lines(&self, listeners: &Listeners) -> String {
+        let mut lines = Vec::new();
+        if !self.addresses.listeners.is_empty() {
+            let (bound, advertised) = (bind::shown(listeners), self.advertised());
+            lines.push(format!("  listens on   {}", bound.join(" and ")));
+            lines.push(format!("  clients use  {}", advertised.join(" and ")));
+        }
+        if let Some(cluster) = self.cluster.as_ref().filter(|it| it.role != Role::Combined) {
+            let (role, port) = (cluster.role.name(), cluster.port);
+            lines.push(format!(
+                "  role         {role}; other nodes use port {port}"
+            ));
+        }
+        lines.join("\n")
     }
 
     /// Describes what an acknowledgement guarantees for topics with the default flush configs.
@@ -330,7 +365,9 @@ impl Startup<'_> {
         } else {
             "topic list"
         };
-        let listener = &self.addresses.listeners[0];
+        let Some(listener) = self.addresses.listeners.first() else {
+            return "This node is a separate controller: clients connect to its brokers".to_owned();
+        };
         let server = match local_address(listener).as_str() {
             BOOTSTRAP_SERVER => String::new(),
             other => format!(" --bootstrap-server {other}"),

@@ -19,7 +19,7 @@ use super::driver::DriverChoice;
 use super::listeners;
 use super::paths;
 use super::peers::topology::{self, Topology};
-use super::peers::{self, DataDirState, PeerList};
+use super::peers::{self, DataDirState, PeerList, separate};
 use thalweg_base::address::HostPort;
 
 /// Environment variable with the container image's volume path. `log.dirs` and `log.dir` override
@@ -32,7 +32,7 @@ pub struct Settings {
     pub broker: BrokerConfig,
     /// Warnings about the configuration, for the operator.
     pub notes: Vec<String>,
-    /// The client listeners; never empty.
+    /// The client listeners. Only a separate controller has none.
     pub listeners: Vec<ListenAt>,
     pub layout: Layout,
     /// The data directories; never empty.
@@ -84,9 +84,7 @@ impl Settings {
             environment::listen_everywhere(&mut broker)?;
         }
         check_min_max(&broker, &positions)?;
-        let listeners = client_listeners(&broker, &positions)?;
-        let replaced = options.listen.is_some();
-        notes.extend(listeners::check_keys(&broker, &positions, replaced)?);
+        let listeners = client_listeners(options, &broker, &positions, &mut notes)?;
         let node = positions.annotate(&["node.id", "broker.id"], node(&broker))?;
         let directories = positions.annotate(&["log.dirs", "log.dir"], directories(&broker))?;
         let node = node.or_else(|| data_dir::node(&directories[0]));
@@ -95,7 +93,9 @@ impl Settings {
             variables,
             positions: &positions,
         };
-        let peers = sources.peers(&broker, node, &directories[0], &mut notes)?;
+        let mut peers = sources.peers(&broker, node, &directories[0], &mut notes)?;
+        let note = separate::assign_role(peers.as_mut(), &broker, node);
+        notes.extend(positions.annotate(&[topology::ROLES], note)?);
         apply_cluster_defaults(&mut broker, peers.as_ref(), &mut notes)?;
         let listed = peers.as_ref().filter(|list| list.has_id());
         let metrics = broker.given("metrics");
@@ -126,17 +126,20 @@ impl Settings {
     }
 }
 
-/// Resolves the client listeners. A controller-only config has none, and gets a specific error.
+/// Resolves the client listeners, of which a separate controller has none.
 fn client_listeners(
+    options: &Serve,
     broker: &BrokerConfig,
     positions: &KeyPositions,
+    notes: &mut Vec<String>,
 ) -> Result<Vec<ListenAt>, Failure> {
-    listeners::resolve(broker, positions).or_else(|failure| {
-        match topology::separate_controller(broker) {
-            Some(why) => positions.annotate(&[topology::ROLES], Err(Failure::config(why))),
-            None => Err(failure),
-        }
-    })
+    if separate::is_controller(broker) {
+        return Ok(Vec::new());
+    }
+    let listeners = listeners::resolve(broker, positions)?;
+    let replaced = options.listen.is_some();
+    notes.extend(listeners::check_keys(broker, positions, replaced)?);
+    Ok(listeners)
 }
 
 /// The sources of the configuration: flags, environment and file.
@@ -155,14 +158,21 @@ impl Sources<'_> {
         directory: &Path,
         notes: &mut Vec<String>,
     ) -> Result<Option<PeerList>, Failure> {
-        if let Some(list) = peers::join::resolve(broker, node, directory)? {
-            return Ok(Some(list));
-        }
         let data = match data_dir::has_manifest(directory) {
             false => DataDirState::New,
             true if data_dir::was_created_with_peers(directory) => DataDirState::Clustered,
             true => DataDirState::Other,
         };
+        if self.options.peers.is_none() && data != DataDirState::Other {
+            let list = separate::resolve_broker(broker, node, directory);
+            let keys = [peers::VOTERS, peers::bootstrap::KEY];
+            if let Some(list) = self.positions.annotate(&keys, list)? {
+                return Ok(Some(list));
+            }
+        }
+        if let Some(list) = peers::join::resolve(broker, node, directory)? {
+            return Ok(Some(list));
+        }
         let noted = notes.len();
         let peers = peers::resolve_for(self.options, broker, (node, data), notes);
         if self.options.peers.is_some() || matches!(peers, Ok(Some(_))) {

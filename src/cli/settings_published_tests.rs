@@ -7,6 +7,7 @@ use std::fs;
 use super::*;
 use crate::bind::warn_if_no_secret;
 use crate::data_dir::{DataDir, Wanted};
+use thalweg_cluster::roles::Role;
 use thalweg_runtime::sim::logged;
 use thalweg_shard::{Addresses, Manifest};
 
@@ -14,6 +15,15 @@ use thalweg_shard::{Addresses, Manifest};
 const COMBINED: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller \
     CONTROLLER_QUORUM_VOTERS=1@kafka-1:9091,2@kafka-2:9093,3@kafka-3:9095 \
     CONTROLLER_LISTENER_NAMES=CONTROLLER LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093";
+/// A broker and a controller of Apache Kafka's example for isolated mode, without their list.
+const BROKER: &str = "NODE_ID=4 PROCESS_ROLES=broker CONTROLLER_LISTENER_NAMES=CONTROLLER \
+    LISTENERS=PLAINTEXT://:19092,PLAINTEXT_HOST://:9092 INTER_BROKER_LISTENER_NAME=PLAINTEXT \
+    ADVERTISED_LISTENERS=PLAINTEXT://kafka-1:19092,PLAINTEXT_HOST://localhost:29092 \
+    LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,\
+    PLAINTEXT_HOST:PLAINTEXT";
+const CONTROLLER: &str = "NODE_ID=2 PROCESS_ROLES=controller CONTROLLER_LISTENER_NAMES=CONTROLLER \
+    LISTENERS=CONTROLLER://:9093 ADVERTISED_LISTENERS=CONTROLLER://b:2 \
+    INTER_BROKER_LISTENER_NAME=PLAINTEXT";
 const ZOOKEEPER: &str = "ZOOKEEPER_CONNECT=zookeeper:2181 OFFSETS_TOPIC_REPLICATION_FACTOR=1";
 
 /// A temporary directory that is removed on drop.
@@ -110,19 +120,67 @@ fn combined_nodes_form_one_cluster_whatever_their_ids_and_the_order_of_their_rol
     }
 }
 
+/// Returns the role of a node in a cluster, and the number of its listeners for clients.
+#[track_caller]
+fn role_of(variables: &str) -> (Role, usize) {
+    let settings = start(variables).expect(variables);
+    let role = settings.peers.expect(variables).role();
+    (role, settings.listeners.len())
+}
+
 #[test]
-fn brokers_of_separate_controllers_and_those_controllers_are_refused_with_the_reason() {
-    let broker = "NODE_ID=4 PROCESS_ROLES=broker LISTENERS=PLAINTEXT://:9092";
+fn separate_brokers_and_controllers_get_their_roles_from_either_list() {
     for list in [
-        "VOTERS=1@controller:9093",
-        "VOTERS=1@a:1,2@b:2,3@c:3",
-        "BOOTSTRAP_SERVERS=controller:9093",
+        "CONTROLLER_QUORUM_VOTERS=2@b:2",
+        "CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:2,3@c:3",
+        "CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=b:2",
+        "CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:1,b:2,c:3",
     ] {
-        let variables = format!("{broker} CONTROLLER_QUORUM_{list}");
-        check_refused(&variables, "separate controllers");
+        assert_eq!(role_of(&format!("{BROKER} {list}")), (Role::Broker, 2));
+        assert_eq!(
+            role_of(&format!("{CONTROLLER} {list}")),
+            (Role::Controller, 0)
+        );
     }
-    let controller = format!("{COMBINED} PROCESS_ROLES=controller LISTENERS=CONTROLLER://:9093");
-    check_refused(&controller, "separate controllers");
+}
+
+#[test]
+fn a_single_role_that_earlier_releases_ignored_still_has_no_effect() {
+    for role in ["broker", "controller"] {
+        let variables = format!("{COMBINED} PROCESS_ROLES={role}");
+
+        assert_eq!(role_of(&variables), (Role::Combined, 1));
+        let notes = start(&variables).expect("a cluster").notes;
+        assert!(
+            notes
+                .iter()
+                .any(|it| it.starts_with("process.roles has no"))
+        );
+    }
+}
+
+#[test]
+fn a_separate_broker_needs_a_secret_as_a_combined_node_does() {
+    let broker = format!("{BROKER} CONTROLLER_QUORUM_VOTERS=1@a:1");
+
+    assert!(peer_port(&broker).1);
+    for more in [
+        "LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:SSL,PLAINTEXT_HOST:PLAINTEXT",
+        "LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,PLAINTEXT_HOST:SASL_PLAINTEXT",
+        "CONTROLLER_LISTENER_NAMES=SSL CONTROLLER_QUORUM_VOTERS=1@127.0.0.1:1 PEER_ADDRESS=b:2",
+    ] {
+        check_refused(&format!("{broker} {more}"), "need a secret");
+    }
+}
+
+#[test]
+fn a_node_that_has_no_place_among_the_controllers_is_refused_with_the_reason() {
+    let list = "CONTROLLER_QUORUM_VOTERS=1@a:1";
+    let without_id = BROKER.replace("NODE_ID=4", list);
+    check_refused(&without_id, "needs node.id");
+    check_refused(&format!("{BROKER} {list} NODE_ID=1"), "an id of its own");
+    check_refused(CONTROLLER, "needs controller.quorum.voters");
+    check_refused(&format!("{CONTROLLER} {list}"), "this is node 2");
     let other_voter = format!("{COMBINED} CONTROLLER_QUORUM_VOTERS=1@kafka-1:9093");
     check_refused(&other_voter, "the only voter is 1@kafka-1:9093");
 }

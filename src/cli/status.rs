@@ -17,7 +17,9 @@ use thalweg_admin::ResourceKind;
 use thalweg_base::NodeId;
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_cluster::growth::STEADY;
+use thalweg_cluster::roles::Role;
 use thalweg_shard::{AWAITED_TAG, Awaited};
+use thalweg_wire::codes::{BROKER_ONLY, CONTROLLER_ONLY, WITH_CONTROLLERS};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -74,7 +76,8 @@ fn print(broker: &Broker, result: Result<Status, Failure>) -> Result<Status, Fai
 fn gather(mut client: Client) -> Result<Status, Failure> {
     let request = DescribeClusterRequest::default()
         .with_endpoint_type(BROKERS)
-        .with_include_fenced_brokers(true);
+        .with_include_fenced_brokers(true)
+        .with_unknown_tagged_field(WITH_CONTROLLERS, Default::default());
     let (_, cluster) = client.call(&request)?;
     let message = cluster.error_message.as_deref();
     check(cluster.error_code, message, "the cluster")?;
@@ -170,12 +173,22 @@ pub fn quorum(client: &mut Client) -> Option<Quorum> {
     (reply.error_code == 0 && quorum.error_code == 0).then_some(quorum)
 }
 
+fn role_of(broker: &DescribeClusterBroker) -> Role {
+    let has_tag = |tag| broker.unknown_tagged_fields.contains_key(&tag);
+    match (has_tag(CONTROLLER_ONLY), has_tag(BROKER_ONLY)) {
+        (true, _) => Role::Controller,
+        (_, true) => Role::Broker,
+        _ => Role::Combined,
+    }
+}
+
 /// The state and replica counts of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Node {
     id: i32,
     address: String,
     rack: Option<String>,
+    role: Role,
     is_up: bool,
     /// Whether the node is unfenced but did not respond to this command at `address`.
     is_unreachable: bool,
@@ -204,6 +217,7 @@ impl Node {
             "id": self.id,
             "address": self.address,
             "rack": self.rack,
+            "roles": self.role.name(),
             "is_there": self.is_up,
             "has_disk_trouble": self.is_storage_offline,
             "has_vote": !self.is_observer,
@@ -222,6 +236,7 @@ impl Node {
         match (self.is_up, since) {
             _ if self.is_empty => "back with an empty disk".to_owned(),
             (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
+            (true, _) if self.role == Role::Broker => "up".to_owned(),
             (true, _) if self.is_observer && self.is_vote_removed => "up, vote removed".to_owned(),
             (true, _) if self.is_observer => "up, without a vote".to_owned(),
             (true, _) => "up".to_owned(),
@@ -268,6 +283,7 @@ impl Status {
                 id: broker.broker_id.0,
                 address: format!("{}:{}", broker.host, broker.port),
                 rack: broker.rack.as_ref().map(ToString::to_string),
+                role: role_of(broker),
                 is_up: !broker.is_fenced,
                 is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
                 is_observer: tags.contains_key(&WITHOUT_VOTE),
@@ -391,7 +407,10 @@ impl Status {
             writeln!(f, "Node {} is the controller.", self.numbers.of(leader))?;
         }
         if let [only] = self.voters[..]
-            && self.nodes.values().any(|node| node.is_observer)
+            && self
+                .nodes
+                .values()
+                .any(|it| it.is_observer && it.role != Role::Broker)
         {
             writeln!(
                 f,
@@ -431,7 +450,7 @@ impl Status {
 
 impl std::fmt::Display for Status {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let columns = [
+        let mut columns = vec![
             "node",
             "address",
             "state",
@@ -439,10 +458,12 @@ impl std::fmt::Display for Status {
             "replicas",
             "in sync",
             "broker id",
-            "rack",
         ];
         let has_racks = self.nodes.values().any(|node| node.rack.is_some());
-        let mut table = Table::new(&columns[..columns.len() - usize::from(!has_racks)]);
+        let has_roles = self.nodes.values().any(|node| node.role != Role::Combined);
+        columns.extend(has_racks.then_some("rack"));
+        columns.extend(has_roles.then_some("roles"));
+        let mut table = Table::new(&columns);
         for node in self.nodes.values() {
             let counts = [node.leads, node.replicas, node.in_sync].map(|count| count.to_string());
             let number = self.numbers.of(node.id).to_string();
@@ -450,6 +471,7 @@ impl std::fmt::Display for Status {
             cells.extend(counts);
             cells.push(node.id.to_string());
             cells.extend(has_racks.then(|| node.rack.as_deref().unwrap_or("-").to_owned()));
+            cells.extend(has_roles.then(|| node.role.name().to_owned()));
             table.row(cells);
         }
         writeln!(f, "{table}")?;

@@ -222,6 +222,12 @@ pub enum Command {
         set: SetId,
         version: u32,
     },
+    /// A reassignment that is sent late or again: see `delayed`. `epoch` was the highest leader
+    /// epoch when it was requested.
+    Delayed {
+        epoch: LeaderEpoch,
+        command: Box<Command>,
+    },
 }
 
 /// The brokers to which a dynamic config applies.

@@ -129,6 +129,7 @@ impl Metadata {
             Command::Access(command) => self.decide_access(command),
             Command::AddReplicas { .. }
             | Command::Reassign { .. }
+            | Command::Delayed { .. }
             | Command::CompleteMove { .. } => self.decide_reassignment(command),
         };
         let kind = self.with_storage_failover(kind?);

@@ -1,6 +1,6 @@
 //! Serialization of metadata changes.
 //!
-//! An entry in the metadata stream has a kind u8 (1: change, 2: snapshot part) and a format u8 (1).
+//! An entry in the metadata stream has a kind u8 (1: change, 2: snapshot part) and a format u8.
 //! A change follows as JSON; for parts see `snapshot`. JSON stays readable for `inspect` and for an
 //! operator who must repair it. Partitions are stored as ranges, so 100,000 fit in one line.
 
@@ -26,6 +26,9 @@ use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
 const KIND_CHANGE: u8 = 1;
 pub(super) const KIND_SNAPSHOT: u8 = 2;
 pub(super) const FORMAT: u8 = 1;
+/// The same encoding as `FORMAT`, for entries that release 0.2.0 must refuse: see `downgrade`.
+pub(super) const FORMAT_ELASTIC: u8 = 2;
+
 /// A metadata log entry, decoded as far as possible without the preceding state.
 #[expect(clippy::large_enum_variant, reason = "one exists at a time")]
 pub(super) enum Logged<'a> {
@@ -145,6 +148,13 @@ fn why_unreadable(json: &[u8]) -> Unreadable {
     }
 }
 
+/// Encodes a change in the format that it needs, given the preceding state.
+pub(super) fn encode_change_after(change: &Change, before: &Metadata) -> Vec<u8> {
+    let mut entry = encode_change(change);
+    entry[1] = before.change_format(&change.kind);
+    entry
+}
+
 pub(super) fn encode_change(change: &Change) -> Vec<u8> {
     let record = ChangeRecord {
         version: change.version,
@@ -160,11 +170,11 @@ pub(super) fn decode(payload: &[u8]) -> Result<Logged<'_>, Unreadable> {
         return Err("the entry is shorter than its header");
     };
     match (kind, format) {
-        (KIND_CHANGE, FORMAT) => {
+        (KIND_CHANGE, FORMAT | FORMAT_ELASTIC) => {
             let record = serde_json::from_slice(rest).map_err(|_| why_unreadable(rest))?;
             Ok(Logged::Change(record))
         }
-        (KIND_SNAPSHOT, FORMAT) => Ok(Logged::Part(rest)),
+        (KIND_SNAPSHOT, FORMAT | FORMAT_ELASTIC) => Ok(Logged::Part(rest)),
         _ => Err(NEWER),
     }
 }

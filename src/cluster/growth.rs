@@ -31,7 +31,11 @@ impl Metadata {
     /// partitions, if it has fewer. A partition on shard n can only have replicas on nodes with a
     /// shard n.
     pub fn shards_needed(&self, node: NodeId) -> Option<usize> {
-        let present = self.nodes().find(|(id, _)| *id == node)?.1.len();
+        let present = self
+            .nodes
+            .get(&node)
+            .filter(|_| self.is_broker(node))?
+            .len();
         let sets = self.sets().filter(|set| set.nodes.contains(&node));
         let of_sets = sets.filter(|set| self.set_load(set.id) > 0);
         let runs = self.topics().flat_map(|topic| topic.runs.iter());

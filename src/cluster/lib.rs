@@ -10,8 +10,9 @@
 //! `Metadata`; the copies share their topics. With several nodes, commands go to the controller,
 //! which is the Raft leader (`QuorumLog`). `members`, `replicas` and `election` change the ISR and
 //! elect partition leaders, and `placement` assigns new partitions. `roster` adds and removes
-//! nodes, and `voting` chooses the voters. The log stores changes rather than commands, so that a
-//! later release with other rules replays an old log to the same state.
+//! nodes, `roles` separates controllers from brokers, and `voting` chooses the voters. The log
+//! stores changes rather than commands, so that a later release with other rules replays an old log
+//! to the same state.
 //!
 //! Start reading at `command`, then `Metadata::decide`, then `metadata_log`.
 
@@ -22,6 +23,7 @@ pub mod decide;
 pub mod edit;
 pub mod election;
 pub mod growth;
+pub mod lineage;
 pub mod members;
 pub mod metadata;
 pub mod metadata_log;
@@ -30,11 +32,15 @@ pub mod quorum;
 pub mod quorum_log;
 pub mod recover;
 pub mod replicas;
+pub mod roles;
 pub mod roster;
 pub mod timeouts;
 pub mod topic;
+pub mod voter_racks;
 pub mod voting;
 
+mod delayed;
+mod downgrade;
 mod durability;
 mod encode;
 mod invariants;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::change::Change;
 use super::command::Command;
 use super::decide::Refusal;
-use super::encode::{NEWER, encode_change};
+use super::encode::{NEWER, encode_change_after};
 use super::metadata::Metadata;
 use super::ownership::MetadataOwner;
 use super::replay::{Replayed, replay};
@@ -162,7 +162,7 @@ impl MetadataLog {
         };
         let decided = works.and_then(|()| self.latest.decide(command));
         let outcome = decided.and_then(|change| {
-            let payload = encode_change(&change);
+            let payload = encode_change_after(&change, &self.latest);
             let group = self.stage(journal, &payload).map_err(Refusal::Journal)?;
             self.change_bytes += payload.len() as u64;
             Ok((change, group))
@@ -219,7 +219,7 @@ impl MetadataLog {
         journal: &mut Journal,
         change: &Change,
     ) -> Result<(), JournalError> {
-        let payload = encode_change(change);
+        let payload = encode_change_after(change, &self.latest);
         self.last_appended = self.stage(journal, &payload)?;
         self.change_bytes += payload.len() as u64;
         self.latest.apply_change(change);

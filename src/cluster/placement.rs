@@ -54,7 +54,7 @@ impl Metadata {
     /// Returns the sets without partitions, except those in the full layout for one of the
     /// replication factors and kinds in `usual`.
     pub fn unused_sets(&self, usual: &[(u16, SetKind)]) -> BTreeSet<SetId> {
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let nodes = self.hosts();
         let unused = self.sets().filter(|set| self.set_load(set.id) == 0);
         let mut unused: BTreeSet<SetId> = unused.map(|set| set.id).collect();
         for (factor, kind) in usual {
@@ -183,16 +183,23 @@ impl Metadata {
         })
     }
 
-    /// Returns the number of shards that every node has. A shard has links only to shards of its
+    /// Returns the number of shards that every broker has. A shard has links only to shards of its
     /// number, and a partition leader must reach every transaction and share coordinator.
     fn linked_shards(&self) -> usize {
-        self.nodes.values().map(|it| it.len()).min().unwrap_or(0)
+        let shards = self.brokers().map(|node| self.nodes[&node].len());
+        shards.min().unwrap_or(0)
+    }
+
+    /// Returns the nodes that may get new replicas.
+    fn hosts(&self) -> Vec<NodeId> {
+        let nodes = self.nodes.keys().copied();
+        nodes.filter(|node| self.takes_replicas(*node)).collect()
     }
 
     /// Returns the layout over the live nodes. If they are too few it covers all nodes, and an
     /// offline node gets its replicas when it returns, as in Kafka.
     fn current_layout(&self, factor: u16) -> Result<Vec<Assignment>, Refusal> {
-        let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let mut nodes = self.hosts();
         if factor == 0 || usize::from(factor) > nodes.len() {
             let (found, live) = (factor, nodes.len() as u16);
             return Err(Refusal::TooFewNodes { found, live });
@@ -219,8 +226,8 @@ impl Metadata {
         let mut wanted = Vec::new();
         for nodes in lists {
             let mut seen = BTreeSet::new();
-            let is_invalid =
-                |node: &&NodeId| !self.nodes.contains_key(node) || !seen.insert(**node);
+            let is_host = |node| self.nodes.contains_key(&node) && self.takes_replicas(node);
+            let is_invalid = |node: &&NodeId| !is_host(**node) || !seen.insert(**node);
             if let Some(node) = nodes.iter().find(is_invalid).copied() {
                 return Err(Refusal::NotAReplica { node });
             }

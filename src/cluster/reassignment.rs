@@ -36,6 +36,7 @@ impl Metadata {
                 kind,
             } => self.reassign(*id, *first, replicas.iter().map(Option::as_ref), kind),
             Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
+            Command::Delayed { epoch, command } => self.decide_delayed(command, *epoch),
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }
@@ -157,6 +158,10 @@ impl Metadata {
         }
         if BTreeSet::from_iter(nodes).len() < nodes.len() {
             return refusal("a broker is listed twice".to_owned());
+        }
+        let mut added = nodes.iter().filter(|node| !before.nodes.contains(node));
+        if let Some(node) = added.find(|node| !self.takes_replicas(**node)) {
+            return refusal(format!("node {} takes no replicas", node.0));
         }
         let shard = before.shard;
         let has_shard = |node: &NodeId| self.nodes.get(node).is_some_and(|it| it.contains(&shard));

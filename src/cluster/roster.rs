@@ -16,6 +16,7 @@ use super::members::NodeState;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetKind};
 use super::replicate::ELASTIC_VERSION;
+use super::roles::{BrokerDefaults, Role, RoleRequest};
 use super::topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 use thalweg_base::NodeId;
 
@@ -37,6 +38,10 @@ pub struct Roster {
     pub removing: BTreeSet<NodeId>,
     /// The ids of former nodes, which are never used again.
     pub removed: BTreeSet<NodeId>,
+    /// The nodes with `Role::Controller`.
+    pub controllers: BTreeSet<NodeId>,
+    /// The nodes with `Role::Broker`.
+    pub brokers: BTreeMap<NodeId, BrokerDefaults>,
 }
 
 impl Roster {
@@ -47,7 +52,7 @@ impl Roster {
     /// Returns false if the node must give up its vote, or must not get one.
     pub fn may_vote(&self, node: NodeId) -> bool {
         let barred = [&self.observers, &self.removing, &self.removed];
-        !barred.iter().any(|nodes| nodes.contains(&node))
+        !barred.iter().any(|nodes| nodes.contains(&node)) && !self.brokers.contains_key(&node)
     }
 }
 
@@ -60,6 +65,7 @@ pub enum RosterCommand {
     },
     /// Ends the reservation of a node that has registered.
     FinishJoin,
+    SetRole(RoleRequest),
     AddVoter,
     /// Ends an `AddVoter` whose node votes.
     FinishPromotion,
@@ -88,6 +94,24 @@ pub struct JoinRequest {
     pub node: Option<NodeId>,
     /// Whether the operator chose the id. Only then may it be that of a node whose disk is lost.
     pub is_chosen: bool,
+    /// Any role but `Combined` needs a chosen id.
+    #[serde(default)]
+    pub role: Role,
+}
+
+impl JoinRequest {
+    /// Returns the command that reserves the requested id.
+    pub fn reservation(&self) -> RosterCommand {
+        let address = self.address.clone();
+        match self.role {
+            Role::Combined => RosterCommand::Reserve { address },
+            role => RosterCommand::SetRole(RoleRequest {
+                role,
+                joins_from: Some(address),
+                ..RoleRequest::default()
+            }),
+        }
+    }
 }
 
 /// The response to a `JoinRequest`.
@@ -136,6 +160,7 @@ impl Metadata {
         match roster.reserved.get(&node) {
             None => Admission::Reserving,
             Some(address) if *address == request.address => Admission::Admitted,
+            Some(_) if request.role != Role::Combined => Admission::Reserving,
             Some(address) => Admission::Taken(format!("node {id} is joining from {address}")),
         }
     }
@@ -178,14 +203,9 @@ impl Metadata {
                 }
             }
             RosterCommand::FinishJoin => drop(roster.reserved.remove(&node)),
+            RosterCommand::SetRole(it) => sets = self.assign_role(node, it, &mut roster)?,
             RosterCommand::AddVoter => {
-                self.require_metadata_version(ELASTIC_VERSION)?;
-                if !self.is_live(node) || roster.removing.contains(&node) {
-                    return Err(impossible(format!(
-                        "node {} is not up, or is leaving",
-                        node.0
-                    )));
-                }
+                self.check_promotion(node)?;
                 roster.observers.remove(&node);
                 roster.promoting.insert(node);
             }
@@ -219,6 +239,18 @@ impl Metadata {
         Ok(ChangeKind::Roster(Arc::new(RosterChange { roster, sets })))
     }
 
+    fn check_promotion(&self, node: NodeId) -> Result<(), Refusal> {
+        self.require_metadata_version(ELASTIC_VERSION)?;
+        let why = if self.roster().role(node) == Role::Broker {
+            "has process.roles=broker"
+        } else if !self.is_live(node) || self.roster().removing.contains(&node) {
+            "is not up, or is leaving"
+        } else {
+            return Ok(());
+        };
+        Err(impossible(format!("node {} {why}", node.0)))
+    }
+
     /// Checks that a node can be removed.
     ///
     /// # Errors
@@ -234,6 +266,11 @@ impl Metadata {
             let why = format!("node {} runs a version that cannot remove nodes", old.0);
             return Err(impossible(why));
         }
+        self.check_no_replicas(node)?;
+        self.check_other_may_vote(node)
+    }
+
+    pub(super) fn check_no_replicas(&self, node: NodeId) -> Result<(), Refusal> {
         let mut held = self.topics().flat_map(|topic| {
             let places = topic.partitions().filter(|place| self.holds(node, *place));
             places.map(|place| (&topic.name, place.partition))
@@ -241,7 +278,7 @@ impl Metadata {
         let named = held.by_ref().take(PARTITIONS_NAMED_MAX);
         let named: Vec<String> = named.map(|(name, at)| format!("{name}-{at}")).collect();
         if named.is_empty() {
-            return self.check_other_may_vote(node);
+            return Ok(());
         }
         let more = match held.count() {
             0 => String::new(),
@@ -254,7 +291,7 @@ impl Metadata {
         )))
     }
 
-    fn check_other_may_vote(&self, node: NodeId) -> Result<(), Refusal> {
+    pub(super) fn check_other_may_vote(&self, node: NodeId) -> Result<(), Refusal> {
         let mut others = self.members.facts.keys().filter(|other| **other != node);
         if others.any(|other| self.roster().may_vote(*other)) {
             return Ok(());
@@ -313,7 +350,8 @@ impl Metadata {
         let list = |place: PartitionLocation| {
             let mut nodes = self.set(place.set?)?.target().to_vec();
             let free = self.nodes().filter(|(node, shards)| {
-                self.is_live(*node) && shards.contains(&place.shard) && !nodes.contains(node)
+                let is_fit = self.is_live(*node) && self.takes_replicas(*node);
+                is_fit && shards.contains(&place.shard) && !nodes.contains(node)
             });
             let free: Vec<NodeId> = free.map(|(node, _)| node).collect();
             let count = factor.saturating_sub(nodes.len()).min(free.len());

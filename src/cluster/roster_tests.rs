@@ -102,6 +102,7 @@ fn admission(known: &Metadata, address: &str, node: Option<u16>, is_chosen: bool
         address: address.to_owned(),
         node: node.map(NodeId),
         is_chosen,
+        role: Role::Combined,
     };
     known.admission(&request, &[])
 }

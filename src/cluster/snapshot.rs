@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::encode::{
-    BrokerConfigRecord, FORMAT, GroupConfigRecord, KIND_SNAPSHOT, Logged, TopicRecord, Unreadable,
-    decode, topic_of, topic_record, write_json,
+    BrokerConfigRecord, GroupConfigRecord, KIND_SNAPSHOT, Logged, TopicRecord, Unreadable, decode,
+    topic_of, topic_record, write_json,
 };
 use super::members::Membership;
 use super::metadata::Metadata;
@@ -66,6 +66,8 @@ struct HeadRecord {
     next_set: u32,
     #[serde(default, skip_serializing_if = "is_zero")]
     epochs_drawn: i32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_removed_replicas: bool,
 }
 
 fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
@@ -78,6 +80,7 @@ pub(super) struct Writer {
     pub first: Index,
     /// Bytes of the parts so far.
     pub bytes: u64,
+    format: u8,
     head: HeadRecord,
     topics: Vec<Arc<Topic>>,
     groups: Vec<(Arc<str>, Arc<Overrides>)>,
@@ -111,6 +114,7 @@ impl Writer {
             members: metadata.members.as_memberships(),
             roster: metadata.roster().clone(),
             next_set: metadata.next_set,
+            has_removed_replicas: metadata.has_removed_replicas,
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
             } else {
@@ -120,6 +124,7 @@ impl Writer {
         Self {
             first,
             bytes: 0,
+            format: metadata.snapshot_format(),
             head,
             topics: metadata.topics().cloned().collect(),
             groups: (metadata.group_configs.iter())
@@ -152,7 +157,7 @@ impl Writer {
                 .collect(),
             access: self.access.get(self.part as usize).cloned(),
         };
-        let mut out = vec![KIND_SNAPSHOT, FORMAT];
+        let mut out = vec![KIND_SNAPSHOT, self.format];
         out.extend_from_slice(&self.part.to_le_bytes());
         out.push(u8::from(last));
         write_json(&record, &mut out);
@@ -233,6 +238,7 @@ impl<'a> Part<'a> {
                 metadata.leader_epoch = LeaderEpoch(head.leader_epoch);
                 metadata.highest_epoch = LeaderEpoch(head.epochs_drawn.max(head.leader_epoch));
                 metadata.next_set = head.next_set;
+                metadata.has_removed_replicas = head.has_removed_replicas;
                 for membership in &head.members {
                     metadata.apply_membership(membership);
                 }

@@ -3,12 +3,16 @@
 //!
 //! A voter is demoted only if most of the remaining voters are up to date, because they must commit
 //! every later change. `growth` then promotes a learner if the number of voters is even.
+//! `voter_racks` moves votes between racks.
 
 use std::collections::BTreeMap;
 
 use super::growth::Follower;
+use super::metadata::Metadata;
 use super::quorum::{Change, Voters};
+use super::replicate::ELASTIC_VERSION;
 use super::roster::Roster;
+use super::voter_racks::{self, InRack};
 use thalweg_base::scale::scaled_in_tests;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
@@ -21,6 +25,9 @@ pub const VOTER_TIMEOUT: Span = Span::seconds(60);
 
 /// The wait before a failed transfer of leadership is repeated. Nothing commits during a transfer.
 const TRANSFER_INTERVAL: Span = Span::seconds(2);
+
+/// How often the racks of the voters are checked. `Voting::next` runs after every frame.
+const RACKS_INTERVAL: Span = Span::millis(100);
 
 /// The controller's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +45,8 @@ pub struct QuorumView<'a> {
     /// All other nodes.
     pub seen: &'a [Follower],
     pub roster: &'a Roster,
+    /// The source of the nodes' racks.
+    pub known: &'a Metadata,
 }
 
 /// The timers of the controller's choice of voters.
@@ -46,6 +55,8 @@ pub struct Voting {
     down_since: BTreeMap<NodeId, Ticks>,
     /// The target and the time of the last transfer of leadership.
     transfer: Option<(NodeId, Ticks)>,
+    /// The time at which the racks were last checked, and the most voters that they allow.
+    by_racks: Option<(Ticks, usize)>,
 }
 
 impl Voting {
@@ -87,7 +98,11 @@ impl Voting {
                 None => ready().next().map(promote),
             };
         }
-        if let Some(change) = growth.filter(|_| voters.voters.len() < VOTERS_MAX) {
+        if let Some(change) = self.spread_over_racks(view, now) {
+            return Some(Step::Change(change));
+        }
+        let limit = self.by_racks.map_or(VOTERS_MAX, |(_, limit)| limit);
+        if let Some(change) = growth.filter(|_| voters.voters.len() < limit) {
             return Some(Step::Change(change));
         }
         ready().next()?;
@@ -96,6 +111,28 @@ impl Voting {
         let (node, _) =
             down.find(|(node, at)| now.since(**at) >= timeout && view.can_spare(**node))?;
         Some(Step::Change(Change::Learner(*node)))
+    }
+
+    /// Moves a vote to another rack, but only while all voters are up to date.
+    fn spread_over_racks(&mut self, view: QuorumView<'_>, now: Ticks) -> Option<Change> {
+        let is_recent = |(at, _)| now.since(at) < RACKS_INTERVAL;
+        if self.by_racks.is_some_and(is_recent) {
+            return None;
+        }
+        let in_rack = |node: &NodeId| Some((*node, view.known.member(*node)?.rack.as_deref()));
+        let is_ready = |node: &&NodeId| view.roster.may_vote(**node) && view.is_current(**node);
+        let ready = view.voters.learners.iter().filter(is_ready);
+        let learners: Vec<InRack<'_>> = ready.filter_map(in_rack).collect();
+        let voters: Vec<InRack<'_>> = view.voters.voters.iter().filter_map(in_rack).collect();
+        let racks = voters.iter().chain(&learners).map(|(_, rack)| *rack);
+        self.by_racks = Some((now, voter_racks::voters_max(racks)));
+        // An older release registers no rack.
+        let are_known = voters.len() == view.voters.voters.len()
+            && view.known.metadata_version() >= ELASTIC_VERSION;
+        let is_steady = view.roster.promoting.is_empty()
+            && voters.iter().all(|(node, _)| view.is_current(*node));
+        voter_racks::next_change(view.leader, &voters, &learners)
+            .filter(|_| are_known && is_steady && !is_planted("votes ignore racks"))
     }
 
     /// Chooses the next leader, if possible another than in the last attempt.
@@ -174,6 +211,7 @@ mod tests {
                 voters: &self.voters,
                 seen: &(1..8).map(follower).collect::<Vec<_>>(),
                 roster: &self.roster,
+                known: &Metadata::default(),
             };
             self.voting.next(view, growth, self.now)
         }

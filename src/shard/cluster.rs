@@ -12,6 +12,7 @@ use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::voting::Voting;
 use thalweg_cluster::{Command, Metadata, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
 use thalweg_journal::Journal;
@@ -25,6 +26,7 @@ use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
 use super::health::StorageStatus;
 use super::machine::Shard;
+use super::membership::Downgrades;
 use super::message::Message;
 use super::metadata::MetadataCopy;
 use super::partitions::Owner;
@@ -74,6 +76,7 @@ pub struct ClusterState {
     /// Each node's newest summary until it is reported, or `None` while metrics have no reader.
     pub(super) summaries: Option<BTreeMap<NodeId, Arc<[u8]>>>,
     pub(super) voting: Voting,
+    pub(super) downgrades: Downgrades,
 }
 
 impl ClusterState {
@@ -105,6 +108,7 @@ impl ClusterState {
             growth: Growth::default(),
             summaries: None,
             voting: Voting::default(),
+            downgrades: Downgrades::default(),
         }))
     }
 
@@ -116,7 +120,9 @@ impl ClusterState {
     fn link_began(&mut self, node: NodeId, journal: &Journal, now: Now) {
         self.peers_changed = true;
         self.membership_log.link_began(node);
-        self.replicator.link_began(node, journal, now);
+        if !self.downgrades.holds_back(node, &self.peers) {
+            self.replicator.link_began(node, journal, now);
+        }
         if self.peers.has_quorum {
             // This node may have received the metadata after it sent its hello.
             self.peers.send_to(node, PeerMessage::Joined, now.ticks);
@@ -277,7 +283,9 @@ impl Shard {
     /// Proposes this node's registration, which waits until a quorum is found. Runs on shard 0.
     pub(super) fn register_in_cluster(&mut self) {
         let (node, shards) = (self.config.node, self.config.shards.clone());
-        let mut commands = vec![Command::RegisterNode { node, shards }];
+        let has_role = self.view().role() != Role::Combined;
+        let mut commands = Vec::from_iter(has_role.then(|| self.view().role_command()));
+        commands.push(Command::RegisterNode { node, shards });
         commands.extend(self.view().registration());
         self.propose(commands, Call::Registration);
     }
@@ -343,6 +351,7 @@ impl Shard {
         self.turn.timers.set(nodes.tick_at, Timer::Peers);
         let known = self.metadata.known();
         let version = known.map_or(0, Metadata::version);
+        nodes.downgrades.follow(known, &mut nodes.peers);
         nodes.peers.note_version(version, now);
         let process_of = |node| Some(known?.member(node)?.process);
         nodes.peers.set_registered(process_of);

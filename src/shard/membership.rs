@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use thalweg_admin::replicas::replicate;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, RosterCommand};
-use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog};
+use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog, REPAIR_VERSION};
 
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
@@ -15,12 +16,43 @@ use super::config::awaited::Awaited;
 use super::config::cluster::PeerUpdate;
 use super::machine::Shard;
 use super::metadata::controller::Controller;
+use super::peers::Peers;
 use super::peers::contact::Contact;
 use super::peers::discovery::PendingJoin;
 use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
 pub const EXIT_REMOVED: u8 = 78;
+
+/// Nodes that have returned with release 0.2.0, and have yet to register with it.
+///
+/// Until then the metadata version allows replication frames at which that release closes its link,
+/// so it could never register. Its link therefore carries only the quorum's messages.
+#[derive(Debug, Default)]
+pub struct Downgrades {
+    /// Whether this shard would send such frames.
+    has_new_frames: bool,
+    held: Vec<NodeId>,
+}
+
+impl Downgrades {
+    /// Returns true if replication must not use a new link.
+    pub(super) fn holds_back(&mut self, node: NodeId, peers: &Peers) -> bool {
+        let is_held = self.has_new_frames && peers.has_legacy_link(node);
+        self.held.retain(|other| *other != node);
+        self.held.extend(is_held.then_some(node));
+        is_held
+    }
+
+    /// Closes the held links once the metadata version is lower, so that both ends of the next ones
+    /// begin to replicate. Runs on each peer tick.
+    pub(super) fn follow(&mut self, known: Option<&Metadata>, peers: &mut Peers) {
+        self.has_new_frames = known.is_some_and(|it| it.metadata_version() >= REPAIR_VERSION);
+        if !self.has_new_frames {
+            self.held.drain(..).for_each(|node| peers.disconnect(node));
+        }
+    }
+}
 
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
@@ -64,6 +96,18 @@ impl Shard {
                 }
             }
         }
+        if membership.node.is_some() {
+            self.count_separate_brokers();
+        }
+    }
+
+    /// Updates the defaults on a separate broker at once, since its clients may be waiting for the
+    /// last broker to appear, and then create their topics.
+    fn count_separate_brokers(&mut self) {
+        if self.controller.is_some() && self.view().role() == Role::Broker {
+            self.follow_members();
+            self.publish_quorum_status();
+        }
     }
 
     /// Updates the peers from the newest metadata and from queries. Runs on each tick of shard 0.
@@ -75,6 +119,18 @@ impl Shard {
         let known = quorum.map(QuorumLog::metadata).or(self.metadata.known());
         let update = nodes.peers.discover(known, now);
         self.update_peers(&update);
+    }
+
+    /// Completes the registration of this node's role. Runs on shard 0, before clients are served.
+    pub(super) fn follow_role(&mut self) {
+        let (view, node) = (self.view(), self.config.node);
+        // Older releases know no roles, so a node with both says so only if it has had another.
+        let recorded = view.cluster().map(|known| known.roster().role(node));
+        if recorded.is_some_and(|role| role != view.role()) {
+            let command = view.role_command();
+            self.propose_detached([command]);
+        }
+        self.count_separate_brokers();
     }
 
     /// Applies a change of the members to the links, and to the defaults that depend on their
@@ -130,8 +186,7 @@ impl Shard {
         let wanted = join.request.node;
         let wanted = wanted.filter(|_| admission == Admission::Reserving);
         (nodes.peers).answer_join(join, admission, self.turn.now.ticks);
-        let address = join.request.address.clone();
-        let reserve = |node| Command::Roster(node, RosterCommand::Reserve { address });
+        let reserve = |node| Command::Roster(node, join.request.reservation());
         self.propose_detached(wanted.map(reserve));
     }
 }

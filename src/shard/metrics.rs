@@ -175,7 +175,13 @@ impl Shard {
         let Some(nodes) = &self.nodes else {
             return;
         };
-        for (node, contact) in nodes.peers.contacts() {
+        // A separate controller needs only shard 0, and may have no other.
+        let needs_link = |node| {
+            let is_of_brokers =
+                |it: &Metadata| it.is_broker(node) && it.is_broker(self.config.node);
+            self.controller.is_some() || self.metadata.known().is_none_or(is_of_brokers)
+        };
+        for (node, contact) in nodes.peers.contacts().filter(|it| needs_link(it.0)) {
             let up = Reading::whole(&PEER_UP, contact.link.is_some().into());
             out.push(up.of("node", node.broker_id().to_string()));
         }

@@ -217,11 +217,13 @@ impl Shard {
     /// per version.
     fn maintain_sets(&mut self) {
         let now = self.turn.now.ticks;
-        let Some(context) = self.view().placement_context() else {
+        let of_brokers = self.view().config_of_brokers();
+        let Some(mut context) = self.view().placement_context() else {
             return;
         };
+        context.broker.fixed = of_brokers.as_ref().unwrap_or(context.broker.fixed);
         let defaults = default_sets(context);
-        let minimum = InForce::fixed(&self.config.broker).number(MIN_ISR_KEY);
+        let minimum = InForce::fixed(context.broker.fixed).number(MIN_ISR_KEY);
         let minimum = u16::try_from(minimum.unwrap_or(1)).unwrap_or(u16::MAX);
         let mut commands = prepare_default_sets(context, &defaults);
         commands.extend(self.replicate_internal_topics(context));
@@ -263,7 +265,7 @@ impl Shard {
     /// Returns the commands that replicate the internal topics of a former single node, once all
     /// nodes have registered. Until then, no group would survive the loss of that node.
     fn replicate_internal_topics(&self, context: PlacementContext<'_>) -> Vec<Command> {
-        if context.listed != context.known.nodes().len() {
+        if context.listed != context.known.brokers().count() {
             return Vec::new();
         }
         let replicas = context.default_replicas(true);
@@ -275,7 +277,8 @@ impl Shard {
         };
         let quorum = self.controller.as_ref().and_then(Controller::quorum_ref);
         let votes = quorum.map_or(0, |quorum| quorum.voters().voters.len());
-        if votes < usize::from(kind.min_in_sync) {
+        let has_separate_brokers = !context.known.roster().brokers.is_empty();
+        if votes < usize::from(kind.min_in_sync) && !has_separate_brokers {
             // With too few voters, replication would make the founder depend on the other nodes.
             return Vec::new();
         }
@@ -319,8 +322,8 @@ fn prepare_default_sets(
     defaults: &[(u16, SetKind)],
 ) -> Vec<Command> {
     let known = context.known;
-    let is_complete = known.nodes().len() >= context.listed;
-    if !is_complete || !known.nodes().all(|(node, _)| known.is_live(node)) {
+    let is_complete = known.brokers().count() >= context.listed;
+    if !is_complete || !known.brokers().all(|node| known.is_live(node)) {
         return Vec::new();
     }
     let command = |(factor, kind): &(u16, SetKind)| Command::PrepareSets {
@@ -369,6 +372,7 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
         voters: quorum.voters(),
         seen: &seen,
         roster: quorum.metadata().roster(),
+        known: quorum.metadata(),
     };
     let mut candidates = seen.clone();
     candidates.retain(|it| view.roster.may_vote(it.node));

@@ -115,6 +115,7 @@ impl Shard {
         }
         if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
             report_lost_partitions(self.config.node, known);
+            self.follow_role();
         }
         self.let_shards_join();
         self.metadata_ready();

@@ -20,6 +20,16 @@ pub const EMPTY: i32 = 10_003;
 /// number it needs, as an i16.
 pub const SHARDS_NEEDED: i32 = 10_004;
 
+/// An empty Thalweg tagged field in a DescribeCluster request: separate controllers are listed too.
+pub const WITH_CONTROLLERS: i32 = 10_050;
+
+/// A Thalweg tagged field on a DescribeCluster broker: the node is a separate controller, and its
+/// address is that for other nodes.
+pub const CONTROLLER_ONLY: i32 = 10_051;
+
+/// A Thalweg tagged field on a DescribeCluster broker: the node has `process.roles=broker`.
+pub const BROKER_ONLY: i32 = 10_052;
+
 /// `replica_id` of a Fetch or ListOffsets that any replica answers, not only the leader. Kafka has
 /// it for debugging and for its replica verification tool.
 pub const DEBUGGING_REPLICA_ID: i32 = -2;

@@ -331,6 +331,41 @@ fn cluster_recover_rebuilds_a_cluster_from_its_last_disk() {
 }
 
 #[test]
+fn cluster_recover_refuses_a_join_that_would_delete_a_topic_unknown_to_the_first_survivor() {
+    let mut nodes = Nodes::start("recovery-order");
+    nodes.await_healthy();
+    nodes.kill(0);
+    wait_for("a topic", || nodes.run("topic create orders", ""));
+    nodes.produce(0, 10);
+    (1..3).for_each(|node| nodes.kill(node));
+    std::fs::remove_dir_all(nodes.data(2)).expect("it is there");
+    let recover = |node: usize, flags: &str| {
+        let mut command = Command::new(THALWEG);
+        command.args(["cluster", "recover"]).args(flags.split(' '));
+        let output = command.arg("--data-dir").arg(nodes.data(node)).output();
+        let output = output.expect("it starts");
+        let text = String::from_utf8([output.stdout, output.stderr].concat());
+        (output.status.code(), text.expect("text"))
+    };
+    let join_flag = |(_, text): (_, String)| {
+        let flags = text.rsplit_once(" DIR ").expect("a command").1;
+        flags.trim().trim_end_matches(" --execute").to_owned()
+    };
+
+    let to_older = join_flag(recover(0, "--survivor 2 --execute"));
+
+    for flags in [to_older.clone(), format!("{to_older} --execute")] {
+        let (code, text) = recover(1, &flags);
+        assert!(code == Some(1) && text.contains("is newer"), "{text}");
+    }
+    let to_newer = join_flag(recover(1, "--survivor 1 --execute"));
+    assert_eq!(recover(0, &format!("{to_newer} --execute")).0, Some(0));
+    [1, 0, 2].into_iter().for_each(|it| nodes.start_node(it));
+    nodes.await_healthy();
+    nodes.check(10);
+}
+
+#[test]
 fn an_unclean_election_previews_the_data_loss() {
     let mut nodes = Nodes::start("unclean");
     let create = "topic create orders --partitions 1 --replication-factor 2 \

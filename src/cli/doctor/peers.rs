@@ -100,11 +100,11 @@ impl PeerSettings {
         let local = flags.node_id.or(number).map(NodeId);
         let list = match (&flags.peers, broker.given(peers::VOTERS)) {
             (Some(list), _) => Some(list.clone()),
-            // In Kafka, a single voter means a standalone node.
-            (None, Some(voters)) => Some(voters.to_owned()).filter(|list| list.contains(',')),
+            (None, Some(voters)) => Some(voters.to_owned()),
             (None, None) => peers::bootstrap::voters(&broker, local).map_err(Failure::config)?,
         };
-        let Some(list) = list else {
+        // A single voter has no other to check.
+        let Some(list) = list.filter(|list| flags.peers.is_some() || list.contains(',')) else {
             return Ok(None);
         };
         let list =

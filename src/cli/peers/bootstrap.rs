@@ -12,13 +12,13 @@ use thalweg_base::NodeId;
 use thalweg_base::address::HostPort;
 use thalweg_runtime::real::resolve;
 
-use super::controller_listener;
 use super::topology::{ROLES, has_role};
+use super::{controller_listener, separate};
 
 pub const KEY: &str = "controller.quorum.bootstrap.servers";
 
 /// Converts the list to the format of `controller.quorum.voters`. Returns `None` if the node is
-/// standalone, or if `process.roles` lacks `controller`, which Thalweg does not support.
+/// standalone, or if `process.roles` lacks `controller`: see `separate`.
 ///
 /// # Errors
 /// The node ids or this node's entry cannot be determined. The message suggests a fix.
@@ -63,7 +63,7 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
             }
         ));
     };
-    if servers.len() == 1 {
+    if servers.len() == 1 && !separate::is_controller(broker) {
         return Ok(None);
     }
     let local_id = node.map_or(index + 1, |node| usize::from(node.0));
@@ -82,8 +82,8 @@ pub fn note(broker: &BrokerConfig) -> Option<String> {
     let is_idle = broker.given(KEY).is_some() && !is_controller(broker);
     is_idle.then(|| {
         format!(
-            "{KEY} has no effect: by process.roles this node leaves the metadata to others, and \
-             every Thalweg node is also a controller; it stays alone"
+            "{KEY} has no effect: a separate broker needs a data directory that has not run \
+             alone; this node stays alone"
         )
     })
 }

@@ -6,6 +6,8 @@ use thalweg_admin::listener_key::{is_for_controllers, split_listener};
 use thalweg_admin::listeners::{LISTENERS, MAP, is_plaintext, read_address};
 use thalweg_base::address::HostPort;
 
+use super::topology::{ROLES, has_role};
+
 /// Returns the addresses of the controller listeners in `listeners` or `advertised.listeners`.
 pub fn addresses(broker: &BrokerConfig, key: &str) -> Vec<HostPort> {
     let controllers = named(broker, key).filter(|(name, _)| is_for_controllers(name, broker));
@@ -30,7 +32,21 @@ pub fn is_all_plaintext(broker: &BrokerConfig) -> bool {
         let has_default = map.is_none() && is_for_controllers(name, broker);
         is_plaintext(name, map.unwrap_or_default()).unwrap_or(has_default)
     };
-    !addresses(broker, LISTENERS).is_empty() && named(broker, LISTENERS).all(is_plain)
+    // A separate broker only names the listener of its controllers.
+    let is_separate = !has_role(broker.value_of(ROLES).unwrap_or_default(), "controller");
+    let names = broker
+        .given("controller.listener.names")
+        .filter(|_| is_separate);
+    let remote = names.and_then(|names| names.split(',').next());
+    let has_listener = !addresses(broker, LISTENERS).is_empty()
+        || remote.is_some_and(|name| is_plain((name.trim(), "")));
+    has_listener && named(broker, LISTENERS).all(is_plain)
+}
+
+/// True if `listeners` is set, and has only controller listeners.
+pub fn has_no_other(broker: &BrokerConfig) -> bool {
+    let mut all = broker.given(LISTENERS).unwrap_or_default().split(',');
+    all.all(|one| (split_listener(one.trim()).0).is_some_and(|it| is_for_controllers(it, broker)))
 }
 
 /// Returns the name and address of each named listener in `key`.

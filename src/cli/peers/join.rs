@@ -10,6 +10,7 @@ use uuid::Uuid;
 use thalweg_admin::BrokerConfig;
 use thalweg_base::NodeId;
 use thalweg_base::address::HostPort;
+use thalweg_cluster::roles::Role;
 use thalweg_shard::{JoinClient, JoinProgress, Manifest, Peer};
 
 use super::{PeerList, Peers, VOTERS, bootstrap};
@@ -17,13 +18,14 @@ use crate::Failure;
 use crate::client::address_of;
 use crate::data_dir::{self, DataDir};
 
-const JOIN: &str = "peer.join";
-const ADDRESS: &str = "peer.address";
+pub(super) const JOIN: &str = "peer.join";
+pub(super) const ADDRESS: &str = "peer.address";
 
 /// How long a new node tries to join. The cluster may be starting too.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// If a node has not joined after these 3 s, it logs the reason.
 const NOTICE_WAIT: Duration = Duration::from_secs(3);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;
@@ -67,30 +69,56 @@ pub fn resolve(
         (None, Some(stored), Some(_)) if bootstrap::is_here(&stored.host) => stored,
         (None, stored, Some(seed)) => Peer {
             node,
-            host: local_host(seed)?,
+            host: local_host(seed).map_err(|why| Failure::unavailable(format!("--join {why}")))?,
             port: stored.map_or(seed.port, |stored| stored.port),
         },
         (None, None, None) => return Ok(None),
     };
     let mut list =
         PeerList::of(vec![local.clone()], local, broker, false).map_err(Failure::usage)?;
-    if list.listener.concrete_host().is_none() || list.listener.port == 0 {
-        let why = "--peer-address: name the host and port at which the other nodes reach this one";
-        return Err(Failure::usage(why));
-    }
-    (list.seed, list.joins) = (seed, joins);
+    list.check_address()?;
+    (list.seeds, list.joins) = (Vec::from_iter(seed), joins);
     Ok(Some(list))
 }
 
+impl PeerList {
+    pub(super) fn check_address(&self) -> Result<(), Failure> {
+        if self.listener.concrete_host().is_some() && self.listener.port != 0 {
+            return Ok(());
+        }
+        let why = "--peer-address: name the host and port at which the other nodes reach this one";
+        Err(Failure::usage(why))
+    }
+}
+
+/// Logs why a start is waiting: after `NOTICE_WAIT`, and then once a minute.
+pub(super) struct Notices {
+    due_at: Instant,
+}
+
+impl Notices {
+    pub fn since(started: Instant) -> Self {
+        let due_at = started + NOTICE_WAIT;
+        Self { due_at }
+    }
+
+    pub fn warn(&mut self, message: impl FnOnce() -> String) {
+        if Instant::now() >= self.due_at {
+            self.due_at = Instant::now() + NOTICE_INTERVAL;
+            thalweg_base::warn!("{}", message());
+        }
+    }
+}
+
 /// Returns the address of this machine on the route to `seed`. No packet is sent.
-fn local_host(seed: &HostPort) -> Result<String, Failure> {
+pub(super) fn local_host(seed: &HostPort) -> Result<String, String> {
     let find = || -> io::Result<SocketAddr> {
         let to = seed.resolve()?[0];
         let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
         socket.connect(to)?;
         socket.local_addr()
     };
-    let failure = |error| Failure::unavailable(format!("--join {}: {error}", seed.host));
+    let failure = |error| format!("{}: {error}", seed.host);
     Ok(find().map_err(failure)?.ip().to_string())
 }
 
@@ -99,20 +127,27 @@ impl Peers {
     /// admitted under the id `wanted`, or a new one. A node with data only learns addresses.
     ///
     /// # Errors
-    /// The cluster refuses a new node, or does not admit it within a minute.
+    /// The cluster refuses a new node, or does not admit it within a minute. A separate broker or
+    /// controller waits without a limit, so that nodes can start in any order.
     pub fn join(&mut self, wanted: Option<NodeId>, is_new: bool) -> Result<NodeId, Failure> {
         let list = &mut self.list;
-        let Some(seed) = &list.seed else {
+        if list.seeds.is_empty() {
             return Ok(list.local.node);
-        };
+        }
         let (address, secrets) = (list.local.address(), &list.secrets);
         let wanted = wanted.filter(|_| is_new);
-        let mut client = JoinClient::new(address, wanted, &secrets.own, secrets.other.as_deref());
+        let client = JoinClient::new(address, wanted, &secrets.own, secrets.other.as_deref());
+        let mut client = client.with_role(list.role);
         if is_new {
-            list.local.node = admission(&mut client, seed)?;
+            list.local.node = admission(&mut client, &list.seeds, list.role == Role::Combined)?;
         } else {
             // The metadata has addresses too, so the node of `--join` may be gone.
-            attempt(&mut client, seed);
+            for seed in &list.seeds {
+                attempt(&mut client, seed);
+                if client.peers_with(&list.local).len() > 1 {
+                    break;
+                }
+            }
         }
         list.peers = client.peers_with(&list.local);
         Ok(list.local.node)
@@ -132,21 +167,26 @@ impl Peers {
 }
 
 /// Repeats the request until the cluster has committed an id for this node.
-fn admission(client: &mut JoinClient, seed: &HostPort) -> Result<NodeId, Failure> {
-    let (started, mut is_noticed) = (Instant::now(), false);
-    let explain = |why| format!("cannot join {}: {why}", address_of(&seed.host, seed.port));
+fn admission(
+    client: &mut JoinClient,
+    seeds: &[HostPort],
+    has_timeout: bool,
+) -> Result<NodeId, Failure> {
+    let (started, mut seeds) = (Instant::now(), seeds.iter().cycle());
+    let mut notices = Notices::since(started);
+    let limit = if has_timeout { " for a minute" } else { "" };
     loop {
+        let seed = seeds.next().expect("there is a seed");
+        let explain = |why| format!("cannot join {}: {why}", address_of(&seed.host, seed.port));
         match attempt(client, seed) {
             JoinProgress::Admitted(node) => return Ok(node),
             JoinProgress::Refused(why) => return Err(Failure::config(explain(why))),
-            JoinProgress::Pending(why) if started.elapsed() >= JOIN_TIMEOUT => {
+            JoinProgress::Pending(why) if has_timeout && started.elapsed() >= JOIN_TIMEOUT => {
                 return Err(Failure::unavailable(explain(why)));
             }
-            JoinProgress::Pending(why) if started.elapsed() >= NOTICE_WAIT && !is_noticed => {
-                is_noticed = true;
-                thalweg_base::warn!("{}; trying again for a minute", explain(why));
+            JoinProgress::Pending(why) => {
+                notices.warn(|| format!("{}; trying again{limit}", explain(why)));
             }
-            JoinProgress::Pending(_) => {}
         }
         std::thread::sleep(RETRY_WAIT);
     }

@@ -1,8 +1,8 @@
 //! Kafka configurations that describe a cluster which Thalweg cannot form.
 //!
-//! Every node here is both broker and controller, and there is no ZooKeeper. Brokers that expect to
-//! find each other through either would start as unrelated single nodes, without any error that a
-//! client could see. So the first start with such a configuration is refused.
+//! There is no ZooKeeper, and Bitnami's variables are not read. Brokers that expect to find each
+//! other through either would start as unrelated single nodes, without any error that a client
+//! could see. So the first start with such a configuration is refused.
 
 use std::collections::BTreeMap;
 
@@ -59,9 +59,13 @@ impl Topology<'_> {
         };
         let roles = self.value(ROLES);
         if let Some(roles) = roles.filter(|roles| !has_role(roles, "controller")) {
+            let obstacle = match self.broker.given(ROLES).and(self.broker.given(key)) {
+                Some(_) => "that needs an id of its own, and data that has not run alone",
+                None => "KAFKA_CFG_* variables are not read: name them KAFKA_*",
+            };
             let reason = format!(
-                "{ROLES}={roles} leaves the metadata to separate controllers ({list}), which do \
-                 not exist in Thalweg"
+                "{ROLES}={roles} describes a broker of separate controllers ({list}), but \
+                 {obstacle}"
             );
             return Some(ImpliedCluster { key: ROLES, reason });
         }
@@ -122,17 +126,6 @@ impl Topology<'_> {
         let value = self.broker.given(key).or_else(unread).map(str::trim);
         value.filter(|value| !value.is_empty())
     }
-}
-
-/// Returns an error message if the configuration is that of a controller-only node.
-pub fn separate_controller(broker: &BrokerConfig) -> Option<String> {
-    let is_separate = !has_role(broker.given(ROLES)?, "broker");
-    is_separate.then(|| {
-        format!(
-            "{ROLES}=controller: separate controllers do not exist in Thalweg; remove this node; \
-             {COMBINED_MODE}"
-        )
-    })
 }
 
 /// True if a value of `process.roles` includes this role.

@@ -33,6 +33,9 @@ impl Security {
     /// # Errors
     /// Why none is suitable.
     pub fn console_listener(&self, listeners: &[Listener]) -> Result<ConsoleListener, String> {
+        if listeners.is_empty() {
+            return Err("a separate controller has no listener for clients".to_owned());
+        }
         let sasl = |name: &str| self.config.listeners.get(name)?.sasl.as_ref();
         let certificates = |name: &str| self.certificates.iter().find(|it| it.listener == name);
         let mechanisms = |name: &str| {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use thalweg_cluster::voting::VOTERS_MAX;
+use thalweg_cluster::roles::Role;
+use thalweg_cluster::voter_racks::voters_max;
 
 use super::{Node, Status, gather, print, query};
 use crate::Failure;
@@ -60,7 +61,7 @@ fn most_critical_view(mut status: Status) -> Status {
     for node in status
         .nodes
         .values_mut()
-        .filter(|node| node.id != reported_by)
+        .filter(|node| node.id != reported_by && node.role != Role::Controller)
     {
         match Client::connect_advertised(&node.address).and_then(gather) {
             Ok(other) if other.problems().is_empty() => {}
@@ -130,7 +131,9 @@ impl Status {
         let may_vote = |node: &Node| node.is_observer && !node.is_vote_removed;
         let candidates = self.nodes.values().filter(|node| may_vote(node)).count();
         let voters = self.voters.len();
-        let are_votes_due = voters < VOTERS_MAX && (candidates > 1 || voters.is_multiple_of(2));
+        let could_vote = self.nodes.values().filter(|it| !it.is_vote_removed);
+        let limit = voters_max(could_vote.map(|it| it.rack.as_deref()));
+        let are_votes_due = voters < limit && (candidates > 1 || voters.is_multiple_of(2));
         let start = "Start the node. If it is running, 'thalweg doctor --peers LIST' shows why it \
                      cannot connect.";
         let disk = "See the node's log: its disk is full or has failed.";

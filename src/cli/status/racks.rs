@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use thalweg_cluster::roles::Role;
 use thalweg_wire::messages::BrokerId;
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 
@@ -15,7 +16,10 @@ pub struct Racks<'a> {
 impl<'a> Racks<'a> {
     pub fn of(brokers: &'a [DescribeClusterBroker]) -> Self {
         let mut racks = Self::default();
-        for broker in brokers {
+        for broker in brokers
+            .iter()
+            .filter(|it| super::role_of(it) != Role::Controller)
+        {
             let rack = broker.rack.as_deref();
             racks.of_broker.insert(broker.broker_id, rack);
             *racks.sizes.entry(rack).or_default() += 1;

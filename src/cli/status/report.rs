@@ -14,6 +14,7 @@ pub(crate) fn report(client: Client) -> Result<(Value, usize), Failure> {
         json!({
             "node": status.numbers.of(node.id),
             "address": node.address,
+            "roles": node.role.name(),
             "state": state(node),
             "description": node.state(),
             "is_voter": status.voters.contains(&node.id),

@@ -30,7 +30,7 @@ impl LongestLog {
 }
 
 impl Quorum {
-    fn log_end(&self) -> LogEnd {
+    pub(crate) fn log_end(&self) -> LogEnd {
         let log = &self.node.raft.raft_log;
         (log.last_term(), log.last_index())
     }

@@ -3,6 +3,14 @@
 use super::{Command, NodeId, Origin, Out, PROPOSE, PendingCommand, QuorumLog};
 use thalweg_base::is_planted;
 
+impl PendingCommand {
+    pub(super) fn mark_delayed(&mut self) {
+        if let Some(command) = self.if_delayed.take() {
+            self.command = command;
+        }
+    }
+}
+
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.
     #[cfg(any(test, feature = "testing"))]
@@ -19,7 +27,7 @@ impl QuorumLog {
     }
 
     /// Returns the active controller, once all entries of earlier terms are applied locally.
-    fn active_controller(&self) -> Option<NodeId> {
+    pub(super) fn active_controller(&self) -> Option<NodeId> {
         let term = self.quorum.term();
         let leader = self.quorum.leader().filter(|_| self.applied_term == term)?;
         (leader != self.local_node || self.speculative.is_some()).then_some(leader)
@@ -38,6 +46,7 @@ impl QuorumLog {
             if !pending.sent_as.is_empty() {
                 self.next_id += 1;
                 id = self.next_id;
+                pending.mark_delayed();
             }
             pending.sent_in_term = Some(term);
             pending.sent_as.push(id);

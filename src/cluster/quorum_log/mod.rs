@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::change::{Change, ChangeKind};
 use super::command::Command;
-use super::encode::{Logged, change_of, decode, encode_change};
+use super::encode::{Logged, change_of, decode, encode_change_after};
 use super::metadata::Metadata;
 use super::metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
 use super::ownership::MetadataOwner;
@@ -56,6 +56,8 @@ struct PendingCommand {
     /// The request ids under which the command was sent, newest last. A success under any id
     /// completes it, but a rejection only under the newest, because a retry may be accepted.
     sent_as: Vec<u64>,
+    /// What replaces the command if it cannot be sent at once, or is sent again.
+    if_delayed: Option<Command>,
 }
 
 /// A rejection that is delivered once the metadata is applied up to `version`.
@@ -267,7 +269,7 @@ impl QuorumLog {
     }
 
     /// Handles a new link to a node, and resends commands that may have been lost. A duplicate
-    /// command is rejected or has no effect.
+    /// command is rejected or has no effect; for reassignments see `delayed`.
     pub fn link_began(&mut self, to: NodeId) {
         self.quorum.link_was_lost(to);
         self.quorum.greet();
@@ -279,12 +281,16 @@ impl QuorumLog {
     /// Queues a command for the controller. `settle` returns its result.
     pub fn propose(&mut self, command: &Command, token: ProposalToken) {
         self.next_id += 1;
-        let pending = PendingCommand {
+        let mut pending = PendingCommand {
             token,
             command: command.clone(),
             sent_in_term: None,
             sent_as: Vec::new(),
+            if_delayed: self.metadata().delayed(command),
         };
+        if self.active_controller().is_none() {
+            pending.mark_delayed();
+        }
         self.pending.insert(self.next_id, pending);
     }
 
@@ -351,7 +357,7 @@ impl QuorumLog {
                 let mut data = Out::default();
                 data.u16(origin.node.0);
                 data.u64(origin.id);
-                data.0.extend_from_slice(&encode_change(&change));
+                data.0.extend(encode_change_after(&change, speculative));
                 if self.quorum.propose(data.0) {
                     speculative.apply_change(&change);
                 } else {

@@ -2,12 +2,19 @@
 
 use super::{Change, Quorum, QuorumLog, decode_entry};
 use crate::MetadataLog;
+use crate::lineage::MetadataEnd;
 use crate::metadata_log::MetadataError;
 use crate::recover::Recovery;
 use thalweg_base::{NodeId, WallMs};
 use thalweg_journal::{Index, Journal, StreamId};
 
 impl QuorumLog {
+    /// Returns the end of the metadata that `into_archive` would return.
+    pub fn end(&self) -> MetadataEnd {
+        let (term, version) = self.quorum.log_end();
+        MetadataEnd { term, version }
+    }
+
     /// Applies all local Raft entries, committed or not, and returns the metadata log. No quorum is
     /// left that could commit or discard them.
     ///

@@ -153,6 +153,7 @@ interface NodeStatus {
   node: number;
   address: string | null;
   state: string;
+  roles: string;
   is_voter: boolean;
   may_stop: boolean;
 }

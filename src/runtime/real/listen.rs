@@ -93,6 +93,16 @@ impl Listeners {
         })
     }
 
+    /// Returns no socket for any core, so that others can be joined to it.
+    pub fn none(cores: usize) -> Self {
+        Self {
+            addresses: Vec::new(),
+            sockets: (0..cores).map(|_| Vec::new()).collect(),
+            is_by_shard: false,
+            shared: SharedListeners::default(),
+        }
+    }
+
     /// Binds every address once per shard, at the given port plus the shard's number. Port 0 is
     /// replaced by the first of `shards` consecutive free ports.
     ///

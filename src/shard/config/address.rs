@@ -44,7 +44,7 @@ pub struct Listener {
 /// All listeners of the broker.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// The client listeners; never empty.
+    /// The client listeners. Only a separate controller has none.
     pub listeners: Vec<Listener>,
     /// Consecutive ports of each listener: one, or one per shard (`listener.layout=ports`).
     pub ports: u16,

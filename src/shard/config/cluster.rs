@@ -1,6 +1,7 @@
 //! The static cluster configuration of a node.
 
 use thalweg_base::NodeId;
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::{ListenerAddress, Recovery};
 
 /// The nodes of the cluster, and this node's identity among them.
@@ -10,6 +11,7 @@ pub struct ClusterConfig {
     pub peers: Vec<Peer>,
     /// Whether this node belongs to an existing cluster, and must never found one.
     pub joins: bool,
+    pub role: Role,
     /// Keeps a simulated node from querying addresses and from limiting or replacing voters. Pinned
     /// seeds depend on every message of their runs.
     #[cfg(test)]
@@ -45,8 +47,10 @@ pub struct PeerUpdate {
     /// The nodes that are not configured, or have another address.
     pub addresses: Vec<Peer>,
     pub removed: Vec<NodeId>,
-    /// The number of registered nodes that are not configured.
+    /// The number of registered brokers that are not configured.
     pub unlisted: usize,
+    /// The number of configured nodes that are not removed, and do not count as brokers.
+    pub uncounted: usize,
 }
 
 impl Peer {

@@ -81,7 +81,7 @@ pub(super) struct PeerConnection {
     pub inbound: Inbound,
     pub outbound: Outbound,
     /// False for a peer that runs a release without fragments.
-    uses_fragments: bool,
+    pub uses_fragments: bool,
     pub reassembly: Reassembly,
     /// Whether the connection has carried other frames since the last heartbeat was sent.
     pub is_busy: bool,

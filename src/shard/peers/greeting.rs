@@ -309,6 +309,13 @@ impl Peers {
         }
     }
 
+    /// Returns whether the link to a node is one with release 0.2.0.
+    pub fn has_legacy_link(&self, node: NodeId) -> bool {
+        let link = self.contacts.get(&node).and_then(|it| it.link);
+        let connection = link.and_then(|id| self.connections.get(&id));
+        connection.is_some_and(|it| !it.uses_fragments)
+    }
+
     /// Returns the nonce of an open control connection that has no records connection yet.
     pub(super) fn awaits_records(&self, control: ConnectionId) -> Option<u128> {
         let connection = self.connections.get(&control)?;

@@ -9,6 +9,7 @@
 mod coordinators;
 mod nodes;
 mod registration;
+mod roles;
 
 use crate::clients::Clients;
 use crate::cluster::ClusterState;

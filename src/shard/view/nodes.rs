@@ -135,7 +135,8 @@ impl BrokerView<'_> {
             return Vec::new();
         };
         let mut brokers = Vec::new();
-        for (node, shards) in known.nodes().filter(|(node, _)| filter(known, *node)) {
+        let is_listed = |node| known.is_broker(node) && filter(known, node);
+        for (node, shards) in known.nodes().filter(|(node, _)| is_listed(*node)) {
             if let Some(endpoint) = self.endpoint_of(id, node) {
                 let ids = Ids { node, ..self.ids() }.shown(shards.len(), sees_shards);
                 brokers.extend(ids.map(|id| (id, endpoint.clone())));

@@ -34,7 +34,7 @@ impl Shard {
             return;
         };
         let is_ahead = |node| node < self.config.node && node != silent && known.is_live(node);
-        let is_first = !known.nodes().any(|(node, _)| is_ahead(node));
+        let is_first = !known.brokers().any(is_ahead);
         let connections = &self.clients.connections;
         let mut ids = connections.ids();
         ids.retain(|id| connections.needs(*id, Workaround::Disconnect));

@@ -142,6 +142,7 @@ function nodeCard(node) {
   const roles = [
     status?.address,
     node.isController ? "controller" : status?.is_voter && "voter",
+    status?.roles === "controller" && "no clients",
     figures?.is_local && "this console",
   ];
   const isOld = figures?.is_silent;

@@ -81,9 +81,11 @@ fn last_contact_ms(view: &BrokerView<'_>, node: NodeId) -> i64 {
 pub(super) fn quorum_nodes(view: &BrokerView<'_>, id: ConnectionId) -> Vec<Node> {
     let live = view.brokers(id, false).into_iter();
     let all = live.chain(view.missing_brokers(id));
-    let nodes = all.map(|(node, endpoint)| {
+    let brokers = all.map(|it| ("PLAINTEXT", it));
+    let controllers = view.controllers().into_iter().map(|it| ("CONTROLLER", it));
+    let nodes = brokers.chain(controllers).map(|(name, (node, endpoint))| {
         let listener = Listener::default()
-            .with_name(StrBytes::from_static_str("PLAINTEXT"))
+            .with_name(StrBytes::from_static_str(name))
             .with_host(endpoint.host)
             .with_port(endpoint.port);
         Node::default()

@@ -10,6 +10,8 @@ use crate::config::awaited::{AWAITED_TAG, Awaited};
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
+use thalweg_cluster::roles::Role;
+use thalweg_wire::codes::{BROKER_ONLY, CONTROLLER_ONLY, WITH_CONTROLLERS};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -34,7 +36,6 @@ pub fn describe_cluster(
                 response.cluster_authorized_operations = CLUSTER_OPERATIONS;
             }
             let mut brokers = view.brokers(context.connection, false);
-            let live_count = brokers.len();
             if request.include_fenced_brokers {
                 brokers.extend(view.missing_brokers(context.connection));
                 let never_seen = view.never_seen();
@@ -43,11 +44,18 @@ pub fn describe_cluster(
                     tags.insert(AWAITED_TAG, Awaited::encode(&never_seen));
                 }
             }
+            if request
+                .unknown_tagged_fields
+                .contains_key(&WITH_CONTROLLERS)
+            {
+                brokers.extend(view.controllers());
+            }
             let missed = &view.metadata.quorum.missed;
-            let brokers = (0..).zip(brokers).map(|(index, (id, endpoint))| {
-                let is_missed = NodeId::named_by(id).is_some_and(|it| missed.contains(&it));
+            let is_fenced =
+                |node| missed.contains(&node) || view.cluster().is_some_and(|it| !it.is_live(node));
+            let brokers = brokers.into_iter().map(|(id, endpoint)| {
                 DescribeClusterBroker::default()
-                    .with_is_fenced(index >= live_count || is_missed)
+                    .with_is_fenced(NodeId::of_broker(id).is_some_and(is_fenced))
                     .with_broker_id(id.into())
                     .with_host(endpoint.host)
                     .with_port(i32::from(endpoint.port))
@@ -75,7 +83,10 @@ fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
     };
     let quorum = &view.metadata.quorum;
     let is_offline = known.member(node).is_some_and(|it| !it.troubled.is_empty());
+    let role = known.roster().role(node);
     let flags = [
+        (CONTROLLER_ONLY, role == Role::Controller),
+        (BROKER_ONLY, role == Role::Broker),
         (DISK_IN_TROUBLE, is_offline),
         (WITHOUT_VOTE, quorum.learners.contains(&node)),
         (VOTE_REMOVED, !known.roster().may_vote(node)),

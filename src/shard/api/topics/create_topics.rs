@@ -95,7 +95,9 @@ pub(in crate::api) fn create_topic_command(
     let named = metadata.check_new_name(&topic.name);
     named.map_err(|refusal| ApiError::from(&refusal))?;
     let (mut site, context) = (view.config.site(), view.placement_context());
-    site.nodes = context.map_or(site.nodes, |it| it.listed as u16);
+    // `listed` follows a registration only with the next tick.
+    let brokers = metadata.brokers().count();
+    site.nodes = context.map_or(site.nodes, |it| it.listed.max(brokers) as u16);
     let command = creation(topic, id, site, context);
     let command = command.map_err(|error| ApiError::from(&error))?;
     let change = dry_run(view, metadata, &command);

@@ -266,6 +266,10 @@ impl ReassignCall {
             if *refusal == Refusal::Unchanged {
                 continue;
             }
+            if *refusal == Refusal::Outdated {
+                // The command was delayed. Clients repeat the request after this error.
+                self.response.error_code = ErrorCode::NotController.code();
+            }
             for (topic, partition) in places {
                 let results = &mut self.response.responses[*topic].partitions;
                 set_error(&mut results[*partition], refusal.into());

@@ -43,6 +43,8 @@ pub struct AddressBook {
     local: NodeId,
     entries: BTreeMap<NodeId, Entry>,
     registered: BTreeSet<NodeId>,
+    /// The separate controllers.
+    controllers: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
     rounds: usize,
 }
@@ -53,6 +55,7 @@ impl AddressBook {
             local,
             entries: BTreeMap::new(),
             registered: BTreeSet::new(),
+            controllers: BTreeSet::new(),
             removed: BTreeSet::new(),
             rounds: 0,
         };
@@ -91,6 +94,7 @@ impl AddressBook {
         let roster = known.roster();
         roster.removed.iter().for_each(|node| self.remove(*node));
         self.registered = known.nodes().map(|(node, _)| node).collect();
+        self.controllers.clone_from(&roster.controllers);
         let mut addresses: BTreeMap<NodeId, &String> = BTreeMap::new();
         addresses.extend(roster.reserved.iter().map(|(node, at)| (*node, at)));
         let members = known.nodes().map(|(node, _)| (node, known.member(node)));
@@ -159,18 +163,26 @@ impl AddressBook {
         })
     }
 
-    /// Returns how the book differs from the configured list.
-    pub fn update(&self, configured: &[Peer]) -> PeerUpdate {
+    /// Returns how the book differs from the configured list. `are_expected` is true if configured
+    /// nodes count as brokers even before they have registered.
+    pub fn update(&self, configured: &[Peer], are_expected: bool) -> PeerUpdate {
         let current = self.entries.values().map(|entry| &entry.current);
         let is_listed = |node: &NodeId| configured.iter().any(|peer| peer.node == *node);
         let registered = self.registered.difference(&self.removed);
+        let brokers = registered.filter(|node| !self.controllers.contains(node));
+        let is_uncounted = |peer: &&Peer| {
+            let is_counted = are_expected || self.registered.contains(&peer.node);
+            !self.removed.contains(&peer.node)
+                && (!is_counted || self.controllers.contains(&peer.node))
+        };
         PeerUpdate {
             addresses: current
                 .filter(|it| !configured.contains(it))
                 .cloned()
                 .collect(),
             removed: self.removed.iter().copied().collect(),
-            unlisted: registered.filter(|node| !is_listed(node)).count(),
+            unlisted: brokers.filter(|node| !is_listed(node)).count(),
+            uncounted: configured.iter().filter(is_uncounted).count(),
         }
     }
 }
@@ -210,7 +222,7 @@ mod tests {
         assert!(!book.on_response(&new));
         book.round(|node| node.0 == 3);
         assert!(book.on_response(&new));
-        assert_eq!(book.update(&[old, peer(3, "c")]).addresses, [new]);
+        assert_eq!(book.update(&[old, peer(3, "c")], true).addresses, [new]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::query::{Query, QueryKind, Response, open, seal};
 use crate::config::cluster::Peer;
 use crate::peers::handshake::Proof;
 use thalweg_base::NodeId;
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, JoinRequest};
 
 /// The state of a join. It does no I/O: the caller sends each `request` on a new connection to the
@@ -37,11 +38,18 @@ impl JoinClient {
                 address,
                 node,
                 is_chosen,
+                role: Role::Combined,
             },
             secrets: secrets.map(<[u8]>::to_vec).collect(),
             sent: Proof::default(),
             members: Vec::new(),
         }
+    }
+
+    /// Sets the node's role, which needs a chosen id.
+    pub fn with_role(mut self, role: Role) -> Self {
+        self.request.role = role;
+        self
     }
 
     /// Returns the next request, with its length prefix. `nonce` must be random.

@@ -20,8 +20,9 @@ use super::{LinkEvent, Peers};
 use crate::config::cluster::{Peer, PeerUpdate};
 use crate::turn::Turn;
 use thalweg_base::liveness::QUERY_INTERVAL;
-use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::Metadata;
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, JoinRequest};
 use thalweg_runtime::{ConnectionId, Dial, DialTicket};
 
@@ -90,10 +91,11 @@ impl Peers {
         self.update().removed.contains(&node)
     }
 
-    /// Returns the number of nodes that are registered or configured, and not removed.
+    /// Returns the number of brokers that are registered or expected, and not removed.
     pub fn node_count(&self) -> usize {
         let configured = self.config.peers.iter();
-        configured.filter(|it| !self.is_removed(it.node)).count() + self.update().unlisted
+        let configured = configured.filter(|it| !self.is_removed(it.node)).count();
+        configured - self.update().uncounted + self.update().unlisted
     }
 
     /// Returns true while members that are not configured may have yet to query this node.
@@ -141,7 +143,11 @@ impl Peers {
                 }
             }
         }
-        state.book.update(&self.config.peers)
+        // The list that a joining node gets also has the ids that are only reserved.
+        let is_registered = known.is_some_and(|it| it.member(self.local_node).is_some());
+        let is_outdated = self.config.joins && is_registered && !is_planted("reserved ids count");
+        let are_expected = self.config.role == Role::Combined && !is_outdated;
+        state.book.update(&self.config.peers, are_expected)
     }
 
     /// Sends a query on a new connection. `id` is `None` if the dial has failed.

@@ -6,6 +6,7 @@ use super::logins::SUPER_USER;
 use super::{ClientSocket, Cluster, PEER_PORT};
 use crate::{ClusterConfig, JoinClient, JoinProgress, Peer};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::{ListenerAddress, QuorumLog};
 
 /// What operators have done to the nodes. By default all have the same, unchanging list.
@@ -13,6 +14,8 @@ use thalweg_cluster::{ListenerAddress, QuorumLog};
 pub struct Deployment {
     /// Whether nodes query addresses and choose voters, as they always do outside of tests.
     pub is_elastic: bool,
+    /// The number of separate controllers: see `Cluster::separate_first`.
+    pub controllers: usize,
     /// How often each node has changed its address.
     moves: BTreeMap<usize, u32>,
     /// The nodes that have joined, and so have no list.
@@ -77,6 +80,7 @@ impl Cluster {
         ClusterConfig {
             peers,
             joins,
+            role: self.role_of(node),
             is_static: !self.deployment.is_elastic,
             port: PEER_PORT,
             process: self.processes,
@@ -124,10 +128,12 @@ impl Cluster {
 impl Joiner {
     pub fn new(cluster: &Cluster, machine: usize, id: Option<usize>) -> Self {
         let (address, secret) = (cluster.peer_on(machine).address(), cluster.secrets.0);
+        let role = cluster.role_of(machine);
+        let id = id.or((role != Role::Combined).then_some(machine));
         let id = id.map(|id| NodeId(id as u16));
         Self {
             machine,
-            client: JoinClient::new(address, id, secret.as_bytes(), None),
+            client: JoinClient::new(address, id, secret.as_bytes(), None).with_role(role),
             in_flight: None,
         }
     }

@@ -1,6 +1,8 @@
 //! Tests of the peer handshake: connections without the cluster secret, and the last release's
 //! format.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{ClientSocket, Cluster, NODES, PEER_PORT};
@@ -8,6 +10,7 @@ use crate::peer_protocol::kind::{FRAGMENT, HEARTBEAT, RAFT};
 use crate::peers::handshake::{Hello, is_proven, prove};
 use thalweg_base::limits::GREETING_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::{Command, Findings, ProposalToken, REPAIR_VERSION, Registration};
 use thalweg_runtime::sim::logged;
 
 impl Cluster {
@@ -157,20 +160,42 @@ fn each_of_64_shards_answers_the_first_greeting_that_names_it() {
     }
 }
 
-#[test]
-fn a_node_of_the_last_release_gets_heartbeats_and_replication_on_its_one_connection() {
-    let mut cluster = Cluster::formed(99);
-    cluster.kill(0);
-    cluster.advance(Span::seconds(3));
+/// Links node 0 as the last release does. Returns the connection, and the kinds of its frames.
+fn legacy_link(cluster: &mut Cluster) -> (ClientSocket, Vec<u8>) {
     let (end, hello) = (cluster.connect_as_peer(1), legacy_hello(0));
-
     cluster.send_frame(end, &hello.encode());
     let (reply, _) = cluster.receive_hello(end);
     cluster.send_frame(end, &prove(b"a secret", &hello, &reply));
     cluster.advance(Span::millis(500));
-
     let frames = std::iter::from_fn(|| cluster.take_frame(end));
-    let kinds: Vec<u8> = frames.map(|frame| frame[0]).collect();
+    (end, frames.map(|frame| frame[0]).collect())
+}
+
+#[test]
+fn a_node_of_the_last_release_gets_heartbeats_and_once_it_has_registered_also_replication() {
+    let mut cluster = Cluster::formed(99);
+    cluster.kill(0);
+    cluster.advance(Span::seconds(3));
+    let known = cluster.metadata(1).and_then(|it| it.member(NodeId(0)));
+    let registration = Command::EnrollNode {
+        node: NodeId(0),
+        facts: Arc::new(Registration {
+            level: REPAIR_VERSION - 1,
+            ..Registration::clone(known.expect("it is a member"))
+        }),
+        found: Findings::default(),
+    };
+
+    let (first, before) = legacy_link(&mut cluster);
+    let machine = cluster.net.world(1).machine_mut(ShardId::ZERO);
+    let quorum = machine.and_then(|it| it.controller.as_mut()?.quorum());
+    (quorum.expect("it is up")).propose(&registration, ProposalToken(u64::MAX));
+    cluster.advance(Span::millis(500));
+    assert!(cluster.closed.contains(&first));
+    let (_, kinds) = legacy_link(&mut cluster);
+
+    assert!(before.contains(&HEARTBEAT), "{before:?}");
+    assert!(before.iter().all(|kind| *kind >= RAFT), "{before:?}");
     assert!(kinds.contains(&HEARTBEAT), "{kinds:?}");
     assert!(kinds.iter().any(|kind| *kind < RAFT));
     assert!(!kinds.contains(&FRAGMENT), "{kinds:?}");

@@ -45,6 +45,7 @@ mod replicas;
 mod replication;
 mod roster;
 mod scripted;
+mod separate;
 mod sequences;
 mod shares;
 mod snapshots;
@@ -59,6 +60,7 @@ mod transactional_offsets;
 mod transactions;
 mod unequal_shards;
 mod verification;
+mod voters;
 mod workarounds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -444,16 +446,8 @@ impl Cluster {
             };
             all.push(metadata.clone());
         }
-        let nodes = self.nodes;
-        let mut votes = |node: &usize| {
-            let machine = self.net.world(*node).machine(ShardId::ZERO);
-            let controller = machine.and_then(|machine| machine.controller.as_ref());
-            let quorum = controller.and_then(Controller::quorum_ref);
-            // The number of voters is odd.
-            let voters = [0, 1, 1, 3, 3][..].get(nodes).copied().unwrap_or(5);
-            quorum.is_some_and(|quorum| quorum.voters().voters.len() >= voters)
-        };
-        if !(0..nodes).all(|node| votes(&node)) {
+        let nodes = self.nodes - self.deployment.controllers;
+        if !(0..self.nodes).all(|node| self.has_all_voters(node)) {
             return false;
         }
         let is_same = all.iter().all(|metadata| *metadata == all[0]);

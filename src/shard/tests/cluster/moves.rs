@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Returns true if, for node 0, all partitions of a topic are on exactly these nodes.
-    fn is_on(&mut self, topic: &str, nodes: &[usize]) -> bool {
+    pub fn is_on(&mut self, topic: &str, nodes: &[usize]) -> bool {
         let Some(known) = self.metadata(0) else {
             return false;
         };
@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn move_all(&mut self, topic: &str, nodes: &[usize]) {
+    pub fn move_all(&mut self, topic: &str, nodes: &[usize]) {
         self.reassign_all(topic, Some(nodes));
         self.until("the move ends", |cluster| cluster.is_on(topic, nodes));
     }

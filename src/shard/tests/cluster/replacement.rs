@@ -4,8 +4,11 @@ use super::Cluster;
 use super::reassignment::reassignment_of;
 use super::roster::unregistration;
 use super::scripted::TOPIC;
+use crate::tests::create_topic_request;
+use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::Recovery;
+use thalweg_cluster::lineage::JoinRefusal;
 
 fn formed(seed: u64, shards: &[u16], listed: usize) -> Cluster {
     let mut cluster = Cluster::elastic(seed, shards, listed);
@@ -119,4 +122,107 @@ fn a_removal_and_a_move_to_the_same_node_never_both_succeed() {
         let stream = cluster.place(TOPIC, 0).stream;
         assert_eq!(cluster.values_on_disk(holder, stream), [b"one", b"two"]);
     }
+}
+
+impl Cluster {
+    /// Starts the node that recovers the cluster, and a second survivor that joins it.
+    pub fn boot_recovered(&mut self, order: Recovery, [first, second]: [usize; 2]) {
+        let (mut recovers, mut joins) = (order.clone(), order);
+        (recovers.survivors, joins.joins) = (vec![NodeId(second as u16)], true);
+        for (node, order) in [(first, recovers), (second, joins)] {
+            self.recovery = Some((node, order));
+            self.boot(node);
+        }
+    }
+}
+
+#[test]
+fn a_survivor_with_a_partition_that_moved_to_it_does_not_join_one_that_missed_the_move() {
+    let mut cluster = formed(707, &[1; 5], 5);
+    cluster.create_assigned(&[2, 3]);
+    cluster.until_healthy();
+    cluster.produce("one");
+    let from = cluster_id(&mut cluster, 3).expect("it is up");
+    let older = cluster.quorum_of(1).expect("it is up").end();
+    cluster.kill(1);
+    cluster.move_all(TOPIC, &[0, 3]);
+    let stream = cluster.place(TOPIC, 0).stream;
+    let newer = cluster.quorum_of(0).expect("it is up").end();
+    [0, 2, 3, 4].into_iter().for_each(|node| cluster.kill(node));
+    (2..5).for_each(|node| cluster.wipe(node));
+
+    let [of_older, to] = [older, newer].map(|end| end.recovered_id(&from, 7));
+
+    let refusal = JoinRefusal::Newer(older);
+    assert_eq!(newer.check_join(&from, &of_older), Err(refusal));
+    assert_eq!(older.check_join(&from, &to), Ok(()));
+    let order = Recovery {
+        from,
+        to,
+        ..Recovery::default()
+    };
+    cluster.boot_recovered(order, [0, 1]);
+    cluster.advance(Span::seconds(5));
+    assert_eq!(cluster.values_on_disk(0, stream), [b"one"]);
+}
+
+/// Requests a move through node 3, which misses the result. The operator then reverses the move.
+/// Returns true if the partition is on its first nodes after node 3 has returned.
+fn reversal_stays(is_delivered: bool) -> bool {
+    let mut cluster = formed(708, &[1; 4], 4);
+    cluster.create_assigned(&[0, 1]);
+    cluster.until_healthy();
+    let target = [0, 2].map(|node| NodeId(node).broker_id());
+    for other in 0..3 {
+        match is_delivered {
+            true => cluster.net.cut_one_way(other, 3),
+            false => cluster.net.cut(other, 3),
+        }
+    }
+    cluster.send_request(3, &reassignment_of(TOPIC, &[(0, &target)]), 1);
+    if is_delivered {
+        cluster.until("it has moved", |it| it.is_on(TOPIC, &[0, 2]));
+    } else {
+        cluster.move_all(TOPIC, &[0, 2]);
+    }
+    cluster.move_all(TOPIC, &[0, 1]);
+    (0..3).for_each(|other| cluster.net.reset(other, 3));
+
+    cluster.net.heal();
+    cluster.advance(Span::seconds(4));
+
+    cluster.until_healthy();
+    cluster.is_on(TOPIC, &[0, 1])
+}
+
+#[test]
+fn a_reassignment_that_is_sent_again_does_not_undo_a_later_one() {
+    assert_eq!([true, false].map(reversal_stays), [true; 2]);
+
+    let _planted = plant("an old reassignment is resent");
+    assert_eq!([true, false].map(reversal_stays), [false; 2]);
+}
+
+/// Returns the default replication of a node that has joined one other, after a third machine got
+/// an id and never started.
+fn replication_beside_a_reserved_id() -> Option<(usize, u16)> {
+    let mut cluster = formed(709, &[1; 3], 1);
+    for node in [2, 1] {
+        cluster.request_id(node, Some(node));
+        cluster.advance(Span::millis(200));
+    }
+    cluster.nodes = 2;
+    cluster.boot(1);
+    cluster.until_healthy();
+    cluster.advance(Span::millis(200));
+    cluster.call(1, &create_topic_request(TOPIC, 1, &[]), 7);
+    cluster.replication_of(1, TOPIC)
+}
+
+#[test]
+fn a_joined_node_does_not_count_an_id_that_is_only_reserved() {
+    assert_eq!(replication_beside_a_reserved_id(), Some((2, 1)));
+
+    let _planted = plant("reserved ids count");
+    assert_eq!(replication_beside_a_reserved_id(), None);
 }

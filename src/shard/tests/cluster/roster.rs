@@ -38,7 +38,7 @@ pub fn unregistration(node: usize) -> UnregisterBrokerRequest {
 }
 
 impl Cluster {
-    fn request_id(&mut self, machine: usize, id: Option<usize>) -> JoinProgress {
+    pub fn request_id(&mut self, machine: usize, id: Option<usize>) -> JoinProgress {
         let (mut joiner, mut progress) = (Joiner::new(self, machine, id), None);
         self.until("the join is decided", |cluster| {
             let seed = (0..cluster.nodes).find(|it| cluster.is_up(*it));
@@ -66,7 +66,7 @@ impl Cluster {
         (response.error_code, message.to_string())
     }
 
-    fn voters(&mut self, at: usize) -> Vec<u16> {
+    pub fn voters(&mut self, at: usize) -> Vec<u16> {
         let voters = self
             .quorum_of(at)
             .into_iter()

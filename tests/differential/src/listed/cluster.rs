@@ -13,7 +13,7 @@ pub const LISTED: &[Listed] = &[
     listed("ApiVersions", &["list/all"], &[
         ["api_keys[34]", "{api_key=34 min_version=1 max_version=2}", "absent"],
         ["api_keys[94]", "{api_key=94 min_version=0 max_version=0}", "absent"],
-    ],  "replicas do not move between log directories, and there are no separate controllers"),
+    ],  "replicas do not move between log directories, and controllers answer no clients"),
     listed("ApiVersions", &["list/all"], &[["api_keys[80].max_version", "1", "0"]],
         "version 1 is for controllers that add themselves"),
     listed("ApiVersions", &["list/all"], &[

@@ -289,6 +289,7 @@ impl Run {
                 counts[usize::from(node.0)] += 1;
             }
         }
+        counts.drain(..sim.scenario.controllers);
         sim.tally.hit("check: placement");
         if 4 * counts.iter().max()? > 5 * counts.iter().min()? {
             sim.violate("replicas are placed unevenly", format!("{counts:?}"));

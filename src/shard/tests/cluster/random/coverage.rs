@@ -6,6 +6,7 @@ use super::members;
 use super::moves::{self, Mover};
 use super::racks::{self, RACK_SEEDS};
 use super::scenario::Relaxed;
+use super::separate;
 
 /// A run of fewer seeds need not reach any event.
 const SEEDS_MIN: usize = 500;
@@ -114,6 +115,9 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     if seeds.iter().filter(|it| members::is_drawn(**it)).count() >= SEEDS_MIN / 2 {
         events.extend(members::EVENTS);
     }
+    if seeds.iter().filter(|it| separate::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
+        events.extend(separate::EVENTS);
+    }
     if seeds.iter().all(|it| RACK_SEEDS.contains(it)) {
         events.retain(|event| *event != "check: placement");
         events.extend(racks::EVENTS);
@@ -141,6 +145,7 @@ fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
             RELAXED_EVENTS,
             moves::EVENTS,
             members::EVENTS,
+            separate::EVENTS,
             &focused
         ]
         .concat()

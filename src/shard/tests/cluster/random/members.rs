@@ -50,7 +50,7 @@ pub struct Members {
     random: Random,
     client: ClientChannel,
     operation: Option<Operation>,
-    /// The number of nodes in `--peers`.
+    /// The number of nodes at the start.
     listed: usize,
     /// The node that never moves, so that the others can find each other.
     anchor: usize,
@@ -82,11 +82,13 @@ pub fn machines(seed: u64, scenario: &Scenario) -> Cluster {
 impl Members {
     pub fn of(seed: u64, cluster: &Cluster) -> Option<Self> {
         let mut random = Random::with_seed(seed).fork(72);
+        // An empty node can only find a node that is in its list.
+        let anchors = cluster.listed as u64;
         cluster.deployment.is_elastic.then(|| Self {
             client: ClientChannel::new(random.fork(1)).with_user(OPERATOR),
             operation: None,
             listed: cluster.nodes,
-            anchor: random.below(cluster.nodes as u64) as usize,
+            anchor: random.below(anchors) as usize,
             had_vote: false,
             removed: None,
             random,
@@ -128,8 +130,11 @@ impl Members {
         if let Some(node) = sim.cluster.knows_removed_voter() {
             sim.violate(REMOVED_VOTER, format!("node {node}"));
         }
+        if let Some(detail) = sim.cluster.role_violation() {
+            sim.violate("a node exceeds its role", detail);
+        }
         self.follow_removal(sim);
-        for node in self.listed..sim.cluster.nodes {
+        for node in sim.cluster.listed..sim.cluster.nodes {
             // A node that has moved may have to find the others without any metadata.
             if sim.cluster.has_moved(node) && !sim.cluster.is_up(node) {
                 self.introduce(sim, node);

@@ -16,7 +16,7 @@
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
 //! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
-//! `racks` lets consumers read from followers.
+//! `racks` lets consumers read from followers. `separate` adds separate controllers.
 
 mod admin;
 mod checks;
@@ -42,6 +42,7 @@ mod run;
 mod scenario;
 mod secured;
 mod sender;
+mod separate;
 mod sim;
 mod tolerated;
 mod tombstones;

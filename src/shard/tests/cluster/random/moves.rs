@@ -140,6 +140,7 @@ impl Mover {
             factor = factor.max(3);
         }
         let mut nodes = Vec::from_iter((0..sim.cluster.nodes as u16).map(NodeId));
+        nodes.drain(..scenario.controllers);
         let draw = |_| nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
         (0..factor).map(draw).map(NodeId::broker_id).collect()
     }

@@ -41,6 +41,7 @@ impl Run {
     }
 
     pub fn stop_and_restart(&mut self, stop: Stop) {
+        let deciding = self.deciding_nodes();
         let mut nodes = self.shuffled((0..self.sim.cluster.nodes).collect());
         // What a controller has proposed may still be committed after it has stopped.
         let mut proposed = Vec::new();
@@ -62,7 +63,8 @@ impl Run {
         proposed.retain(|it| it.version() > self.sim.metadata.version());
         let mut lost = Vec::new();
         for node in nodes.iter().rev().take(2).copied() {
-            if self.sim.scenario.disk_loss == DiskLoss::Replaced && self.may_lose(node, &proposed) {
+            let is_replaced = self.sim.scenario.disk_loss == DiskLoss::Replaced;
+            if is_replaced && self.may_lose(node, &proposed, &deciding) {
                 self.faults.replace_disks(&mut self.sim, node);
                 lost.push(node);
             }
@@ -73,7 +75,7 @@ impl Run {
         let version = self.sim.metadata.version();
         let is_first = |node: &usize| !lost.is_empty() && self.versions[*node] == version;
         let mut first: Vec<usize> = nodes.iter().copied().filter(is_first).collect();
-        first.retain(|node| !lost.contains(node));
+        first.retain(|node| !lost.contains(node) && deciding.contains(node));
         first.truncate(lost.len());
         nodes.retain(|node| !first.contains(node));
         let mut nodes = self.shuffled(nodes);
@@ -90,6 +92,16 @@ impl Run {
                 self.advance(Span::seconds(8));
             }
         }
+    }
+
+    /// Returns the nodes whose disks the metadata depends on: the voters, if roles or racks limit
+    /// them, and otherwise all.
+    fn deciding_nodes(&mut self) -> Vec<usize> {
+        let (scenario, cluster) = (&self.sim.scenario, &mut self.sim.cluster);
+        if scenario.controllers == 0 && scenario.racks.is_empty() {
+            return (0..cluster.nodes).collect();
+        }
+        cluster.voters(0).into_iter().map(usize::from).collect()
     }
 
     /// Sometimes restarts a node again and again while all others are down.
@@ -114,12 +126,12 @@ impl Run {
 
     /// True if the metadata and every partition have a good copy without this node, also after
     /// the `proposed` changes.
-    fn may_lose(&self, node: usize, proposed: &[Metadata]) -> bool {
+    fn may_lose(&self, node: usize, proposed: &[Metadata], deciding: &[usize]) -> bool {
         let sim = &self.sim;
         let is_intact = |other: usize| other != node && !sim.suspects.contains(&other);
         let version = sim.metadata.version();
-        let holders = (0..sim.cluster.nodes).filter(|it| self.versions[*it] == version);
-        let voters = sim.cluster.nodes - 1 + sim.cluster.nodes % 2;
+        let holders = (deciding.iter().copied()).filter(|it| self.versions[*it] == version);
+        let voters = (deciding.len() + deciding.len() % 2).saturating_sub(1);
         let lost = sim.suspects.len() + 1;
         let states = proposed.iter().chain([&sim.metadata]);
         let mut sets = states.flat_map(|it| it.sets().filter(|set| it.set_load(set.id) > 0));

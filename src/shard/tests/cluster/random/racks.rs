@@ -108,7 +108,7 @@ impl Sim {
         let racks = self.scenario.racks.clone();
         let metadata = self.cluster.metadata(0)?.clone();
         self.tally.hit(PLACEMENT_CHECKED);
-        let all = BTreeSet::from_iter(metadata.nodes().map(|(it, _)| racks[usize::from(it.0)]));
+        let all = BTreeSet::from_iter(metadata.brokers().map(|it| racks[usize::from(it.0)]));
         for place in metadata.topic(topic)?.partitions() {
             let nodes = &metadata.set(place.set?)?.nodes;
             let used = BTreeSet::from_iter(nodes.iter().map(|it| racks[usize::from(it.0)]));

@@ -112,12 +112,13 @@ pub fn run(seed: u64) -> Outcome {
 }
 
 impl Run {
-    fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let mut random = Random::with_seed(seed).fork(21);
         let mut scenario = Scenario::draw(&mut random);
         if let Some(focus) = Focus::of(seed) {
             scenario.narrow(focus, &mut random);
         }
+        super::separate::add_controllers(seed, &mut scenario);
         scenario.racks = super::racks::draw(seed, scenario.nodes() + SPARES);
         scenario.relaxed = Relaxed::of(seed, &scenario);
         scenario.secured = Secured::of(seed);
@@ -254,7 +255,7 @@ impl Run {
             }
             sim.cluster.kill(0);
         }
-        (0..sim.cluster.nodes).for_each(|node| sim.boot(node));
+        sim.boot_all();
         let is_healthy = |run: &mut Self| run.sim.is_healthy();
         self.is_writing = false;
         // The clients would be denied until every node has their ACLs.

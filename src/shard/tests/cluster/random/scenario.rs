@@ -53,6 +53,8 @@ pub struct Relaxed {
 pub struct Scenario {
     /// The number of shards of each node.
     pub shards: Vec<u16>,
+    /// The number of nodes, counted from 0, that are separate controllers.
+    pub controllers: usize,
     /// Whether node 0 first runs standalone and gets a topic before the others join.
     pub is_grown: bool,
     pub has_small_limits: bool,
@@ -132,6 +134,7 @@ impl Scenario {
         let has_huge_batch = nodes <= 3 && max <= 2 && random.one_in(25);
         Self {
             shards,
+            controllers: 0,
             is_grown,
             has_small_limits: !has_huge_batch && random.one_in(2),
             has_huge_batch,
@@ -195,12 +198,15 @@ impl Scenario {
             2
         };
         let factor = pick(random, &[1, 2, 3, 3, 3, 4, 5]);
-        factor.clamp(min, self.nodes() as i16)
+        factor.clamp(min, (self.nodes() - self.controllers) as i16)
     }
 
     /// Creates the scenario's cluster, without booting any node.
     pub fn cluster(&self, seed: u64, random: &mut Random) -> Cluster {
         let mut cluster = super::members::machines(seed, self);
+        if self.controllers > 0 {
+            cluster.separate_first(self.controllers);
+        }
         let journal = &mut cluster.journal;
         if self.has_huge_batch {
             journal.segment_bytes = ByteCount::mib(64);

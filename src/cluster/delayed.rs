@@ -1,0 +1,66 @@
+//! Keeps a reassignment that reaches the controller late, or twice, from undoing a later one.
+//!
+//! A node keeps a command until it has a result, and sends it again on a new link. It may have been
+//! cut off for long, while the operator has repeated, changed or cancelled the move elsewhere. So a
+//! delayed reassignment is refused if one of its partitions has had a new leader epoch since it was
+//! requested, as every reassignment begins one. A client that still waits then repeats its request.
+
+use super::change::ChangeKind;
+use super::command::Command;
+use super::decide::Refusal;
+use super::metadata::Metadata;
+use super::replicate::ELASTIC_VERSION;
+use super::topic::PartitionLocation;
+use thalweg_base::is_planted;
+use thalweg_log::LeaderEpoch;
+use uuid::Uuid;
+
+impl Metadata {
+    /// Returns the form in which a command that is requested now may be sent later, if it has one.
+    pub(super) fn delayed(&self, command: &Command) -> Option<Command> {
+        reassigned(command)?;
+        // No replica can be removed until all nodes are upgraded.
+        let is_needed = self.metadata_version() >= ELASTIC_VERSION;
+        (is_needed && !is_planted("an old reassignment is resent")).then(|| Command::Delayed {
+            epoch: self.highest_epoch,
+            command: Box::new(command.clone()),
+        })
+    }
+
+    pub(super) fn decide_delayed(
+        &self,
+        command: &Command,
+        epoch: LeaderEpoch,
+    ) -> Result<ChangeKind, Refusal> {
+        let (id, first, count) = reassigned(command).ok_or(Refusal::Unchanged)?;
+        let change = self.decide_reassignment(command)?;
+        let has_changed = |place: PartitionLocation| {
+            let set = place.set.and_then(|set| self.set(set));
+            set.is_some_and(|set| set.epoch > epoch)
+        };
+        let places = self.require_topic(id)?.partitions_from(first);
+        if places.take(count).any(has_changed) {
+            return Err(Refusal::Outdated);
+        }
+        Ok(change)
+    }
+}
+
+/// Returns the topic, the first partition and the number of partitions of a reassignment.
+fn reassigned(command: &Command) -> Option<(Uuid, u32, usize)> {
+    match command {
+        Command::AddReplicas {
+            id,
+            first,
+            replicas,
+            ..
+        } => Some((*id, *first, replicas.len())),
+        Command::Reassign {
+            id,
+            first,
+            replicas,
+            ..
+        } => Some((*id, *first, replicas.len())),
+        _ => None,
+    }
+}

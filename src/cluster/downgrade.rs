@@ -1,0 +1,100 @@
+//! Keeps release 0.2.0 from running on metadata that it would misread.
+//!
+//! That release ignores unknown fields, but refuses an unknown format. So changes and snapshots get
+//! `FORMAT_ELASTIC` once they rely on such a field, and not before: a cluster that has used no new
+//! feature can still be downgraded.
+
+use super::change::ChangeKind;
+use super::encode::{FORMAT, FORMAT_ELASTIC};
+use super::metadata::Metadata;
+use super::topic::PartitionLocation;
+
+impl Metadata {
+    /// Returns the format in which a change that follows this state is stored and sent.
+    pub(super) fn change_format(&self, change: &ChangeKind) -> u8 {
+        format(self.removes_replica(change))
+    }
+
+    /// Returns the format of a snapshot of this state.
+    pub(super) fn snapshot_format(&self) -> u8 {
+        format(self.has_removed_replicas || !self.roster().is_empty())
+    }
+
+    /// Returns true if the change takes a replica from a node, or starts a move that will. Release
+    /// 0.2.0 completes no move, and drops a stream that a returning replica needs again.
+    pub(super) fn removes_replica(&self, change: &ChangeKind) -> bool {
+        let ChangeKind::Moved { topic, sets } = change else {
+            return false;
+        };
+        let loses_node = |(before, after): (PartitionLocation, PartitionLocation)| {
+            let set = sets.iter().find(|set| Some(set.id) == after.set);
+            let former = before.set.and_then(|set| self.set(set));
+            let former = former.map_or(self.founder.as_slice(), |set| &set.nodes);
+            set.is_some_and(|set| former.iter().any(|node| !set.target().contains(node)))
+        };
+        let before = self.topic_by_id(topic.id);
+        before.is_some_and(|it| it.partitions().zip(topic.partitions()).any(loses_node))
+    }
+}
+
+fn format(is_elastic: bool) -> u8 {
+    if is_elastic { FORMAT_ELASTIC } else { FORMAT }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encode::encode_change_after;
+    use crate::roles::Role;
+    use crate::test_world::{World, kind};
+    use crate::{Command, Replicas, snapshot};
+    use thalweg_base::NodeId;
+
+    /// Reassigns a partition that is on the nodes 1 and 2, step by step. Returns the formats of the
+    /// last change, and of a snapshot of the state that was restored from a snapshot.
+    fn formats(targets: &[Option<&[u16]>]) -> (u8, u8) {
+        let mut world = World::new(4, 1);
+        let nodes = |ids: &[u16]| Vec::from_iter(ids.iter().copied().map(NodeId));
+        world.create("t", 1, Replicas::Listed(vec![nodes(&[1, 2])]), 1);
+        let mut last = 0;
+        for target in targets {
+            let command = Command::Reassign {
+                id: world.id("t"),
+                first: 0,
+                replicas: vec![target.map(nodes)],
+                kind: kind(1),
+            };
+            let change = world.metadata.decide(&command).expect("it is possible");
+            last = encode_change_after(&change, &world.metadata)[1];
+            world.metadata.apply_change(&change);
+        }
+        world.apply(&Command::DeleteTopic { id: world.id("t") });
+        let restored = snapshot::from_bytes(&snapshot::to_bytes(&world.metadata));
+        assert_eq!(restored.as_ref(), Ok(&world.metadata));
+        (last, snapshot::to_bytes(&world.metadata)[5])
+    }
+
+    #[test]
+    fn added_and_reordered_replicas_stay_readable_for_the_first_release() {
+        assert_eq!(formats(&[Some(&[1, 2, 3])]), (FORMAT, FORMAT));
+        assert_eq!(formats(&[Some(&[2, 1])]), (FORMAT, FORMAT));
+    }
+
+    #[test]
+    fn the_first_release_cannot_read_a_removal_of_a_replica_or_any_later_snapshot() {
+        let newer = (FORMAT_ELASTIC, FORMAT_ELASTIC);
+
+        assert_eq!(formats(&[Some(&[1, 3])]), newer);
+        assert_eq!(formats(&[Some(&[1])]), newer);
+        assert_eq!(formats(&[Some(&[1, 2, 3]), None]), newer, "cancelled");
+    }
+
+    #[test]
+    fn the_first_release_cannot_read_a_snapshot_with_a_roster() {
+        let mut world = World::new(3, 1);
+
+        world.set_role(1, Role::Controller).expect("it is empty");
+
+        assert_eq!(snapshot::to_bytes(&world.metadata)[5], FORMAT_ELASTIC);
+    }
+}
