@@ -127,6 +127,7 @@ impl Metadata {
             Command::AddReplicas { .. }
             | Command::Reassign { .. }
             | Command::ReplaceMissingShards { .. }
+            | Command::Delayed { .. }
             | Command::CompleteMove { .. } => self.decide_reassignment(command),
         };
         let kind = self.with_storage_failover(kind?);

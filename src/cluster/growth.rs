@@ -30,7 +30,11 @@ impl Metadata {
     /// Returns the shard count that `node` needs for its replica sets, if it has fewer. While
     /// shards cannot be mixed, it also needs those of the unreplicated partitions to get a replica.
     pub fn shards_needed(&self, node: NodeId) -> Option<usize> {
-        let present = self.nodes().find(|(id, _)| *id == node)?.1.len();
+        let present = self
+            .nodes
+            .get(&node)
+            .filter(|_| self.is_broker(node))?
+            .len();
         let sets = self.sets().filter(|set| set.nodes.contains(&node));
         let of_sets = sets.filter(|set| self.set_load(set.id) > 0);
         let runs = self.topics().flat_map(|topic| topic.runs.iter());

@@ -53,6 +53,10 @@ impl ReplicaSet {
         self.nodes.iter().map(|node| self.replica(*node))
     }
 
+    pub fn has_mixed_shards(&self) -> bool {
+        !self.other_shards.is_empty()
+    }
+
     /// Returns true if the set has a replica on this shard of this node.
     pub fn is_on(&self, node: NodeId, shard: ShardId) -> bool {
         self.shard_on(node) == shard && self.nodes.contains(&node)

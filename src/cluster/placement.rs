@@ -61,8 +61,7 @@ impl Metadata {
     /// Returns the sets without partitions, except those in the full layout for one of the
     /// replication factors and kinds in `usual`.
     pub fn unused_sets(&self, usual: &[(u16, SetKind)]) -> BTreeSet<SetId> {
-        let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        nodes.retain(|node| self.takes_replicas(*node));
+        let nodes = self.hosts();
         let unused = self.sets().filter(|set| self.set_load(set.id) == 0);
         let mut unused: BTreeSet<SetId> = unused.map(|set| set.id).collect();
         for (factor, kind) in usual {
@@ -199,16 +198,22 @@ impl Metadata {
         move |it| usize::from(it.shard.0) < linked.unwrap_or_else(|| self.shard_count(it.node))
     }
 
-    /// Returns the number of shards that every node has.
+    /// Returns the number of shards that every broker has.
     fn linked_shards(&self) -> usize {
-        self.nodes.values().map(|it| it.len()).min().unwrap_or(0)
+        let shards = self.brokers().map(|node| self.nodes[&node].len());
+        shards.min().unwrap_or(0)
+    }
+
+    /// Returns the nodes that may get new replicas.
+    fn hosts(&self) -> Vec<NodeId> {
+        let nodes = self.nodes.keys().copied();
+        nodes.filter(|node| self.takes_replicas(*node)).collect()
     }
 
     /// Returns the layout over the live nodes. If they are too few it covers all nodes, and an
     /// offline node gets its replicas when it returns, as in Kafka.
     fn current_layout(&self, factor: u16) -> Result<Vec<Assignment>, Refusal> {
-        let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        nodes.retain(|node| self.takes_replicas(*node));
+        let mut nodes = self.hosts();
         if factor == 0 || usize::from(factor) > nodes.len() {
             let (found, live) = (factor, nodes.len() as u16);
             return Err(Refusal::TooFewNodes { found, live });
@@ -237,8 +242,12 @@ impl Metadata {
         weighted_layout(&hosts, rounds(hosts.len(), smallest, factor), factor)
     }
 
-    /// Returns true if new sets among these nodes have replicas on shards with different numbers.
-    pub fn mixes_shards_of(&self, nodes: &[NodeId]) -> bool {
+    /// Returns true if new partitions get replicas on shards with different numbers.
+    pub fn has_unequal_hosts(&self) -> bool {
+        self.mixes_shards_of(&self.hosts())
+    }
+
+    fn mixes_shards_of(&self, nodes: &[NodeId]) -> bool {
         let differ = |pair: &[NodeId]| self.shard_count(pair[0]) != self.shard_count(pair[1]);
         nodes.windows(2).any(differ) && self.may_mix_shards()
     }
@@ -249,8 +258,8 @@ impl Metadata {
         let mut wanted = Vec::new();
         for nodes in lists {
             let mut seen = BTreeSet::new();
-            let is_invalid =
-                |node: &&NodeId| !self.nodes.contains_key(node) || !seen.insert(**node);
+            let is_host = |node| self.nodes.contains_key(&node) && self.takes_replicas(node);
+            let is_invalid = |node: &&NodeId| !is_host(**node) || !seen.insert(**node);
             if let Some(node) = nodes.iter().find(is_invalid).copied() {
                 return Err(Refusal::NotAReplica { node });
             }

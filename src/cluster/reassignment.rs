@@ -38,6 +38,7 @@ impl Metadata {
             } => self.reassign(*id, *first, replicas.iter().map(Option::as_ref), kind),
             Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
             Command::ReplaceMissingShards { id } => self.replace_missing_shards(*id),
+            Command::Delayed { epoch, command } => self.decide_delayed(command, *epoch),
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }
@@ -163,6 +164,10 @@ impl Metadata {
         }
         if BTreeSet::from_iter(nodes).len() < nodes.len() {
             return refusal("a broker is listed twice".to_owned());
+        }
+        let mut added = nodes.iter().filter(|node| !before.nodes.contains(node));
+        if let Some(node) = added.find(|node| !self.takes_replicas(**node)) {
+            return refusal(format!("node {} takes no replicas", node.0));
         }
         let shard = before.shard;
         if let Some(node) = nodes.iter().find(|node| !self.can_host(**node, shard)) {

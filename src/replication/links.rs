@@ -73,7 +73,7 @@ impl Replicator {
     }
 
     pub(super) fn update_mixed_sets(&mut self, metadata: &Metadata) {
-        let mixed = metadata.sets().filter(|set| !set.other_shards.is_empty());
+        let mixed = metadata.sets().filter(|set| set.has_mixed_shards());
         let local = mixed.filter(|set| set.is_on(self.local_node, self.shard));
         self.mixed_sets = local.map(|set| (set.id, set.clone())).collect();
     }

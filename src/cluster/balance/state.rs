@@ -30,11 +30,6 @@ impl ReplicaSet {
 }
 
 impl Metadata {
-    /// Returns true if new partitions and moves may choose this node.
-    pub fn takes_replicas(&self, node: NodeId) -> bool {
-        !self.roster().cordoned.contains(&node)
-    }
-
     pub(crate) fn decide_balance(&self, command: BalanceCommand) -> Result<ChangeKind, Refusal> {
         self.require_metadata_version(ELASTIC_VERSION)?;
         let mut roster = self.roster().clone();

@@ -6,6 +6,7 @@ use super::logins::SUPER_USER;
 use super::{ClientSocket, Cluster, PEER_PORT};
 use crate::{ClusterConfig, JoinClient, JoinProgress, Peer};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::{ListenerAddress, METADATA_VERSION, MIXED_SHARDS_VERSION, QuorumLog};
 
 /// What operators have done to the nodes. By default all have the same, unchanging list.
@@ -15,6 +16,8 @@ pub struct Deployment {
     pub is_elastic: bool,
     /// Whether nodes claim the last metadata version whose sets have one shard number.
     pub has_unmixed_shards: bool,
+    /// The number of separate controllers: see `Cluster::separate_first`.
+    pub controllers: usize,
     /// How often each node has changed its address.
     moves: BTreeMap<usize, u32>,
     /// The nodes that have joined, and so have no list.
@@ -79,6 +82,7 @@ impl Cluster {
         ClusterConfig {
             peers,
             joins,
+            role: self.role_of(node),
             is_static: !self.deployment.is_elastic,
             level: match self.deployment.has_unmixed_shards {
                 true => MIXED_SHARDS_VERSION - 1,
@@ -130,10 +134,12 @@ impl Cluster {
 impl Joiner {
     pub fn new(cluster: &Cluster, machine: usize, id: Option<usize>) -> Self {
         let (address, secret) = (cluster.peer_on(machine).address(), cluster.secrets.0);
+        let role = cluster.role_of(machine);
+        let id = id.or((role != Role::Combined).then_some(machine));
         let id = id.map(|id| NodeId(id as u16));
         Self {
             machine,
-            client: JoinClient::new(address, id, secret.as_bytes(), None),
+            client: JoinClient::new(address, id, secret.as_bytes(), None).with_role(role),
             in_flight: None,
         }
     }

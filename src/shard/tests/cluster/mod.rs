@@ -47,6 +47,7 @@ mod replicas;
 mod replication;
 mod roster;
 mod scripted;
+mod separate;
 mod sequences;
 mod shares;
 mod snapshots;
@@ -61,6 +62,7 @@ mod transactional_offsets;
 mod transactions;
 mod unequal_shards;
 mod verification;
+mod voters;
 mod workarounds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -450,16 +452,8 @@ impl Cluster {
         if all.iter().all(|it| it.version() == all[0].version()) {
             all.iter_mut().for_each(|it| it.localize(NodeId(0)));
         }
-        let nodes = self.nodes;
-        let mut votes = |node: &usize| {
-            let machine = self.net.world(*node).machine(ShardId::ZERO);
-            let controller = machine.and_then(|machine| machine.controller.as_ref());
-            let quorum = controller.and_then(Controller::quorum_ref);
-            // The number of voters is odd.
-            let voters = [0, 1, 1, 3, 3][..].get(nodes).copied().unwrap_or(5);
-            quorum.is_some_and(|quorum| quorum.voters().voters.len() >= voters)
-        };
-        if !(0..nodes).all(|node| votes(&node)) {
+        let nodes = self.nodes - self.deployment.controllers;
+        if !(0..self.nodes).all(|node| self.has_all_voters(node)) {
             return false;
         }
         let is_same = all.iter().all(|metadata| *metadata == all[0]);
@@ -467,7 +461,7 @@ impl Cluster {
         let in_sync = all[0].sets().all(|set| set.has_full_isr());
         let has_sets = all[0].sets().any(|set| set.nodes.len() == nodes.min(NODES));
         // Sets with mixed shards are only created for a topic.
-        let is_mixed = all[0].mixes_shards_of(&Vec::from_iter((0..nodes as u16).map(NodeId)));
+        let is_mixed = all[0].has_unequal_hosts();
         is_same && are_live && in_sync && (has_sets || is_mixed)
     }
 

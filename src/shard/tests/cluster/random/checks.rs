@@ -299,7 +299,7 @@ impl Run {
             return sim.check_racks_of("large");
         }
         let metadata = sim.cluster.metadata(0)?;
-        if metadata.mixes_shards_of(&Vec::from_iter(metadata.nodes().map(|it| it.0))) {
+        if metadata.has_unequal_hosts() {
             return sim.check_leaders_per_shard("large");
         }
         let mut counts = vec![0; nodes];
@@ -308,6 +308,7 @@ impl Run {
                 counts[usize::from(node.0)] += 1;
             }
         }
+        counts.drain(..sim.scenario.controllers);
         sim.tally.hit("check: placement");
         if 4 * counts.iter().max()? > 5 * counts.iter().min()? {
             sim.violate("replicas are placed unevenly", format!("{counts:?}"));

@@ -33,7 +33,7 @@ pub fn resize(seed: u64, scenario: &mut Scenario) {
 impl Sim {
     pub fn count_mixed_sets(&mut self) {
         let sets = self.metadata.sets_with_partitions();
-        let count = sets.filter(|set| !set.other_shards.is_empty()).count();
+        let count = sets.filter(|set| set.has_mixed_shards()).count();
         self.tally.add(MIXED, count as u64);
     }
 
@@ -45,7 +45,7 @@ impl Sim {
             let leader = known.set(place.set?)?.replicas().next();
             *counts.entry(leader).or_insert(0) += 1;
         }
-        let shards: usize = known.nodes().map(|(_, shards)| shards.len()).sum();
+        let shards: usize = known.brokers().map(|node| known.shard_count(node)).sum();
         if counts.len() != shards || *counts.values().max()? > counts.values().min()? + 1 {
             self.violate("leaders are placed unevenly", format!("{counts:?}"));
         }

@@ -16,8 +16,8 @@
 //! `checks` and `tolerated` end each run. `coverage` lists the events that many runs must reach.
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
 //! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
-//! `racks` lets consumers read from followers. `balance` lets the controller move replicas, and
-//! `mixed_shards` uses all shards of unequal nodes.
+//! `racks` lets consumers read from followers. `balance` lets the controller move replicas,
+//! `separate` adds separate controllers, and `mixed_shards` uses all shards of unequal nodes.
 
 mod admin;
 mod balance;
@@ -45,6 +45,7 @@ mod run;
 mod scenario;
 mod secured;
 mod sender;
+mod separate;
 mod sim;
 mod tolerated;
 mod tombstones;
