@@ -167,6 +167,14 @@ impl Writer {
     }
 }
 
+#[cfg(any(test, feature = "testing"))]
+impl Metadata {
+    /// Returns the size of the snapshot that a joining node gets.
+    pub fn snapshot_bytes(&self) -> u64 {
+        to_bytes(self).len() as u64
+    }
+}
+
 /// Encodes a whole snapshot for a joining node. Each part has a u32 little-endian length prefix.
 pub(super) fn to_bytes(metadata: &Metadata) -> Vec<u8> {
     let mut writer = Writer::new(metadata, Index(0));

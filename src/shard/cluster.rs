@@ -63,6 +63,8 @@ pub struct ClusterState {
     rejoin_sent_at: Ticks,
     /// The incarnation id of each node that was admitted as a learner with an empty log.
     pub(super) admitted: BTreeMap<NodeId, u64>,
+    /// The metadata version at which a message last caused a check of the voters.
+    pub(super) voters_checked: u64,
     /// Clients that connected before this node joined the cluster.
     pub(super) early_clients: EarlyClients,
     pub(super) wait_log: StartupWaitLog,
@@ -102,6 +104,7 @@ impl ClusterState {
             prepared: 0,
             rejoin_sent_at: Ticks(0),
             admitted: BTreeMap::new(),
+            voters_checked: 0,
             growth: Growth::default(),
             summaries: None,
             voting: Voting::default(),

@@ -32,6 +32,10 @@ use super::metadata::quorum_status::QuorumStatus;
 use super::peers::Peers;
 use super::peers::contact::Liveness;
 
+/// With more learners the controller checks the voters once per change and tick, and not after each
+/// message: a check visits every node, and every node sends messages.
+const EAGERLY_CHECKED_LEARNERS_MAX: usize = 10;
+
 impl Shard {
     /// Founds or joins a quorum if necessary, and ticks it. A node founds one if it has standalone
     /// metadata, or if all nodes are empty and it has the lowest id. Otherwise it waits to be
@@ -255,9 +259,17 @@ impl Shard {
             return;
         };
         let quorum = controller.quorum().filter(|quorum| quorum.leads());
-        if let Some(quorum) = quorum.filter(|quorum| quorum.is_active_controller()) {
-            change_voters(nodes, quorum, self.turn.now.ticks);
+        let Some(quorum) = quorum.filter(|quorum| quorum.is_active_controller()) else {
+            return;
+        };
+        if quorum.voters().learners.len() > EAGERLY_CHECKED_LEARNERS_MAX {
+            let version = quorum.metadata().version();
+            if quorum.is_changing_voters() || nodes.voters_checked == version {
+                return;
+            }
+            nodes.voters_checked = version;
         }
+        change_voters(nodes, quorum, self.turn.now.ticks);
     }
 
     /// Returns the commands that replicate the internal topics of a former single node, once all

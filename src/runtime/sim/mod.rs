@@ -35,7 +35,7 @@ pub use logged::{logged, logged_at};
 pub use net::{LinkSpeed, Net};
 pub use network::NetworkFaults;
 pub use tls::SimulatedTls;
-pub use world::{BootFailure, Notice, SocketId, World};
+pub use world::{BootFailure, Notice, SocketId, TurnTimes, World};
 
 #[cfg(test)]
 mod conformance_tests;

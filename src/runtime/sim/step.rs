@@ -9,6 +9,7 @@ use super::network::{Link, Packet};
 use super::world::{Due, ERRAND_DELAY_MAX, Notice, SocketId, World};
 use crate::event::{Actions, CloseReason, ConnectionId, Errand, Event};
 use crate::machine::Machine;
+use crate::system::thread_time;
 use thalweg_base::{ShardId, Span, Ticks};
 
 /// How long a planted bug keeps a reply back, if no other overtakes it.
@@ -75,12 +76,19 @@ impl<M: Machine> World<M> {
         let state = &mut self.slots[slot];
         state.turn_is_due = false;
         let machine = state.machine.as_mut()?;
+        let started = self.turn_times.map(|_| thread_time());
         let mut events = 0;
         while let Some(event) = state.inbox.pop_front() {
             machine.handle(now, event, &mut self.actions);
             events += 1;
         }
         machine.end_turn(now, &mut self.actions);
+        if let Some((times, started)) = self.turn_times.as_mut().zip(started) {
+            let time = thread_time() - started;
+            times.events += events;
+            times.total += time;
+            times.longest = times.longest.max(time);
+        }
         self.turns += 1;
         self.core_free_at[core] = self.now + Span(self.latency_rng.below(5_000) * (1 + events));
         self.perform(slot)

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -58,6 +59,14 @@ pub enum BootFailure<E> {
     Died,
     /// A shard's startup returned an error.
     Refused(ShardId, E),
+}
+
+/// The real processor time of a world's turns. It has no effect on the simulation.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TurnTimes {
+    pub events: u64,
+    pub total: Duration,
+    pub longest: Duration,
 }
 
 /// A scheduled event. Events internal to a process are dropped when it exits.
@@ -172,6 +181,8 @@ pub struct World<M: Machine> {
     pub tally: Tally,
     /// Number of shard turns so far.
     pub turns: u64,
+    /// The times of the turns, which are measured only while this is set.
+    pub turn_times: Option<TurnTimes>,
 }
 
 impl<M: Machine> World<M> {
@@ -213,6 +224,7 @@ impl<M: Machine> World<M> {
             secret_rng: seeds.fork(9),
             tally: Tally::default(),
             turns: 0,
+            turn_times: None,
         }
     }
 

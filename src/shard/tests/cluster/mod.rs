@@ -44,6 +44,7 @@ mod replacement;
 mod replicas;
 mod replication;
 mod roster;
+mod scale;
 mod scripted;
 mod sequences;
 mod shares;
