@@ -117,9 +117,10 @@ impl Link {
     /// Returns true if the link may have frames to handle, send or acknowledge. Usually it has
     /// none.
     fn has_work(&self, storage: &ShardStorage<'_>, flushed: Sequence) -> bool {
-        let may_send = self.sending.sent != storage.journal.sealed()
-            || self.sending.copies.sent != storage.partitions.last_led_copy()
-            || self.sending.needs_catch_up;
+        let is_behind = self.sending.sent != storage.journal.sealed()
+            || self.sending.copies.sent != storage.partitions.last_led_copy();
+        // In a large cluster most links have no set. The first reconciliation updates `sent`.
+        let may_send = is_behind && !self.sending.sets.is_empty() || self.sending.needs_catch_up;
         self.is_up && (may_send || self.receiving.has_work(flushed))
     }
 }

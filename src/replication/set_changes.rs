@@ -63,7 +63,7 @@ impl Replicator {
         }
         self.inputs += 1;
         self.version = metadata.version();
-        if self.throttle.has_rates() {
+        if self.throttle.has_rates() || metadata.roster().move_rate.is_some() {
             self.throttle.on_metadata(metadata, self.local_node);
         }
         let mut refused = Vec::new();

@@ -5,6 +5,7 @@ step cargo_tests alone  fast - 'unit and integration tests'
 step shard_tests idle   fast - 'the unit tests that run simulated brokers and clusters'
 step simulator   idle   slow - 'more seeds of simulated brokers, clusters and journal crashes'
 step clusters    idle   slow - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
+step scale       idle   slow - 'the costs of a simulated cluster grow no faster than its size'
 step hours       idle   slow - 'memory and disk use stay bounded in a long simulated run'
 step mutated     shared slow - 'a live broker answers mutated frames as predicted'
 
@@ -58,6 +59,12 @@ step_clusters() {
     wait "$other" || status=1
     cat "$SCRATCH/clusters.log"
     return "$status"
+}
+
+step_scale() {
+    build_tested || return
+    THALWEG_SIM_NODES=$SCALE_NODES THALWEG_SIM_BALANCED_NODES=$SCALE_BALANCED_NODES \
+        tested thalweg_shard --nocapture cluster::scale
 }
 
 step_hours() {

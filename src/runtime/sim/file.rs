@@ -12,8 +12,24 @@ use thalweg_base::random::Random;
 pub const SECTOR_BYTES: u64 = 512;
 const PAGE_BYTES: u64 = 4096;
 
-/// A copy-on-write page, so that a disk can be cloned cheaply for each possible crash.
-pub type Page = Arc<[u8; PAGE_BYTES as usize]>;
+/// A shared page, so that a disk can be cloned cheaply for each possible crash. It is stored
+/// without the zeros at its end, because most of a small write group is padding.
+pub type Page = Arc<[u8]>;
+
+/// Returns the stored form of a whole page.
+fn trimmed(page: &[u8]) -> Page {
+    const STEP_BYTES: usize = 256;
+    let mut steps = page.chunks_exact(STEP_BYTES);
+    let last = steps.rposition(|step| step != [0; STEP_BYTES]);
+    page[..last.map_or(0, |last| (last + 1) * STEP_BYTES)].into()
+}
+
+/// Returns the whole page for its stored form.
+fn padded(page: &[u8]) -> [u8; PAGE_BYTES as usize] {
+    let mut whole = [0; PAGE_BYTES as usize];
+    whole[..page.len()].copy_from_slice(page);
+    whole
+}
 
 /// A completed write that no flush has covered yet.
 #[derive(Clone, Debug)]
@@ -43,7 +59,7 @@ impl SimFile {
         self.length
     }
 
-    /// Returns the memory that the simulator uses for this file.
+    /// Returns an upper bound of the memory that the simulator uses for this file.
     pub fn resident_bytes(&self) -> u64 {
         let pending: usize = self.pending.iter().map(|write| write.data.len()).sum();
         self.pages.len() as u64 * PAGE_BYTES + pending as u64
@@ -196,7 +212,9 @@ impl SimFile {
         let Some(page) = self.pages.get_mut(&(at / PAGE_BYTES)) else {
             return false;
         };
-        Arc::make_mut(page)[(at % PAGE_BYTES) as usize] ^= 1 << (bit % 8);
+        let mut whole = padded(page);
+        whole[(at % PAGE_BYTES) as usize] ^= 1 << (bit % 8);
+        *page = trimmed(&whole);
         true
     }
 
@@ -219,7 +237,8 @@ impl SimFile {
     /// Returns the position of `bytes` within a single durable page.
     pub fn find(&self, bytes: &[u8]) -> Option<u64> {
         self.pages.iter().find_map(|(number, page)| {
-            let at = page.windows(bytes.len()).position(|part| part == bytes)?;
+            let is_match = |part: &[u8]| part[0] == bytes[0] && part == bytes;
+            let at = padded(page).windows(bytes.len()).position(is_match)?;
             Some(number * PAGE_BYTES + at as u64)
         })
     }
@@ -247,12 +266,12 @@ impl SimFile {
             if part == [0; PAGE_BYTES as usize] {
                 self.pages.remove(&number);
             } else if count == PAGE_BYTES as usize {
-                let page = Arc::<[u8]>::from(part).try_into().expect("it is a page");
-                self.pages.insert(number, page);
+                self.pages.insert(number, trimmed(part));
             } else {
-                let fresh = || Arc::new([0; PAGE_BYTES as usize]);
-                let page = self.pages.entry(number).or_insert_with(fresh);
-                Arc::make_mut(page)[inside..inside + count].copy_from_slice(part);
+                let page = self.pages.entry(number).or_default();
+                let mut whole = padded(page);
+                whole[inside..inside + count].copy_from_slice(part);
+                *page = trimmed(&whole);
             }
             done += count;
         }

@@ -76,10 +76,10 @@ struct Syn {
 /// Worlds, numbered from 0, and the network between them. World N is the host `node-N`.
 pub struct Net<M: Machine> {
     worlds: Vec<World<M>>,
-    /// The time of each world's first event. That of `lent` may be outdated.
+    /// The time of each world's first event. That of `borrowed` may be outdated.
     earliest: Earliest,
     /// The last world that was borrowed mutably.
-    lent: usize,
+    borrowed: usize,
     now: Ticks,
     hosts: BTreeMap<String, usize>,
     /// The flows, by sending end.
@@ -112,7 +112,7 @@ impl<M: Machine> Net<M> {
         }
         Self {
             earliest,
-            lent: 0,
+            borrowed: 0,
             now: worlds.iter().map(World::now).max().unwrap_or(Ticks(0)),
             hosts: (0..worlds.len()).map(name).collect(),
             worlds,
@@ -147,23 +147,23 @@ impl<M: Machine> Net<M> {
     /// only with `Net::next`, never with `World::next`.
     pub fn world(&mut self, node: usize) -> &mut World<M> {
         let now = self.now;
-        let world = self.lend(node);
+        let world = self.world_mut(node);
         world.catch_up(now);
         world
     }
 
     /// Returns a world whose events may change.
-    fn lend(&mut self, node: usize) -> &mut World<M> {
-        if node != self.lent {
+    fn world_mut(&mut self, node: usize) -> &mut World<M> {
+        if node != self.borrowed {
             self.update_earliest();
-            self.lent = node;
+            self.borrowed = node;
         }
         &mut self.worlds[node]
     }
 
     fn update_earliest(&mut self) {
         self.earliest
-            .set(self.lent, self.worlds[self.lent].due_at());
+            .set(self.borrowed, self.worlds[self.borrowed].due_at());
     }
 
     /// Partitions two nodes. Dials time out, and a connection is reset once its data stays
@@ -241,7 +241,7 @@ impl<M: Machine> Net<M> {
             };
             let _span = debug_span!("sim", node, ms = self.now.0 / 1_000_000).entered();
             let now = self.now;
-            let notice = self.lend(node).next(now);
+            let notice = self.world_mut(node).next(now);
             if let Some(notice) = notice.and_then(|notice| self.intercept(node, notice)) {
                 return Some((node, notice));
             }

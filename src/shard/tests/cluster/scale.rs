@@ -1,5 +1,6 @@
 //! Measures how the costs of a cluster grow with its size. Each node has one shard and leads 400
-//! partitions of three replicas. The cluster starts, loses its controller, and gets it back.
+//! partitions of three replicas. The cluster starts, loses its controller, and gets it back. Then a
+//! new node joins and gets its share, in clusters of up to `THALWEG_SIM_BALANCED_NODES` nodes.
 //!
 //!     THALWEG_SIM_NODES=12,50,350 cargo test --profile sim -p thalweg-shard scale -- --nocapture
 //!
@@ -8,16 +9,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::chance::env_number;
 use super::{Cluster, Reply, SentRequest};
 use crate::clients::listeners::ListenState;
 use crate::tests::{batch_of, create_topic_request, produce_of};
-use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_base::{ByteCount, NodeId, ShardId, Span};
 use thalweg_cluster::Metadata;
+use thalweg_cluster::balance::ENABLE_KEY;
 use thalweg_runtime::sim::TurnTimes;
 use thalweg_wire::messages::ProduceRequest;
 
 /// The partitions of a topic. There are as many topics as nodes.
 const PARTITIONS: u32 = 400;
+const TOPICS_PER_REQUEST: usize = 10;
+/// The longest that a new node may take to get its share.
+const BALANCE_TIMEOUT: Span = Span::seconds(300);
 
 /// A topic's name and the number of one of its partitions.
 type Partition = (String, u32);
@@ -56,6 +62,9 @@ impl Run {
     fn new(nodes: usize) -> Self {
         let mut cluster = Cluster::elastic(1, &vec![1; nodes + 1], nodes);
         (0..=nodes).for_each(|node| cluster.net.world(node).merges_pieces = true);
+        cluster.broker_configs.push((ENABLE_KEY, "true".to_owned()));
+        // The caches of all nodes share one machine.
+        cluster.journal.cache_bytes = ByteCount::mib(2);
         Self {
             cluster,
             nodes,
@@ -106,13 +115,14 @@ impl Run {
     }
 
     fn create_topics(&mut self) {
-        let topic =
-            |number| create_topic_request(&format!("topic-{number}"), PARTITIONS as i32, &[]);
-        let topics = (0..self.nodes).flat_map(|number| topic(number).topics);
-        let request = topic(0).with_topics(topics.collect());
-        let response = self.cluster.call(0, &request.with_timeout_ms(30_000), 7);
-        for topic in &response.topics {
-            assert_eq!((topic.error_code, topic.replication_factor), (0, 3));
+        let request = |number| create_topic_request(&format!("t-{number}"), PARTITIONS as i32, &[]);
+        for numbers in Vec::from_iter(0..self.nodes).chunks(TOPICS_PER_REQUEST) {
+            let topics = numbers.iter().flat_map(|number| request(*number).topics);
+            let request = request(0).with_topics(topics.collect());
+            let response = self.cluster.call(0, &request.with_timeout_ms(30_000), 7);
+            for topic in &response.topics {
+                assert_eq!((topic.error_code, topic.replication_factor), (0, 3));
+            }
         }
         self.cluster.until("all nodes have the topics", is_settled);
     }
@@ -132,8 +142,8 @@ impl Run {
         led
     }
 
-    /// Writes to these partitions with `acks=all`, until each has acknowledged a record that follows
-    /// all of its acknowledged ones.
+    /// Writes to these partitions with `acks=all`, until each has acknowledged a record that
+    /// follows all of its acknowledged ones.
     fn write(&mut self, mut unsent: BTreeSet<Partition>) {
         let deadline = super::after(&self.cluster, super::TIMEOUT);
         let mut in_flight = Vec::new();
@@ -192,6 +202,40 @@ impl Run {
         true
     }
 
+    /// Adds a node, and waits until the controller has stopped moving replicas to it.
+    fn add_node(&mut self) {
+        self.cluster.join_next();
+        let deadline = super::after(&self.cluster, BALANCE_TIMEOUT);
+        for is_moving in [true, false] {
+            while self.known().roster().move_rate.is_some() != is_moving {
+                assert!(self.cluster.net.now() < deadline, "{:?}", self.loads());
+                self.cluster.advance(Span::millis(50));
+            }
+        }
+        self.cluster.until("the moves end", is_settled);
+    }
+
+    /// Returns the numbers of partitions that each node leads, and that it has a replica of.
+    fn loads(&mut self) -> [Vec<u32>; 2] {
+        let [mut led, mut held] = [(); 2].map(|()| vec![0; self.cluster.nodes]);
+        let known = self.known();
+        for set in known.sets_with_partitions() {
+            let load = known.set_load(set.id);
+            led[usize::from(set.leader.expect("it has one").0)] += load;
+            (set.nodes.iter()).for_each(|node| held[usize::from(node.0)] += load);
+        }
+        [led, held]
+    }
+
+    /// Asserts that each node's leaders and replicas are within 10 % of the mean.
+    fn assert_balanced(&mut self) {
+        for loads in self.loads() {
+            let mean = loads.iter().sum::<u32>() / loads.len() as u32;
+            let is_even = loads.iter().all(|load| load.abs_diff(mean) <= mean / 10);
+            assert!(is_even, "{loads:?}");
+        }
+    }
+
     fn write_all(&mut self) {
         let all = self.led_by(|_| true);
         assert_eq!(all.len(), self.nodes * PARTITIONS as usize);
@@ -199,8 +243,8 @@ impl Run {
     }
 }
 
-/// Returns true if all nodes serve with the same version of the metadata, in which all ISRs are full
-/// and the preferred replicas lead. It is cheaper than `Cluster::is_healthy`.
+/// Returns true if all nodes serve with the same version of the metadata, in which all ISRs are
+/// full and the preferred replicas lead. It is cheaper than `Cluster::is_healthy`.
 fn is_settled(cluster: &mut Cluster) -> bool {
     let nodes = cluster.nodes;
     let version = cluster.metadata(0).map(Metadata::version);
@@ -255,18 +299,21 @@ fn figures_of(nodes: usize) -> Figures {
         "{nodes} nodes: {connections_per_node} connections each, {metadata_bytes} B of metadata"
     );
 
+    run.assert_balanced();
     let victim = run.controller();
     let led = run.led_by(|leader| leader == victim);
-    assert!(led.len().abs_diff(PARTITIONS as usize) <= PARTITIONS as usize / 10);
     run.measure("failover", |run| {
         run.cluster.kill(victim);
         run.write(led);
     });
-    run.write_all();
     run.measure("return", |run| {
         run.cluster.boot(victim);
         run.cluster.until("the node leads again", is_settled);
     });
+    if nodes as u64 <= env_number("THALWEG_SIM_BALANCED_NODES").unwrap_or(8) {
+        run.measure("balance", Run::add_node);
+    }
+    run.assert_balanced();
     run.write_all();
     Figures {
         nodes: nodes as u64,
@@ -288,14 +335,17 @@ fn no_cost_of_a_running_cluster_grows_faster_than_its_size() {
     for figures in &all {
         assert_eq!(figures.connections_per_node, 2 * (figures.nodes - 1));
         assert!(figures.costs["failover"].simulated < Span::millis(500));
+        // A topic lists the sets that its partitions take in turns. The list grows with the cluster
+        // until each partition has an entry, so small clusters stay well below this bound.
+        let bytes_per_node = figures.metadata_bytes / figures.nodes;
+        assert!(bytes_per_node <= 1_500 + 8 * u64::from(PARTITIONS));
     }
     for (small, large) in all.iter().zip(&all[1..]) {
-        // A quarter is allowed for longer ids, and for the phase of the heartbeats.
+        // A quarter is allowed for the phase of the heartbeats.
         let check = |what: &str, of: &dyn Fn(&Figures) -> u64| {
             let limit = of(small) * (large.nodes - 1) * 5 / (4 * (small.nodes - 1));
             assert!(of(large) <= limit, "{what}: {} -> {}", of(small), of(large));
         };
-        check("metadata bytes", &|it| it.metadata_bytes);
         for phase in ["start", "create topics", "failover", "return"] {
             check(phase, &|it| it.costs[phase].changes);
         }
