@@ -46,6 +46,7 @@ mod replacement;
 mod replicas;
 mod replication;
 mod roster;
+mod scale;
 mod scripted;
 mod separate;
 mod sequences;
