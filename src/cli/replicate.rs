@@ -235,8 +235,8 @@ mod tests {
 
     #[test]
     fn partitions_keep_their_replicas_and_unreplicated_ones_get_spread_leaders() {
-        let alone = plan("aaaa", &[(&[1], &[1]); 4], 3, false);
-        let pair = plan("aaaa", &[(&[4, 1], &[4, 1]); 4], 3, false);
+        let alone = plan("aaaa", &[(&[1][..], &[1][..]); 4], 3, false);
+        let pair = plan("aaaa", &[(&[4, 1][..], &[4, 1][..]); 4], 3, false);
 
         assert_eq!(alone, [[2, 3, 1], [4, 2, 1], [3, 4, 1], [1, 2, 3]]);
         assert_eq!(pair, [[4, 1, 2], [4, 1, 3], [4, 1, 2], [4, 1, 3]]);
@@ -244,8 +244,8 @@ mod tests {
 
     #[test]
     fn replicas_are_added_in_other_racks_and_removed_from_shared_ones() {
-        let more = plan("aabbc", &[(&[1, 3], &[1, 3]); 2], 3, true);
-        let fewer = plan("aab", &[(&[1, 2, 3], &[1, 2, 3]); 2], 2, true);
+        let more = plan("aabbc", &[(&[1, 3][..], &[1, 3][..]); 2], 3, true);
+        let fewer = plan("aab", &[(&[1, 2, 3][..], &[1, 2, 3][..]); 2], 2, true);
 
         assert_eq!(more, [[1, 3, 5]; 2]);
         assert_eq!(fewer, [[1, 3]; 2]);
