@@ -14,6 +14,9 @@ const PARTNERS_MAX: usize = 32;
 /// The work of rating one change, where looking at one host is 1.
 const RATING_WORK: usize = 8;
 
+/// The new list of one partition, and a second partition with its new list.
+type Pair = (Vec<usize>, (Key, Vec<usize>));
+
 /// What one sweep over all partitions looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sweep {
@@ -205,7 +208,7 @@ impl Search {
         known: &Metadata,
         it: &Partition,
         measure: Measure,
-    ) -> Option<(Vec<usize>, (Key, Vec<usize>))> {
+    ) -> Option<Pair> {
         let loads = &model.loads;
         for first in self.alternatives(model, it, measure) {
             let position = (0..first.len()).find(|at| first[*at] != it.list[*at])?;
