@@ -88,6 +88,10 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         if is_about_security(name) {
             continue;
         }
+        // Kafka has no balancer to compare with; `tests/serve/cluster.rs` runs this command.
+        if name == "cluster balance" {
+            continue;
+        }
         // Match a table row, or the arguments of a long-running command.
         let starts = [format!("(\"{name}"), format!("*\"{name}")];
         let rows = compared

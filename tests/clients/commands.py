@@ -95,6 +95,7 @@ ADMIN = [
     ("cluster verify --topic stock --rate 10MiB", ""),
     ("cluster verify --topic stock --output json", ""),
     ("cluster remove-node 77 --keep --output json", "", 1),
+    ("cluster remove-node 77 --cancel", "", 1),
     ("cluster elect", ""),
     ("cluster elect --topic stock --partition 0 --execute --output json", ""),
     ("config describe --topic stock", ""),
