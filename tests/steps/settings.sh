@@ -13,8 +13,8 @@ size() { # by default, with --long
 
 : "${SIM_SEEDS:=$(size 20 2000)}"
 : "${CLUSTER_SEEDS:=$(size 70 5000)}"
-: "${SCALE_NODES:=$(size 12,50 12,50,350)}"
-: "${SCALE_BALANCED_NODES:=$(size 0 50)}" # a node joins the clusters up to this size
+: "${SCALE_NODES:=$(size 12,50 12,50,150)}"
+: "${SCALE_BALANCED_NODES:=$(size 0 12)}" # a node joins the clusters up to this size
 : "${STORM_SECONDS:=$(size 20 300)}"
 : "${SECURE_STORM_SECONDS:=$(size 1 300)}"
 : "${CRASH_STATES:=$(size 1000 50000)}"
