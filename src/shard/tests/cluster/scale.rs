@@ -302,10 +302,13 @@ fn figures_of(nodes: usize) -> Figures {
     run.assert_balanced();
     let victim = run.controller();
     let led = run.led_by(|leader| leader == victim);
+    let others = run.led_by(|leader| leader != victim);
     run.measure("failover", |run| {
         run.cluster.kill(victim);
         run.write(led);
     });
+    // All partitions get the same size, because the balancer evens bytes before replicas.
+    run.write(others);
     run.measure("return", |run| {
         run.cluster.boot(victim);
         run.cluster.until("the node leads again", is_settled);
