@@ -2,7 +2,7 @@
 //! partitions of three replicas. The cluster starts, loses its controller, and gets it back. Then a
 //! new node joins and gets its share, in clusters of up to `THALWEG_SIM_BALANCED_NODES` nodes.
 //!
-//!     THALWEG_SIM_NODES=12,50,350 cargo test --profile sim -p thalweg-shard scale -- --nocapture
+//!     THALWEG_SIM_NODES=12,50,150 cargo test --profile sim -p thalweg-shard scale -- --nocapture
 //!
 //! Counts and simulated times are asserted. Processor time is only printed.
 
@@ -302,10 +302,13 @@ fn figures_of(nodes: usize) -> Figures {
     run.assert_balanced();
     let victim = run.controller();
     let led = run.led_by(|leader| leader == victim);
+    let others = run.led_by(|leader| leader != victim);
     run.measure("failover", |run| {
         run.cluster.kill(victim);
         run.write(led);
     });
+    // All partitions get the same size, because the balancer evens bytes before replicas.
+    run.write(others);
     run.measure("return", |run| {
         run.cluster.boot(victim);
         run.cluster.until("the node leads again", is_settled);
