@@ -172,13 +172,17 @@ fn nothing_moves_while_the_cluster_is_unhealthy_or_an_operator_moves_replicas() 
     };
     let restart = |it: &mut Controller, node, level| {
         it.world.fence(&[NodeId(node)]);
-        it.world.start_with(NodeId(node), |it| it.level -= level);
+        it.world.start_with(NodeId(node), |it| it.level = level);
     };
     type Fault<'a> = &'a dyn Fn(&mut Controller);
     let faults: [(Hold, Fault<'_>); 4] = [
         (Hold::Missing(NodeId(4)), &|it| it.world.fence(&[NodeId(4)])),
-        (Hold::OlderVersion, &|it| restart(it, 4, 1)),
-        (Hold::UnderReplicated, &|it| restart(it, 2, 0)),
+        (Hold::OlderVersion, &|it| {
+            restart(it, 4, crate::ELASTIC_VERSION - 1)
+        }),
+        (Hold::UnderReplicated, &|it| {
+            restart(it, 2, crate::METADATA_VERSION)
+        }),
         (Hold::Moves, &reassign),
     ];
     for (hold, fault) in faults {

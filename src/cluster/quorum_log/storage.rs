@@ -87,8 +87,8 @@ impl QuorumLog {
     pub(super) fn maybe_compact(&mut self, journal: &mut Journal) {
         let is_idle = self.unflushed.is_empty() && self.committed.is_empty();
         let is_durable = self.applied_log.is_durable(journal);
-        let is_due =
-            self.records_bytes >= scaled(RECORDS_BYTES_MAX, 16 << 10) || self.has_stale_records;
+        let bytes_max = scaled(RECORDS_BYTES_MAX, 16 << 10);
+        let is_due = self.records_bytes >= bytes_max || self.has_stale_records;
         // A checkpoint record cannot represent joint consensus.
         let is_idle = is_idle && self.quorum.voters().joining.is_none();
         if !is_due || !is_idle || !is_durable || self.quorum.last() == 0 {
@@ -97,7 +97,10 @@ impl QuorumLog {
         let first = self.next;
         let record = self.quorum.checkpoint_record();
         if self.stage(journal, &record).is_ok() && journal.trim(StreamId::QUORUM, first).is_ok() {
-            self.records_bytes = record.len() as u64;
+            // Uncommitted entries can make the checkpoint itself too long. If it counted, it would
+            // be written again after every flush.
+            let bytes = record.len() as u64;
+            self.records_bytes = if bytes < bytes_max { bytes } else { 0 };
             self.has_stale_records = false;
         }
     }

@@ -368,6 +368,31 @@ fn a_long_raft_log_is_compacted() {
     assert!(cluster.nodes[1].results[&created].is_ok());
 }
 
+#[test]
+fn a_checkpoint_with_long_uncommitted_entries_is_not_written_again_and_again() {
+    thalweg_base::scale::scale_down(Some(true));
+    let mut cluster = Cluster::new(4);
+    assert!(cluster.nodes[0].leads());
+    for follower in &mut cluster.nodes[1..] {
+        follower.fault = Some(Fault::Stalled);
+    }
+    for number in 0..8 {
+        let configs = Overrides::from([("k".to_owned(), "x".repeat(4_000))]);
+        let scope = crate::BrokerScope::Node(NodeId(number));
+        cluster.propose(0, &Command::AlterBrokerConfig { scope, configs });
+    }
+    let first = |cluster: &Cluster| {
+        let range = cluster.nodes[0].world.journal.range(StreamId::QUORUM);
+        range.map_or(Index(0), |(first, _)| first)
+    };
+    cluster.until(|cluster| first(cluster) > Index(0));
+    let compacted = first(&cluster);
+
+    (0..20).for_each(|_| cluster.pass());
+
+    assert_eq!(first(&cluster), compacted);
+}
+
 /// Asserts that the scenario returns false without the bug, and returns its result with the bug.
 fn is_only_with(bug: &'static str, scenario: impl Fn() -> bool) -> bool {
     assert!(!scenario(), "it happens without the bug: {bug}");
