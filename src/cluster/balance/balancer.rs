@@ -81,6 +81,8 @@ pub struct Balancer {
     condition: Option<Condition>,
     placements: u64,
     was_off: bool,
+    /// The topics that the current plan leaves alone.
+    excluded: BTreeSet<String>,
     /// Whether balancing goes on without the delay, until a plan is empty.
     is_running: bool,
     /// The start of the delay.
@@ -196,6 +198,10 @@ impl Balancer {
             self.give_up_plan();
             // The moves in progress now count as the operator's.
             self.moves.started.clear();
+        }
+        if self.excluded != context.settings.excluded {
+            self.excluded.clone_from(&context.settings.excluded);
+            self.give_up_plan();
         }
         let was_off = std::mem::replace(&mut self.was_off, is_off);
         let is_turned_on = was_off && context.settings.is_enabled == Some(true);

@@ -19,6 +19,7 @@ struct Controller {
     placements: u64,
     now: Ticks,
     bytes: u64,
+    free_bytes: Option<u64>,
     /// Whether new replicas catch up.
     copies: bool,
 }
@@ -37,6 +38,7 @@ impl Controller {
             placements: 0,
             now: Ticks(0),
             bytes: 10 * MIB,
+            free_bytes: None,
             copies: true,
         };
         controller.run(1);
@@ -79,7 +81,11 @@ impl Controller {
             while let Some((id, node, _)) = self.balancer.next_query(|| 7) {
                 let led = self.world.lists().into_iter().filter(|it| it.1[0] == node);
                 let sizes = led.map(|(stream, _)| (stream, self.bytes)).collect();
-                let page = SizePage { sizes, next: None };
+                let page = SizePage {
+                    sizes,
+                    next: None,
+                    free_bytes: self.free_bytes,
+                };
                 self.balancer.on_sizes(id, Some(page), self.now);
             }
             if self.copies && moves + self.moving() > 0 {
@@ -139,6 +145,32 @@ fn a_new_node_gets_its_share_at_once_and_an_even_cluster_is_not_changed() {
     assert_eq!((it.rate(), it.moving()), (None, 0));
     assert!(it.report().is_balanced());
     assert_eq!(it.run(2 * DELAY), 0);
+}
+
+#[test]
+fn a_node_gets_no_partition_that_its_disk_has_no_space_for() {
+    for (free_gib, gets_replicas) in [(30, false), (300, true)] {
+        let mut it = Controller::even();
+        (it.bytes, it.free_bytes) = (50 << 30, Some(free_gib << 30));
+
+        it.world.join(1, None);
+        it.run(10);
+
+        assert_eq!(it.replicas()[3] > 0, gets_replicas);
+    }
+}
+
+#[test]
+fn a_topic_that_is_excluded_during_its_moves_gets_no_further_ones() {
+    let mut it = Controller::uneven();
+    it.copies = false;
+    it.call(Balancer::start);
+    assert!(it.run(5) > 0);
+
+    it.settings.excluded.insert("t".to_owned());
+    it.copies = true;
+
+    assert_eq!(it.run(30), 0);
 }
 
 #[test]

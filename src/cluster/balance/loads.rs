@@ -23,7 +23,7 @@ pub struct Host {
     pub rack: Option<String>,
     /// Whether the node may get replicas now.
     pub is_available: bool,
-    /// The bytes that it may still get, if its disk space is low.
+    /// The bytes that it may still get, if its free disk space is known.
     pub free_bytes: Option<u64>,
 }
 

@@ -54,8 +54,8 @@ impl Planner {
     pub fn new(metadata: &Metadata, sizes: Sizes, goal: Goal) -> Self {
         Self {
             goal,
+            model: Model::new(metadata, &sizes),
             sizes,
-            model: Model::new(metadata),
             search: Search::default(),
             stage: Stage::Survey("".into(), 0),
             plan: Plan::default(),

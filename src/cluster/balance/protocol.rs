@@ -43,6 +43,9 @@ pub struct SizePage {
     pub sizes: Vec<(u64, u64)>,
     /// The `from` of the next page, if there is one.
     pub next: Option<usize>,
+    /// The free space of the shard's disk, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
 }
 
 /// The balancer's plan, and what it waits for.

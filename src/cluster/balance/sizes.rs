@@ -12,11 +12,13 @@ const QUERIES_MAX: usize = 8;
 /// A collection fails after this time without any response.
 const RESPONSE_TIMEOUT: Span = Span::seconds(5);
 
-/// The bytes of each partition on its leader.
+/// The bytes of each partition on its leader, and the free space of the nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sizes {
     by_stream: BTreeMap<StreamId, u64>,
     total: u64,
+    /// The least free space that a shard of each node has reported.
+    pub free_bytes: BTreeMap<NodeId, u64>,
 }
 
 impl Sizes {
@@ -82,6 +84,10 @@ impl Collection {
         self.progress_at = now;
         self.has_gap |= page.is_none();
         let page = page.unwrap_or_default();
+        if let Some(free) = page.free_bytes {
+            let least = self.sizes.free_bytes.entry(node).or_insert(free);
+            *least = free.min(*least);
+        }
         for (stream, bytes) in page.sizes {
             self.sizes.insert(StreamId(stream), bytes);
         }

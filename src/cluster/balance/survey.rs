@@ -106,9 +106,14 @@ impl Metadata {
 }
 
 impl Model {
-    pub fn new(metadata: &Metadata) -> Self {
-        let nodes = metadata.nodes();
-        let hosts = nodes.map(|(node, shards)| metadata.host(node, shards.len()));
+    pub fn new(metadata: &Metadata, sizes: &Sizes) -> Self {
+        let hosts = metadata.nodes().map(|(node, shards)| {
+            let mut host = metadata.host(node, shards.len());
+            // The metadata has the free space only when it is low, and a partition can be larger.
+            let reported = sizes.free_bytes.get(&node).map(|free| free / 2);
+            host.free_bytes = host.free_bytes.into_iter().chain(reported).min();
+            host
+        });
         Self {
             nodes: metadata.nodes().map(|(node, _)| node).collect(),
             loads: Loads::new(hosts.collect()),

@@ -41,7 +41,10 @@ fn balance_frames_keep_their_bytes() {
     use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, SizePage};
     let (shard, sizes) = (ShardId(1), vec![(16, 500)]);
     let query = PeerRequest::Balance(BalanceRequest::Sizes { shard, from: 0 });
-    let page = PeerResponse::Balance(BalanceResponse::Sizes(SizePage { sizes, next: None }));
+    let page = PeerResponse::Balance(BalanceResponse::Sizes(SizePage {
+        sizes,
+        ..SizePage::default()
+    }));
 
     let json = br#"{"Sizes":{"shard":1,"from":0}}"#;
     let message = PeerMessage::Request(SHARE_ID, query);

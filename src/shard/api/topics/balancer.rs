@@ -107,8 +107,12 @@ impl Shard {
         let slots = from..from.saturating_add(QUERIES_PER_TURN_MAX);
         let (sizes, next) = self.owner.partitions.led_sizes(&self.owner.journal, slots);
         let sizes = sizes.into_iter().map(|(stream, bytes)| (stream.0, bytes.0));
-        let sizes = sizes.collect();
-        (self.metadata.is_current).then_some(BalanceResponse::Sizes(SizePage { sizes, next }))
+        let page = SizePage {
+            sizes: sizes.collect(),
+            next,
+            free_bytes: self.owner.journal.disk_space().map(|space| space.usable.0),
+        };
+        (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
 
     fn propose_balance(&mut self, command: BalanceCommand) -> Option<BalanceResponse> {
