@@ -16,7 +16,7 @@ use thalweg_base::{NodeId, ShardId};
 const SUCCESSORS_MIN: usize = 4;
 
 /// A shard and the replicas on it, the preferred leader first.
-pub(super) type Assignment = (ShardId, Vec<NodeId>);
+pub(super) type ShardAndNodes = (ShardId, Vec<NodeId>);
 
 /// A node that may get replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) fn rounds(nodes: usize, shards: usize, factor: usize) -> usize {
 }
 
 /// Returns the layout over `hosts`. `linked` is the number of shards that all nodes have.
-pub(super) fn layout(hosts: &[Host<'_>], linked: usize, factor: usize) -> Vec<Assignment> {
+pub(super) fn layout(hosts: &[Host<'_>], linked: usize, factor: usize) -> Vec<ShardAndNodes> {
     let mut layout = Vec::new();
     let mut hosts = hosts.to_vec();
     let mut racks = Racks::of(&hosts, factor);

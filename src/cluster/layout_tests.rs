@@ -20,7 +20,7 @@ fn hosts_in(sizes: &[usize], shards: usize) -> Vec<Host<'static>> {
 struct Case {
     hosts: Vec<Host<'static>>,
     factor: usize,
-    layout: Vec<Assignment>,
+    layout: Vec<ShardAndNodes>,
 }
 
 impl Case {

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::balance::ENABLE_KEY;
 use super::change::{Change, ChangeKind};
-use super::command::Command;
+use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
 use super::min_isr::TOPICS_MOVED_MAX;
@@ -135,9 +136,12 @@ impl Metadata {
         loads
     }
 
-    /// Returns true if all nodes can replicate between shards with different numbers.
+    /// Returns true if new replicas may lie on shards with other numbers. That prevents a
+    /// downgrade, so an upgraded cluster waits for its operator, as its balancer does.
     pub fn may_mix_shards(&self) -> bool {
-        self.metadata_version() >= MIXED_SHARDS_VERSION
+        let switch = self.broker_overrides(BrokerScope::Cluster).get(ENABLE_KEY);
+        let is_wanted = !self.members.may_downgrade || switch.is_some_and(|it| it == "true");
+        is_wanted && self.metadata_version() >= MIXED_SHARDS_VERSION
     }
 
     /// Returns true if a node can get a new replica of a partition that is on `shard` elsewhere.

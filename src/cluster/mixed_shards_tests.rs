@@ -177,6 +177,26 @@ fn shards_are_not_mixed_while_a_node_runs_an_older_version() {
 }
 
 #[test]
+fn an_upgraded_cluster_mixes_shards_only_once_its_operator_has_turned_balancing_on() {
+    let mut world = world_of(&[4, 2, 4]);
+    for level in [crate::SUMMARY_VERSION, MIXED_SHARDS_VERSION] {
+        world.fence(&[NodeId(3)]);
+        world.start_with(NodeId(3), |it| it.level = level);
+    }
+    let is_mixed = |world: &World| world.metadata.sets().any(|set| set.has_mixed_shards());
+
+    world.create("before", 24, Replicas::Factor(3), 2);
+    assert!(!is_mixed(&world));
+    world.apply(&Command::AlterBrokerConfig {
+        scope: BrokerScope::Cluster,
+        configs: [(ENABLE_KEY.to_owned(), "true".to_owned())].into(),
+    });
+    world.create("after", 24, Replicas::Factor(3), 2);
+
+    assert!(is_mixed(&world));
+}
+
+#[test]
 fn a_smaller_replacement_gets_the_replicas_of_the_missing_shards_outside_the_isr() {
     let (mut world, node) = (world_of(&[4, 4, 4]), NodeId(1));
     world.create("t", 24, Replicas::Factor(3), 2);

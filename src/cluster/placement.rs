@@ -242,12 +242,8 @@ impl Metadata {
         weighted_layout(&hosts, rounds(hosts.len(), smallest, factor), factor)
     }
 
-    /// Returns true if new partitions get replicas on shards with different numbers.
-    pub fn has_unequal_hosts(&self) -> bool {
-        self.mixes_shards_of(&self.hosts())
-    }
-
-    fn mixes_shards_of(&self, nodes: &[NodeId]) -> bool {
+    /// Returns true if new sets among these nodes have replicas on shards with different numbers.
+    pub fn mixes_shards_of(&self, nodes: &[NodeId]) -> bool {
         let differ = |pair: &[NodeId]| self.shard_count(pair[0]) != self.shard_count(pair[1]);
         nodes.windows(2).any(differ) && self.may_mix_shards()
     }

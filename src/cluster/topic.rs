@@ -35,7 +35,8 @@ pub struct PartitionLocation {
     pub partition: u32,
     pub stream: StreamId,
     /// The shard of the preferred leader. In a node's own copy of the metadata it is the shard of
-    /// that node's replica, if it has one (`Metadata::localize`).
+    /// that node's replica, if it has one (`Metadata::localize`). Otherwise the node may lack
+    /// this shard.
     pub shard: ShardId,
     /// The replica set, or `None` if the partition exists only on the founding node.
     pub set: Option<SetId>,

@@ -339,10 +339,6 @@ fn prepare_default_sets(
     if !is_complete || !known.brokers().all(|node| known.is_live(node)) {
         return Vec::new();
     }
-    // Older releases cannot read sets with mixed shards, so an upgrade alone must create none.
-    if known.has_unequal_hosts() {
-        return Vec::new();
-    }
     let command = |(factor, kind): &(u16, SetKind)| Command::PrepareSets {
         replicas: Replicas::Factor(*factor),
         kind: kind.clone(),

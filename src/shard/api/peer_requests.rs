@@ -1,7 +1,7 @@
 //! Sends requests to other nodes, handles theirs, and routes each response to its requester.
 //!
-//! A shard has links only to the shards of its own number. If the other node has fewer shards, the
-//! request is relayed by shard 0, which every node has.
+//! A shard has connections only to the shards of its own number. If the other node has fewer
+//! shards, the request is relayed by shard 0, which every node has.
 
 use super::calls::Call;
 use crate::machine::Shard;

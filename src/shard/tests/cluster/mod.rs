@@ -461,9 +461,7 @@ impl Cluster {
         let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
         let in_sync = all[0].sets().all(|set| set.has_full_isr());
         let has_sets = all[0].sets().any(|set| set.nodes.len() == nodes.min(NODES));
-        // Sets with mixed shards are only created for a topic.
-        let is_mixed = all[0].has_unequal_hosts();
-        is_same && are_live && in_sync && (has_sets || is_mixed)
+        is_same && are_live && in_sync && has_sets
     }
 
     /// Returns a partition's shard, stream and replica set.

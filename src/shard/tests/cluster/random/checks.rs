@@ -299,7 +299,7 @@ impl Run {
             return sim.check_racks_of("large");
         }
         let metadata = sim.cluster.metadata(0)?;
-        if metadata.has_unequal_hosts() {
+        if metadata.mixes_shards_of(&Vec::from_iter(metadata.brokers())) {
             return sim.check_leaders_per_shard("large");
         }
         let mut counts = vec![0; nodes];
