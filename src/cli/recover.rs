@@ -72,10 +72,14 @@ fn plan_recovery(
     end: MetadataEnd,
 ) -> Result<Recovery, Failure> {
     let named = |typed: &u16| NodeId(*typed).or_by_broker_id(|it| metadata.member(it).is_some());
-    let survivors: Vec<NodeId> = options.survivor.iter().map(named).collect();
+    let mut survivors: Vec<NodeId> = options.survivor.iter().map(named).collect();
     if let Some(unknown) = survivors.iter().find(|it| metadata.member(**it).is_none()) {
         let message = format!("--survivor: the cluster has no node {}", unknown.0);
         return Err(Failure::failed(message));
+    }
+    if options.join.is_none() {
+        let brokers = separate_brokers(metadata);
+        survivors.extend(Vec::from_iter(brokers.filter(|it| !survivors.contains(it))));
     }
     if options.join.as_deref() == Some(metadata.cluster_id()) {
         return Err(Failure::failed(
@@ -95,6 +99,14 @@ fn plan_recovery(
         survivors,
         joins: options.join.is_some(),
     })
+}
+
+/// Returns the brokers of a cluster with separate controllers. The loss of controllers takes none
+/// of their records, so they survive without being named. One that has lost its disk as well leaves
+/// the ISRs when it registers.
+fn separate_brokers(metadata: &Metadata) -> impl Iterator<Item = NodeId> {
+    let is_separate = !metadata.roster().controllers.is_empty();
+    metadata.brokers().filter(move |_| is_separate)
 }
 
 /// Says why a node whose metadata ends at `end` must not join, and what to do instead.
@@ -154,6 +166,7 @@ struct RecoveryReport {
     cluster: String,
     node: NodeId,
     others: Vec<u16>,
+    has_separate_brokers: bool,
     end: MetadataEnd,
     /// The latest timestamp in the node's metadata, in milliseconds since the Unix epoch.
     known_until: Option<i64>,
@@ -185,6 +198,7 @@ impl RecoveryReport {
             cluster: metadata.cluster_id().to_owned(),
             node,
             others: others.filter(|it| *it != node).map(|it| it.0).collect(),
+            has_separate_brokers: separate_brokers(metadata).next().is_some(),
             end,
             known_until: metadata.retention_clock().map(|at| at.0),
             in_sync,
@@ -242,7 +256,7 @@ impl RecoveryReport {
             .iter()
             .map(|id| format!(" --survivor {id}"));
         let flags: String = flags.collect();
-        let here = if flags.is_empty() {
+        let here = if flags.is_empty() && !self.has_separate_brokers {
             "here"
         } else {
             "on the survivors"
@@ -258,12 +272,16 @@ impl RecoveryReport {
         );
         text += "Records, topics and settings that the other nodes accepted without this node are \
              lost, too.\n";
+        let others = if self.has_separate_brokers {
+            "Do not empty the brokers' data directories: they have the only records."
+        } else {
+            "Start the others with empty data directories: they replicate everything from it."
+        };
         text += &if options.execute {
             format!(
                 "The next start of this node with --peers rebuilds the cluster with a new id. \
-                 Start the others with empty data directories: they replicate everything from it. \
-                 A node that still has its data keeps its records after this, which comes before \
-                 any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} --execute"
+                 {others} A node that still has its data keeps its records after this, which comes \
+                 before any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} --execute"
             )
         } else {
             format!(
@@ -287,4 +305,54 @@ fn listed(what: &str, names: &[String]) -> String {
     };
     let named = names[..names.len().min(NAMED_MAX)].join(", ");
     format!("  {} partitions {what}: {named}{more}.\n", names.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_base::ShardId;
+    use thalweg_cluster::Command;
+    use thalweg_cluster::roles::{Role, RoleRequest};
+    use thalweg_cluster::roster::RosterCommand;
+
+    /// Recovers from node 1 of three, which has this role. Returns the survivors and the report.
+    fn recover_from(role: Role) -> (Vec<NodeId>, String) {
+        let mut metadata = Metadata::default();
+        let request = RoleRequest {
+            role,
+            ..RoleRequest::default()
+        };
+        let _ = metadata.apply(&Command::Roster(NodeId(1), RosterCommand::SetRole(request)));
+        for node in (1..=3).map(NodeId) {
+            let shards = vec![ShardId::ZERO];
+            let registered = metadata.apply(&Command::RegisterNode { node, shards });
+            registered.expect("it is new");
+        }
+        let options = Recover {
+            data_dir: "n1".into(),
+            survivor: Vec::new(),
+            join: None,
+            execute: true,
+            output: Output::Text,
+        };
+        let end = MetadataEnd {
+            term: 1,
+            version: metadata.version(),
+        };
+        let recovery = plan_recovery(&options, &metadata, end).expect("it is valid");
+        let report = RecoveryReport::of((&metadata, end), NodeId(1), &recovery.survivors);
+        (recovery.survivors, report.to_text(&options, &recovery.to))
+    }
+
+    #[test]
+    fn separate_brokers_survive_without_being_named_and_keep_their_directories() {
+        let (combined, separate) = (recover_from(Role::Combined), recover_from(Role::Controller));
+
+        assert_eq!(
+            (combined.0, separate.0),
+            (vec![], vec![NodeId(2), NodeId(3)])
+        );
+        assert!(combined.1.contains("Start the others with empty"));
+        assert!(separate.1.contains("Do not empty the brokers'"));
+    }
 }
