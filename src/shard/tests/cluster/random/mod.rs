@@ -117,6 +117,25 @@ fn random_clusters_keep_their_promises() {
     assert!(missed.is_empty(), "never occurred: {missed:?}");
 }
 
+/// Runs a seed that must violate nothing, and counts its events.
+fn run_clean(seed: u64, tally: &mut Tally) {
+    let outcome = run(seed);
+    let violations = outcome.violations;
+    assert!(violations.is_empty(), "seed {seed}: {violations:?}");
+    tally.merge(&outcome.tally);
+}
+
+/// Runs seeds until all `events` have occurred, and fails if they do not.
+#[track_caller]
+fn check_reached(mut seeds: impl Iterator<Item = u64>, events: &[&str]) {
+    let mut tally = Tally::default();
+    let is_reached = seeds.any(|seed| {
+        run_clean(seed, &mut tally);
+        events.iter().all(|event| tally.count(event) > 0)
+    });
+    assert!(is_reached, "{tally}");
+}
+
 /// Returns the secured seeds, in order.
 fn secured_seeds() -> impl Iterator<Item = u64> {
     (0..).filter(|seed| Secured::of(*seed).is_some())
@@ -124,17 +143,7 @@ fn secured_seeds() -> impl Iterator<Item = u64> {
 
 #[test]
 fn a_few_secured_runs_reach_logins_denials_and_throttling() {
-    let mut tally = Tally::default();
-
-    let is_reached = secured_seeds().take(12).any(|seed| {
-        let outcome = run(seed);
-        let violations = outcome.violations;
-        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
-        tally.merge(&outcome.tally);
-        secured::EVENTS.iter().all(|event| tally.count(event) > 0)
-    });
-
-    assert!(is_reached, "{tally}");
+    check_reached(secured_seeds().take(12), secured::EVENTS);
 }
 
 #[test]
@@ -155,12 +164,7 @@ fn an_observed_run_reports_the_lag_that_its_clients_find() {
 fn consumers_in_racks_read_from_followers_through_all_faults() {
     let mut tally = Tally::default();
 
-    for seed in racks::RACK_SEEDS.take(6) {
-        let outcome = run(seed);
-        let violations = outcome.violations;
-        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
-        tally.merge(&outcome.tally);
-    }
+    (racks::RACK_SEEDS.take(6)).for_each(|seed| run_clean(seed, &mut tally));
 
     assert!(
         racks::EVENTS[..3].iter().all(|it| tally.count(it) > 0),
@@ -214,32 +218,12 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 
 #[test]
 fn a_few_runs_with_moves_reach_each_kind_of_move() {
-    let mut tally = Tally::default();
-
-    let is_reached = (4_000_000..4_000_012).any(|seed| {
-        let outcome = run(seed);
-        let violations = outcome.violations;
-        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
-        tally.merge(&outcome.tally);
-        moves::EVENTS.iter().all(|event| tally.count(event) > 0)
-    });
-
-    assert!(is_reached, "{tally}");
+    check_reached(4_000_000..4_000_012, moves::EVENTS);
 }
 
 #[test]
 fn a_few_runs_balance_and_empty_nodes() {
-    let mut tally = Tally::default();
-
-    let is_reached = balance::SEEDS[0].clone().take(20).any(|seed| {
-        let outcome = run(seed);
-        let violations = outcome.violations;
-        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
-        tally.merge(&outcome.tally);
-        balance::EVENTS.iter().all(|event| tally.count(event) > 0)
-    });
-
-    assert!(is_reached, "{tally}");
+    check_reached(balance::SEEDS[0].clone().take(20), balance::EVENTS);
 }
 
 #[test]
@@ -253,29 +237,14 @@ fn runs_with_moves_notice_a_replica_that_is_dropped_early() {
 
 #[test]
 fn a_few_runs_add_move_and_remove_nodes() {
-    let mut tally = Tally::default();
-
-    let is_reached = (members::TEST_SEEDS_FROM..).take(40).any(|seed| {
-        let outcome = run(seed);
-        let violations = outcome.violations;
-        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
-        tally.merge(&outcome.tally);
-        members::EVENTS.iter().all(|event| tally.count(event) > 0)
-    });
-
-    assert!(is_reached, "{tally}");
+    check_reached((members::TEST_SEEDS_FROM..).take(40), members::EVENTS);
 }
 
 #[test]
 fn a_few_runs_replicate_between_shards_with_different_numbers() {
     let mut tally = Tally::default();
 
-    for seed in mixed_shards::UNEQUAL_SEEDS.take(3) {
-        let outcome = run(seed);
-        let violations = outcome.violations;
-        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
-        tally.merge(&outcome.tally);
-    }
+    (mixed_shards::UNEQUAL_SEEDS.take(3)).for_each(|seed| run_clean(seed, &mut tally));
 
     assert!(tally.count(mixed_shards::MIXED) > 0, "{tally}");
 }
