@@ -281,7 +281,8 @@ impl RecoveryReport {
             format!(
                 "The next start of this node with --peers rebuilds the cluster with a new id. \
                  {others} A node that still has its data keeps its records after this, which comes \
-                 before any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} --execute"
+                 before any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} \
+                 --execute"
             )
         } else {
             format!(

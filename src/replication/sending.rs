@@ -136,11 +136,8 @@ impl Replicator {
     ) {
         loop {
             let is_reading = self.reads.values().any(|(reader, _, _)| *reader == peer);
-            let Some(link) = self
-                .links
-                .get_mut(&peer)
-                .filter(|it| it.is_up && it.sending.needs_catch_up && !is_reading)
-            else {
+            let link = self.links.get_mut(&peer).filter(|it| it.is_up);
+            let Some(link) = link.filter(|it| it.sending.needs_catch_up && !is_reading) else {
                 return;
             };
             let sending = &mut link.sending;
@@ -151,11 +148,8 @@ impl Replicator {
                 Some(Role::Leads(state)) => state.priority_of(peer.node),
                 _ => CatchUpPriority::Other,
             };
-            let waits = |(stream, from)| {
-                storage
-                    .partitions
-                    .catch_up_waits_at(stream, from, peer.node)
-            };
+            let partitions = &storage.partitions;
+            let waits = |(stream, from)| partitions.catch_up_waits_at(stream, from, peer.node);
             let ready = sending
                 .catch_up_positions()
                 .filter(|(_, next)| !next.is_some_and(waits));

@@ -28,7 +28,6 @@ use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
 use super::health::StorageStatus;
 use super::machine::Shard;
-use super::membership::Downgrades;
 use super::message::Message;
 use super::metadata::MetadataCopy;
 use super::partitions::Owner;
@@ -37,6 +36,7 @@ use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::peers::awaited::StartupWaitLog;
 use super::peers::claim::DuplicateRejection;
+use super::peers::downgrades::Downgrades;
 use super::peers::events::MembershipLog;
 use super::peers::{LinkEvent, Peers};
 use super::relayed_links::RelayedLinks;
@@ -240,17 +240,21 @@ impl ClusterState {
         }
     }
 
+    /// Returns the incarnation id at the other end of a direct or relayed link.
+    fn process_of(&self, peer: NodeShard) -> Option<u64> {
+        match peer.shard == self.peers.shard() {
+            true => self.peers.contact(peer.node).map(|contact| contact.process),
+            false => self.relayed.process_of(peer),
+        }
+    }
+
     /// Returns the command that asks the controller for an ISR change.
     fn isr_command(&self, change: IsrChange) -> Command {
         match change {
             IsrChange::Expand { set, version, node } => {
                 // Names the incarnation that caught up. The node may since have restarted with
                 // another disk.
-                let peer = self.replicator.peer_in(set, node);
-                let process = match peer.shard == self.peers.shard() {
-                    true => self.peers.contact(node).map(|contact| contact.process),
-                    false => self.relayed.process_of(peer),
-                };
+                let process = self.process_of(self.replicator.peer_in(set, node));
                 Command::EnterInSync {
                     set,
                     version,

@@ -29,7 +29,6 @@ pub mod machine;
 
 mod route;
 
-mod link_message;
 mod message;
 mod timers;
 mod turn;

@@ -8,7 +8,7 @@ use thalweg_admin::replicas::replicate;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, RosterCommand};
-use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog, REPAIR_VERSION};
+use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog};
 
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
@@ -16,43 +16,12 @@ use super::config::awaited::Awaited;
 use super::config::cluster::PeerUpdate;
 use super::machine::Shard;
 use super::metadata::controller::Controller;
-use super::peers::Peers;
 use super::peers::contact::Contact;
 use super::peers::discovery::PendingJoin;
 use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
 pub const EXIT_REMOVED: u8 = 78;
-
-/// Nodes that have returned with release 0.2.0, and have yet to register with it.
-///
-/// Until then the metadata version allows replication frames at which that release closes its link,
-/// so it could never register. Its link therefore carries only the quorum's messages.
-#[derive(Debug, Default)]
-pub struct Downgrades {
-    /// Whether this shard would send such frames.
-    has_new_frames: bool,
-    held: Vec<NodeId>,
-}
-
-impl Downgrades {
-    /// Returns true if replication must not use a new link.
-    pub(super) fn holds_back(&mut self, node: NodeId, peers: &Peers) -> bool {
-        let is_held = self.has_new_frames && peers.has_legacy_link(node);
-        self.held.retain(|other| *other != node);
-        self.held.extend(is_held.then_some(node));
-        is_held
-    }
-
-    /// Closes the held links once the metadata version is lower, so that both ends of the next ones
-    /// begin to replicate. Runs on each peer tick.
-    pub(super) fn follow(&mut self, known: Option<&Metadata>, peers: &mut Peers) {
-        self.has_new_frames = known.is_some_and(|it| it.metadata_version() >= REPAIR_VERSION);
-        if !self.has_new_frames {
-            self.held.drain(..).for_each(|node| peers.disconnect(node));
-        }
-    }
-}
 
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.

@@ -15,6 +15,7 @@ pub use crate::connection::client_identity::{ClientIdentity, ClientUpdate, Obser
 use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
+pub use crate::peer_protocol::relayed::{LinkMessage, RelayMessage, Session};
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
@@ -30,7 +31,6 @@ use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
 
-pub use super::link_message::{LinkMessage, RelayMessage, Session};
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 

@@ -67,6 +67,16 @@ impl Shard {
             Message::EndWatch { session, stream } => self.owner.end_watch(from, session, stream),
             Message::Query { token, ask } => self.owner.query((from, token), ask, &mut self.turn),
             Message::Queried { token, parts } => self.on_queried(token, parts),
+            Message::Group { .. } | Message::Grouped { .. } => self.deliver_group(from, message),
+            Message::Relay(id, message) => self.on_relay(from, id, *message),
+            Message::Link(message) => self.on_link_message(from, *message),
+            Message::Txn(message) => self.deliver_txn_message(from, message),
+            Message::Share(message) => self.deliver_share_message(from, message),
+        }
+    }
+
+    fn deliver_group(&mut self, from: ShardId, message: Message) {
+        match message {
             Message::Group {
                 token,
                 place,
@@ -77,12 +87,9 @@ impl Shard {
             Message::Grouped {
                 token,
                 place,
-                answer: response,
-            } => self.on_group_response(token, place, *response),
-            Message::Relay(id, message) => self.on_relay(from, id, *message),
-            Message::Link(message) => self.on_link_message(from, *message),
-            Message::Txn(message) => self.deliver_txn_message(from, message),
-            Message::Share(message) => self.deliver_share_message(from, message),
+                answer,
+            } => self.on_group_response(token, place, *answer),
+            other => unreachable!("not a group's message: {other:?}"),
         }
     }
 

@@ -113,7 +113,7 @@ fn a_replica_that_differs_is_named_and_one_that_is_down_has_another_exit_code() 
 }
 
 #[test]
-fn a_node_that_came_back_with_too_few_shards_says_which_replicas_it_lacks() {
+fn a_node_that_came_back_with_fewer_shards_has_equal_copies_of_all_its_replicas() {
     let mut nodes = Nodes::down("verify-shards");
     (0..3).for_each(|node| nodes.start_with_peers(node, &["--shards", "2"]));
     nodes.await_healthy();
@@ -126,16 +126,13 @@ fn a_node_that_came_back_with_too_few_shards_says_which_replicas_it_lacks() {
     nodes.kill(2);
     std::fs::remove_dir_all(nodes.data(2)).expect("it is ours");
     nodes.start_with_peers(2, &["--shards", "1"]);
-    wait_for("the node is back", || {
-        let status = nodes.run("cluster status", "")?;
-        status.contains("Node 3 has fewer than").then_some(())
-    });
+    let healthy = nodes.try_run("cluster status --wait 60s", "");
+    healthy.expect("the node gets all its replicas");
 
     let (code, text) = verify(&nodes, &[]);
 
-    assert_eq!(code, 75, "{text}");
-    assert!(text.contains("no such replica"), "{text}");
-    assert!(!text.contains("no response"), "{text}");
+    assert_eq!(code, 0, "{text}");
+    assert!(text.contains("batches compared: 6;"), "{text}");
 }
 
 #[test]

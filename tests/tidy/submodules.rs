@@ -37,13 +37,14 @@ const LAYERED: &[Layered] = &[
     },
     Layered {
         module: "shard",
-        facade: ("Shard", "api changes workarounds"),
+        facade: ("Shard", "api changes relayed_links workarounds"),
         shared: "timers",
         submodules: &[
             ("config", ""),
             ("connection", "config"),
             ("peer_protocol", "message"),
             ("peers", "config connection peer_protocol message turn"),
+            ("relayed_links", "peer_protocol message machine"),
             ("view", "config clients metadata cluster"),
             ("workarounds", "config connection message view machine"),
             ("clients", "config connection workarounds message turn"),

@@ -12,6 +12,7 @@ mod backlogs;
 pub mod codec;
 pub mod kind;
 pub mod pending;
+pub mod relayed;
 pub mod request;
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod connection;
 pub mod contact;
 mod dial_failures;
 pub mod discovery;
+pub mod downgrades;
 mod encryption;
 pub mod events;
 pub(crate) mod fragments;
@@ -30,7 +31,6 @@ mod heartbeat;
 mod majority;
 mod migration;
 pub mod probe;
-pub mod relay;
 mod round_trips;
 
 use std::collections::BTreeMap;

@@ -105,4 +105,5 @@ impl Relay {
 }
 
 #[cfg(test)]
+#[path = "relay_tests.rs"]
 mod tests;

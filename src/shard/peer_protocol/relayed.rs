@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use super::request::{PeerRequest, PeerResponse};
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::NodeShard;
 use thalweg_cluster::balance::BalanceRequest;
@@ -27,7 +27,7 @@ pub struct Session {
 }
 
 /// A message between the local end of a relayed link and the shard that relays it. Each names the
-/// link by its remote end. See `peers::relay`.
+/// link by its remote end. See `relayed_links`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkMessage {
     /// Requests `Up` now or once there is a connection, and for every later one.

@@ -1,14 +1,22 @@
 //! Connects replication to relayed links. A shard is the local end of its own relayed links, and
-//! relays those of shards with higher numbers: see `peers::relay`.
+//! relays those of shards with higher numbers.
+//!
+//! Knows: which connection carries a link, and the session in which a frame belongs.
+//! Must not know: what a frame means, clients.
+//! May use: `peer_protocol`, `message`, `machine`.
+//!
+//! Start reading at `relay`.
+
+mod relay;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::machine::Shard;
-use super::message::{LinkMessage, Message, Session};
-use super::peer_protocol::codec::PeerMessage;
-use super::peers::relay::Relay;
+use crate::machine::Shard;
+use crate::message::{LinkMessage, Message, Session};
+use crate::peer_protocol::codec::PeerMessage;
+use relay::Relay;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::NodeShard;
 
@@ -38,7 +46,7 @@ impl RelayedLinks {
 
 impl Shard {
     /// Opens the relayed links that new replica sets need.
-    pub(super) fn open_relayed_links(&mut self) {
+    pub(crate) fn open_relayed_links(&mut self) {
         let Some(nodes) = &mut self.nodes else {
             return;
         };
@@ -49,7 +57,7 @@ impl Shard {
 
     /// Sends the frames that replication and repair have for relayed links.
     #[cold]
-    pub(super) fn send_relayed_frames(&mut self) {
+    pub(crate) fn send_relayed_frames(&mut self) {
         let Some(nodes) = &mut self.nodes else {
             return;
         };
@@ -69,7 +77,7 @@ impl Shard {
     }
 
     /// Handles the frame of a relayed link that has arrived on this shard's connection to `node`.
-    pub(super) fn on_relayed_frame(
+    pub(crate) fn on_relayed_frame(
         &mut self,
         node: NodeId,
         (from, to): (ShardId, ShardId),
@@ -90,7 +98,7 @@ impl Shard {
     }
 
     /// Delivers the relay's messages to the local ends of their links.
-    pub(super) fn notify_link_ends(&mut self) {
+    pub(crate) fn notify_link_ends(&mut self) {
         let messages = self
             .nodes
             .as_mut()
@@ -101,7 +109,7 @@ impl Shard {
     }
 
     /// Handles a message from another shard.
-    pub(super) fn on_link_message(&mut self, from: ShardId, message: LinkMessage) {
+    pub(crate) fn on_link_message(&mut self, from: ShardId, message: LinkMessage) {
         // The relay must know if a connection has been replaced in this turn.
         self.on_link_events();
         self.handle_link_message(from, message);
