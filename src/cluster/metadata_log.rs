@@ -195,14 +195,21 @@ impl MetadataLog {
             self.snapshot = Some(Writer::new(&self.latest, self.next));
             self.change_bytes = 0;
         }
-        if let Some(mut snapshot) = self.snapshot.take() {
-            // If the journal is busy or full, the part is retried at the next call. `replay`
-            // handles changes that are logged in between.
-            if !matches!(self.write_part(journal, &mut snapshot), Ok(true)) {
-                self.snapshot = Some(snapshot);
-            }
+        if self.snapshot.is_some() {
+            self.continue_snapshot(journal);
         }
         settled
+    }
+
+    /// Writes the next part. If the journal is busy or full, the part is retried at the next call.
+    /// `replay` handles changes that are logged in between.
+    #[cold]
+    fn continue_snapshot(&mut self, journal: &mut Journal) {
+        if let Some(mut snapshot) = self.snapshot.take()
+            && !matches!(self.write_part(journal, &mut snapshot), Ok(true))
+        {
+            self.snapshot = Some(snapshot);
+        }
     }
 
     /// Drops all pending proposals after a journal failure, and returns their tokens.

@@ -377,6 +377,18 @@ impl Shard {
             return;
         };
         let changes = controller.settle(&mut self.owner.journal);
+        // This runs in every turn, and a standalone node has nothing to publish in most.
+        if self.nodes.is_some() || !changes.is_empty() || controller.has_requests() {
+            self.publish_changes(changes);
+        }
+    }
+
+    /// Applies the changes on shard 0, passes them on, and answers the proposals that are decided.
+    #[inline(never)]
+    fn publish_changes(&mut self, changes: Vec<Change>) {
+        let Some(controller) = &mut self.controller else {
+            return;
+        };
         if controller.quorum_ref().is_some_and(QuorumLog::is_outdated) {
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return;

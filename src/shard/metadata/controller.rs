@@ -255,6 +255,11 @@ impl Controller {
         changes
     }
 
+    /// Returns true if `publish` may have a request to complete.
+    pub fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
     /// Sends `changes`, which lead to `version`, to the other shards. The requests that are decided
     /// get their replies once every shard has applied them.
     pub fn publish(&mut self, version: u64, changes: &[Change], out: &mut Outbox) {
