@@ -129,7 +129,10 @@ fn a_node_that_came_back_with_fewer_shards_has_equal_copies_of_all_its_replicas(
     let healthy = nodes.try_run("cluster status --wait 60s", "");
     healthy.expect("the node gets all its replicas");
 
-    let (code, text) = verify(&nodes, &[]);
+    // The command asks for another try while the node takes its leaderships back.
+    let (code, text) = wait_for("all replicas are read", || {
+        Some(verify(&nodes, &[])).filter(|(code, _)| *code != 75)
+    });
 
     assert_eq!(code, 0, "{text}");
     assert!(text.contains("batches compared: 6;"), "{text}");
