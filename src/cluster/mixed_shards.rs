@@ -165,10 +165,7 @@ impl Metadata {
         if sets.is_empty() || !self.may_mix_shards() {
             return Vec::new();
         }
-        let must_move = |topic: &&Arc<Topic>| {
-            let mut used = topic.runs.iter().flat_map(|run| run.set_counts());
-            used.any(|(set, count)| count > 0 && sets.contains(&set))
-        };
+        let must_move = |topic: &&Arc<Topic>| topic.uses_set(|set| sets.contains(&set));
         let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
         (topics.map(|topic| Command::ReplaceMissingShards { id: topic.id })).collect()
     }

@@ -137,10 +137,7 @@ impl SetKind {
 impl Metadata {
     /// Returns the commands that complete a set's move, for a limited number of its topics.
     pub fn move_completions(&self, set: &ReplicaSet) -> Vec<Command> {
-        let is_in_set = |topic: &&Arc<Topic>| {
-            let mut counts = topic.runs.iter().flat_map(|run| run.set_counts());
-            counts.any(|(id, count)| id == set.id && count > 0)
-        };
+        let is_in_set = |topic: &&Arc<Topic>| topic.uses_set(|id| id == set.id);
         let topics = self.topics().filter(is_in_set).take(TOPICS_MOVED_MAX);
         let command = |topic: &Arc<Topic>| Command::CompleteMove {
             id: topic.id,

@@ -16,6 +16,13 @@ use super::replicas::ReplicaSet;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_log::LeaderEpoch;
 
+impl Registration {
+    /// Returns true if any shard of the node has reported that it cannot write.
+    pub fn has_offline_storage(&self) -> bool {
+        !self.troubled.is_empty()
+    }
+}
+
 impl Metadata {
     /// Returns true if this shard of the node has reported that it cannot write.
     pub fn is_storage_offline(&self, node: NodeId, shard: ShardId) -> bool {
@@ -33,11 +40,10 @@ impl Metadata {
             Some((changed, facts)) if *changed == node => Some(facts),
             _ => self.member(node).map(Arc::as_ref),
         };
-        let is_storage_offline = |facts: &Registration| !facts.troubled.is_empty();
         if !self
             .nodes
             .keys()
-            .any(|it| facts(*it).is_some_and(is_storage_offline))
+            .any(|it| facts(*it).is_some_and(Registration::has_offline_storage))
         {
             return kind;
         }

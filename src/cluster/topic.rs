@@ -194,6 +194,12 @@ impl Topic {
         self.runs = runs;
     }
 
+    /// Returns true if any partition is in a replica set that passes the test.
+    pub(super) fn uses_set(&self, is_meant: impl Fn(SetId) -> bool) -> bool {
+        let mut counts = self.runs.iter().flat_map(|run| run.set_counts());
+        counts.any(|(set, count)| count > 0 && is_meant(set))
+    }
+
     /// Returns one more than the topic's highest stream id.
     pub(super) fn streams_end(&self) -> u64 {
         let end = |run: &Run| run.first_stream.0 + u64::from(run.count);

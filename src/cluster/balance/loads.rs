@@ -231,7 +231,8 @@ impl Loads {
         (self.share(host, measure) * TOLERANCE).max(least)
     }
 
-    /// Returns true if an available host is further from its share than so many tolerances.
+    /// Returns true if an available host's load differs from its share by more than `tolerances`
+    /// times its tolerance: 1 for the 5 % at which balancing ends, 2 for the 10 % that starts it.
     pub(super) fn is_uneven(&self, measure: Measure, tolerances: f64) -> bool {
         let mut hosts = (0..self.len()).filter(|it| self.hosts[*it].is_available);
         hosts.any(|it| self.surplus(it, measure).abs() > tolerances * self.tolerance(it, measure))

@@ -62,7 +62,10 @@ pub(super) struct Model {
 impl Metadata {
     /// Returns true if a node is live, and all its shards can write.
     pub(super) fn is_working(&self, node: NodeId) -> bool {
-        self.is_live(node) && self.member(node).is_some_and(|it| it.troubled.is_empty())
+        self.is_live(node)
+            && self
+                .member(node)
+                .is_some_and(|it| !it.has_offline_storage())
     }
 
     pub(super) fn host(&self, node: NodeId, shards: usize) -> Host {

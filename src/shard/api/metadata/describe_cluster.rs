@@ -97,7 +97,9 @@ fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
         return BTreeMap::new();
     };
     let quorum = &view.metadata.quorum;
-    let is_offline = known.member(node).is_some_and(|it| !it.troubled.is_empty());
+    let is_offline = known
+        .member(node)
+        .is_some_and(|it| it.has_offline_storage());
     let (is_full, role) = (!view.metadata.full.is_empty(), known.roster().role(node));
     let flags = [
         (CONTROLLER_ONLY, role == Role::Controller),
