@@ -151,10 +151,15 @@ impl AddressBook {
         has_moved
     }
 
-    /// Returns the likeliest address of each node that the metadata lists.
+    /// Returns the likeliest address of each node that the metadata lists, or without metadata, of
+    /// each that has announced itself.
     pub fn members(&self) -> impl Iterator<Item = &Peer> {
+        let source = match self.registered.is_empty() {
+            true => Source::Announced,
+            false => Source::Metadata,
+        };
         let entries = self.entries.values();
-        let members = entries.filter(|it| it.candidates.contains_key(&Source::Metadata));
+        let members = entries.filter(move |it| it.candidates.contains_key(&source));
         members.map(|entry| {
             let announced = entry.candidates.get(&Source::Announced);
             announced

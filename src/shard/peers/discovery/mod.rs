@@ -273,15 +273,15 @@ impl Peers {
         if response.is_duplicate {
             self.on_rejected(node, now);
         }
-        if response.cluster.is_empty() {
-            return;
-        }
+        // A node without metadata may know addresses, but not who is a member.
+        let knows_members = !response.cluster.is_empty();
         for peer in response.peers() {
-            if !self.is_linked(peer.node) {
+            let is_member = knows_members || self.contacts.contains_key(&peer.node);
+            if is_member && !self.is_linked(peer.node) {
                 self.discovery.book.add(Source::Reported, peer);
             }
         }
-        for node in response.removed {
+        for node in response.removed.into_iter().filter(|_| knows_members) {
             self.discovery.book.remove(node);
         }
     }

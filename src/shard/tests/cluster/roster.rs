@@ -234,6 +234,22 @@ fn two_nodes_that_move_at_once_find_each_other_through_the_third() {
 }
 
 #[test]
+fn two_nodes_that_move_at_once_find_each_other_through_a_third_with_an_empty_disk() {
+    let mut cluster = formed(606, 3);
+    cluster.create_topic(0, TOPIC, 1);
+    cluster.produce("one");
+    (0..3).for_each(|node| cluster.kill(node));
+
+    cluster.wipe(1);
+    cluster.readdress(0);
+    cluster.readdress(2);
+    (0..3).for_each(|node| cluster.boot(node));
+
+    cluster.until_settled();
+    cluster.check_everywhere(&["one"]);
+}
+
+#[test]
 fn an_empty_machine_replaces_a_node_under_a_new_address() {
     let mut cluster = formed(607, 3);
     cluster.create_topic(0, TOPIC, 1);
