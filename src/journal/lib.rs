@@ -60,8 +60,8 @@ pub use index::changes::{ChangedStreams, Generation};
 pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts};
 pub use journal::Journal;
 pub use requests::{
-    Extent, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest, Rewriting,
-    ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
+    Extent, FIRST_COPY, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest,
+    Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
 };
 pub use rewritable::Reach;
 pub use tailing::{TailEntry, TailGroup};

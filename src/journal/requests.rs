@@ -93,6 +93,10 @@ pub(super) const CLEANING: ReadToken = ReadToken(u64::MAX);
 /// that other readers need.
 pub const UNCACHED: ReadToken = ReadToken(u64::MAX - 1);
 
+/// The first token for readers that copy one stream after the other. They read large entries
+/// directly: a window of interleaved streams would be evicted before the next stream needs it.
+pub const FIRST_COPY: ReadToken = ReadToken(1 << 62);
+
 /// The token of `Journal::verify`.
 pub const VERIFY: ReadToken = ReadToken(u64::MAX - 16);
 

@@ -98,7 +98,19 @@ impl Journal {
     /// Stages the caller's state of `stream` ahead of the next checkpoint, so that recovery sees
     /// it. Without space, the next checkpoint saves it.
     pub fn save_state(&mut self, stream: StreamId, snapshots: &dyn Snapshots) {
-        let _ = self.writer.stage_state(snapshots, stream);
+        let _ = self.try_save_state(stream, snapshots);
+    }
+
+    /// Like `save_state`, for a caller that cannot wait for the next checkpoint.
+    ///
+    /// # Errors
+    /// As `stage`.
+    pub fn try_save_state(
+        &mut self,
+        stream: StreamId,
+        snapshots: &dyn Snapshots,
+    ) -> Result<(), crate::JournalError> {
+        self.writer.stage_state(snapshots, stream)
     }
 
     /// Returns whether recovery no longer replays the segment, so its entries can be rewritten.

@@ -237,6 +237,7 @@ impl Replicator {
                 if state.priority_of(peer.node) != CatchUpPriority::Awaited {
                     let bytes = entries.payloads.iter().map(Bytes::len).sum();
                     let frame = sending.frames_sent() + 1;
+                    sending.catch_up.is_for_moves = self.throttle.is_for_moves(peer.node);
                     sending.catch_up.on_sent(frame, bytes, now.ticks);
                     self.throttle.record(peer.node, bytes, now.ticks);
                 }

@@ -17,6 +17,8 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
 /// The window shrinks when an acknowledgement takes this much longer than the fastest one did.
 const QUEUE_DELAY_MAX: Span = Span::millis(50);
+/// The same for the controller's moves. They restore no redundancy, so producers come first.
+const MOVES_QUEUE_DELAY_MAX: Span = Span::millis(4);
 const WINDOW_BYTES_MAX: usize = 16 << 20;
 
 fn window_bytes_min() -> usize {
@@ -30,6 +32,8 @@ pub struct Window {
     /// The number of each frame on its link, its size, and when it was sent.
     in_flight: VecDeque<(u64, usize, Ticks)>,
     fastest: Option<Span>,
+    /// Whether the last frame was one of the controller's moves.
+    pub is_for_moves: bool,
 }
 
 impl Default for Window {
@@ -38,6 +42,7 @@ impl Default for Window {
             bytes_max: window_bytes_min(),
             in_flight: VecDeque::new(),
             fastest: None,
+            is_for_moves: false,
         }
     }
 }
@@ -57,7 +62,11 @@ impl Window {
             let took = now.since(sent);
             let fastest = self.fastest.map_or(took, |fastest| fastest.min(took));
             self.fastest = Some(fastest);
-            let next = if took.0 - fastest.0 <= QUEUE_DELAY_MAX.0 {
+            let delay_max = match self.is_for_moves {
+                true => MOVES_QUEUE_DELAY_MAX,
+                false => QUEUE_DELAY_MAX,
+            };
+            let next = if took.0 - fastest.0 <= delay_max.0 {
                 self.bytes_max + bytes / 4
             } else {
                 self.bytes_max.saturating_sub(bytes / 4)
@@ -106,6 +115,8 @@ pub struct Throttle {
     pub static_rates: [Option<i64>; 2],
     leader: Quota,
     followers: BTreeMap<NodeId, Quota>,
+    /// The followers whose rate is that of the controller's moves.
+    moving: BTreeSet<NodeId>,
 }
 
 impl Throttle {
@@ -134,13 +145,18 @@ impl Throttle {
         let [leader_rate, follower_rate] = self.static_rates;
         self.leader
             .set_rate(share(local_node, LEADER_RATE, leader_rate, shards.len()));
+        self.moving.clear();
         for (node, _) in metadata.nodes() {
             let senders = transfers.iter().filter(|it| it.0 == node).count();
             let quota = self.followers.entry(node).or_default();
             let of_moves = metadata.roster().move_rate;
             let of_moves = of_moves.filter(|_| !repairing.contains(&node));
             let of_moves = of_moves.map(|rate| rate.div_ceil(senders.max(1) as u64));
-            quota.set_rate(share(node, FOLLOWER_RATE, follower_rate, senders).or(of_moves));
+            let configured = share(node, FOLLOWER_RATE, follower_rate, senders);
+            quota.set_rate(configured.or(of_moves));
+            if configured.is_none() && of_moves.is_some() && senders > 0 {
+                self.moving.insert(node);
+            }
         }
     }
 
@@ -148,6 +164,10 @@ impl Throttle {
     pub fn has_rates(&self) -> bool {
         let mut quotas = self.followers.values().chain([&self.leader]);
         quotas.any(|quota| quota.bytes_per_second.is_some())
+    }
+
+    pub fn is_for_moves(&self, follower: NodeId) -> bool {
+        self.moving.contains(&follower)
     }
 
     pub fn allows(&self, follower: NodeId, now: Ticks) -> bool {
@@ -169,9 +189,10 @@ mod tests {
 
     /// Sends frames of 256 KiB for ten seconds. Returns the bytes that have arrived, and the
     /// longest time that the link's queue took to drain.
-    fn transfer(bytes_per_second: u64, round_trip: Span) -> (u64, Span) {
+    fn transfer(bytes_per_second: u64, round_trip: Span, is_for_moves: bool) -> (u64, Span) {
         scale_down(Some(false));
         let (mut window, bytes) = (Window::default(), 256 << 10);
+        window.is_for_moves = is_for_moves;
         let (mut busy_until, mut longest) = (Ticks(0), Span(0));
         let (mut due, mut sent, mut acknowledged) = (VecDeque::new(), 0, 0);
         for now in (0..10_000).map(|ms| Ticks(0) + Span::millis(ms)) {
@@ -194,11 +215,19 @@ mod tests {
     #[test]
     fn catch_up_fills_a_link_of_any_speed_and_keeps_its_queue_short() {
         for (rate, round_trip) in [(10_000_000, 1), (60_000_000, 1), (100_000_000, 80)] {
-            let (bytes, queue) = transfer(rate, Span::millis(round_trip));
+            let (bytes, queue) = transfer(rate, Span::millis(round_trip), false);
 
             assert!(bytes > 8 * rate, "{bytes} bytes at {rate} a second");
             assert!(queue < Span::millis(200), "{queue:?} at {rate} a second");
         }
+    }
+
+    #[test]
+    fn the_moves_of_the_controller_keep_the_queue_shorter_still() {
+        let (bytes, queue) = transfer(100_000_000, Span::millis(1), true);
+
+        assert!(bytes > 700_000_000, "{bytes} bytes");
+        assert!(queue < Span::millis(15), "{queue:?}");
     }
 
     #[test]

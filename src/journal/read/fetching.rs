@@ -7,7 +7,7 @@ use crate::entry::Slice;
 use crate::error::JournalError;
 use crate::index::cache::ReadView;
 use crate::index::catalog::{Catalog, pin, unpin};
-use crate::requests::{CLEANING, ReadDone, ReadToken, UNCACHED};
+use crate::requests::{CLEANING, FIRST_COPY, ReadDone, ReadToken, UNCACHED};
 use thalweg_base::limits::READ_TRIES;
 use thalweg_runtime::{DiskError, DiskOutput};
 
@@ -15,6 +15,9 @@ use super::plan::LocatedRow;
 use super::ranges::{PendingRead, Range, Source, block_of, cover, cover_within, file_of};
 use super::reads::{Purpose, Reads};
 use super::windows::{Lookup, WindowId};
+
+/// The size from which an entry is worth a disk read of its own. A full batch of Java's has 16 KiB.
+const DIRECT_COPY_BYTES_MIN: u32 = 12 << 10;
 
 impl Reads {
     /// Serves the rows from memory if all are cached. Otherwise queues disk reads and returns
@@ -39,6 +42,10 @@ impl Reads {
                 // help no other reader.
                 None if matches!(token, CLEANING | UNCACHED) => {
                     Source::Disk(cover(&mut ranges, view.catalog, &entry))
+                }
+                None if token.0 >= FIRST_COPY.0 && entry.row.length >= DIRECT_COPY_BYTES_MIN => {
+                    let gap_max = u64::from(entry.row.length);
+                    Source::Disk(cover_within(&mut ranges, view.catalog, &entry, gap_max))
                 }
                 None => self.seek(&mut ranges, view, &entry),
             };

@@ -112,6 +112,30 @@ fn a_reader_of_few_bytes_gets_just_those() {
 }
 
 #[test]
+fn a_copy_of_interleaved_streams_of_large_entries_reads_no_window() {
+    const LARGE: usize = 16 << 10;
+    let mut world = World::new(33);
+    for number in 0..ENTRIES {
+        world.stage_retrying(16 + number % 4, 1, LARGE);
+        world.step();
+    }
+    world.settle();
+    let mut read_with = |token: ReadToken| {
+        world.reopen().expect("it opens");
+        world.disk.read_bytes = 0;
+        start_read(&mut world, token.0, 16, u64::MAX);
+        world.settle();
+        world.disk.read_bytes
+    };
+
+    let (copy, consumer) = (read_with(crate::FIRST_COPY), read_with(ReadToken(1)));
+
+    let needed = ENTRIES / 4 * LARGE as u64;
+    assert!((needed..2 * needed).contains(&copy), "{copy} of {needed}");
+    assert!(consumer > 3 * needed, "{consumer} of {needed}");
+}
+
+#[test]
 fn an_unreadable_block_loses_only_the_entries_in_it() {
     let mut world = cold(ENTRIES);
     let bad = world.staged[31].clone();
