@@ -244,6 +244,7 @@ impl Startup<'_> {
             );
             config.log_dirs = log_dirs.clone();
             config.clock_accepted = manifest.clock_accepted;
+            config.has_added_shards = manifest.has_added_shards;
             config.loggers = self.loggers.clone();
             config.cluster = self.cluster.clone();
             config.security = security.clone();

@@ -11,6 +11,7 @@ use super::election::{FlushMark, LogReport};
 use super::members::{Findings, Registration, Replicas};
 use super::replicas::{SetId, SetKind};
 use super::roster::RosterCommand;
+use super::shard_moves::ShardSwitch;
 use thalweg_access::AccessCommand;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
@@ -235,6 +236,8 @@ pub enum Command {
         epoch: LeaderEpoch,
         command: Box<Command>,
     },
+    /// Moves replicas to another shard of their node, which has flushed a complete copy of them.
+    SwitchShard(ShardSwitch),
 }
 
 impl Command {

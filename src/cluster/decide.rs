@@ -123,6 +123,7 @@ impl Metadata {
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
             Command::DeleteSets { sets } => self.delete_sets(sets),
             Command::Access(command) => self.decide_access(command),
+            Command::SwitchShard(switch) => self.switch_shard(switch),
             Command::Balance(command) => self.decide_balance(*command),
             Command::AddReplicas { .. }
             | Command::Reassign { .. }

@@ -27,20 +27,24 @@ impl Metadata {
         format(is_mixed || self.has_removed_replicas || !self.roster().is_empty())
     }
 
-    /// Returns true if the change takes a replica from a node, or starts a move that will. Release
+    /// Returns true if the change takes a replica from a shard, or starts a move that will. Release
     /// 0.2.0 completes no move, and drops a stream that a returning replica needs again.
     pub(super) fn removes_replica(&self, change: &ChangeKind) -> bool {
         let ChangeKind::Moved { topic, sets } = change else {
             return false;
         };
-        let loses_node = |(before, after): (PartitionLocation, PartitionLocation)| {
-            let set = sets.iter().find(|set| Some(set.id) == after.set);
+        let loses_replica = |(before, after): (PartitionLocation, PartitionLocation)| {
+            let Some(set) = sets.iter().find(|set| Some(set.id) == after.set) else {
+                return after.set.is_none() && after.shard != before.shard;
+            };
             let former = before.set.and_then(|set| self.set(set));
             let former = former.map_or(self.founder.as_slice(), |set| &set.nodes);
-            set.is_some_and(|set| former.iter().any(|node| !set.target().contains(node)))
+            former.iter().any(|node| {
+                !set.target().contains(node) || set.shard_on(*node) != self.shard_on(*node, before)
+            })
         };
         let before = self.topic_by_id(topic.id);
-        before.is_some_and(|it| it.partitions().zip(topic.partitions()).any(loses_node))
+        before.is_some_and(|it| it.partitions().zip(topic.partitions()).any(loses_replica))
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 
 use super::compaction::{MapCapacity, Round, Task};
 use super::config::TopicConfig;
+use super::future::CopyState;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
@@ -139,7 +140,7 @@ impl Partitions {
     }
 
     /// Returns whether the partition has cleanable records and exceeds its dirty ratio or maximum
-    /// lag.
+    /// lag. It is not due while it moves between shards.
     fn is_due(
         &self,
         journal: &Journal,
@@ -153,7 +154,7 @@ impl Partitions {
             let lag = config.max_compaction_lag_ms;
             lag < i64::MAX && self.age_ms(journal, partition.stream, oldest, time) >= lag
         };
-        cleanable.dirty > 0 && (is_dirty || is_late())
+        cleanable.dirty > 0 && partition.copy == CopyState::None && (is_dirty || is_late())
     }
 
     /// Estimates how long ago the first record at or after `from` was appended.

@@ -172,7 +172,6 @@ impl Compactor {
     }
 
     /// Returns the partition that is being compacted.
-    #[cfg(any(test, feature = "testing"))]
     pub fn current(&self) -> Option<StreamId> {
         self.active.as_ref().map(|it| it.reads.stream)
     }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::admit::NO_PRODUCER;
 use super::error::LogError;
+use super::future::CopyState;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
@@ -191,12 +192,12 @@ impl Damage {
         }
     }
 
-    /// Returns whether another node leads the partition, or it is replicated and incomplete. `led`
-    /// holds the replica sets that this node leads.
+    /// Returns whether another node leads the partition, it is replicated and incomplete, or it is
+    /// about to change its shard. `led` holds the replica sets that this node leads.
     #[inline]
     pub fn refuses_writes(&self, partition: &Partition, led: &BTreeSet<SetId>) -> bool {
         let is_incomplete = || partition.set().is_some() && self.is_incomplete(partition.stream);
-        partition.is_led_elsewhere(led) || is_incomplete()
+        partition.is_led_elsewhere(led) || is_incomplete() || partition.copy == CopyState::Frozen
     }
 
     /// Returns whether the partition's log end offset, or its producer and transaction state, is
@@ -382,6 +383,9 @@ impl Partitions {
         let (stream, from) = (first.head.stream, Offset::from(first.head.first));
         self.adopt_compaction(stream, (from, last.head.end().into()), theirs);
         journal.replace(copies, self)?;
+        if let Some(partition) = self.find_mut(stream) {
+            partition.on_records_changed();
+        }
         self.damage.remove(stream, from, last.head.end().into());
         for copy in copies.iter().filter(|it| it.head.is_gap_marker()) {
             self.note_gap_marker(&copy.head);

@@ -8,13 +8,14 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::error::LogError;
+use super::future::CopyState;
 use super::offset::{AckToken, Offset};
 use super::partitions::Partitions;
 use super::replicated::SetId;
 use thalweg_journal::{Journal, Sequence, StreamId};
 
 /// The set of the former replicas that still have their records. No node leads it.
-const NO_REPLICA: SetId = SetId(u32::MAX - 1);
+pub(super) const NO_REPLICA: SetId = SetId(u32::MAX - 1);
 
 /// The former replicas of a shard.
 #[derive(Debug, Default)]
@@ -28,16 +29,37 @@ pub(super) struct FormerReplicas {
 impl Partitions {
     /// Gives up these replicas, and wakes their fetches. `empty_former_replicas` deletes their
     /// records. Returns the tokens that waited for replication, which must not be acknowledged.
+    /// Future replicas stay, because the metadata may be about to switch to them.
     pub fn give_up(&mut self, streams: impl IntoIterator<Item = StreamId>) -> Vec<AckToken> {
         for stream in streams {
-            if self.contains(stream) && self.set_of(stream) != Some(NO_REPLICA) {
-                self.enter_set(stream, NO_REPLICA);
-                self.former.waiting.push_back(stream);
-                self.waiters.wake_all(stream);
-                self.watches.changed(stream);
+            if self.contains(stream) && !self.is_future(stream) {
+                self.make_former(stream);
             }
         }
         self.pending.on_new_leader(NO_REPLICA, Sequence(u64::MAX))
+    }
+
+    /// Gives up those of these replicas that are still future ones.
+    pub fn give_up_futures(&mut self, streams: &[StreamId]) {
+        for stream in streams.iter().copied() {
+            if self.is_future(stream) {
+                self.make_former(stream);
+            }
+        }
+    }
+
+    fn make_former(&mut self, stream: StreamId) {
+        if self.set_of(stream) != Some(NO_REPLICA) {
+            // A frozen replica keeps its high watermark, for requests that are on their way.
+            match self.is_changing_shard(stream) {
+                true => self.change_set(stream, NO_REPLICA),
+                false => self.enter_set(stream, NO_REPLICA),
+            }
+            self.set_copy_state(stream, CopyState::None);
+            self.former.waiting.push_back(stream);
+            self.waiters.wake_all(stream);
+            self.watches.changed(stream);
+        }
     }
 
     /// Deletes the records of at most `count` former replicas. Returns how many it has emptied. A

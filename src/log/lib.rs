@@ -25,6 +25,7 @@ mod transactions;
 
 mod epochs;
 mod former;
+mod future;
 mod pending;
 pub mod replicated;
 mod waiters;
@@ -77,6 +78,7 @@ pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
 pub use describe::ProducerFacts;
 pub use error::LogError;
+pub use future::{CopyState, ReplicaState};
 pub use key_reads::COMPACTION_READ;
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 pub use offset_search::OffsetSearch;

@@ -7,6 +7,7 @@ use super::admit::{BatchMetadata, RecordCheck, Role, Stamped, admit, claim_of, d
 use super::config::TopicConfig;
 use super::epochs::Epochs;
 use super::error::LogError;
+use super::future::CopyState;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::{CachedBatch, FirstSequence, ProducerBatch, Producers};
 use super::replicated::SetId;
@@ -42,6 +43,7 @@ pub(super) struct Partition {
     pub arrivals: Arrivals,
     /// Whether the partition is listed in `Partitions::short_retention`.
     pub has_short_retention: bool,
+    pub copy: CopyState,
     /// The partition's replica set, or `NO_SET`. An `Option` would take four more bytes.
     set: u32,
     /// The log end offset at startup. Records below it may have been committed, even if no
@@ -75,6 +77,10 @@ impl Partition {
         self.set = set.0;
     }
 
+    pub fn leave_set(&mut self) {
+        self.set = NO_SET;
+    }
+
     pub fn new(stream: StreamId, epoch: LeaderEpoch, config: Arc<TopicConfig>) -> Self {
         Self {
             stream,
@@ -89,6 +95,7 @@ impl Partition {
             transactions: None,
             arrivals: Arrivals::default(),
             has_short_retention: false,
+            copy: CopyState::None,
             set: NO_SET,
             recovered_end: Offset(0),
         }

@@ -227,16 +227,20 @@ impl PendingQueue {
             refused.extend(queue.iter().filter(|it| it.set == set).map(|it| it.token));
             queue.retain(|it| it.set != set);
         }
+        let waiting = self.rebase(set, group).iter_mut();
+        refused.extend(waiting.filter_map(|pending| pending.token.take()));
+        refused
+    }
+
+    /// Makes the set's pending changes commit with `group`, in a new leader epoch. Returns them.
+    pub fn rebase(&mut self, set: SetId, group: Sequence) -> &mut VecDeque<Pending> {
         let queue = self.sets.entry(set).or_default();
         queue.committed = Sequence(0);
         self.may_be_due = true;
-        let all = queue.waiting.iter_mut();
-        let tokens = all.filter_map(|pending| {
+        for pending in &mut queue.waiting {
             (pending.group, pending.copy) = (group, None);
-            pending.token.take()
-        });
-        refused.extend(tokens);
-        refused
+        }
+        &mut queue.waiting
     }
 
     pub fn push(&mut self, pending: Pending, relaxed: bool) {

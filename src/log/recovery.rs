@@ -169,6 +169,7 @@ impl Partition {
         if end >= self.end {
             return;
         }
+        self.on_records_changed();
         self.end = end;
         self.log_start = self.log_start.min(end);
         self.high_watermark = self.high_watermark.min(end);

@@ -97,6 +97,7 @@ impl Shard {
             controller,
             listener_updates: ListenerUpdates::new(config.listener_count()),
             lifecycle: Lifecycle::default(),
+            shard_moves: Box::default(),
             config,
         };
         // A cluster member must first catch up with the quorum's metadata.

@@ -9,8 +9,8 @@
 //! `clients` receives frames, `api` handles requests, `partitions` appends and reads, `coordinator`
 //! runs groups, `share_partitions` tracks acquired records, and `metadata` tracks partition
 //! ownership. Each submodule owns its state and is passed what else it needs, mainly the `turn`;
-//! only `api`, `changes` and `workarounds` know `Shard`. The files in this directory route messages
-//! and hold the logic that spans submodules.
+//! only `api`, `changes`, `relayed_links`, `shard_moves` and `workarounds` know `Shard`. The files
+//! in this directory route messages and hold the logic that spans submodules.
 //!
 //! A request passes through:
 //!
@@ -66,6 +66,7 @@ mod membership;
 mod metrics;
 mod quorum;
 mod relayed_links;
+mod shard_moves;
 mod start;
 mod stop;
 mod tick;

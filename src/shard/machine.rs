@@ -12,6 +12,7 @@ use crate::lag::LagMonitor;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::partitions::Owner;
+use crate::shard_moves::ShardMoves;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_base::activity::Activity;
 use thalweg_base::liveness::{CORE_STALL_MAX, PAUSE_MAX};
@@ -49,6 +50,7 @@ pub struct Shard {
     /// Dynamic listeners: the updates that shard 0 performs.
     pub(super) listener_updates: ListenerUpdates,
     pub(super) lifecycle: Lifecycle,
+    pub(super) shard_moves: Box<ShardMoves>,
     /// The cluster state, or `None` on a standalone node.
     pub(super) nodes: Option<Box<ClusterState>>,
 }
@@ -362,6 +364,7 @@ impl Shard {
                 Timer::Lag => self.continue_lag_round(),
                 Timer::Tick => self.tick(),
                 Timer::Peers => self.peers_timer(),
+                Timer::ShardMoves => self.on_shard_moves_timer(),
                 Timer::StopDeadline => self.stop_deadline(),
             }
         }

@@ -16,6 +16,7 @@ use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
 pub use crate::peer_protocol::relayed::{LinkMessage, RelayMessage, Session};
+pub use crate::shard_moves::protocol::ShardMoveMessage;
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
@@ -192,6 +193,8 @@ pub enum Message {
     Relay((Token, PartIndex), Box<RelayMessage>),
     /// A message about a relayed link.
     Link(Box<LinkMessage>),
+    /// A message about a move of replicas between two shards.
+    ShardMove(Box<ShardMoveMessage>),
 }
 
 #[derive(Debug)]

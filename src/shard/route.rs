@@ -70,6 +70,7 @@ impl Shard {
             Message::Group { .. } | Message::Grouped { .. } => self.deliver_group(from, message),
             Message::Relay(id, message) => self.on_relay(from, id, *message),
             Message::Link(message) => self.on_link_message(from, *message),
+            Message::ShardMove(message) => self.on_shard_move_message(*message),
             Message::Txn(message) => self.deliver_txn_message(from, message),
             Message::Share(message) => self.deliver_share_message(from, message),
         }

@@ -1,8 +1,6 @@
 //! Every shard's copy of the metadata: received from shard 0 at start, kept up to date by its
 //! changes, and applied to the shard's partitions.
 
-use std::sync::Arc;
-
 use crate::api::calls::Call;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;
@@ -253,8 +251,10 @@ impl Shard {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
             self.owner.journal.accept_damage();
+            self.empty_former_replicas();
             if self.id == ShardId::ZERO {
                 self.propose_initial_users();
+                self.start_shard_moves();
             }
         }
     }
@@ -268,9 +268,11 @@ impl Shard {
         let place = (self.config.node, self.id);
         let former = self.former_replicas(metadata);
         // These are emptied below: `reconcile` would drop their streams.
+        let config_of = |stream| self.owner.partitions.config_of(stream);
         let kept = former
             .iter()
-            .map(|it| (*it, LeaderEpoch(0), Arc::default()));
+            .filter_map(|it| Some((*it, LeaderEpoch(0), config_of(*it)?)));
+        let kept: Vec<_> = kept.collect();
         let mut wanted = (metadata.partitions_of(place, |topic| configs.of(topic))).chain(kept);
         let (owner, next) = (&mut self.owner, metadata.next_stream());
         let opened = owner
@@ -299,6 +301,7 @@ impl Shard {
             }
         }
         drop(wanted);
+        self.report_leftovers(&former);
         self.give_up_replicas(former);
         Ok(())
     }
@@ -488,10 +491,13 @@ fn awaits_registration(view: &BrokerView<'_>) -> bool {
     // without such a link used to be standalone, and must not wait for new nodes.
     let is_founder = known.founder() == Some(view.config.node);
     let mut contacts = nodes.peers.contacts();
+    // This runs in every turn, so the count saves a large cluster the search.
+    let is_one_missing = !is_founder && known.nodes().len() <= contacts.len();
     known.topics().next().is_none()
-        && contacts.any(|(node, contact)| {
-            known.member(node).is_none() && (contact.link.is_some() || !is_founder)
-        })
+        && (is_one_missing
+            || contacts.any(|(node, contact)| {
+                known.member(node).is_none() && (contact.link.is_some() || !is_founder)
+            }))
 }
 
 /// Keeps new partitions off shards with failed journals, where they would have no leader.

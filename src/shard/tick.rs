@@ -41,6 +41,7 @@ impl Shard {
         }
 
         self.announce_full_disk();
+        self.empty_former_replicas();
         self.owner
             .scrub(&self.metadata, &self.config, self.turn.now);
         let Some(ClockReading { time, event, saves }) = self.owner.retention.tick(&self.turn)

@@ -48,6 +48,8 @@ pub enum Timer {
     Tick,
     /// Periodic cluster work: dials, peer timeouts and ISR checks.
     Peers,
+    /// The next step of a move between the shards of this node.
+    ShardMoves,
     /// Shutdown no longer waits for outstanding replies.
     StopDeadline,
 }

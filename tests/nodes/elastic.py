@@ -4,7 +4,7 @@
 
 WRITER and READER are commands that take the arguments of transaction_writer.py and reader.py in
 tests/clients. All clients are given only the address of node 1, and none is restarted. The nodes
-have different numbers of shards.
+have different numbers of shards, and the first and the last get more.
 """
 
 import argparse
@@ -15,15 +15,38 @@ import time
 
 from resizing import ResizedCluster, Topic
 
-SHARDS = {1: 2, 2: 2, 3: 1, 4: 3, 5: 3, 6: 1}
+SHARDS = {1: 1, 2: 2, 3: 1, 4: 3, 5: 3, 6: 1}
+ENLARGED_CORES = 3
 
 
 class UnequalCluster(ResizedCluster):
+    mode = ("--dev",)
+    enlarged = ()
+
     def node_options(self, node):
-        return [*super().node_options(node), "--shards", str(SHARDS[node])]
+        size = (["--cores", str(ENLARGED_CORES)] if node in self.enlarged
+                else ["--cores", "8", "--shards", str(SHARDS[node])])
+        return [*super().node_options(node), *size]
+
+    def enlarge(self, node):
+        """Restarts a node with more cores, and kills it between two moves to its new shards."""
+        def has_logged(text):
+            return lambda: any(text in line for line in self.log(node))
+        self.enlarged += (node,)
+        self.restart(node, signal.SIGTERM)
+        self.await_true("a replica has changed its shard", has_logged("moved from shard 0"))
+        self.restart(node, signal.SIGKILL)
+        self.await_true("all shards are used", has_logged("replicas are spread over all shards"))
+
+
+def enlarge_the_single_node(cluster, _):
+    cluster.enlarge(1)
 
 
 def grow_to_three(cluster, topics):
+    cluster.open_peer_port(1)
+    cluster.restart(1, signal.SIGTERM)
+    cluster.await_check()
     cluster.throttle()
     cluster.join(2, 3)
     for topic in topics:
@@ -52,9 +75,9 @@ def shrink_to_three(cluster, _):
         pass
 
 
-def restart_a_new_node(cluster, _):
-    """Makes the clients find new leaders without their bootstrap server."""
-    cluster.restart(4, signal.SIGTERM)
+def enlarge_a_new_node(cluster, _):
+    """Also makes the clients find new leaders without their bootstrap server."""
+    cluster.enlarge(6)
 
 
 def main():
@@ -64,7 +87,6 @@ def main():
     parser.add_argument("--client", nargs=3, action="append", required=True)
     options = parser.parse_args()
     cluster = UnequalCluster(options.thalweg, options.folder, 1, ())
-    cluster.open_peer_port(1)
     with cluster, contextlib.ExitStack() as stack:
         cluster.await_check()
         topics = [stack.enter_context(Topic(name, *map(shlex.split, commands), cluster))
@@ -72,7 +94,8 @@ def main():
         for topic in topics:
             topic.await_progress()
 
-        for step in (grow_to_three, grow_to_six, shrink_to_three, restart_a_new_node):
+        for step in (enlarge_the_single_node, grow_to_three, grow_to_six, shrink_to_three,
+                     enlarge_a_new_node):
             began = time.monotonic()
             step(cluster, [topic.name for topic in topics])
             status = cluster.await_check()

@@ -37,7 +37,7 @@ const LAYERED: &[Layered] = &[
     },
     Layered {
         module: "shard",
-        facade: ("Shard", "api changes relayed_links workarounds"),
+        facade: ("Shard", "api changes relayed_links shard_moves workarounds"),
         shared: "timers",
         submodules: &[
             ("config", ""),
@@ -55,6 +55,7 @@ const LAYERED: &[Layered] = &[
                 "share_partitions",
                 "config coordinator partitions message turn",
             ),
+            ("shard_moves", "config message turn partitions machine stop"),
             ("lag", "coordinator view message turn"),
             (
                 "changes",

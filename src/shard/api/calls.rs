@@ -68,6 +68,8 @@ pub enum Call {
     ListenerUpdate,
     /// A proposed ISR expansion or shrink.
     Replicas(IsrChange),
+    /// The switch of replicas to another shard of this node.
+    ShardSwitch,
     /// A proposal whose outcome is ignored.
     Detached,
 }
@@ -100,6 +102,7 @@ impl Call {
             | Self::Security(_)
             | Self::ListenerUpdate
             | Self::Replicas(_)
+            | Self::ShardSwitch
             | Self::Detached => true,
         }
     }
@@ -208,6 +211,11 @@ impl Shard {
         }
     }
 
+    /// Proposes a switch of shards. `on_shard_switch_decided` gets the outcome.
+    pub(crate) fn propose_shard_switch(&mut self, command: Command) {
+        self.propose(vec![command], Call::ShardSwitch);
+    }
+
     /// Proposes topics or partitions, and before them the replica sets that they need.
     pub(super) fn propose_placed(&mut self, commands: Vec<Command>, call: Call) {
         let view = self.view();
@@ -258,6 +266,7 @@ impl Shard {
                     nodes.replicator.on_isr_change_rejected(change);
                 }
             }
+            Some(Call::ShardSwitch) => self.on_shard_switch_decided(&outcomes),
             Some(Call::Detached) | None => {}
             Some(
                 call @ (Call::Produce(_)

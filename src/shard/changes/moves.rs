@@ -1,5 +1,6 @@
 //! Applies the moves of partitions between replica sets, which may add or remove this node.
 
+use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
 use thalweg_base::is_planted;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
@@ -7,8 +8,8 @@ use thalweg_cluster::{PartitionLocation, ReplicaSet, Topic};
 use thalweg_journal::StreamId;
 
 impl Shard {
-    /// Moves a topic's partitions to new replica sets. This is not sliced, because between slices
-    /// the leader would accept records for a set that it does not know yet.
+    /// Moves a topic's partitions to new replica sets or shards. This is not sliced, because between
+    /// slices the leader would accept records for a set that it does not know yet.
     pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
         self.before_sets_change();
         if topic.is_internal() {
@@ -19,18 +20,23 @@ impl Shard {
         let mut removed = Vec::new();
         for place in topic.partitions() {
             let stream = place.stream;
-            if place.shard != self.id && !partitions.contains(stream) {
+            let is_here = place.shard == self.id && self.metadata.holds(place);
+            if !is_here && (!partitions.contains(stream) || partitions.is_future(stream)) {
                 continue;
             }
             // A min ISR change may come with other config changes.
             partitions.configure(stream, self.metadata.epoch_of(place), config.clone());
-            let Some(set) = sets.iter().find(|set| Some(set.id) == place.set) else {
-                continue;
-            };
-            if !set.is_on(self.config.node, self.id) {
+            if !is_here {
                 removed.push(stream);
                 continue;
             }
+            if place.set.is_none() && partitions.is_future(stream) {
+                partitions.promote_future(stream);
+                self.owner.moved_in_at = Some(self.turn.now.ticks);
+            }
+            let Some(set) = sets.iter().find(|set| Some(set.id) == place.set) else {
+                continue;
+            };
             if !partitions.contains(stream) {
                 partitions.create(stream, set.epoch, config.clone());
                 journal.create_stream(stream, partitions);
@@ -86,7 +92,13 @@ impl Shard {
         }
     }
 
-    fn empty_former_replicas(&mut self) {
+    /// Deletes the records of former replicas. A standalone node first completes its start, which
+    /// fails if one of them is the only copy (`shard_moves::leftovers`).
+    pub(crate) fn empty_former_replicas(&mut self) {
+        let is_starting = self.clients.listeners.state == ListenState::Starting;
+        if self.nodes.is_none() && (is_starting || self.lifecycle.stopping.is_some()) {
+            return;
+        }
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
         if partitions.empty_former_replicas(journal, PARTITIONS_CHANGED_PER_TURN_MAX) > 0 {
             self.metadata.log_reports.note_truncation(journal);

@@ -37,6 +37,9 @@ pub struct Manifest {
     /// The last peer address of a node that was started with `--join`, for starts without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_address: Option<String>,
+    /// Whether a start has added shards to the existing ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_added_shards: bool,
     /// The segment file size. Omitted from the file if it is the default.
     #[serde(default = "usual_segment", skip_serializing_if = "is_usual_segment")]
     pub segment_bytes: u64,
@@ -107,6 +110,7 @@ impl Manifest {
             recovery: None,
             created_with_peers: false,
             peer_address: None,
+            has_added_shards: false,
             segment_bytes: usual_segment(),
             shards: Vec::new(),
         };
@@ -115,6 +119,7 @@ impl Manifest {
 
     /// Adds a shard for each entry of `incarnations`.
     pub fn with_more(mut self, incarnations: &[u64]) -> Self {
+        self.has_added_shards |= !self.shards.is_empty() && !incarnations.is_empty();
         for &incarnation in incarnations {
             let id = self.shards.len() as u16;
             self.shards.push(ShardPlace {

@@ -48,6 +48,8 @@ pub struct ShardConfig {
     pub cluster_id: String,
     /// Every shard of the manifest, in order.
     pub shards: Vec<ShardId>,
+    /// Whether shards were ever added, so that existing replicas are spread over them.
+    pub has_added_shards: bool,
     /// The absolute data directory of each shard, for DescribeLogDirs.
     pub log_dirs: Vec<String>,
     /// The initial listeners and advertised addresses. `clients` tracks dynamic changes.
@@ -147,6 +149,7 @@ impl ShardConfig {
             cluster_id,
             log_dirs: vec![LOG_DIR.to_owned(); shards.len()],
             shards,
+            has_added_shards: false,
             addresses,
             layout: Layout::Auto,
             ids_max: LISTENER_IDS_MAX,

@@ -26,11 +26,11 @@ pub mod unverified;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::message::{Message, Outbox};
+use crate::message::{Message, Outbox, ShardMoveMessage};
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
-use thalweg_journal::{Journal, JournalError, ReadDone, StreamId};
+use thalweg_journal::{FIRST_COPY, Journal, JournalError, ReadDone, ReadToken, StreamId};
 use thalweg_log::{
     AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions, Round,
     Settled, WatchToken,
@@ -50,6 +50,9 @@ use unverified::Unverified;
 
 /// The time needed after a process pause to reconnect links and refresh the metadata.
 const PAUSE_RECOVERY_WAIT: Span = Span::millis(200);
+
+/// The token of the journal reads that copy a replica to another shard.
+pub const COPY_READ: ReadToken = FIRST_COPY;
 
 /// The partitions of a shard, its journal, and the requests that wait for them.
 pub struct Owner {
@@ -78,6 +81,8 @@ pub struct Owner {
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
     pub created_at: Option<Ticks>,
+    /// When a partition of a standalone node last moved to this shard from another.
+    pub moved_in_at: Option<Ticks>,
     /// The topic deletions that decide which producers must start at sequence 0 in an empty
     /// partition.
     pub topic_history: TopicHistory,
@@ -129,6 +134,7 @@ impl Owner {
             unverified: Unverified::default(),
             refusals: Refusals::default(),
             created_at: None,
+            moved_in_at: None,
             topic_history: TopicHistory::default(),
             pending_queries: VecDeque::new(),
             long_searches: VecDeque::new(),
@@ -201,6 +207,8 @@ impl Owner {
             }
             if done.token.0 >= FIRST_READ {
                 self.follower_reads.push(done)
+            } else if done.token == COPY_READ {
+                turn.send_shard_move(turn.shard_id, ShardMoveMessage::Read(done))
             } else {
                 self.read_finished(done, turn)
             }

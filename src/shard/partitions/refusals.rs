@@ -34,8 +34,8 @@ pub struct Batch {
     pub sequence: i32,
     /// The partition's leader epoch, or `None` if the partition is not on this shard.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Whether the partition is replicated, so that another node may have rejected an earlier
-    /// batch.
+    /// Whether the partition is replicated or has just changed its shard, so that another shard
+    /// may have rejected an earlier batch.
     pub is_replicated: bool,
     /// Whether the partition is so new that the producer's first batch may not have found it.
     pub is_new_partition: bool,

@@ -167,7 +167,7 @@ impl Peers {
     }
 
     /// Returns the state of each peer, ordered by node id.
-    pub fn contacts(&self) -> impl Iterator<Item = (NodeId, &Contact)> + '_ {
+    pub fn contacts(&self) -> impl ExactSizeIterator<Item = (NodeId, &Contact)> + '_ {
         self.contacts.iter().map(|(node, contact)| (*node, contact))
     }
 

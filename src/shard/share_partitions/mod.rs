@@ -121,9 +121,31 @@ impl SharePartitionManager {
         }
         let until = turn.now.ticks + COORDINATOR_WAIT;
         self.alarm.set(Some(until), turn);
-        self.fetches
-            .insert(caller, PendingFetch::new(request, until));
+        let mut fetch = PendingFetch::new(request, until);
+        for index in 0..fetch.replies.len() {
+            if (owner.partitions).is_changing_shard(fetch.request.parts[index].stream) {
+                fetch.fail(&fetch.key(index), AcquireError::Log(LogError::NotLeader));
+            }
+        }
+        self.fetches.insert(caller, fetch);
         self.advance(caller, owner, turn);
+    }
+
+    /// Unloads the share partitions of replicas that are about to change their shard. A standalone
+    /// node has no new leader epoch that would fence them.
+    pub fn unload(&mut self, streams: &[StreamId], owner: &Owner, turn: &mut Turn) {
+        let keys = self
+            .partitions
+            .keys()
+            .filter(|key| streams.contains(&key.1));
+        for key in keys.cloned().collect::<Vec<Key>>() {
+            self.resume(
+                &key,
+                Err(AcquireError::Log(LogError::NotLeader)),
+                owner,
+                turn,
+            );
+        }
     }
 
     /// Cancels a fetch's wait for records.

@@ -254,7 +254,7 @@ fn reassign_shard(
     if shard == current || shard == ShardId::ZERO {
         return Ok(());
     }
-    let message = "partitions cannot be moved between the shards of a node yet";
+    let message = "a reassignment cannot move partitions between the shards of a node";
     Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
 }
 

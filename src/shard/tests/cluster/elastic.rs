@@ -18,6 +18,8 @@ pub struct Deployment {
     pub has_unmixed_shards: bool,
     /// The number of separate controllers: see `Cluster::separate_first`.
     pub controllers: usize,
+    /// The machines that have got more shards.
+    pub enlarged: BTreeSet<usize>,
     /// How often each node has changed its address.
     moves: BTreeMap<usize, u32>,
     /// The nodes that have joined, and so have no list.

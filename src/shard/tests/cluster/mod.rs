@@ -50,6 +50,7 @@ mod scale;
 mod scripted;
 mod separate;
 mod sequences;
+mod shard_moves;
 mod shares;
 mod snapshots;
 mod stages;
@@ -251,6 +252,7 @@ impl Cluster {
         let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
         let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
+        let has_added_shards = self.deployment.enlarged.contains(&machine);
         let world = self.net.world(machine);
         let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
             let mut config = config(cores as u16);
@@ -258,6 +260,7 @@ impl Cluster {
             config.cluster_id = format!("cluster-{process}");
             config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
             config.journal = journal;
+            config.has_added_shards = has_added_shards;
             if let Some(broker) = &broker {
                 config.apply(broker.clone());
             }

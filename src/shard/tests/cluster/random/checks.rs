@@ -59,7 +59,8 @@ impl Run {
             run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
         })?;
         self.until("a former replica keeps its records", |run| {
-            run.mover.is_none() || !run.sim.cluster.has_former_replica()
+            let may_move = run.mover.is_some() || !run.sim.cluster.deployment.enlarged.is_empty();
+            !may_move || !run.sim.cluster.has_former_replica()
         })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));

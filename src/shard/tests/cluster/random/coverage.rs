@@ -8,7 +8,7 @@ use super::mixed_shards;
 use super::moves::{self, Mover};
 use super::racks::{self, RACK_SEEDS};
 use super::scenario::Relaxed;
-use super::separate;
+use super::{separate, shard_moves};
 
 /// A run of fewer seeds need not reach any event.
 const SEEDS_MIN: usize = 500;
@@ -126,6 +126,9 @@ pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
     if seeds.iter().filter(|it| separate::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
         events.extend(separate::EVENTS);
     }
+    if seeds.iter().all(|it| shard_moves::SEEDS.contains(it)) {
+        events.extend(shard_moves::EVENTS);
+    }
     if seeds.iter().all(|it| RACK_SEEDS.contains(it)) {
         events.retain(|event| *event != "check: placement");
         events.extend(racks::EVENTS);
@@ -156,6 +159,7 @@ fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
             members::EVENTS,
             &[mixed_shards::MIXED],
             separate::EVENTS,
+            shard_moves::EVENTS,
             &focused
         ]
         .concat()

@@ -166,7 +166,7 @@ fn flip_any_bit(sim: &mut Sim, node: usize) {
     }
 }
 
-fn inject(sim: &mut Sim, kind: u64, node: usize, other: usize) {
+pub fn inject(sim: &mut Sim, kind: u64, node: usize, other: usize) {
     let is_up = sim.cluster.is_up(node);
     let shard = sim.random.below(u64::from(sim.scenario.shards[node])) as u16;
     let span = Span::millis(sim.random.below(3_000));
@@ -250,6 +250,7 @@ fn repair_link(sim: &mut Sim, from: usize, to: usize) {
 /// Starts a node that is down. A power cut has also cut its links.
 pub fn restart(sim: &mut Sim, node: usize) {
     (0..sim.cluster.nodes).for_each(|other| sim.cluster.net.heal_link(node, other));
+    super::shard_moves::maybe_enlarge(sim, node);
     sim.boot(node);
 }
 

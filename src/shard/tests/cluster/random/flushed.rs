@@ -14,7 +14,7 @@ pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sy
 pub const MOVED_UNFLUSHED: &str = "an unflushed replica counts as complete";
 
 /// The number of a partition's newest records that are checked when it moves to a flushed set.
-const MOVED_RECORDS_CHECKED: usize = 20;
+pub const MOVED_RECORDS_CHECKED: usize = 20;
 
 fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
     // Most of a write is padding, which `contains` passes a word at a time.
@@ -54,7 +54,7 @@ impl Sim {
         self.is_flushed(node, shard, record)
     }
 
-    fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
+    pub fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
         let disk = self.cluster.net.world(node).disk(shard);
         let found = self.flushed.entry((node, shard)).or_default();
         if !found.contains(&record) {

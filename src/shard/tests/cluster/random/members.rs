@@ -1,6 +1,8 @@
 //! Nodes join, change their addresses, lose and get votes, and are removed, beside all other
 //! faults. Only the last node is removed, so that the nodes stay numbered without a gap.
 
+use std::mem::replace;
+
 use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState};
 use super::super::elastic::Joiner;
@@ -57,6 +59,8 @@ pub struct Members {
     /// Whether the last node voted when its removal was requested.
     had_vote: bool,
     removed: Option<usize>,
+    /// The version of the metadata at the last step. A change of the voters raises it too.
+    version: u64,
 }
 
 /// Returns whether a seed's members change, if its cluster has several nodes.
@@ -91,6 +95,7 @@ impl Members {
             anchor: random.below(anchors) as usize,
             had_vote: false,
             removed: None,
+            version: 0,
             random,
         })
     }
@@ -130,7 +135,8 @@ impl Members {
         if let Some(node) = sim.cluster.knows_removed_voter() {
             sim.violate(REMOVED_VOTER, format!("node {node}"));
         }
-        if let Some(detail) = sim.cluster.role_violation() {
+        let is_changed = replace(&mut self.version, sim.metadata.version()) != self.version;
+        if let Some(detail) = is_changed.then(|| sim.cluster.role_violation()).flatten() {
             sim.violate("a node exceeds its role", detail);
         }
         self.follow_removal(sim);

@@ -17,7 +17,8 @@
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
 //! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
 //! `racks` lets consumers read from followers. `balance` lets the controller move replicas,
-//! `separate` adds separate controllers, and `mixed_shards` uses all shards of unequal nodes.
+//! `separate` adds separate controllers, `mixed_shards` uses all shards of unequal nodes, and
+//! `shard_moves` restarts nodes with more shards.
 
 mod admin;
 mod balance;
@@ -46,6 +47,7 @@ mod scenario;
 mod secured;
 mod sender;
 mod separate;
+mod shard_moves;
 mod sim;
 mod tolerated;
 mod tombstones;
@@ -247,6 +249,20 @@ fn a_few_runs_replicate_between_shards_with_different_numbers() {
     (mixed_shards::UNEQUAL_SEEDS.take(3)).for_each(|seed| run_clean(seed, &mut tally));
 
     assert!(tally.count(mixed_shards::MIXED) > 0, "{tally}");
+}
+
+#[test]
+fn a_few_runs_move_replicas_between_the_shards_of_a_node() {
+    check_reached(shard_moves::small_seeds().take(20), shard_moves::EVENTS);
+}
+
+#[test]
+fn random_runs_notice_a_replica_that_is_written_during_its_switch() {
+    let _planted = plant("a moving replica is not frozen");
+
+    let is_noticed = |seed| !run(seed).violations.is_empty();
+
+    assert!(shard_moves::small_seeds().take(40).any(is_noticed));
 }
 
 #[test]

@@ -35,6 +35,7 @@ use thalweg_wire::messages::FindCoordinatorRequest;
 pub const GROUP: &str = "committers";
 /// The log line that marks deliberate disk damage, after which nodes may log errors.
 pub const DAMAGE_BEGINS: &str = "the simulator has damaged a healthy disk";
+pub const ERROR_LOGGED: &str = "a node with healthy disks logged an error";
 const STEP: Span = Span::millis(5);
 /// A timeout longer than any that a healed cluster may have to wait out.
 const TIMEOUT: Span = Span::seconds(35);
@@ -101,7 +102,7 @@ pub fn run(seed: u64) -> Outcome {
     let mut sim = run.sim;
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
         if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() {
-            sim.violate("a node with healthy disks logged an error", line.clone());
+            sim.violate(ERROR_LOGGED, line.clone());
         } else if line.contains("the metadata was replaced by a snapshot") {
             sim.tally.hit("event: snapshot on a running node");
         }
@@ -123,6 +124,7 @@ impl Run {
         super::mixed_shards::resize(seed, &mut scenario);
         super::separate::add_controllers(seed, &mut scenario);
         scenario.racks = super::racks::draw(seed, scenario.nodes() + SPARES);
+        scenario.enlargements = super::shard_moves::draw(seed, &scenario);
         scenario.relaxed = Relaxed::of(seed, &scenario);
         scenario.secured = Secured::of(seed);
         scale_down(Some(scenario.has_small_limits));
@@ -204,7 +206,11 @@ impl Run {
             self.check_status();
         }
         self.heal()?;
+        self.check_shards_get_even()?;
         self.check_balancing_ends()?;
+        self.until("a move between shards does not end", |run| {
+            !run.sim.cluster.has_shard_move()
+        })?;
         self.check_removed_node()?;
         self.check_all()?;
         if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
@@ -216,6 +222,7 @@ impl Run {
     /// Stops the admin clients after the faults, and removes the quota.
     fn end_changes(&mut self) {
         self.is_admin_active = false;
+        self.sim.scenario.enlargements = 0;
         (self.security.iter_mut()).for_each(|it| it.changes.remove_quota());
     }
 
@@ -303,6 +310,7 @@ impl Run {
             self.step();
             let sim = &mut self.sim;
             self.faults.step(sim);
+            super::shard_moves::inject(sim);
             self.members.iter_mut().for_each(|it| it.inject(sim));
             if let Some(tombstones) = &mut self.tombstones
                 && sim.scenario.disk_loss == DiskLoss::RecordBits

@@ -82,6 +82,8 @@ pub struct Scenario {
     pub focus: Option<Focus>,
     /// The rack of each node, or none.
     pub racks: Vec<&'static str>,
+    /// How often a node may still be restarted with more shards.
+    pub enlargements: u32,
     pub relaxed: Option<Relaxed>,
     pub secured: Option<Secured>,
 }
@@ -150,6 +152,7 @@ impl Scenario {
             slowdown: pick(random, &[1, 2, 4, 8]),
             focus: None,
             racks: Vec::new(),
+            enlargements: 0,
             relaxed: None,
             secured: None,
         }

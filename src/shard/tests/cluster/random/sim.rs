@@ -139,6 +139,7 @@ impl Sim {
             if let Some(metadata) = metadata.filter(|it| it.version() > self.metadata.version()) {
                 let earlier = std::mem::replace(&mut self.metadata, metadata.clone());
                 self.check_moves_from_relaxed_sets(&earlier);
+                self.check_shard_switches(&earlier);
                 if is_logged() {
                     self.log_changed_sets(&earlier);
                 }

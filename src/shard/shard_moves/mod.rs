@@ -1,0 +1,198 @@
+//! Spreads the replicas of a node that has got more shards, while they stay in use.
+//!
+//! Knows: the move in progress, and which replicas have failed to move.
+//! Must not know: clients, requests, other nodes.
+//! May use: `config`, `message`, `turn`, `partitions`, `machine`, `stop`.
+//!
+//! One move runs at a time. Shard 0 plans it (`scheduler`), and has the target shard create future
+//! replicas (`target`). The source shard copies the records, freezes its replicas, and proposes the
+//! switch once the copies are flushed (`source`). `thalweg_cluster::shard_moves` explains why that
+//! is safe, and `leftovers` checks a start. Start reading at `ShardMoveMessage`.
+
+pub mod protocol;
+
+mod leftovers;
+mod scheduler;
+mod source;
+mod target;
+
+use std::sync::Arc;
+
+use crate::machine::Shard;
+use crate::message::{Message, Outcome};
+use crate::timers::Timer;
+use crate::turn::Turn;
+use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_cluster::Command;
+
+use protocol::{Job, Leftovers, MoveError, ShardMoveMessage};
+use scheduler::{Next, Scheduler};
+use source::{Context, Source, Step};
+use target::Target;
+
+/// A shard's parts in the moves between the shards of its node.
+#[derive(Debug, Default)]
+pub struct ShardMoves {
+    scheduler: Option<Scheduler>,
+    source: Option<Source>,
+    target: Option<Target>,
+    /// On shard 0, the leftovers that the shards have reported.
+    leftovers: Leftovers,
+}
+
+impl ShardMoves {
+    /// Returns true if this shard schedules moves, and has not found the shards even yet.
+    #[cfg(test)]
+    pub fn is_scheduling(&self) -> bool {
+        self.scheduler.is_some()
+    }
+
+    /// Returns true if this shard is the source or the target of a move.
+    #[cfg(test)]
+    pub fn is_moving(&self) -> bool {
+        self.source.is_some() || self.target.is_some()
+    }
+}
+
+impl Turn {
+    pub(crate) fn send_shard_move(&mut self, to: ShardId, message: ShardMoveMessage) {
+        self.send(to, Message::ShardMove(Box::new(message)));
+    }
+
+    /// Sets the timer of the shard moves, and returns when it is due.
+    fn wake_shard_moves_after(&mut self, span: Span) -> Ticks {
+        let at = self.now.ticks + span;
+        self.timers.set(at, Timer::ShardMoves);
+        at
+    }
+}
+
+impl Shard {
+    /// Starts the scheduler on shard 0, if the node has ever got more shards.
+    pub(crate) fn start_shard_moves(&mut self) {
+        if self.id == ShardId::ZERO && self.config.has_added_shards {
+            self.shard_moves.scheduler = Some(Scheduler::new(&mut self.turn));
+        }
+    }
+
+    pub(crate) fn on_shard_moves_timer(&mut self) {
+        self.schedule_shard_move();
+        self.with_source(Source::on_timer);
+        if let Some(target) = &mut self.shard_moves.target {
+            target.on_timer(&self.owner.journal, &mut self.turn);
+        }
+    }
+
+    pub(crate) fn on_shard_move_message(&mut self, message: ShardMoveMessage) {
+        match message {
+            ShardMoveMessage::Prepare(job) => self.prepare_future_replicas(job),
+            ShardMoveMessage::Start(job) => {
+                self.shard_moves.source = Some(Source::new(job, &mut self.owner));
+                self.with_source(Source::start);
+            }
+            ShardMoveMessage::Read(done) => self.with_source(|it, at| it.on_read(done, at)),
+            ShardMoveMessage::Store(job, part) => {
+                let (owner, turn) = (&mut self.owner, &mut self.turn);
+                let target = self.shard_moves.target.as_mut();
+                if target.is_some_and(|it| it.store(&job, &part, (owner, &self.config), turn)) {
+                    // A rollback of this disk to before the copy must be recognised.
+                    self.metadata.log_reports.note_truncation(&owner.journal);
+                }
+            }
+            ShardMoveMessage::Stored(job, result) => {
+                self.with_source(|it, at| it.on_stored(&job, result, at))
+            }
+            ShardMoveMessage::Ended(result) => self.on_shard_move_ended(result),
+            ShardMoveMessage::Leftovers(leftovers) => self.on_leftovers(leftovers),
+            ShardMoveMessage::Release => {
+                // The switch may be among the queued changes.
+                self.apply_changes(usize::MAX);
+                if let Some(target) = self.shard_moves.target.take() {
+                    target.release(&mut self.owner);
+                    self.empty_former_replicas();
+                }
+            }
+        }
+    }
+
+    fn schedule_shard_move(&mut self) {
+        let (Some(scheduler), Some(known)) =
+            (&mut self.shard_moves.scheduler, &self.metadata.known)
+        else {
+            return;
+        };
+        let settings = self.metadata.broker_config(&self.config).balance_settings();
+        let is_possible = match self.nodes {
+            Some(_) => known.may_mix_shards(),
+            // A former member that runs alone has replica sets that nothing replicates.
+            None => known.member(self.config.node).is_none(),
+        };
+        let is_running = self.lifecycle.stopping.is_none() && self.metadata.failed.is_empty();
+        let may_move = is_possible && is_running && settings.is_enabled != Some(false);
+        let known = Some(known).filter(|_| may_move);
+        match scheduler.next(self.config.node, known, &settings, &mut self.turn) {
+            Next::Wait => {}
+            Next::Start(job) => {
+                (self.turn).send_shard_move(job.what.to, ShardMoveMessage::Prepare(job));
+            }
+            Next::Done => self.shard_moves.scheduler = None,
+        }
+    }
+
+    fn on_shard_move_ended(&mut self, result: Result<(), MoveError>) {
+        let scheduler = self.shard_moves.scheduler.as_mut();
+        if let Some(job) = scheduler.and_then(|it| it.on_ended(result, &mut self.turn)) {
+            (self.turn).send_shard_move(job.what.to, ShardMoveMessage::Release);
+        }
+    }
+
+    fn prepare_future_replicas(&mut self, job: Arc<Job>) {
+        self.apply_changes(usize::MAX);
+        let known = self.metadata.known();
+        let is_current = known.is_some_and(|it| it.shard_switch(&job.what).is_some());
+        let target = is_current.then(|| Target::prepare(job.clone(), &mut self.owner));
+        self.shard_moves.target = target.flatten();
+        let (to, message) = match self.shard_moves.target {
+            Some(_) => (job.what.from, ShardMoveMessage::Start(job)),
+            None => (
+                ShardId::ZERO,
+                ShardMoveMessage::Ended(Err(MoveError::Obsolete)),
+            ),
+        };
+        self.turn.send_shard_move(to, message);
+    }
+
+    /// Handles the controller's decision about this shard's switch.
+    pub(crate) fn on_shard_switch_decided(&mut self, outcomes: &[Outcome]) {
+        let is_standalone = self.nodes.is_none();
+        self.with_source(|it, at| it.on_decided(outcomes, is_standalone, at));
+    }
+
+    /// Passes an event to the source of a move, and does what it returns.
+    fn with_source(&mut self, event: impl FnOnce(&mut Source, &mut Context<'_>) -> Step) {
+        let (Some(source), Some(metadata)) = (&mut self.shard_moves.source, &self.metadata.known)
+        else {
+            return;
+        };
+        let mut context = Context {
+            owner: &mut self.owner,
+            metadata,
+            settings: &self.metadata.broker_config(&self.config).balance_settings(),
+            turn: &mut self.turn,
+        };
+        let was_frozen = source.frozen_streams().is_some();
+        let step = event(source, &mut context);
+        if let Some(streams) = source.frozen_streams().filter(|_| !was_frozen) {
+            (self.share_partitions).unload(streams, &self.owner, &mut self.turn);
+        }
+        match step {
+            Step::Wait => {}
+            Step::Propose(switch) => self.propose_shard_switch(Command::SwitchShard(switch)),
+            Step::End(result) => {
+                source.end(&mut self.owner);
+                self.shard_moves.source = None;
+                (self.turn).send_shard_move(ShardId::ZERO, ShardMoveMessage::Ended(result));
+            }
+        }
+    }
+}

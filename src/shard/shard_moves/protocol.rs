@@ -1,0 +1,88 @@
+//! The messages of a move between two shards of a node.
+
+use std::sync::Arc;
+
+use thalweg_base::ByteCount;
+use thalweg_cluster::shard_moves::ShardMove;
+use thalweg_journal::{ReadDone, Slice, StreamId};
+use thalweg_log::{LogError, Offset, ReplicaState};
+
+/// A planned move, with all that its shards need.
+#[derive(Debug)]
+pub struct Job {
+    pub what: ShardMove,
+    pub topic_name: Arc<str>,
+    /// The streams of the partitions.
+    pub streams: Vec<StreamId>,
+}
+
+/// The messages of a move, in their order.
+#[derive(Debug)]
+pub enum ShardMoveMessage {
+    /// From shard 0 to the target, which creates the future replicas.
+    Prepare(Arc<Job>),
+    /// From the target to the source.
+    Start(Arc<Job>),
+    /// A completed journal read, from the source to itself.
+    Read(ReadDone),
+    /// From the source to the target. One is outstanding at a time, but it may outlive its move.
+    Store(Arc<Job>, CopyPart),
+    /// The response to `Store`. For `CopyPart::States` it follows the flush.
+    Stored(Arc<Job>, Result<(), MoveError>),
+    /// To shard 0, once the switch is committed or never will be.
+    Ended(Result<(), MoveError>),
+    /// From shard 0 to the target, which deletes the future replicas that are left. It follows the
+    /// metadata that has ended the move.
+    Release,
+    /// From every shard of a standalone node to shard 0, at a start. It belongs to no move.
+    Leftovers(Leftovers),
+}
+
+/// What earlier moves have left on a shard.
+#[derive(Debug, Default)]
+pub struct Leftovers {
+    /// Partitions with records that the metadata places on other shards.
+    pub unlisted: Vec<StreamId>,
+    /// Partitions that the metadata places here, although this shard has deleted them, or another
+    /// has records of them that are newer than the metadata.
+    pub outdated: Vec<StreamId>,
+}
+
+/// The reason why a move is abandoned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveError {
+    Obsolete,
+    Stopped,
+    TooLarge,
+    NoSpace,
+    TooSlow,
+    Log(LogError),
+}
+
+impl std::fmt::Display for MoveError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Obsolete => "a partition was reassigned, deleted, out of sync or damaged",
+            Self::Stopped => "balancing was turned off, or the topic excluded",
+            Self::TooLarge => "the partitions are too large to move together",
+            Self::NoSpace => "the disk of the new shard has too little free space",
+            Self::TooSlow => "the new shard does not keep up with the producers",
+            Self::Log(error) => return write!(f, "the copy failed: {error:?}"),
+        })
+    }
+}
+
+/// A part of the copy.
+#[derive(Debug)]
+pub enum CopyPart {
+    /// The size of the partitions, for which the target must have space.
+    Size(ByteCount),
+    /// The next entries of a partition whose log starts at `start`.
+    Entries {
+        stream: StreamId,
+        start: Offset,
+        slices: Vec<Slice>,
+    },
+    /// The end of a round. After the last one it has the states of the frozen replicas.
+    States(Vec<ReplicaState>),
+}

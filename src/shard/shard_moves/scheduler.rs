@@ -1,0 +1,129 @@
+//! Shard 0's part in the moves between shards: starts one after the other until the shards are
+//! even, and retries those that fail.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::protocol::{Job, MoveError};
+use crate::turn::Turn;
+use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_cluster::Metadata;
+use thalweg_cluster::balance::Settings;
+use thalweg_cluster::shard_moves::{ShardMove, ShardPlan, ShardPlanLimits};
+use thalweg_journal::StreamId;
+
+/// The most partitions of one move. In a cluster each move starts a leader epoch.
+const PARTITIONS_MAX: usize = 64;
+/// The time between two plans while nothing can move.
+const PLAN_INTERVAL: Span = Span::millis(500);
+/// The pause between two moves, in which the clients and followers of the first recover.
+const PAUSE: Span = Span::millis(200);
+/// A replica that fails to move on its own waits twice as long each time, up to this.
+const BACKOFF_MAX: Span = Span::seconds(3_600);
+
+/// What shard 0 is to do.
+pub enum Next {
+    Wait,
+    Start(Arc<Job>),
+    Done,
+}
+
+#[derive(Debug)]
+pub struct Scheduler {
+    running: Option<Arc<Job>>,
+    plan_at: Ticks,
+    /// The most partitions of the next move. It is halved after a failure, so that one damaged or
+    /// oversized replica does not keep the others from moving.
+    partitions_max: usize,
+    /// The backoff of each replica that has failed alone, and its end.
+    deferred: BTreeMap<StreamId, (Span, Ticks)>,
+    moved: usize,
+}
+
+impl Scheduler {
+    pub fn new(turn: &mut Turn) -> Self {
+        Self {
+            running: None,
+            plan_at: turn.wake_shard_moves_after(PLAN_INTERVAL),
+            partitions_max: PARTITIONS_MAX,
+            deferred: BTreeMap::new(),
+            moved: 0,
+        }
+    }
+
+    /// Plans the next move if that is due. `metadata` is `None` while nothing may move.
+    pub fn next(
+        &mut self,
+        node: NodeId,
+        metadata: Option<&Metadata>,
+        settings: &Settings,
+        turn: &mut Turn,
+    ) -> Next {
+        let now = turn.now.ticks;
+        if self.running.is_some() || now < self.plan_at {
+            return Next::Wait;
+        }
+        let limits = ShardPlanLimits {
+            is_excluded: &|topic| settings.excluded.contains(&*topic.name),
+            is_deferred: &|stream| self.deferred.get(&stream).is_some_and(|it| now < it.1),
+            partitions_max: self.partitions_max,
+        };
+        let plan = metadata.map(|known| (known, known.plan_shard_move(node, &limits)));
+        match plan {
+            Some((_, ShardPlan::Even)) => {
+                thalweg_base::info!(moved = self.moved, "replicas are spread over all shards");
+                return Next::Done;
+            }
+            Some((known, ShardPlan::Move(what))) => {
+                self.running = job_of(what, known).map(Arc::new);
+                self.running.iter().for_each(|job| log(job, "moving"));
+            }
+            Some((_, ShardPlan::Blocked)) | None => {}
+        }
+        self.plan_at = turn.wake_shard_moves_after(PLAN_INTERVAL);
+        self.running.clone().map_or(Next::Wait, Next::Start)
+    }
+
+    /// Records the end of the running move, and returns it.
+    pub fn on_ended(&mut self, result: Result<(), MoveError>, turn: &mut Turn) -> Option<Arc<Job>> {
+        let job = self.running.take()?;
+        match (result, &job.streams[..]) {
+            (Ok(()), streams) => {
+                self.moved += streams.len();
+                self.partitions_max = PARTITIONS_MAX.min(2 * self.partitions_max);
+            }
+            (Err(_), [stream]) => {
+                let last = self.deferred.get(stream).map_or(PLAN_INTERVAL, |it| it.0);
+                let backoff = Span(2 * last.0).min(BACKOFF_MAX);
+                (self.deferred).insert(*stream, (backoff, turn.now.ticks + backoff));
+            }
+            (Err(_), streams) => self.partitions_max = streams.len() / 2,
+        }
+        match result {
+            Ok(()) => log(&job, "moved"),
+            Err(error) => log(&job, &format!("{error}; retrying later to move")),
+        }
+        self.plan_at = turn.wake_shard_moves_after(PAUSE);
+        Some(job)
+    }
+}
+
+fn job_of(what: ShardMove, metadata: &Metadata) -> Option<Job> {
+    let topic = metadata.topic_by_id(what.topic)?;
+    let places = what.partitions.iter().map(|it| topic.partition(*it));
+    Some(Job {
+        streams: places.map(|it| Some(it?.stream)).collect::<Option<_>>()?,
+        topic_name: topic.name.clone(),
+        what,
+    })
+}
+
+fn log(job: &Job, event: &str) {
+    let (topic, ShardMove { from, to, .. }) = (&*job.topic_name, &job.what);
+    let partitions = &job.what.partitions;
+    thalweg_base::info!(
+        topic,
+        ?partitions,
+        "{event} from shard {from} to shard {to}"
+    );
+}

@@ -1,0 +1,121 @@
+//! Runs in which nodes restart with more shards, and spread their replicas beside all other faults.
+
+use std::ops::Range;
+
+use super::flushed::MOVED_RECORDS_CHECKED;
+use super::run::Run;
+use super::scenario::{Scenario, pick};
+use super::sim::Sim;
+use thalweg_base::ShardId;
+use thalweg_base::random::Random;
+use thalweg_cluster::Metadata;
+
+/// The seeds in which nodes may get more shards.
+pub const SEEDS: Range<u64> = 11_000_000..50_000_000;
+/// A node with this many shards gets no more, because the time of a run grows with them.
+const SHARDS_MAX: u16 = 4;
+
+pub const SWITCHED_UNFLUSHED: &str = "a replica switches to a shard that lacks a record";
+
+const ENLARGED: &str = "shards: node enlarged";
+const SWITCHED: &str = "shards: replica switched";
+const DISTURBED: &str = "shards: fault during a move";
+const EVEN: &str = "check: the shards get even";
+pub const EVENTS: &[&str] = &[ENLARGED, SWITCHED, DISTURBED, EVEN];
+
+/// Draws how often a node gets more shards.
+pub fn draw(seed: u64, scenario: &Scenario) -> u32 {
+    let is_drawn = SEEDS.contains(&seed) && scenario.focus.is_none();
+    let count = pick(&mut Random::with_seed(seed).fork(140), &[0, 1, 3]);
+    if is_drawn { count } else { 0 }
+}
+
+/// Returns the seeds with few shards and several enlargements, which are quick and move much.
+pub fn small_seeds() -> impl Iterator<Item = u64> {
+    SEEDS.filter(|seed| {
+        let scenario = Run::new(*seed).sim.scenario;
+        scenario.enlargements > 1 && scenario.shards.iter().sum::<u16>() <= 3
+    })
+}
+
+/// Sometimes adds shards to a node that is about to start.
+pub fn maybe_enlarge(sim: &mut Sim, node: usize) {
+    let shards = sim.scenario.shards[node];
+    if sim.scenario.enlargements == 0 || shards >= SHARDS_MAX || sim.random.one_in(3) {
+        return;
+    }
+    let shards = shards + 1 + sim.random.below(2) as u16;
+    sim.event(ENLARGED, format_args!("node {node}, {shards} shards"));
+    sim.cluster.enlarge(node, shards);
+    sim.scenario.shards[node] = shards;
+    sim.scenario.enlargements -= 1;
+}
+
+/// Restarts nodes for their enlargement, and adds faults while a move runs, as it is short.
+pub fn inject(sim: &mut Sim) {
+    let nodes = sim.cluster.nodes as u64;
+    let is_restart = sim.scenario.enlargements > 0 && sim.random.one_in(200);
+    let is_disturbed = !is_restart && sim.cluster.has_shard_move() && sim.random.one_in(20);
+    if is_restart || is_disturbed {
+        let [node, other] = [(); 2].map(|()| sim.random.below(nodes) as usize);
+        let kind = if is_restart { 0 } else { sim.random.below(12) };
+        sim.tally.add(DISTURBED, u64::from(is_disturbed));
+        super::faults::inject(sim, kind, node, other);
+    }
+}
+
+impl Sim {
+    /// Checks that a replica which has changed its shard has the newest records flushed there.
+    pub fn check_shard_switches(&mut self, earlier: &Metadata) {
+        if self.cluster.deployment.enlarged.is_empty() {
+            return;
+        }
+        for id in self.ledger.live() {
+            let topic = earlier.topic_by_id(id.topic);
+            let before = topic.and_then(|it| it.partition(id.index as u32));
+            let Some((before, after)) = before.zip(self.place(id)) else {
+                continue;
+            };
+            let set = self.set(id);
+            let founder = self.metadata.founder().filter(|_| set.is_none());
+            for node in set.iter().flat_map(|it| it.in_sync.clone()).chain(founder) {
+                let shard = self.metadata.shard_on(node, after);
+                if earlier.holds(node, before) && earlier.shard_on(node, before) != shard {
+                    let name = self.ledger.name(id);
+                    self.event(SWITCHED, format_args!("{name} on {node:?} to {shard}"));
+                    self.check_copy(id, node.0.into(), shard);
+                }
+            }
+        }
+    }
+
+    fn check_copy(&mut self, id: super::ledger::PartitionId, node: usize, shard: ShardId) {
+        let partition = &self.ledger.partitions[&id];
+        // The new shard may have acknowledged records of a relaxed topic already.
+        let is_relaxed = self.were_relaxed.contains(&id.topic);
+        if partition.is_compacted || is_relaxed || self.suspects.contains(&node) {
+            return;
+        }
+        let newest = partition.records.range(partition.deletion_requested..);
+        let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
+        let mut newest = Vec::from_iter(newest.map(|(_, record)| *record)).into_iter();
+        if let Some(record) = newest.find(|it| !self.is_flushed(node, shard, *it)) {
+            let detail = format!("record {record} of {} on {node}", self.ledger.name(id));
+            self.violate(SWITCHED_UNFLUSHED, detail);
+        }
+    }
+}
+
+impl Run {
+    /// Checks that the enlarged nodes finish while clients write. A damaged replica may never move.
+    pub fn check_shards_get_even(&mut self) -> Option<()> {
+        let sim = &mut self.sim;
+        if sim.cluster.deployment.enlarged.is_empty() || !sim.scenario.has_healthy_disks() {
+            return Some(());
+        }
+        sim.tally.hit(EVEN);
+        self.until("the shards stay uneven", |run| {
+            run.sim.cluster.has_even_shards()
+        })
+    }
+}
