@@ -40,6 +40,8 @@ pub struct LeaderState {
     pub isolated_since: Option<Ticks>,
     /// The start time of each follower's current log reconciliation or catch-up.
     pub unready: BTreeMap<NodeId, Ticks>,
+    /// The metadata version at which each follower was last reconciled ahead of the tick.
+    pub reconciled_early: BTreeMap<NodeId, u64>,
     /// The set version for which an ISR change is pending.
     pub proposed_version: Option<u32>,
     /// Whether the controller has rejected the pending ISR change.
@@ -64,6 +66,7 @@ impl LeaderState {
             pending_isr: BTreeSet::new(),
             rejoining: BTreeMap::new(),
             unready: BTreeMap::new(),
+            reconciled_early: BTreeMap::new(),
             proposed_version: None,
             is_refused: false,
             completion_requested: None,

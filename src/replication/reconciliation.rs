@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::follower::FrameError;
 use super::frame::{Frame, HISTORIES_MAX};
 use super::leader::Phase;
-use super::replicator::{IsrChange, Replicator, Role, ShardStorage};
+use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use thalweg_base::scale::scaled;
 use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::{Metadata, NodeShard, SetId};
@@ -43,6 +43,33 @@ impl Replicator {
             for link in self.links.values_mut() {
                 link.sending.sets.remove(&set);
             }
+        }
+    }
+
+    /// Handles a follower's `Frame::Refused`, and has its logs reconciled again.
+    pub(super) fn on_refused(&mut self, from: NodeShard, set: SetId, epoch: LeaderEpoch) {
+        let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
+        // A refusal that arrives during reconciliation concerns entries that were sent before it.
+        if let Some(Link { sending, .. }) = self.links.get_mut(&from).filter(|_| leads)
+            && !matches!(sending.sets.get(&set), Some(Phase::Asked(..)))
+        {
+            sending.sets.remove(&set);
+            self.reconcile_early(set, from);
+        }
+    }
+
+    /// Starts a reconciliation that would otherwise wait for `tick`, unless one has started early
+    /// for this version of the metadata. A follower refuses a set when a partition leaves it, and
+    /// the producers of all its other partitions wait meanwhile.
+    pub(super) fn reconcile_early(&mut self, set: SetId, peer: NodeShard) {
+        let link = self.links.get(&peer).filter(|link| link.is_up);
+        if let Some(Role::Leads(state)) = self.roles.get_mut(&set)
+            && self.hides_set_changes
+            && link.is_some_and(|link| !link.sending.sets.contains_key(&set))
+            && !self.offline.contains(peer)
+            && state.reconciled_early.insert(peer.node, self.version) != Some(self.version)
+        {
+            self.start_reconciliation(set, peer);
         }
     }
 
@@ -257,7 +284,10 @@ fn check_truncation(
     storage: &ShardStorage<'_>,
 ) -> Result<(), IsrChange> {
     let (mut is_committed, mut is_recovered) = (false, false);
-    for (stream, start, end) in ends {
+    // A partition that has left the set may have grown since, under another leader.
+    let is_in_set = |stream| storage.partitions.set_of(stream) == Some(set);
+    let is_checked = |stream| is_in_set(stream) || is_planted("a moved partition is compared");
+    for (stream, start, end) in ends.iter().filter(|it| is_checked(it.0)) {
         is_committed |= storage.partitions.has_shown(*stream, *start.max(end));
         is_recovered |= storage.partitions.has_found(*stream, *start.max(end));
     }

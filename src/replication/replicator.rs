@@ -11,13 +11,15 @@ use super::offline::OfflineReplicas;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::{
-    Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId, Uuid,
+    MIXED_SHARDS_VERSION, Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId,
+    Uuid,
 };
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions};
 
 /// The first token for this module's journal reads. Other modules count from 1.
 pub const FIRST_READ: u64 = 1 << 63;
+const _: () = assert!(FIRST_READ > thalweg_journal::FIRST_COPY.0);
 
 /// The journal and the partitions of one shard.
 pub struct ShardStorage<'a> {
@@ -36,6 +38,14 @@ impl ShardStorage<'_> {
         }
         self.partitions.lead_set(set.id, leads);
         self.partitions.begin_set_epoch(set.id, set.epoch, group)
+    }
+
+    /// Starts a set's new epoch as its leader. Appends can be waiting only if this shard has led
+    /// their partitions until now, and go on waiting.
+    fn lead_on(&mut self, set: &ReplicaSet) {
+        let newest = self.journal.newest_staged();
+        self.partitions.lead_set(set.id, true);
+        self.partitions.continue_in_epoch(set.id, set.epoch, newest);
     }
 }
 
@@ -138,6 +148,9 @@ pub struct Replicator {
     pub(super) version_without_moves: u64,
     /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
+    /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
+    /// tick. It is on from metadata version 12, with which replicas move all the time.
+    pub(super) hides_set_changes: bool,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// The sets whose high watermark or ISR may advance, in order. Most sets have no partitions.
     pub(super) active: Vec<SetId>,
@@ -180,6 +193,7 @@ impl Replicator {
             version: 0,
             version_without_moves: 0,
             has_new_frames: false,
+            hides_set_changes: false,
             roles: BTreeMap::new(),
             active: Vec::new(),
             next_set: SetId(0),
@@ -257,6 +271,8 @@ impl Replicator {
         self.inputs += 1;
         self.version = metadata.version();
         self.has_new_frames = metadata.metadata_version() >= REPAIR_VERSION;
+        self.hides_set_changes = metadata.metadata_version() >= MIXED_SHARDS_VERSION
+            && !is_planted("a change of the set fails appends");
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         self.throttle.on_metadata(metadata, self.local_node);
@@ -292,6 +308,8 @@ impl Replicator {
             state.has_partitions = metadata.set_load(set.id) > 0;
         }
         self.update_active(set.id);
+        set.replicas()
+            .for_each(|peer| self.reconcile_early(set.id, peer));
         let (is_under_min_isr, is_shared) = (!set.has_min_isr(), set.nodes.len() > 1);
         (storage.partitions).note_replicas(set.id, is_under_min_isr, is_shared);
     }
@@ -329,7 +347,12 @@ impl Replicator {
             }
             _ => {}
         }
-        refused.extend(storage.begin_epoch(set, leads));
+        // A coordinator loads its partition again, and must not get the results of older writes.
+        if leads && self.hides_set_changes && !set.kind.is_internal {
+            storage.lead_on(set);
+        } else {
+            refused.extend(storage.begin_epoch(set, leads));
+        }
         for link in self.links.values_mut() {
             link.sending.sets.remove(&set.id);
         }
@@ -476,17 +499,6 @@ impl Replicator {
         }
         sending.on_ack(frames, now.ticks);
         Ok(())
-    }
-
-    fn on_refused(&mut self, from: NodeShard, set: SetId, epoch: LeaderEpoch) {
-        let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
-        // A refusal that arrives during reconciliation concerns entries that were sent before it.
-        if let Some(Link { sending, .. }) = self.links.get_mut(&from).filter(|_| leads)
-            && !matches!(sending.sets.get(&set), Some(Phase::Asked(..)))
-        {
-            // `tick` starts the next reconciliation.
-            sending.sets.remove(&set);
-        }
     }
 
     /// Returns the epoch in which this shard follows `leader`, once their logs are reconciled.

@@ -309,6 +309,31 @@ fn requests_that_wait_on_a_removed_leader_are_answered() {
 
 /// The follower acknowledges nothing for the set that the partitions have left.
 #[test]
+fn a_move_that_keeps_the_leader_fails_no_waiting_produce() {
+    let mut cluster = cluster_with(5_215, 4, &[0, 1, 3], &[]);
+    // The quorum decides without node 3, while the record waits for it.
+    cluster.net.world(3).pause(Span::millis(300));
+    let request = produce_of(TOPIC, 0, -1, batch_of(b"one"));
+    let sent = cluster.send_request(0, &request, 9).expect("it listens");
+    cluster.advance(Span::millis(20));
+
+    cluster.reassign_all(TOPIC, Some(&[0, 2, 3]));
+
+    assert!(matches!(
+        cluster.reply::<ProduceRequest>(sent),
+        Reply::Pending
+    ));
+    let mut code = None;
+    cluster.until("it is answered", |cluster| {
+        if let Reply::Received(it) = cluster.reply::<ProduceRequest>(sent) {
+            code = Some(it.responses[0].partition_responses[0].error_code);
+        }
+        code.is_some()
+    });
+    assert_eq!(code, Some(0));
+}
+
+#[test]
 fn a_leader_with_old_metadata_commits_nothing_that_the_target_lacks() {
     let mut cluster = cluster_with(5_215, 5, &[1, 2, 3], &[]);
     let mut clients = Clients::new(3);
