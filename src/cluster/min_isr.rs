@@ -46,9 +46,8 @@ impl Metadata {
             return Vec::new();
         }
         let must_move = |topic: &&Arc<Topic>| {
-            let mut sets = topic.runs.iter().flat_map(|run| run.set_counts());
             !topic.overrides.contains_key(MIN_ISR_KEY)
-                && sets.any(|(set, count)| count > 0 && differing.contains(&set))
+                && topic.uses_set(|set| differing.contains(&set))
         };
         let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
         let command = |topic: &Arc<Topic>| Command::ApplyMinimum {
