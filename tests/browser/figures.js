@@ -223,4 +223,22 @@ module.exports = {
     });
     await tab.shows(/(Produce|Fetch)\s+\S/, `${card("Slowest requests of the last minute")} tbody`);
   },
+
+  async "the cluster has the moves of cluster status, and their waits"({ cluster, tab }) {
+    const throttle = "leader.replication.throttled.rate";
+    await cluster.command("topic replicate ledger --replicas 2");
+    await cluster.command("cluster status --wait 60s");
+    await cluster.command(`config set --all-brokers ${throttle}=0`);
+    await cluster.command("topic replicate ledger --replicas 3");
+
+    await tab.go("cluster");
+
+    await tab.shows(/node \d to catch up/, card("Moves"));
+    await tab.showsRows(card("Moves"), ["Topic", "Partition", "To node", "Waits for"], async () => {
+      const { moves } = await cluster.command("cluster status");
+      return moves.map((it) => [it.topic, it.partition, nodeOf(it.adding[0]), it.waits_for]);
+    });
+    await cluster.command(`config unset --all-brokers ${throttle}`);
+    await cluster.command("cluster status --wait 60s");
+  },
 };

@@ -11,6 +11,8 @@ use crate::node_numbers::NodeNumbers;
 
 /// Maximum number of lines in text output. JSON lists all moves.
 const LINES_MAX: usize = 10;
+/// Maximum number of moves in the console, which polls them.
+const REPORTED_MAX: usize = 200;
 
 #[derive(Debug, Default)]
 pub struct Moves {
@@ -43,6 +45,22 @@ impl Moves {
             })
         };
         self.all.iter().map(one).collect()
+    }
+
+    /// Returns the number of moves and the first of them, with node ids, for the console.
+    pub fn to_report(&self) -> Value {
+        let nodes = |ids: &[i32]| Vec::from_iter(ids.iter().map(|id| self.numbers.of(*id)));
+        let row = |(it, wait): &(Assignment, Wait)| {
+            json!({
+                "topic": it.topic,
+                "partition": it.partition,
+                "adding": nodes(&it.adding),
+                "removing": nodes(&it.removing),
+                "waits_for": wait.shown(self.numbers).to_string(),
+            })
+        };
+        let rows: Value = self.all.iter().take(REPORTED_MAX).map(row).collect();
+        json!({ "total": self.all.len(), "rows": rows })
     }
 }
 

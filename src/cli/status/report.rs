@@ -36,6 +36,7 @@ pub(crate) fn report(client: Client) -> Result<(Value, usize), Failure> {
         "controller": status.metadata_leader.map(|id| status.numbers.of(id)),
         "is_healthy": findings.is_empty(),
         "nodes": nodes.collect::<Value>(),
+        "moves": status.moves.to_report(),
         "findings": rows.collect::<Value>(),
     });
     Ok((report, status.partitions))

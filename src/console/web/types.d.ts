@@ -164,7 +164,16 @@ interface Cluster {
   controller: Figure;
   is_healthy: boolean;
   nodes: NodeStatus[];
+  moves: { total: number; rows: Move[] };
   findings: { severity: string; message: string; remedy: string | null }[];
+}
+
+interface Move {
+  topic: string;
+  partition: number;
+  adding: number[];
+  removing: number[];
+  waits_for: string;
 }
 
 interface Partition {

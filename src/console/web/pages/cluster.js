@@ -1,4 +1,4 @@
-// The cluster map: nodes, the links between them, their shards and their disks.
+// The cluster map: nodes, the links between them, their shards, their disks and the moves.
 
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
@@ -14,6 +14,8 @@ import {
   words,
 } from "../format.js";
 import { load } from "../poll.js";
+import { href } from "../route.js";
+import { table } from "../table.js";
 import { badge, card, loaded, muted, notice, pageHeader } from "../widgets.js";
 
 /**
@@ -25,6 +27,15 @@ const BOX = { width: 164, height: 62 };
 /** With more nodes, only the links with a problem have a label. */
 const LABELLED_NODES_MAX = 3;
 
+/** @type {Column<Move>[]} */
+const MOVE_COLUMNS = [
+  { label: "Topic", cell: (it) => h("a", { href: href("topics", it.topic) }, it.topic) },
+  { label: "Partition", kind: "number", cell: (it) => String(it.partition) },
+  { label: "To node", cell: (it) => it.adding.join(", ") },
+  { label: "Off node", cell: (it) => it.removing.join(", ") },
+  { label: "Waits for", cell: (it) => it.waits_for },
+];
+
 /** @type {Page} */
 export const clusterPage = () => () => {
   const [cluster, summaries] = [load("cluster"), load("nodes")];
@@ -33,6 +44,7 @@ export const clusterPage = () => () => {
   return [
     pageHeader(["Cluster", cluster.data && health(cluster.data)], summary),
     (cluster.data || cluster.error) && loaded(cluster, findings),
+    cluster.data && moves(cluster.data.moves),
     loaded(summaries, () => [
       nodes.length > 1 &&
         card("Map", map(nodes), muted("Links show what followers have yet to copy")),
@@ -55,6 +67,13 @@ export function findings(cluster) {
   );
   const isOutage = cluster.findings.some((it) => it.severity === "error");
   return lines.length > 0 && notice(isOutage ? "bad" : "warn", lines);
+}
+
+/** Lists the reassignments in progress, if there are any. @param {Cluster["moves"]} moves */
+function moves({ total, rows }) {
+  const body = () => table(MOVE_COLUMNS, rows, (it) => `${it.topic}-${it.partition}`);
+  const count = rows.length < total && muted(`The first ${rows.length} of ${exact(total)}`);
+  return total > 0 && card("Moves", body(), count);
 }
 
 /** @param {Cluster | undefined} cluster @param {NodeRow[]} rows @returns {MapNode[]} */
