@@ -125,14 +125,15 @@ fn a_copy_of_interleaved_streams_of_large_entries_reads_no_window() {
         world.disk.read_bytes = 0;
         start_read(&mut world, token.0, 16, u64::MAX);
         world.settle();
-        world.disk.read_bytes
+        let done = world.finished.pop().expect("the read has ended");
+        let needed = done.result.expect("it succeeds").len() * LARGE;
+        world.disk.read_bytes as f64 / needed as f64
     };
 
     let (copy, consumer) = (read_with(crate::FIRST_COPY), read_with(ReadToken(1)));
 
-    let needed = ENTRIES / 4 * LARGE as u64;
-    assert!((needed..2 * needed).contains(&copy), "{copy} of {needed}");
-    assert!(consumer > 3 * needed, "{consumer} of {needed}");
+    assert!((1.0..1.5).contains(&copy), "{copy} bytes read for each");
+    assert!(consumer > 3.0, "{consumer} bytes read for each");
 }
 
 #[test]
