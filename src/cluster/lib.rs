@@ -14,8 +14,8 @@
 //! stores changes rather than commands, so that a later release with other rules replays an old log
 //! to the same state.
 //!
-//! `balance` moves replicas until the nodes are evenly loaded, and `shard_moves` until the shards of
-//! one node are.
+//! `balance` moves replicas until the nodes are evenly loaded, and `shard_moves` until the shards
+//! of one node are.
 //!
 //! Start reading at `command`, then `Metadata::decide`, then `metadata_log`.
 

@@ -8,8 +8,8 @@ use thalweg_cluster::{PartitionLocation, ReplicaSet, Topic};
 use thalweg_journal::StreamId;
 
 impl Shard {
-    /// Moves a topic's partitions to new replica sets or shards. This is not sliced, because between
-    /// slices the leader would accept records for a set that it does not know yet.
+    /// Moves a topic's partitions to new replica sets or shards. This is not sliced, because
+    /// between slices the leader would accept records for a set that it does not know yet.
     pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
         self.before_sets_change();
         if topic.is_internal() {
