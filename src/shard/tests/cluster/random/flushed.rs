@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 
 use super::ledger::{PartitionId, RecordId, VALUE_PREFIX, record_in};
 use super::sim::Sim;
+use crate::Shard;
 use thalweg_base::ShardId;
-use thalweg_cluster::ReplicaSet;
+use thalweg_cluster::{PartitionLocation, ReplicaSet};
+use thalweg_log::Offset;
 
 pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
 pub const MOVED_UNFLUSHED: &str = "an unflushed replica counts as complete";
@@ -66,6 +68,21 @@ impl Sim {
         found.contains(&record)
     }
 
+    /// Returns true if a replica knows that it lacks a record. One that has caught up from a
+    /// damaged leader has a gap marker until a replica with the record returns.
+    fn awaits_repair(
+        &mut self,
+        (node, shard): (usize, ShardId),
+        id: PartitionId,
+        offset: i64,
+    ) -> bool {
+        let (place, machine) = (self.place(id), self.cluster.net.world(node).machine(shard));
+        let damage = |(place, it): (PartitionLocation, &Shard)| {
+            it.owner.partitions.damaged_at(place.stream, Offset(offset))
+        };
+        place.zip(machine).and_then(damage).is_some()
+    }
+
     /// Checks that the whole ISR has flushed the newest records that were acknowledged or read.
     pub fn check_newest_flushed(&mut self, id: PartitionId, set: &ReplicaSet) {
         let partition = &self.ledger.partitions[&id];
@@ -74,10 +91,13 @@ impl Sim {
         }
         let newest = partition.records.range(partition.deletion_requested..);
         let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
-        for record in Vec::from_iter(newest.map(|(_, record)| *record)) {
+        for (offset, record) in Vec::from_iter(newest.map(|(at, record)| (*at, *record))) {
             for replica in set.in_sync.iter().map(|node| set.replica(*node)) {
                 let (node, shard) = (usize::from(replica.node.0), replica.shard);
-                if !self.suspects.contains(&node) && !self.is_flushed(node, shard, record) {
+                if !self.suspects.contains(&node)
+                    && !self.is_flushed(node, shard, record)
+                    && !self.awaits_repair((node, shard), id, offset)
+                {
                     let name = self.ledger.name(id);
                     let detail = format!("record {record} of {name} on node {node}, {set:?}");
                     return self.violate(MOVED_UNFLUSHED, detail);
