@@ -273,7 +273,9 @@ impl Peers {
         if response.is_duplicate {
             self.on_rejected(node, now);
         }
-        // A node without metadata may know addresses, but not who is a member.
+        // A responder with an empty disk has no cluster id, and cannot tell which nodes belong to
+        // the cluster. So take its addresses only for nodes that this one already knows, and ignore
+        // its list of removed nodes.
         let knows_members = !response.cluster.is_empty();
         for peer in response.peers() {
             let is_member = knows_members || self.contacts.contains_key(&peer.node);
