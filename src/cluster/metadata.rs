@@ -184,6 +184,10 @@ impl Metadata {
     }
 
     fn apply_topic(&mut self, topic: &Arc<Topic>, what: TopicChange) {
+        // Counting the new partitions first keeps the entries that both versions of the topic use.
+        if what != TopicChange::Deleted {
+            self.count(topic, true);
+        }
         if let Some(before) = self.topics.remove(&topic.name) {
             self.count(&before, false);
         }
@@ -198,7 +202,6 @@ impl Metadata {
         if what == TopicChange::Replicated {
             self.reset_isr_to_leader(topic);
         }
-        self.count(topic, true);
         self.topics.insert(topic.name.clone(), topic.clone());
         self.names_by_id.insert(topic.id, topic.name.clone());
         if let Some(key) = collision_key(&topic.name) {
@@ -212,23 +215,18 @@ impl Metadata {
     }
 
     fn count(&mut self, topic: &Topic, added: bool) {
-        let change = |number: &mut u32, count: u32| {
-            if added {
-                *number = number.saturating_add(count)
-            } else {
-                *number = number.saturating_sub(count)
-            }
+        let change = if added {
+            u32::saturating_add
+        } else {
+            u32::saturating_sub
         };
-        change(&mut self.partitions, topic.partition_count());
+        self.partitions = change(self.partitions, topic.partition_count());
         for (shard, count) in topic.runs.iter().flat_map(|run| run.counts()) {
-            change(self.loads.entry(shard).or_default(), count);
+            update_count(&mut self.loads, shard, |load| change(load, count));
         }
         for (set, count) in topic.runs.iter().flat_map(|run| run.set_counts()) {
-            change(self.set_loads.entry(set).or_default(), count);
+            update_count(&mut self.set_loads, set, |load| change(load, count));
         }
-        // Drop zero counts, so that copies compare equal regardless of their history.
-        self.loads.retain(|_, load| *load > 0);
-        self.set_loads.retain(|_, load| *load > 0);
     }
 
     /// Returns the number of applied changes, like KRaft's metadata offset. Usable as a cache key.
@@ -432,5 +430,14 @@ impl Metadata {
                 (place.stream, epoch, config.clone())
             })
         })
+    }
+}
+
+/// Changes a count, and drops it at zero, so that copies compare equal regardless of their history.
+fn update_count<K: Ord + Copy>(counts: &mut BTreeMap<K, u32>, key: K, change: impl Fn(u32) -> u32) {
+    let count = counts.entry(key).or_default();
+    *count = change(*count);
+    if *count == 0 {
+        counts.remove(&key);
     }
 }

@@ -41,6 +41,7 @@ mod relaxed;
 mod repair;
 mod sending;
 mod set_changes;
+mod set_index;
 mod throttle;
 mod topic_move;
 

@@ -11,7 +11,7 @@ use super::frame::Frame;
 use super::leader::Sending;
 use super::replicator::{Link, Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Now, ShardId};
-use thalweg_cluster::{Metadata, NodeShard, SetId};
+use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::Journal;
 
 /// The frames that wait to be sent.
@@ -70,12 +70,6 @@ impl Replicator {
 
     pub(super) fn is_linked(&self, peer: NodeShard) -> bool {
         self.links.get(&peer).is_some_and(|link| link.is_up)
-    }
-
-    pub(super) fn update_mixed_sets(&mut self, metadata: &Metadata) {
-        let mixed = metadata.sets().filter(|set| set.has_mixed_shards());
-        let local = mixed.filter(|set| set.is_on(self.local_node, self.shard));
-        self.mixed_sets = local.map(|set| (set.id, set.clone())).collect();
     }
 
     /// Returns the other ends of the relayed links that the local sets need.

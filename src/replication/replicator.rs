@@ -8,6 +8,7 @@ use super::frame::Frame;
 use super::leader::{LeaderState, Phase, Sending};
 use super::links::Outgoing;
 use super::offline::OfflineReplicas;
+use super::set_index::SetIndex;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::{
@@ -151,6 +152,7 @@ pub struct Replicator {
     /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
     /// tick. It is on from metadata version 12, with which replicas move all the time.
     pub(super) hides_set_changes: bool,
+    pub(super) index: SetIndex,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// The sets whose high watermark or ISR may advance, in order. Most sets have no partitions.
     pub(super) active: Vec<SetId>,
@@ -194,6 +196,7 @@ impl Replicator {
             version_without_moves: 0,
             has_new_frames: false,
             hides_set_changes: false,
+            index: SetIndex::default(),
             roles: BTreeMap::new(),
             active: Vec::new(),
             next_set: SetId(0),
@@ -268,28 +271,36 @@ impl Replicator {
         metadata: &Metadata,
         storage: &mut ShardStorage<'_>,
     ) -> Vec<AckToken> {
+        self.index = SetIndex::of(metadata, self.direct(self.local_node));
+        self.update_local_sets(metadata, storage)
+    }
+
+    /// Does the work of `metadata_changed`, once `index` is up to date.
+    pub(super) fn update_local_sets(
+        &mut self,
+        metadata: &Metadata,
+        storage: &mut ShardStorage<'_>,
+    ) -> Vec<AckToken> {
         self.inputs += 1;
         self.version = metadata.version();
-        self.has_new_frames = metadata.metadata_version() >= REPAIR_VERSION;
-        self.hides_set_changes = metadata.metadata_version() >= MIXED_SHARDS_VERSION
+        let metadata_version = metadata.metadata_version();
+        self.has_new_frames = metadata_version >= REPAIR_VERSION;
+        self.hides_set_changes = metadata_version >= MIXED_SHARDS_VERSION
             && !is_planted("a change of the set fails appends");
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
-        self.throttle.on_metadata(metadata, self.local_node);
-        self.update_mixed_sets(metadata);
+        (self.throttle).on_metadata(metadata, &self.index, self.local_node);
+        let local = Vec::from_iter(self.index.local.iter().filter_map(|id| metadata.set(*id)));
+        let mixed = local.iter().filter(|set| set.has_mixed_shards());
+        self.mixed_sets = mixed.map(|set| (set.id, Arc::clone(set))).collect();
         self.update_offline_replicas(metadata);
         self.drop_deleted_sets(metadata, storage);
-        let may_relax = metadata.metadata_version() >= RELAXED_VERSION;
-        let relaxed = metadata.sets().filter(|set| set.is_relaxed && may_relax);
-        storage
-            .partitions
-            .set_relaxed_sets(relaxed.map(|set| set.id).collect());
+        let relaxed = (metadata_version >= RELAXED_VERSION).then(|| self.index.relaxed.clone());
+        (storage.partitions).set_relaxed_sets(relaxed.unwrap_or_default());
         let mut refused = Vec::new();
         self.active.clear();
-        for set in metadata.sets() {
-            if set.is_on(self.local_node, self.shard) {
-                self.update_set(set, metadata, storage, &mut refused);
-            }
+        for set in local {
+            self.update_set(set, metadata, storage, &mut refused);
         }
         refused
     }

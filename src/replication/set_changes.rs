@@ -1,20 +1,26 @@
 //! Applies changes of single replica sets, and tracks the sets that need work in each turn.
 //!
-//! Most metadata changes concern one ISR. A node that returns causes one for each of its sets, and
+//! Most metadata changes concern one ISR or one move. A node that returns or joins causes many, and
 //! every shard of the cluster applies them all. So they must not cost a visit of every set.
 
 use std::collections::BTreeSet;
 
 use super::replicator::{Replicator, Role, ShardStorage};
-use thalweg_cluster::{Change, ChangeKind, Metadata, SetId};
+use super::set_index::SetIndex;
+use thalweg_cluster::{Change, ChangeKind, Metadata, SetId, TopicChange};
 use thalweg_log::AckToken;
+
+/// Builds with assertions verify the index after each change, in clusters up to this size.
+const VERIFIED_NODES_MAX: usize = 10;
 
 /// The replica sets that differ between two versions of the metadata.
 #[derive(Debug)]
 pub struct ChangedSets {
-    /// The earlier version, or `None` if nodes, topics or configs may differ too.
+    /// The earlier version, or `None` if any set may differ.
     since: Option<u64>,
     sets: BTreeSet<SetId>,
+    /// Whether nodes, topics or configs may differ too.
+    has_other_changes: bool,
 }
 
 impl ChangedSets {
@@ -22,6 +28,7 @@ impl ChangedSets {
     pub const ALL: Self = Self {
         since: None,
         sets: BTreeSet::new(),
+        has_other_changes: true,
     };
 
     /// Starts without a difference, at this version.
@@ -29,20 +36,28 @@ impl ChangedSets {
         Self {
             since: Some(version),
             sets: BTreeSet::new(),
+            has_other_changes: false,
         }
     }
 
     /// Adds the effect of the next change.
     pub fn add(&mut self, change: &Change) {
-        match &change.kind {
-            ChangeKind::Membership(change) if change.node.is_none() => {
-                self.sets.extend(change.sets.iter().map(|set| set.id));
-            }
+        let (sets, has_other_changes) = match &change.kind {
+            ChangeKind::Membership(change) => (&change.sets[..], change.node.is_some()),
+            ChangeKind::Roster(change) => (&change.sets[..], true),
+            ChangeKind::Moved { sets, .. } => (&sets[..], true),
+            // This shrinks the ISRs of sets that the change does not list.
+            ChangeKind::Topic {
+                what: TopicChange::Replicated,
+                ..
+            } => return *self = Self::ALL,
             ChangeKind::QuorumMoved
             | ChangeKind::ProducerIds { .. }
-            | ChangeKind::RetentionClock { .. } => {}
-            _ => self.since = None,
-        }
+            | ChangeKind::RetentionClock { .. } => return,
+            _ => (&[][..], true),
+        };
+        self.sets.extend(sets.iter().map(|set| set.id));
+        self.has_other_changes |= has_other_changes;
     }
 }
 
@@ -54,17 +69,26 @@ impl Replicator {
         changed: &ChangedSets,
         storage: &mut ShardStorage<'_>,
     ) -> Vec<AckToken> {
+        if changed.since != Some(self.version) {
+            return self.metadata_changed(metadata, storage);
+        }
+        let shard = self.direct(self.local_node);
+        for id in &changed.sets {
+            self.index.update(*id, metadata, shard);
+        }
+        let is_verified = cfg!(debug_assertions) && metadata.nodes().len() <= VERIFIED_NODES_MAX;
+        assert!(!is_verified || self.index == SetIndex::of(metadata, shard));
         let is_known = |id: &SetId| {
             let is_relaxed = storage.partitions.is_relaxed(*id);
             *id < self.next_set && (metadata.set(*id)).is_some_and(|it| it.is_relaxed == is_relaxed)
         };
-        if changed.since != Some(self.version) || !changed.sets.iter().all(is_known) {
-            return self.metadata_changed(metadata, storage);
+        if changed.has_other_changes || !changed.sets.iter().all(is_known) {
+            return self.update_local_sets(metadata, storage);
         }
         self.inputs += 1;
         self.version = metadata.version();
         if self.throttle.has_rates() || metadata.roster().move_rate.is_some() {
-            self.throttle.on_metadata(metadata, self.local_node);
+            (self.throttle).on_metadata(metadata, &self.index, self.local_node);
         }
         let mut refused = Vec::new();
         for set in changed.sets.iter().filter_map(|id| metadata.set(*id)) {

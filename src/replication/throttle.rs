@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::set_index::SetIndex;
 use thalweg_base::scale::scaled_in_tests;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{BrokerScope, Metadata};
@@ -121,11 +122,12 @@ pub struct Throttle {
 
 impl Throttle {
     /// Divides each node's rate evenly among the shards that have catch-up to send.
-    pub fn on_metadata(&mut self, metadata: &Metadata, local_node: NodeId) {
+    pub fn on_metadata(&mut self, metadata: &Metadata, index: &SetIndex, local_node: NodeId) {
         let mut transfers = BTreeSet::<(NodeId, NodeId, ShardId)>::new();
         // The rate of moves must not slow a node that restores lost redundancy.
         let mut repairing = BTreeSet::new();
-        for set in metadata.sets_with_partitions() {
+        let sets = (index.under_replicated.iter()).filter(|id| metadata.set_load(**id) > 0);
+        for set in sets.filter_map(|id| metadata.set(*id)) {
             let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_live(**node);
             for follower in set.nodes.iter().filter(is_behind) {
                 let leader = set.leader.map(|leader| set.replica(leader));
