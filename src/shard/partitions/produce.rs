@@ -302,7 +302,7 @@ impl Owner {
             producer_epoch: header.producer_epoch,
             sequence: header.base_sequence,
             leader_epoch: self.partitions.leader_epoch(part.stream),
-            is_replicated: self.partitions.set_of(part.stream).is_some()
+            may_have_moved: self.partitions.set_of(part.stream).is_some()
                 || self.moved_in_at.is_some_and(is_recent),
             is_new_partition: self.created_at.is_some_and(is_recent)
                 || self.never_had_a_record(part),

@@ -34,9 +34,9 @@ pub struct Batch {
     pub sequence: i32,
     /// The partition's leader epoch, or `None` if the partition is not on this shard.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Whether the partition is replicated or has just changed its shard, so that another shard
-    /// may have rejected an earlier batch.
-    pub is_replicated: bool,
+    /// Whether another shard may have rejected an earlier batch, because the partition is
+    /// replicated or has just changed its shard.
+    pub may_have_moved: bool,
     /// Whether the partition is so new that the producer's first batch may not have found it.
     pub is_new_partition: bool,
 }
@@ -81,7 +81,7 @@ impl Refusals {
         if let Some(refusal) = self.find(batch, now) {
             return is_after(batch.sequence, refusal.sequence).then_some(refusal.error);
         }
-        let may_be_refused = batch.is_replicated || batch.is_new_partition && expected == 0;
+        let may_be_refused = batch.may_have_moved || batch.is_new_partition && expected == 0;
         may_be_refused.then_some(LogError::EarlierBatchMissing)
     }
 

@@ -10,7 +10,7 @@ fn batch(sequence: i32) -> Batch {
         producer_epoch: 0,
         sequence,
         leader_epoch: Some(LeaderEpoch(1)),
-        is_replicated: false,
+        may_have_moved: false,
         is_new_partition: false,
     }
 }
@@ -50,7 +50,7 @@ fn a_gap_behind_a_permanent_error_is_real() {
 #[test]
 fn a_gap_in_a_replicated_partition_is_real_when_the_same_batch_comes_again() {
     let replicated = |sequence| Batch {
-        is_replicated: true,
+        may_have_moved: true,
         ..batch(sequence)
     };
     let mut refusals = Refusals::default();

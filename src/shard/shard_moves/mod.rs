@@ -22,7 +22,7 @@ use crate::machine::Shard;
 use crate::message::{Message, Outcome};
 use crate::timers::Timer;
 use crate::turn::Turn;
-use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_base::{ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::Command;
 
 use protocol::{Job, Leftovers, MoveError, ShardMoveMessage};
@@ -121,6 +121,9 @@ impl Shard {
         else {
             return;
         };
+        if !scheduler.is_due(self.turn.now.ticks) {
+            return;
+        }
         let settings = self.metadata.broker_config(&self.config).balance_settings();
         let is_possible = match self.nodes {
             Some(_) => known.may_mix_shards(),
@@ -177,10 +180,10 @@ impl Shard {
         let mut context = Context {
             owner: &mut self.owner,
             metadata,
-            settings: &self.metadata.broker_config(&self.config).balance_settings(),
+            config: self.metadata.broker_config(&self.config),
             turn: &mut self.turn,
         };
-        let was_frozen = source.frozen_streams().is_some();
+        let was_frozen = source.frozen_streams().is_some() || is_planted("share state stays");
         let step = event(source, &mut context);
         if let Some(streams) = source.frozen_streams().filter(|_| !was_frozen) {
             (self.share_partitions).unload(streams, &self.owner, &mut self.turn);

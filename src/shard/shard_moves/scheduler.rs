@@ -51,7 +51,12 @@ impl Scheduler {
         }
     }
 
-    /// Plans the next move if that is due. `metadata` is `None` while nothing may move.
+    /// Returns true if `next` is to be called.
+    pub fn is_due(&self, now: Ticks) -> bool {
+        self.running.is_none() && self.plan_at <= now
+    }
+
+    /// Plans the next move. `metadata` is `None` while nothing may move.
     pub fn next(
         &mut self,
         node: NodeId,
@@ -60,9 +65,6 @@ impl Scheduler {
         turn: &mut Turn,
     ) -> Next {
         let now = turn.now.ticks;
-        if self.running.is_some() || now < self.plan_at {
-            return Next::Wait;
-        }
         let limits = ShardPlanLimits {
             is_excluded: &|topic| settings.excluded.contains(&*topic.name),
             is_deferred: &|stream| self.deferred.get(&stream).is_some_and(|it| now < it.1),

@@ -10,9 +10,9 @@ use super::protocol::{CopyPart, Job, MoveError, ShardMoveMessage};
 use crate::message::Outcome;
 use crate::partitions::{COPY_READ, Owner};
 use crate::turn::Turn;
+use thalweg_admin::InForce;
 use thalweg_base::scale::scaled_in_tests;
 use thalweg_base::{ByteCount, Span, Ticks, is_planted};
-use thalweg_cluster::balance::Settings;
 use thalweg_cluster::shard_moves::ShardSwitch;
 use thalweg_cluster::{Metadata, Refusal};
 use thalweg_journal::{JournalError, ReadDone, ReadRequest, StreamId};
@@ -36,7 +36,7 @@ const PROPOSAL_INTERVAL: Span = Span::millis(100);
 pub struct Context<'a> {
     pub owner: &'a mut Owner,
     pub metadata: &'a Metadata,
-    pub settings: &'a Settings,
+    pub config: InForce<'a>,
     pub turn: &'a mut Turn,
 }
 
@@ -165,8 +165,8 @@ impl Source {
         let Some(switch) = switch.filter(|_| self.job.streams.iter().all(is_valid)) else {
             return Step::End(Err(MoveError::Obsolete));
         };
-        let is_excluded = at.settings.excluded.contains(&*self.job.topic_name);
-        if is_excluded || at.settings.is_enabled == Some(false) {
+        let settings = at.config.balance_settings();
+        if settings.excluded.contains(&*self.job.topic_name) || settings.is_enabled == Some(false) {
             return Step::End(Err(MoveError::Stopped));
         }
         // A round of compaction changes the state together with records that may be copied already.
@@ -285,10 +285,11 @@ impl Source {
             (Ok(()), &Phase::Storing { end, bytes }) => {
                 self.remainders[self.current].from = end;
                 self.round_bytes += bytes;
-                match self.rounds {
-                    1 => self.pause(Span(bytes * 1_000_000_000 / at.settings.rate.max(1)), at),
-                    _ => self.copy(at),
+                if self.rounds > 1 {
+                    return self.copy(at);
                 }
+                let rate = at.config.balance_settings().rate.max(1);
+                self.pause(Span(bytes * 1_000_000_000 / rate), at)
             }
             (Ok(()), _) if self.frozen.is_some() => self.check_switch(Some(at.turn.now.ticks), at),
             (Ok(()), _) => {

@@ -336,6 +336,12 @@ impl Cluster {
         self.net.world(node).is_up()
     }
 
+    /// Returns true if a node has completed its start, and listens for clients.
+    pub fn serves(&mut self, node: usize) -> bool {
+        let machine = self.net.world(node).machine(ShardId::ZERO);
+        machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening)
+    }
+
     pub fn advance(&mut self, span: Span) {
         let until = self.net.now() + span;
         while let Some((node, notice)) = self.net.next(until) {
@@ -445,9 +451,7 @@ impl Cluster {
     pub fn is_healthy(&mut self) -> bool {
         let mut all = Vec::new();
         for node in 0..self.nodes {
-            let machine = self.net.world(node).machine(ShardId::ZERO);
-            let is_ready =
-                machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening);
+            let is_ready = self.serves(node);
             let Some(metadata) = self.metadata(node).filter(|_| is_ready) else {
                 return false;
             };

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use super::chance::env_number;
 use super::{Cluster, Reply, SentRequest};
-use crate::clients::listeners::ListenState;
 use crate::tests::{batch_of, create_topic_request, produce_of};
-use thalweg_base::{ByteCount, NodeId, ShardId, Span};
+use thalweg_base::{ByteCount, NodeId, Span};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::balance::ENABLE_KEY;
 use thalweg_runtime::sim::TurnTimes;
@@ -248,11 +247,8 @@ impl Run {
 fn is_settled(cluster: &mut Cluster) -> bool {
     let nodes = cluster.nodes;
     let version = cluster.metadata(0).map(Metadata::version);
-    let is_current = |node| {
-        let machine = cluster.net.world(node).machine(ShardId::ZERO);
-        machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening)
-            && cluster.metadata(node).map(Metadata::version) == version
-    };
+    let is_current =
+        |node| cluster.serves(node) && cluster.metadata(node).map(Metadata::version) == version;
     if !(0..nodes).all(is_current) {
         return false;
     }

@@ -7,7 +7,8 @@ use crate::tests::configs::{SET, edit_of};
 use crate::tests::share_lag::{offsets_request, starts_and_lags};
 use crate::tests::shares::{ACCEPT, REJECT, Reader, fetched_partition, heartbeat_of, values_of};
 use crate::tests::{Message, batch_of, fetch_of, produce_of, values_in};
-use thalweg_base::Span;
+use thalweg_base::plant::plant;
+use thalweg_base::{ShardId, Span};
 use thalweg_groups::partition_of;
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_wire::messages::ProduceRequest;
@@ -35,7 +36,7 @@ fn call<R: Message>(
 /// Joins the share group, trying each running node until one returns an assignment.
 fn join(cluster: &mut Cluster, from: usize, name: &'static str) -> Reader {
     for attempt in 0..1_000 {
-        let node = (from + attempt) % NODES;
+        let node = (from + attempt) % cluster.nodes;
         if !cluster.is_up(node) {
             continue;
         }
@@ -53,8 +54,13 @@ fn connect(cluster: &mut Cluster, node: usize) -> ClientSocket {
     (node, socket.expect("it listens"))
 }
 
-/// Returns the first values that can be acquired from the current leader of partition 0.
-fn first_values(cluster: &mut Cluster, reader: &mut Reader, from: usize) -> Vec<Vec<u8>> {
+/// Returns the first values that can be acquired from the current leader of partition 0, and the
+/// connection that has acquired them.
+fn first_values(
+    cluster: &mut Cluster,
+    reader: &mut Reader,
+    from: usize,
+) -> (Vec<Vec<u8>>, ClientSocket) {
     for _ in 0..1_000 {
         cluster.advance(Span::millis(20));
         let leader = cluster.leader(from, "t", 0);
@@ -69,7 +75,7 @@ fn first_values(cluster: &mut Cluster, reader: &mut Reader, from: usize) -> Vec<
         let part = parts.next().map(|topic| topic.partitions[0].clone());
         let values = values_of(part.filter(|part| part.error_code == 0));
         if !values.is_empty() {
-            return values.into_iter().map(|(value, _)| value).collect();
+            return (values.into_iter().map(|(value, _)| value).collect(), end);
         }
         cluster.disconnect(end);
     }
@@ -115,9 +121,57 @@ fn a_share_group_survives_the_loss_of_its_partition_leader_or_coordinator() {
             // Acquisition locks survive a coordinator failover, so disconnect to release them.
             cluster.disconnect(end);
         }
-        let values = first_values(&mut cluster, &mut second, other);
+        let (values, _) = first_values(&mut cluster, &mut second, other);
         assert_eq!(values, [b"1".to_vec(), b"3".to_vec()], "{seed}");
     }
+}
+
+/// Returns what a share group gets after a restart. Before that, one member has acquired a record,
+/// its partition has moved to another shard, a second member has accepted the record there, the
+/// first member's lock has expired, and a new record has arrived.
+fn values_after_a_move_between_shards() -> Vec<Vec<u8>> {
+    let mut cluster = Cluster::down_of(5, &[1]);
+    let restart = |cluster: &mut Cluster, shards| {
+        cluster.kill(0);
+        cluster.enlarge(0, shards);
+        cluster.boot_as(0, false);
+        cluster.until("it serves", |it| it.serves(0));
+    };
+    let produce = |cluster: &mut Cluster, value: &[u8]| {
+        let reply = cluster.call(0, &produce_of("t", 0, -1, batch_of(value)), 9);
+        assert_eq!(reply.responses[0].partition_responses[0].error_code, 0);
+    };
+    restart(&mut cluster, 1);
+    cluster.create_topic(0, "t", 2);
+    let mut first = join(&mut cluster, 0, "a");
+    let end = connect(&mut cluster, 0);
+    call(&mut cluster, end, &first.fetch(0, &[]), 1).expect("a reply");
+    produce(&mut cluster, b"old");
+    restart(&mut cluster, 2);
+    let mut first = join(&mut cluster, 0, "a");
+    assert_eq!(first_values(&mut cluster, &mut first, 0).0, [b"old"]);
+    assert_eq!(cluster.place("t", 0).shard, ShardId::ZERO);
+
+    cluster.until("it moves", |it| it.place("t", 0).shard == ShardId(1));
+    let mut second = join(&mut cluster, 0, "b");
+    let (_, end) = first_values(&mut cluster, &mut second, 0);
+    let reply = call(&mut cluster, end, &second.acknowledge(&[(0, 0, ACCEPT)]), 1);
+    let reply = reply.expect("a reply");
+    assert_eq!(reply.responses[0].partitions[0].error_code, 0);
+    cluster.advance(Span::seconds(31));
+    produce(&mut cluster, b"new");
+    restart(&mut cluster, 2);
+
+    let mut third = join(&mut cluster, 0, "c");
+    first_values(&mut cluster, &mut third, 0).0
+}
+
+#[test]
+fn the_former_shard_of_a_partition_does_not_overwrite_its_share_state() {
+    assert_eq!(values_after_a_move_between_shards(), [b"new"]);
+
+    let _planted = plant("share state stays");
+    assert_eq!(values_after_a_move_between_shards(), [b"old", b"new"]);
 }
 
 #[test]
