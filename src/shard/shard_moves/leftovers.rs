@@ -7,13 +7,15 @@
 use super::protocol::{Leftovers, ShardMoveMessage};
 use crate::machine::Shard;
 use crate::stop::EXIT_STORAGE;
-use thalweg_base::ShardId;
+use thalweg_base::{ShardId, is_planted};
 use thalweg_journal::{Index, StreamId};
 
 impl Shard {
     /// Sends shard 0 this shard's leftovers, before it joins. `former` has its former replicas.
     pub(crate) fn report_leftovers(&mut self, former: &[StreamId]) {
-        let is_possible = self.nodes.is_none() && self.config.has_added_shards;
+        let is_possible = self.nodes.is_none()
+            && self.config.has_added_shards
+            && !is_planted("leftovers are not compared");
         let Some(known) = self.metadata.known().filter(|_| is_possible) else {
             return;
         };

@@ -9,14 +9,14 @@ use super::ledger::{PartitionId, RecordId, VALUE_PREFIX, record_in};
 use super::sim::Sim;
 use crate::Shard;
 use thalweg_base::ShardId;
-use thalweg_cluster::{PartitionLocation, ReplicaSet};
+use thalweg_cluster::{NodeShard, PartitionLocation, ReplicaSet};
 use thalweg_log::Offset;
 
 pub const NOT_FLUSHED: &str = "an acknowledged record is not flushed on an in-sync replica";
 pub const MOVED_UNFLUSHED: &str = "an unflushed replica counts as complete";
 
-/// The number of a partition's newest records that are checked when it moves to a flushed set.
-pub const MOVED_RECORDS_CHECKED: usize = 20;
+/// The number of a partition's newest records that are checked when it moves.
+const MOVED_RECORDS_CHECKED: usize = 20;
 
 fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
     // Most of a write is padding, which `contains` passes a word at a time.
@@ -56,7 +56,7 @@ impl Sim {
         self.is_flushed(node, shard, record)
     }
 
-    pub fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
+    fn is_flushed(&mut self, node: usize, shard: ShardId, record: RecordId) -> bool {
         let disk = self.cluster.net.world(node).disk(shard);
         let found = self.flushed.entry((node, shard)).or_default();
         if !found.contains(&record) {
@@ -85,25 +85,28 @@ impl Sim {
 
     /// Checks that the whole ISR has flushed the newest records that were acknowledged or read.
     pub fn check_newest_flushed(&mut self, id: PartitionId, set: &ReplicaSet) {
+        let mut replicas = set.in_sync.iter().map(|node| set.replica(*node));
+        if let Some(detail) = replicas.find_map(|it| self.newest_unflushed(id, it)) {
+            self.violate(MOVED_UNFLUSHED, format!("{detail}, {set:?}"));
+        }
+    }
+
+    /// Describes one of a partition's newest records that a replica has not flushed, if any.
+    pub fn newest_unflushed(&mut self, id: PartitionId, replica: NodeShard) -> Option<String> {
+        let (node, shard) = (usize::from(replica.node.0), replica.shard);
         let partition = &self.ledger.partitions[&id];
-        if partition.is_compacted {
-            return;
+        if partition.is_compacted || self.suspects.contains(&node) {
+            return None;
         }
         let newest = partition.records.range(partition.deletion_requested..);
         let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
-        for (offset, record) in Vec::from_iter(newest.map(|(at, record)| (*at, *record))) {
-            for replica in set.in_sync.iter().map(|node| set.replica(*node)) {
-                let (node, shard) = (usize::from(replica.node.0), replica.shard);
-                if !self.suspects.contains(&node)
-                    && !self.is_flushed(node, shard, record)
-                    && !self.awaits_repair((node, shard), id, offset)
-                {
-                    let name = self.ledger.name(id);
-                    let detail = format!("record {record} of {name} on node {node}, {set:?}");
-                    return self.violate(MOVED_UNFLUSHED, detail);
-                }
-            }
-        }
+        let mut newest = Vec::from_iter(newest.map(|(at, record)| (*at, *record))).into_iter();
+        let (_, record) = newest.find(|(offset, record)| {
+            !self.is_flushed(node, shard, *record)
+                && !self.awaits_repair((node, shard), id, *offset)
+        })?;
+        let name = self.ledger.name(id);
+        Some(format!("record {record} of {name} on node {node}"))
     }
 
     pub fn check_flushed(&mut self, id: PartitionId, offset: i64, record: RecordId) {

@@ -8,6 +8,7 @@
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...       also the clients' requests
 //!     THALWEG_SIM_PLANT='stale ISR elected' cargo test ...           seeds that catch a bug
 //!     THALWEG_SIM_SECURED=1 THALWEG_SIM_FIRST=500 ...                only a range's secured seeds
+//!     THALWEG_SIM_STANDALONE=1 THALWEG_SIM_FIRST=11000000 ...        only single nodes that grow
 //!
 //! `scenario` has the parameters that a seed draws. `sim` holds the cluster, and `ledger` what
 //! clients sent and received. The clients are in `producer`, `transactions`, `consumer`, `groups`,
@@ -17,8 +18,9 @@
 //! `secured` adds logins, ACLs and quotas to one run in four, and `lag` reads the metrics of one
 //! in three. `moves` reassigns partitions, `members` adds, readdresses and removes nodes, and
 //! `racks` lets consumers read from followers. `balance` lets the controller move replicas,
-//! `separate` adds separate controllers, `mixed_shards` uses all shards of unequal nodes, and
-//! `shard_moves` restarts nodes with more shards.
+//! `separate` adds separate controllers, `mixed_shards` uses all shards of unequal nodes,
+//! `shard_moves` restarts nodes with more shards, and `restored_metadata` starts a standalone node
+//! with a backup from before that.
 
 mod admin;
 mod balance;
@@ -42,6 +44,7 @@ mod outage;
 mod producer;
 mod racks;
 mod relaxed;
+mod restored_metadata;
 mod run;
 mod scenario;
 mod secured;
@@ -98,6 +101,9 @@ fn random_clusters_keep_their_promises() {
     seeds.dedup();
     if env_number("THALWEG_SIM_SECURED").is_some() {
         seeds.retain(|seed| Secured::of(*seed).is_some());
+    }
+    if env_number("THALWEG_SIM_STANDALONE").is_some() {
+        seeds.retain(|seed| shard_moves::is_enlarged_standalone(*seed));
     }
 
     let (mut tally, mut failed) = (Tally::default(), Vec::new());
@@ -281,6 +287,21 @@ fn random_runs_notice_a_replica_that_is_written_during_its_switch() {
     let is_noticed = |seed| !run(seed).violations.is_empty();
 
     assert!(shard_moves::small_seeds().take(40).any(is_noticed));
+}
+
+#[test]
+fn a_few_runs_start_a_standalone_node_with_restored_metadata() {
+    let seeds = shard_moves::standalone_seeds().take(20);
+    check_reached(seeds, restored_metadata::EVENTS);
+}
+
+#[test]
+fn random_runs_notice_a_start_that_deletes_the_only_copy_of_a_moved_partition() {
+    let _planted = plant("leftovers are not compared");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(restored_metadata::LOST);
+
+    assert!(shard_moves::standalone_seeds().take(20).any(is_noticed));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::super::clients::ClientChannel;
 use super::ledger::{PartitionId, RecordId};
+use super::members::SPARES;
 use super::scenario::pick;
 use super::sim::Sim;
 use thalweg_base::NodeId;
@@ -13,6 +14,8 @@ use thalweg_wire::messages::fetch_response::PartitionData;
 
 /// The seeds that have racks.
 pub const RACK_SEEDS: Range<u64> = 7_000_000..8_000_000;
+/// The seeds of which one in four has them, unless it has a single node.
+const MIXED_SEEDS: Range<u64> = 11_000_000..50_000_000;
 const RACKS: [&str; 4] = ["east", "west", "north", "south"];
 
 const SENT_TO_FOLLOWER: &str = "racks: consumer sent to a follower";
@@ -36,7 +39,7 @@ pub const EVENTS: [&str; 8] = [
     PLACEMENT_CHECKED,
 ];
 
-/// Draws the rack of each node. Returns none for a seed without racks.
+/// Draws the rack of each node and spare machine. Returns none for a seed without racks.
 pub fn draw(seed: u64, nodes: usize) -> Vec<&'static str> {
     let mut random = Random::with_seed(seed).fork(90);
     let racks = &RACKS[..pick(&mut random, &[2, 3, 3, 4])];
@@ -46,8 +49,12 @@ pub fn draw(seed: u64, nodes: usize) -> Vec<&'static str> {
         false => pick(&mut random, racks),
     };
     let is_balanced = super::balance::SEEDS[0].contains(&seed) && seed % 3 == 2;
-    let nodes = (0..nodes).filter(|_| RACK_SEEDS.contains(&seed) || is_balanced);
-    nodes.map(rack).collect()
+    let is_mixed = MIXED_SEEDS.contains(&seed) && seed % 4 == 2 && nodes > 1;
+    let has_racks = RACK_SEEDS.contains(&seed) || is_balanced || is_mixed;
+    (0..nodes + SPARES)
+        .filter(|_| has_racks)
+        .map(rack)
+        .collect()
 }
 
 /// A consumer's rack, and its connection to the follower that it was sent to.

@@ -123,7 +123,7 @@ impl Run {
         }
         super::mixed_shards::resize(seed, &mut scenario);
         super::separate::add_controllers(seed, &mut scenario);
-        scenario.racks = super::racks::draw(seed, scenario.nodes() + SPARES);
+        scenario.racks = super::racks::draw(seed, scenario.nodes());
         scenario.enlargements = super::shard_moves::draw(seed, &scenario);
         scenario.relaxed = Relaxed::of(seed, &scenario);
         scenario.secured = Secured::of(seed);
@@ -142,6 +142,7 @@ impl Run {
             were_relaxed: BTreeSet::new(),
             active_until: Default::default(),
             is_changing_members: false,
+            backup: None,
             tally: Tally::default(),
             events: Vec::new(),
             violations: BTreeMap::new(),
@@ -211,6 +212,10 @@ impl Run {
         self.until("a move between shards does not end", |run| {
             !run.sim.cluster.has_shard_move()
         })?;
+        if self.sim.backup.is_some() {
+            super::restored_metadata::start_with_backup(&mut self.sim);
+            self.heal()?;
+        }
         self.check_removed_node()?;
         self.check_all()?;
         if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
@@ -311,6 +316,7 @@ impl Run {
             let sim = &mut self.sim;
             self.faults.step(sim);
             super::shard_moves::inject(sim);
+            super::restored_metadata::inject(sim);
             self.members.iter_mut().for_each(|it| it.inject(sim));
             if let Some(tombstones) = &mut self.tombstones
                 && sim.scenario.disk_loss == DiskLoss::RecordBits

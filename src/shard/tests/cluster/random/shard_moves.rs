@@ -2,13 +2,12 @@
 
 use std::ops::Range;
 
-use super::flushed::MOVED_RECORDS_CHECKED;
+use super::ledger::PartitionId;
 use super::run::Run;
 use super::scenario::{Scenario, pick};
 use super::sim::Sim;
-use thalweg_base::ShardId;
 use thalweg_base::random::Random;
-use thalweg_cluster::Metadata;
+use thalweg_cluster::{Metadata, NodeShard};
 
 /// The seeds in which nodes may get more shards.
 pub const SEEDS: Range<u64> = 11_000_000..50_000_000;
@@ -38,6 +37,16 @@ pub fn small_seeds() -> impl Iterator<Item = u64> {
     })
 }
 
+/// Returns true if the seed has a standalone node that may get more shards.
+pub fn is_enlarged_standalone(seed: u64) -> bool {
+    let scenario = Run::new(seed).sim.scenario;
+    scenario.enlargements > 0 && scenario.nodes() == 1
+}
+
+pub fn standalone_seeds() -> impl Iterator<Item = u64> {
+    SEEDS.filter(|seed| is_enlarged_standalone(*seed))
+}
+
 /// Sometimes adds shards to a node that is about to start.
 pub fn maybe_enlarge(sim: &mut Sim, node: usize) {
     let shards = sim.scenario.shards[node];
@@ -46,6 +55,7 @@ pub fn maybe_enlarge(sim: &mut Sim, node: usize) {
     }
     let shards = shards + 1 + sim.random.below(2) as u16;
     sim.event(ENLARGED, format_args!("node {node}, {shards} shards"));
+    super::restored_metadata::back_up(sim);
     sim.cluster.enlarge(node, shards);
     sim.scenario.shards[node] = shards;
     sim.scenario.enlargements -= 1;
@@ -83,24 +93,17 @@ impl Sim {
                 if earlier.holds(node, before) && earlier.shard_on(node, before) != shard {
                     let name = self.ledger.name(id);
                     self.event(SWITCHED, format_args!("{name} on {node:?} to {shard}"));
-                    self.check_copy(id, node.0.into(), shard);
+                    self.check_copy(id, NodeShard { node, shard });
                 }
             }
         }
     }
 
-    fn check_copy(&mut self, id: super::ledger::PartitionId, node: usize, shard: ShardId) {
-        let partition = &self.ledger.partitions[&id];
+    fn check_copy(&mut self, id: PartitionId, replica: NodeShard) {
         // The new shard may have acknowledged records of a relaxed topic already.
-        let is_relaxed = self.were_relaxed.contains(&id.topic);
-        if partition.is_compacted || is_relaxed || self.suspects.contains(&node) {
-            return;
-        }
-        let newest = partition.records.range(partition.deletion_requested..);
-        let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
-        let mut newest = Vec::from_iter(newest.map(|(_, record)| *record)).into_iter();
-        if let Some(record) = newest.find(|it| !self.is_flushed(node, shard, *it)) {
-            let detail = format!("record {record} of {} on {node}", self.ledger.name(id));
+        if !self.were_relaxed.contains(&id.topic)
+            && let Some(detail) = self.newest_unflushed(id, replica)
+        {
             self.violate(SWITCHED_UNFLUSHED, detail);
         }
     }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
+use super::restored_metadata::Backup;
 use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use super::secured::OPERATOR;
-use crate::clients::listeners::ListenState;
 use crate::config::RACK_AWARE_SELECTOR;
 use crate::tests::name;
 use thalweg_base::random::Random;
@@ -46,6 +46,8 @@ pub struct Sim {
     pub active_until: Ticks,
     /// Whether a node is joining or leaving, or its vote is changing.
     pub is_changing_members: bool,
+    /// An earlier state of a standalone node's first shard.
+    pub backup: Option<Backup>,
     pub tally: Tally,
     /// The run's event log, in order.
     pub events: Vec<String>,
@@ -224,8 +226,7 @@ impl Sim {
     }
 
     pub fn serves(&mut self, node: usize) -> bool {
-        let machine = self.cluster.net.world(node).machine(ShardId::ZERO);
-        machine.is_some_and(|it| it.clients.listeners.state == ListenState::Listening)
+        self.cluster.serves(node)
     }
 
     /// Records that an acknowledgement or fetch showed `record` at `offset`, and reports conflicts.
