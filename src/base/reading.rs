@@ -108,10 +108,12 @@ pub struct SpanHistogram {
 
 impl SpanHistogram {
     /// Returns the index of the bucket for `span`.
+    #[inline]
     pub fn class_of(span: Span) -> usize {
         BUCKET_BOUNDS.partition_point(|bound| bound.0 < span.0)
     }
 
+    #[inline]
     pub fn note(&mut self, span: Span) {
         self.counts[Self::class_of(span)] += 1;
         self.sum_ns = self.sum_ns.saturating_add(span.0);

@@ -244,10 +244,12 @@ impl Metadata {
         &self.cluster_id
     }
 
+    #[inline]
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
         self.topics.get(name)
     }
 
+    #[inline]
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.topic(self.names_by_id.get(&id)?)
     }
@@ -278,6 +280,7 @@ impl Metadata {
         self.partitions
     }
 
+    #[inline]
     pub fn partition(&self, topic: &str, partition: u32) -> Option<PartitionLocation> {
         self.topic(topic)?.partition(partition)
     }
@@ -308,6 +311,7 @@ impl Metadata {
         self.members.fenced_at.get(&node).copied()
     }
 
+    #[inline]
     pub fn set(&self, id: SetId) -> Option<&Arc<ReplicaSet>> {
         self.members.sets.get(&id)
     }
@@ -330,6 +334,7 @@ impl Metadata {
     }
 
     /// Returns true if `node` has a replica of the partition.
+    #[inline]
     pub fn holds(&self, node: NodeId, place: PartitionLocation) -> bool {
         match place.set {
             None => self.founder == Some(node),
@@ -338,6 +343,7 @@ impl Metadata {
     }
 
     /// Returns the partition's leader and leader epoch.
+    #[inline]
     pub fn leader_of(&self, place: PartitionLocation) -> Option<(NodeId, LeaderEpoch)> {
         match place.set {
             None if self.is_lost(place) => None,

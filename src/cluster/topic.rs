@@ -56,10 +56,12 @@ pub(super) struct Run {
 }
 
 impl Run {
+    #[inline]
     fn end(&self) -> u32 {
         self.first + self.count
     }
 
+    #[inline]
     fn location(&self, partition: u32) -> PartitionLocation {
         let step = partition - self.first;
         let slot = step as usize % self.shards.len();
@@ -137,6 +139,7 @@ impl Topic {
         self.runs.last().map_or(0, Run::end)
     }
 
+    #[inline]
     pub fn partition(&self, partition: u32) -> Option<PartitionLocation> {
         let after = self.runs.partition_point(|run| run.first <= partition);
         let run = &self.runs[after.checked_sub(1)?];
@@ -208,6 +211,7 @@ impl Topic {
 
     /// Returns true for Kafka's internal topics. Pattern subscriptions skip them, so leading
     /// underscores alone must not make a topic internal.
+    #[inline]
     pub fn is_internal(&self) -> bool {
         INTERNAL_TOPICS.contains(&&*self.name)
     }

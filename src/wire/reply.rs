@@ -58,6 +58,7 @@ pub fn unsupported_api_versions(correlation_id: i32) -> Result<Bytes, WireError>
 }
 
 /// Writes the length of an array, a record set or a compact string, as this version has it.
+#[inline]
 pub(super) fn put_length(
     out: &mut BytesMut,
     flexible: bool,
