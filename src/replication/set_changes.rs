@@ -54,7 +54,13 @@ impl ChangedSets {
             ChangeKind::QuorumMoved
             | ChangeKind::ProducerIds { .. }
             | ChangeKind::RetentionClock { .. } => return,
-            _ => (&[][..], true),
+            ChangeKind::ClusterNamed { .. }
+            | ChangeKind::NodeRegistered { .. }
+            | ChangeKind::LeadersElected { .. }
+            | ChangeKind::Topic { .. }
+            | ChangeKind::BrokerConfig { .. }
+            | ChangeKind::GroupConfig { .. }
+            | ChangeKind::Access(_) => (&[][..], true),
         };
         self.sets.extend(sets.iter().map(|set| set.id));
         self.has_other_changes |= has_other_changes;
