@@ -77,6 +77,7 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
         (StreamId::QUORUM, "(quorum)".to_owned()),
         (StreamId::COMMITTED, "(committed)".to_owned()),
         (StreamId::STARTS, "(starts)".to_owned()),
+        (StreamId::SWITCHES, "(switches)".to_owned()),
     ]);
     for topic in metadata.topics() {
         for partition in topic.partitions() {

@@ -59,6 +59,8 @@ pub struct Metadata {
     pub(super) access: AccessState,
     /// Whether any partition has ever lost a replica, or begun to: see `downgrade`.
     pub(super) has_removed_replicas: bool,
+    /// The number of changes that have moved partitions without a replica set to another shard.
+    pub(super) shard_switches: u32,
 }
 
 impl Default for Metadata {
@@ -86,6 +88,7 @@ impl Default for Metadata {
             retention_clock: None,
             access: AccessState::default(),
             has_removed_replicas: false,
+            shard_switches: 0,
         }
     }
 }
@@ -112,6 +115,8 @@ impl Metadata {
             ChangeKind::LeadersElected { epoch } => self.apply_election(*epoch),
             ChangeKind::Topic { topic, what } => self.apply_topic(topic, *what),
             ChangeKind::Moved { topic, sets } => {
+                let is_switch = sets.is_empty() && self.removes_replica(&change.kind);
+                self.shard_switches += u32::from(is_switch);
                 self.apply_sets(sets);
                 self.apply_topic(topic, TopicChange::Configured);
             }

@@ -171,6 +171,11 @@ impl Metadata {
         }
     }
 
+    /// Returns how many moves between shards were completed on a standalone node.
+    pub fn shard_switches(&self) -> u32 {
+        self.shard_switches
+    }
+
     /// Returns the switch that would complete a move now, or `None` if the move is obsolete. A
     /// proposed switch can be committed only while this returns an equal one.
     pub fn shard_switch(&self, what: &ShardMove) -> Option<ShardSwitch> {

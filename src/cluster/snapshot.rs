@@ -71,6 +71,8 @@ struct HeadRecord {
     epochs_drawn: i32,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_removed_replicas: bool,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    shard_switches: u32,
 }
 
 fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
@@ -119,6 +121,7 @@ impl Writer {
             may_downgrade: metadata.members.may_downgrade && !metadata.has_older_node(),
             next_set: metadata.next_set,
             has_removed_replicas: metadata.has_removed_replicas,
+            shard_switches: metadata.shard_switches,
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
             } else {
@@ -251,6 +254,7 @@ impl<'a> Part<'a> {
                 metadata.highest_epoch = LeaderEpoch(head.epochs_drawn.max(head.leader_epoch));
                 metadata.next_set = head.next_set;
                 metadata.has_removed_replicas = head.has_removed_replicas;
+                metadata.shard_switches = head.shard_switches;
                 for membership in &head.members {
                     metadata.apply_membership(membership);
                 }

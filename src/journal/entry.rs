@@ -23,6 +23,9 @@ impl StreamId {
     /// A stream without entries, whose first index records where a cluster node found this journal
     /// to end at startup.
     pub const STARTS: Self = Self(4);
+    /// A stream without entries, whose first index counts the moves between the shards of a
+    /// standalone node.
+    pub const SWITCHES: Self = Self(5);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 

@@ -261,6 +261,9 @@ impl Shard {
 
     /// Opens this shard's partitions as listed in the metadata.
     pub(super) fn open_partitions(&mut self) -> Result<(), Exiting> {
+        if self.has_lost_switches() {
+            return Err(self.abort_start());
+        }
         let Some(metadata) = &self.metadata.known else {
             return Err(Exiting);
         };
@@ -291,8 +294,8 @@ impl Shard {
             ),
         }
         if opened.is_err() {
-            self.lifecycle.exit_code = Some(EXIT_STORAGE);
-            return Err(Exiting);
+            drop(wanted);
+            return Err(self.abort_start());
         }
         let all = metadata.topics().flat_map(|topic| topic.partitions());
         for place in all.filter(|place| place.shard == self.id) {
@@ -301,9 +304,18 @@ impl Shard {
             }
         }
         drop(wanted);
-        self.report_leftovers(&former);
         self.give_up_replicas(former);
         Ok(())
+    }
+
+    /// Ends this shard without a further write. The driver then stops the others.
+    fn abort_start(&mut self) -> Exiting {
+        self.lifecycle.exit_code = Some(EXIT_STORAGE);
+        if self.nodes.is_none() {
+            // No shard has served a client yet, so none needs to wait for this one.
+            self.turn.broadcast(|| Message::Drained);
+        }
+        Exiting
     }
 
     /// Returns this shard's partitions that have moved away, and perhaps back to another shard.

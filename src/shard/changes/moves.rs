@@ -12,6 +12,8 @@ impl Shard {
     /// between slices the leader would accept records for a set that it does not know yet.
     pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
         self.before_sets_change();
+        // If the journal is busy, `empty_former_replicas` tries again on the next tick.
+        let _ = self.store_switch_count();
         if topic.is_internal() {
             self.unload_coordinators_of(sets);
         }
@@ -93,10 +95,11 @@ impl Shard {
     }
 
     /// Deletes the records of former replicas. A standalone node first completes its start, which
-    /// fails if one of them is the only copy (`shard_moves::leftovers`).
+    /// fails if one of them is the only copy (`shard_moves::switch_count`).
     pub(crate) fn empty_former_replicas(&mut self) {
         let is_starting = self.clients.listeners.state == ListenState::Starting;
-        if self.nodes.is_none() && (is_starting || self.lifecycle.stopping.is_some()) {
+        let must_wait = self.nodes.is_none() && (is_starting || self.lifecycle.stopping.is_some());
+        if must_wait || self.store_switch_count().is_err() {
             return;
         }
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);

@@ -7,13 +7,13 @@
 //! One move runs at a time. Shard 0 plans it (`scheduler`), and has the target shard create future
 //! replicas (`target`). The source shard copies the records, freezes its replicas, and proposes the
 //! switch once the copies are flushed (`source`). `thalweg_cluster::shard_moves` explains why that
-//! is safe, and `leftovers` checks a start. Start reading at `ShardMoveMessage`.
+//! is safe, and `switch_count` checks a start. Start reading at `ShardMoveMessage`.
 
 pub mod protocol;
 
-mod leftovers;
 mod scheduler;
 mod source;
+mod switch_count;
 mod target;
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::turn::Turn;
 use thalweg_base::{ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::Command;
 
-use protocol::{Job, Leftovers, MoveError, ShardMoveMessage};
+use protocol::{Job, MoveError, ShardMoveMessage};
 use scheduler::{Next, Scheduler};
 use source::{Context, Source, Step};
 use target::Target;
@@ -36,8 +36,6 @@ pub struct ShardMoves {
     scheduler: Option<Scheduler>,
     source: Option<Source>,
     target: Option<Target>,
-    /// On shard 0, the leftovers that the shards have reported.
-    leftovers: Leftovers,
 }
 
 impl ShardMoves {
@@ -103,7 +101,6 @@ impl Shard {
                 self.with_source(|it, at| it.on_stored(&job, result, at))
             }
             ShardMoveMessage::Ended(result) => self.on_shard_move_ended(result),
-            ShardMoveMessage::Leftovers(leftovers) => self.on_leftovers(leftovers),
             ShardMoveMessage::Release => {
                 // The switch may be among the queued changes.
                 self.apply_changes(usize::MAX);

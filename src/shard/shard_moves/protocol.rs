@@ -34,18 +34,6 @@ pub enum ShardMoveMessage {
     /// From shard 0 to the target, which deletes the future replicas that are left. It follows the
     /// metadata that has ended the move.
     Release,
-    /// From every shard of a standalone node to shard 0, at a start. It belongs to no move.
-    Leftovers(Leftovers),
-}
-
-/// What earlier moves have left on a shard.
-#[derive(Debug, Default)]
-pub struct Leftovers {
-    /// Partitions with records that the metadata places on other shards.
-    pub unlisted: Vec<StreamId>,
-    /// Partitions that the metadata places here, although this shard has deleted them, or another
-    /// has records of them that are newer than the metadata.
-    pub outdated: Vec<StreamId>,
 }
 
 /// The reason why a move is abandoned.

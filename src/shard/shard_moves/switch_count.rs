@@ -1,56 +1,57 @@
-//! Keeps a standalone node from deleting the only copy of a partition.
+//! Keeps a standalone node from starting with metadata that has lost a move between shards.
 //!
 //! A start deletes the copies that the metadata places on other shards. That is wrong if the
 //! metadata has lost a switch, to damage or by a restore from a backup. In a cluster it comes from
-//! the quorum, but a standalone node must compare what its shards have.
+//! the quorum. On a standalone node each shard stores how many switches it has applied, before it
+//! writes to a new replica or empties an old one.
+//!
+//! The count is the first index of the empty stream `StreamId::SWITCHES`. The metadata's version
+//! would not do, because a failed start can advance it.
 
-use super::protocol::{Leftovers, ShardMoveMessage};
 use crate::machine::Shard;
-use crate::stop::EXIT_STORAGE;
-use thalweg_base::{ShardId, is_planted};
-use thalweg_journal::{Index, StreamId};
+use thalweg_base::is_planted;
+use thalweg_cluster::Metadata;
+use thalweg_journal::{Index, Journal, JournalError, StreamId};
 
 impl Shard {
-    /// Sends shard 0 this shard's leftovers, before it joins. `former` has its former replicas.
-    pub(crate) fn report_leftovers(&mut self, former: &[StreamId]) {
-        let is_possible = self.nodes.is_none()
-            && self.config.has_added_shards
-            && !is_planted("leftovers are not compared");
-        let Some(known) = self.metadata.known().filter(|_| is_possible) else {
-            return;
-        };
-        let (partitions, journal) = (&self.owner.partitions, &self.owner.journal);
-        let end_of = |stream: &StreamId| journal.range(*stream).map(|(_, end)| end);
-        let unlisted = (former.iter().copied()).filter(|it| end_of(it) > Some(Index(0)));
-        let is_newer = |it: &StreamId| partitions.leader_epoch(*it) > Some(known.leader_epoch());
-        let places = known.topics().flat_map(|topic| topic.partitions());
-        let listed = places.filter(|it| it.shard == self.id).map(|it| it.stream);
-        // A stream without any index has been truncated, or else would not exist.
-        let emptied = listed.filter(|it| end_of(it) == Some(Index(0)));
-        let leftovers = Leftovers {
-            outdated: emptied.chain(unlisted.clone().filter(is_newer)).collect(),
-            unlisted: unlisted.collect(),
-        };
-        (self.turn).send_shard_move(ShardId::ZERO, ShardMoveMessage::Leftovers(leftovers));
+    /// Stores the count of the switches in this shard's metadata, if it is new.
+    pub(crate) fn store_switch_count(&mut self) -> Result<(), JournalError> {
+        let count = self
+            .standalone_metadata()
+            .map_or(0, Metadata::shard_switches);
+        let journal = &mut self.owner.journal;
+        if stored_count(journal) < count {
+            journal.trim(StreamId::SWITCHES, Index(count.into()))?;
+        }
+        Ok(())
     }
 
-    /// Stops the start if a partition's records are not where the metadata places them.
-    pub(super) fn on_leftovers(&mut self, leftovers: Leftovers) {
-        let all = &mut self.shard_moves.leftovers;
-        all.unlisted.extend(leftovers.unlisted);
-        all.outdated.extend(leftovers.outdated);
-        let Some(stream) = all.unlisted.iter().find(|it| all.outdated.contains(it)) else {
-            return;
-        };
-        if self.lifecycle.exit_code.replace(EXIT_STORAGE).is_none() {
-            thalweg_base::error!(
-                stream = stream.0,
-                "a partition has moved to another shard, and the metadata does not know that: its \
-                 last changes, in the journal of shard 0, are lost or cannot be read, or that \
-                 directory is from a backup. Nothing was deleted; the broker stops. Check the \
-                 device of shard 0 (dmesg, smartctl) and start again, or restore the directories \
-                 of all shards from one backup"
-            );
+    /// Returns true, and logs why the node cannot start, if the metadata has lost a switch.
+    pub(crate) fn has_lost_switches(&self) -> bool {
+        let stored = stored_count(&self.owner.journal);
+        let known = self.standalone_metadata().map(Metadata::shard_switches);
+        if known.is_none_or(|known| stored <= known) || is_planted("switches are not counted") {
+            return false;
         }
+        thalweg_base::error!(
+            shard = %self.id,
+            "a partition has moved to another shard, and the metadata does not know that: its \
+             last changes, in the journal of shard 0, are lost or cannot be read, or that \
+             directory is from a backup. Nothing was deleted; the broker stops. Check the device \
+             of shard 0 (dmesg, smartctl) and start again, or restore the directories of all \
+             shards from one backup"
+        );
+        true
     }
+
+    /// Returns the metadata, unless this node is or has been a member of a cluster.
+    fn standalone_metadata(&self) -> Option<&Metadata> {
+        let known = self.metadata.known().filter(|_| self.nodes.is_none());
+        known.filter(|it| it.member(self.config.node).is_none())
+    }
+}
+
+fn stored_count(journal: &Journal) -> u32 {
+    let range = journal.range(StreamId::SWITCHES);
+    range.map_or(0, |(first, _)| u32::try_from(first.0).unwrap_or(u32::MAX))
 }

@@ -163,8 +163,10 @@ fn a_disk_that_hangs_at_any_moment_of_a_move_holds_up_no_other_shard() {
 
 #[test]
 fn a_start_with_metadata_from_before_a_move_fails_and_deletes_nothing() {
-    for is_written in [false, true] {
-        let mut cluster = Cluster::down_of(442, &[2]);
+    let cases = [1, 2].map(|shards| [false, true].map(|is_live| (shards, is_live)));
+    let cases = cases.into_iter().flatten();
+    for ((shards, is_live), is_written) in cases.flat_map(|it| [(it, false), (it, true)]) {
+        let mut cluster = Cluster::down_of(442, &[shards]);
         cluster.boot_as(0, false);
         cluster.advance(Span::millis(100));
         cluster.create_topic(0, TOPIC, 8);
@@ -175,9 +177,13 @@ fn a_start_with_metadata_from_before_a_move_fails_and_deletes_nothing() {
         };
         (0..8).for_each(|partition| _ = produce(&mut cluster, partition));
         cluster.kill(0);
-        let backup = cluster.snapshot_disk(0);
+        let mut backup = cluster.snapshot_disk(0);
         cluster.enlarge(0, 4);
         cluster.boot_as(0, false);
+        cluster.advance(Span::millis(100));
+        if is_live {
+            backup = cluster.snapshot_disk(0);
+        }
         cluster.advance(Span::seconds(3));
         assert_eq!(cluster.metadata(0).map(|it| it.load(ShardId(3))), Some(2));
         let written = (0..8).filter(|it| is_written && it % 2 == 0);
@@ -186,13 +192,16 @@ fn a_start_with_metadata_from_before_a_move_fails_and_deletes_nothing() {
 
         let present = std::mem::replace(cluster.net.world(0).disk(ShardId::ZERO), backup);
         cluster.may_exit.push(0);
-        cluster.boot_as(0, false);
-        cluster.until("it stops", |it| !it.exit_codes.is_empty());
+        // Each failed start may add to the restored metadata.
+        for _ in 0..5 {
+            cluster.boot_as(0, false);
+            cluster.advance(Span::millis(500));
+            assert_eq!(cluster.exit_codes.remove(&0), Some(EXIT_STORAGE));
+        }
         *cluster.net.world(0).disk(ShardId::ZERO) = present;
         cluster.boot_as(0, false);
         cluster.advance(Span::millis(100));
 
-        assert_eq!(cluster.exit_codes[&0], EXIT_STORAGE);
         for partition in 0..8 {
             let expected = 1 + i64::from(is_written && partition % 2 == 0);
             assert_eq!(produce(&mut cluster, partition), expected);

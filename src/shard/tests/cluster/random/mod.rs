@@ -296,10 +296,14 @@ fn a_few_runs_start_a_standalone_node_with_restored_metadata() {
 }
 
 #[test]
-fn random_runs_notice_a_start_that_deletes_the_only_copy_of_a_moved_partition() {
-    let _planted = plant("leftovers are not compared");
+fn random_runs_notice_a_start_with_metadata_that_has_lost_a_move() {
+    let _planted = plant("switches are not counted");
 
-    let is_noticed = |seed| run(seed).violations.contains_key(restored_metadata::LOST);
+    let is_noticed = |seed| {
+        run(seed)
+            .violations
+            .contains_key(restored_metadata::MOVE_MISSED)
+    };
 
     assert!(shard_moves::standalone_seeds().take(20).any(is_noticed));
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
-use super::restored_metadata::Backup;
 use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use super::secured::OPERATOR;
 use crate::config::RACK_AWARE_SELECTOR;
@@ -15,7 +14,7 @@ use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{Metadata, PartitionLocation, ReplicaSet, Uuid};
 use thalweg_log::LeaderEpoch;
-use thalweg_runtime::sim::Tally;
+use thalweg_runtime::sim::{SimDisk, Tally};
 use thalweg_wire::messages::MetadataRequest;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
@@ -47,7 +46,7 @@ pub struct Sim {
     /// Whether a node is joining or leaving, or its vote is changing.
     pub is_changing_members: bool,
     /// An earlier state of a standalone node's first shard.
-    pub backup: Option<Backup>,
+    pub backup: Option<SimDisk>,
     pub tally: Tally,
     /// The run's event log, in order.
     pub events: Vec<String>,
