@@ -23,6 +23,11 @@ const PARTITIONS: u32 = 400;
 const TOPICS_PER_REQUEST: usize = 10;
 /// The longest that a new node may take to get its share.
 const BALANCE_TIMEOUT: Span = Span::seconds(300);
+/// The simulated time between two reports. With hundreds of nodes it takes minutes.
+const PROGRESS_INTERVAL: Span = Span::seconds(5);
+/// The longest that a shard waits for its core while the cluster balances. A turn then handles many
+/// heartbeats, which is much faster to simulate.
+const BALANCE_TURN_DELAY_MAX: Span = Span::millis(5);
 
 /// A topic's name and the number of one of its partitions.
 type Partition = (String, u32);
@@ -203,12 +208,21 @@ impl Run {
 
     /// Adds a node, and waits until the controller has stopped moving replicas to it.
     fn add_node(&mut self) {
+        for node in 0..=self.nodes {
+            self.cluster.net.world(node).turn_delay_max = BALANCE_TURN_DELAY_MAX;
+        }
         self.cluster.join_next();
         let deadline = super::after(&self.cluster, BALANCE_TIMEOUT);
+        let mut report_at = super::after(&self.cluster, PROGRESS_INTERVAL);
         for is_moving in [true, false] {
             while self.known().roster().move_rate.is_some() != is_moving {
                 assert!(self.cluster.net.now() < deadline, "{:?}", self.loads());
                 self.cluster.advance(Span::millis(50));
+                if self.cluster.net.now() >= report_at {
+                    report_at = report_at + PROGRESS_INTERVAL;
+                    let [led, held] = self.loads().map(|loads| loads[self.nodes]);
+                    println!("the new node has {held} replicas, and leads {led}");
+                }
             }
         }
         self.cluster.until("the moves end", is_settled);
