@@ -78,9 +78,11 @@ impl Controller {
                 moves += usize::from(command.is_placement());
                 self.world.apply(&command);
             }
+            let mut lists = None;
             while let Some((id, node, _)) = self.balancer.next_query(|| 7) {
-                let led = self.world.lists().into_iter().filter(|it| it.1[0] == node);
-                let sizes = led.map(|(stream, _)| (stream, self.bytes)).collect();
+                let lists = lists.get_or_insert_with(|| Vec::from_iter(self.world.lists()));
+                let led = lists.iter().filter(|it| it.1[0] == node);
+                let sizes = led.map(|(stream, _)| (*stream, self.bytes)).collect();
                 let page = SizePage {
                     sizes,
                     next: None,
@@ -93,6 +95,19 @@ impl Controller {
             }
         }
         moves
+    }
+
+    /// Runs until moves have begun and ended, and returns the seconds that this took.
+    fn run_moves(&mut self) -> u64 {
+        let mut seconds = 0;
+        for is_moving in [true, false] {
+            while self.rate().is_some() != is_moving {
+                assert!(seconds < DELAY, "{:?}", self.replicas());
+                self.run(1);
+                seconds += 1;
+            }
+        }
+        seconds
     }
 
     fn report(&mut self) -> Report {
@@ -334,4 +349,32 @@ fn an_upgraded_cluster_stores_nothing_new_until_an_operator_agrees() {
     it.settings.is_enabled = Some(true);
     assert!(it.run(10) > 0);
     assert!(!it.world.metadata.members.may_downgrade);
+}
+
+#[test]
+fn a_cluster_of_350_nodes_empties_a_dead_node_and_fills_a_new_one() {
+    let mut world = World::new(350, 1);
+    for topic in 0..350 {
+        world.create(&format!("t{topic}"), 400, Replicas::Factor(3), 2);
+    }
+    let mut it = Controller::of(world);
+    let dead = NodeId(1);
+
+    it.world.fence(&[dead]);
+    it.cordon(dead.0);
+    let emptying = it.run_moves();
+    it.world.join(1, None);
+    let filling = it.run_moves();
+
+    println!("emptied in {emptying} s, filled in {filling} s");
+    let mut leaders = [0; 351];
+    for list in it.world.lists().values() {
+        leaders[usize::from(list[0].0) - 1] += 1;
+    }
+    let replicas = it.replicas();
+    assert_eq!((replicas[0], it.moving()), (0, 0));
+    for (counts, share) in [(&replicas[1..], 1_200), (&leaders[1..], 400)] {
+        let is_even = counts.iter().all(|it| it.abs_diff(share) <= share / 10);
+        assert!(is_even, "{counts:?}");
+    }
 }

@@ -28,7 +28,7 @@ impl World {
     pub(super) fn advance_moves(&mut self) {
         let sets = Vec::from_iter(self.metadata.sets_with_partitions().cloned());
         for set in &sets {
-            for node in set.nodes.iter().copied() {
+            for node in set.nodes.iter().copied().filter(|it| !set.is_in_sync(*it)) {
                 let _ = self.metadata.apply(&Command::EnterInSync {
                     set: set.id,
                     version: self.metadata.set(set.id).expect("it is used").version,
@@ -38,7 +38,7 @@ impl World {
             }
         }
         let _ = self.metadata.apply(&Command::PreferLeaders { of: None });
-        for set in &sets {
+        for set in sets.iter().filter(|set| set.moving.is_some()) {
             let set = self.metadata.set(set.id).expect("none is deleted");
             for command in self.metadata.move_completions(set) {
                 let _ = self.metadata.apply(&command);
