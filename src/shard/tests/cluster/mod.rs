@@ -406,6 +406,10 @@ impl Cluster {
             facts.collect::<Vec<_>>()
         });
         let mut lines = format!("node {node}: {listeners:?}\n  {quorum:?}\n  {links:?}");
+        let journal = &machine.owner.journal;
+        let (flushed, staged) = (journal.flushed(), journal.newest_staged());
+        let (is_full, is_idle) = (journal.is_full(), journal.is_idle());
+        lines += &format!("\n  journal: {flushed:?} of {staged:?}, full {is_full}, idle {is_idle}");
         for shard in self.shards(node) {
             let machine = self.net.world(node).machine(shard);
             let nodes = machine.and_then(|machine| machine.nodes.as_ref());
