@@ -86,13 +86,19 @@ impl Sim {
     /// Checks that the whole ISR has flushed the newest records that were acknowledged or read.
     pub fn check_newest_flushed(&mut self, id: PartitionId, set: &ReplicaSet) {
         let mut replicas = set.in_sync.iter().map(|node| set.replica(*node));
-        if let Some(detail) = replicas.find_map(|it| self.newest_unflushed(id, it)) {
+        if let Some(detail) = replicas.find_map(|it| self.newest_unflushed(id, it, true)) {
             self.violate(MOVED_UNFLUSHED, format!("{detail}, {set:?}"));
         }
     }
 
     /// Describes one of a partition's newest records that a replica has not flushed, if any.
-    pub fn newest_unflushed(&mut self, id: PartitionId, replica: NodeShard) -> Option<String> {
+    /// `may_await_repair` excuses the records that the replica knows to be damaged.
+    pub fn newest_unflushed(
+        &mut self,
+        id: PartitionId,
+        replica: NodeShard,
+        may_await_repair: bool,
+    ) -> Option<String> {
         let (node, shard) = (usize::from(replica.node.0), replica.shard);
         let partition = &self.ledger.partitions[&id];
         if partition.is_compacted || self.suspects.contains(&node) {
@@ -102,8 +108,8 @@ impl Sim {
         let newest = newest.rev().take(MOVED_RECORDS_CHECKED);
         let mut newest = Vec::from_iter(newest.map(|(at, record)| (*at, *record))).into_iter();
         let (_, record) = newest.find(|(offset, record)| {
-            !self.is_flushed(node, shard, *record)
-                && !self.awaits_repair((node, shard), id, *offset)
+            !(self.is_flushed(node, shard, *record)
+                || may_await_repair && self.awaits_repair((node, shard), id, *offset))
         })?;
         let name = self.ledger.name(id);
         Some(format!("record {record} of {name} on node {node}"))

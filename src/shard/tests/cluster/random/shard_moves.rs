@@ -100,9 +100,10 @@ impl Sim {
     }
 
     fn check_copy(&mut self, id: PartitionId, replica: NodeShard) {
-        // The new shard may have acknowledged records of a relaxed topic already.
+        // The new shard may have acknowledged records of a relaxed topic already. A damaged
+        // replica must not move, so no repair excuses a record.
         if !self.were_relaxed.contains(&id.topic)
-            && let Some(detail) = self.newest_unflushed(id, replica)
+            && let Some(detail) = self.newest_unflushed(id, replica, false)
         {
             self.violate(SWITCHED_UNFLUSHED, detail);
         }
