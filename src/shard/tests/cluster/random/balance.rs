@@ -17,7 +17,7 @@ use thalweg_cluster::balance::{
 use thalweg_cluster::{BrokerScope, Metadata};
 
 /// The seeds with balancing. The others keep their scenarios.
-pub const SEEDS: [Range<u64>; 2] = [8_000_000..9_000_000, 11_000_000..50_000_000];
+pub const SEEDS: [Range<u64>; 2] = [8_000_000..9_000_000, super::scenario::MIXED_SEEDS];
 
 const MOVED: &str = "balance: the controller moves replicas";
 const RESUMED: &str = "balance: a node is fenced during the controller's moves";

@@ -6,16 +6,14 @@ use std::ops::Range;
 use super::super::clients::ClientChannel;
 use super::ledger::{PartitionId, RecordId};
 use super::members::SPARES;
-use super::scenario::pick;
+use super::scenario::{MIXED_SEEDS, pick};
 use super::sim::Sim;
 use thalweg_base::NodeId;
 use thalweg_base::random::Random;
 use thalweg_wire::messages::fetch_response::PartitionData;
 
-/// The seeds that have racks.
+/// The seeds that have racks, besides one in four of the clusters of `MIXED_SEEDS`.
 pub const RACK_SEEDS: Range<u64> = 7_000_000..8_000_000;
-/// The seeds of which one in four has them, unless it has a single node.
-const MIXED_SEEDS: Range<u64> = 11_000_000..50_000_000;
 const RACKS: [&str; 4] = ["east", "west", "north", "south"];
 
 const SENT_TO_FOLLOWER: &str = "racks: consumer sent to a follower";

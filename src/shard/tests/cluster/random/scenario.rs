@@ -1,6 +1,7 @@
 //! The parameters that a seed draws before its run starts.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::super::Cluster;
 use super::REGRESSION_SEEDS;
@@ -22,6 +23,9 @@ pub const GUARDED_TOPIC: &str = "guarded";
 
 /// How long a pass of the scrub takes, in runs that wait for one.
 pub const SCRUB_INTERVAL: Span = Span::seconds(5);
+
+/// The seeds that combine all features.
+pub const MIXED_SEEDS: Range<u64> = 11_000_000..50_000_000;
 
 /// The first seed from which one cluster in four uses steering. Lower seeds keep their scenarios.
 const STEERED_SEEDS_FROM: u64 = 1_700_000;

@@ -4,14 +4,13 @@
 use std::ops::Range;
 
 use super::run::{Run, run};
-use super::scenario::{DiskLoss, Scenario, pick};
+use super::scenario::{DiskLoss, MIXED_SEEDS, Scenario, pick};
 use super::sim::Sim;
 use thalweg_base::random::Random;
 
-/// The seeds that have separate controllers, if their scenario allows that.
+/// The seeds that have separate controllers, if their scenario allows that. So does one in four of
+/// `MIXED_SEEDS`.
 const SEEDS: Range<u64> = 9_000_000..10_000_000;
-/// The seeds of which one in four has them.
-const MIXED_SEEDS: Range<u64> = 11_000_000..50_000_000;
 /// The most brokers at the start, so that these runs cost no more than others.
 const BROKERS_MAX: usize = 4;
 

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use super::ledger::PartitionId;
 use super::run::Run;
-use super::scenario::{Scenario, pick};
+use super::scenario::{MIXED_SEEDS, Scenario, pick};
 use super::sim::Sim;
 use thalweg_base::random::Random;
 use thalweg_cluster::{Metadata, NodeShard};
 
 /// The seeds in which nodes may get more shards.
-pub const SEEDS: Range<u64> = 11_000_000..50_000_000;
+pub const SEEDS: Range<u64> = MIXED_SEEDS;
 /// A node with this many shards gets no more, because the time of a run grows with them.
 const SHARDS_MAX: u16 = 4;
 
