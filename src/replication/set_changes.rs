@@ -10,8 +10,9 @@ use super::set_index::SetIndex;
 use thalweg_cluster::{Change, ChangeKind, Metadata, SetId, TopicChange};
 use thalweg_log::AckToken;
 
-/// Builds with assertions verify the index after each change, in clusters up to this size.
-const VERIFIED_NODES_MAX: usize = 10;
+/// Builds with assertions verify the index, but visit only about this many sets for each change. An
+/// error stays until its set changes again, so a large cluster need not be checked every time.
+const VERIFIED_SETS_PER_CHANGE: u64 = 32;
 
 /// The replica sets that differ between two versions of the metadata.
 #[derive(Debug)]
@@ -82,8 +83,10 @@ impl Replicator {
         for id in &changed.sets {
             self.index.update(*id, metadata, shard);
         }
-        let is_verified = cfg!(debug_assertions) && metadata.nodes().len() <= VERIFIED_NODES_MAX;
-        assert!(!is_verified || self.index == SetIndex::of(metadata, shard));
+        let period = 1 + u64::from(self.next_set.0) / VERIFIED_SETS_PER_CHANGE;
+        if cfg!(debug_assertions) && self.version / period != metadata.version() / period {
+            assert_eq!(self.index, SetIndex::of(metadata, shard));
+        }
         let is_known = |id: &SetId| {
             let is_relaxed = storage.partitions.is_relaxed(*id);
             *id < self.next_set && (metadata.set(*id)).is_some_and(|it| it.is_relaxed == is_relaxed)
