@@ -77,11 +77,13 @@ impl Window {
     }
 }
 
-/// A rate, and the time until which the bytes sent so far have used it up.
+/// A rate, and the last frame that has used it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Quota {
     bytes_per_second: Option<u64>,
-    used_until: Ticks,
+    /// The time from which the last frame counts, and its size. The rate changes with the number of
+    /// senders, and the frame then counts at the new rate.
+    last: (Ticks, u64),
 }
 
 impl Quota {
@@ -89,22 +91,22 @@ impl Quota {
     const CREDIT: Span = Span::millis(100);
 
     fn set_rate(&mut self, bytes_per_second: Option<u64>) {
-        if self.bytes_per_second != bytes_per_second {
-            *self = Self {
-                bytes_per_second,
-                ..Self::default()
-            };
-        }
+        self.bytes_per_second = bytes_per_second;
+    }
+
+    /// Returns the time until which the bytes sent so far have used up the rate.
+    fn used_until(&self, rate: u64) -> Ticks {
+        self.last.0 + Span(self.last.1 * 1_000_000_000 / rate.max(1))
     }
 
     fn allows(&self, now: Ticks) -> bool {
-        self.bytes_per_second != Some(0) && self.used_until <= now
+        (self.bytes_per_second).is_none_or(|rate| rate > 0 && self.used_until(rate) <= now)
     }
 
     fn record(&mut self, bytes: usize, now: Ticks) {
         if let Some(rate) = self.bytes_per_second {
-            let from = self.used_until.0.max(now.0.saturating_sub(Self::CREDIT.0));
-            self.used_until = Ticks(from + bytes as u64 * 1_000_000_000 / rate.max(1));
+            let credited = Ticks(now.0.saturating_sub(Self::CREDIT.0));
+            self.last = (self.used_until(rate).max(credited), bytes as u64);
         }
     }
 }
@@ -230,6 +232,20 @@ mod tests {
 
         assert!(bytes > 700_000_000, "{bytes} bytes");
         assert!(queue < Span::millis(15), "{queue:?}");
+    }
+
+    #[test]
+    fn a_frame_still_counts_after_a_change_of_the_rate() {
+        let (mut quota, start) = (Quota::default(), Ticks(0) + Span::seconds(1));
+        quota.set_rate(Some(1_000));
+        quota.record(10_000, start);
+
+        let waits_s = [500, 1_000, 5_000].map(|rate| {
+            quota.set_rate(Some(rate));
+            (0..100).find(|seconds| quota.allows(start + Span::seconds(*seconds)))
+        });
+
+        assert_eq!(waits_s, [20, 10, 2].map(Some));
     }
 
     #[test]
