@@ -23,6 +23,10 @@ use thalweg_wire::messages::{ProduceResponse, fetch_response};
 /// the client's own metadata refresh.
 const REFUSAL_WAIT_MAX: Span = Span::millis(100);
 
+/// The first Fetch version whose response has the endpoints of leaders. Older ones have the field
+/// for the hint, but kafka-python raises an error if that names a broker which it does not know.
+const FETCH_HINTS_VERSION: i16 = 16;
+
 impl Shard {
     /// Responds to a completed Produce, or delays the response until `send_refusals`.
     pub(super) fn conclude_produce(&mut self, call: Box<ProduceCall>) {
@@ -65,9 +69,10 @@ impl Shard {
     pub(super) fn add_fetch_leader_hints(
         &self,
         connection: ConnectionId,
+        version: i16,
         reply: &mut FetchReply,
     ) -> Vec<fetch_response::NodeEndpoint> {
-        if self.nodes.is_none() {
+        if self.nodes.is_none() || version < FETCH_HINTS_VERSION {
             return Vec::new();
         }
         let mut leaders = BTreeSet::new();

@@ -175,7 +175,7 @@ impl BrokerView<'_> {
         }
         match partition.error {
             ErrorCode::OffsetNotAvailable | ErrorCode::NotLeaderOrFollower => leader,
-            // The client needs the new leader epoch, which comes with this error (KIP-951).
+            // This error brings the new leader epoch (KIP-951), or a metadata refresh.
             ErrorCode::FencedLeaderEpoch => {
                 partition.error = ErrorCode::NotLeaderOrFollower;
                 None

@@ -204,7 +204,8 @@ impl Shard {
             let client = self.clients.client_row(context.connection);
             traffic.count_fetch(&self.metadata, &reply, client);
         }
-        let leaders = self.add_fetch_leader_hints(context.connection, &mut reply);
+        let leaders =
+            self.add_fetch_leader_hints(context.connection, context.to.version, &mut reply);
         let frame = fetch_reply::encode_with_replicas(context.to, reply, &leaders, &preferred);
         self.send_reply(context, frame);
     }

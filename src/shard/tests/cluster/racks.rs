@@ -225,7 +225,9 @@ fn a_follower_sends_back_a_consumer_with_another_leader_epoch() {
     let results = [0, 1_000].map(|epoch| {
         let mut request = it.request(0, 100);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
-        let response = it.cluster.call(it.near, &request, VERSION);
+        let topic = it.cluster.metadata(0).and_then(|known| known.topic(TOPIC));
+        request.topics[0].topic_id = topic.expect("it exists").id;
+        let response = it.cluster.call(it.near, &request, 16);
         let hint = response.responses[0].partitions[0].current_leader.leader_id;
         assert_eq!(hint, NodeId(it.leader as u16).broker_id());
         fetched(&response)

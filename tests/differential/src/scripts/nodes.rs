@@ -29,6 +29,7 @@ pub const CASES: &[Case] = &[
     Case::new(ApiKey::Produce, "nodes", produced),
     Case::new(ApiKey::Produce, "too-few-in-sync", too_few),
     Case::new(ApiKey::Fetch, "nodes", fetched),
+    Case::new(ApiKey::Fetch, "elsewhere", fetched_elsewhere),
     Case::new(ApiKey::ListOffsets, "nodes", offsets),
     Case::new(ApiKey::OffsetForLeaderEpoch, "nodes", epochs),
     Case::new(ApiKey::DeleteRecords, "nodes", deleted),
@@ -322,6 +323,13 @@ fn fetched(run: &mut Run, version: i16) -> Outcome {
         let near = fetch(version, &topic, &[(1, 0)]).with_rack_id("here".into());
         call_all(run, "from a rack", &near, version)?;
     }
+    Ok(())
+}
+
+/// Fetches from a node without a replica, which names the leader only from version 16 on.
+fn fetched_elsewhere(run: &mut Run, version: i16) -> Outcome {
+    let topic = placed(run, "elsewhere", &[(0, &[3000])])?;
+    run.call_on(0, "no replica", &fetch(version, &topic, &[(0, 0)]), version)?;
     Ok(())
 }
 

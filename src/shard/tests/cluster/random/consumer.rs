@@ -8,8 +8,8 @@ use super::racks::{ABORTED_READ, InRack, SENT_BACK, UNREACHABLE};
 use super::sim::{Leader, Sim};
 use crate::tests::{fetch_of, text};
 use thalweg_wire::batch::{BatchHeader, Marker, records};
-use thalweg_wire::messages::FetchRequest;
 use thalweg_wire::messages::fetch_response::PartitionData;
+use thalweg_wire::messages::{FetchRequest, FetchResponse};
 
 pub const UNCOMMITTED_READ: &str = "an aborted or open transaction was read as committed";
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -80,6 +80,7 @@ impl Consumer {
             RequestState::Failed => return self.leader.node = None,
             RequestState::Received(response) => response,
         };
+        check_leader_hint(sim, &response);
         let data = &response.responses[0].partitions[0];
         let name = sim.ledger.name(self.partition);
         let requested = sim.ledger.partitions[&self.partition].deletion_requested;
@@ -129,6 +130,7 @@ impl Consumer {
             }
             RequestState::Received(response) => response,
         };
+        check_leader_hint(sim, &response);
         let data = &response.responses[0].partitions[0];
         self.last_error = data.error_code;
         if data.error_code != 0 {
@@ -196,5 +198,13 @@ impl Consumer {
             let detail = format!("{name} at {offset}: record {id} of {transaction:?}");
             sim.violate(UNCOMMITTED_READ, detail);
         }
+    }
+}
+
+/// Checks that a leader hint has an endpoint, as the client may not know that broker.
+fn check_leader_hint(sim: &mut Sim, response: &FetchResponse) {
+    let leader = response.responses[0].partitions[0].current_leader.leader_id;
+    if leader.0 >= 0 && (response.node_endpoints.iter()).all(|it| it.node_id != leader) {
+        sim.violate("a leader hint has no endpoint", format!("{response:?}"));
     }
 }
