@@ -3,7 +3,8 @@
 //! A start deletes the copies that the metadata places on other shards. That is wrong if the
 //! metadata has lost a switch, to damage or by a restore from a backup. In a cluster it comes from
 //! the quorum. On a standalone node each shard stores how many switches it has applied, before it
-//! writes to a new replica or empties an old one.
+//! empties an old replica. It also does so before it writes to a new one, unless the journal is
+//! busy at the switch: the count then follows on the next tick.
 //!
 //! The count is the first index of the empty stream `StreamId::SWITCHES`. The metadata's version
 //! would not do, because a failed start can advance it.
