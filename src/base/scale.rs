@@ -10,6 +10,7 @@ const IS_ENABLED: bool = cfg!(feature = "testing");
 thread_local! {
     static IS_SCALED_DOWN: Cell<Option<bool>> = const { Cell::new(None) };
     static IS_TEST_THREAD: Cell<bool> = const { Cell::new(false) };
+    static FRAGMENT_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
 /// Makes all limits small, or gives them their production values, for this thread. `None` restores
@@ -43,4 +44,17 @@ pub fn scaled_in_tests<T>(production: T, small: T) -> T {
     } else {
         production
     }
+}
+
+/// Makes this thread store metadata records above this size in fragments.
+#[cfg(feature = "testing")]
+pub fn set_fragment_bytes(bytes: Option<usize>) {
+    FRAGMENT_BYTES.set(bytes);
+}
+
+/// Returns the size from `set_fragment_bytes`. In production only a record that exceeds a journal
+/// segment is stored in fragments.
+#[inline]
+pub fn fragment_bytes() -> Option<usize> {
+    IS_ENABLED.then(|| FRAGMENT_BYTES.get()).flatten()
 }

@@ -58,6 +58,7 @@ mod offline_storage;
 mod ownership;
 mod placement;
 mod reassignment;
+mod record_stream;
 mod replay;
 mod replicate;
 mod snapshot;

@@ -8,10 +8,10 @@ use super::decide::Refusal;
 use super::encode::{NEWER, encode_change_after};
 use super::metadata::Metadata;
 use super::ownership::MetadataOwner;
+use super::record_stream::{RecordStream, read_records};
 use super::replay::{Replayed, replay};
 use super::snapshot::Writer;
-use thalweg_base::crc::crc32c;
-use thalweg_journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
+use thalweg_journal::{Index, Journal, JournalError, Sequence, StreamId};
 use thalweg_runtime::Directory;
 
 /// Bytes of changes after which a snapshot is due, and at least this multiple of the last
@@ -60,8 +60,7 @@ impl From<JournalError> for MetadataError {
 /// The metadata log. Changes that are not yet durable are visible only here.
 pub struct MetadataLog {
     latest: Metadata,
-    /// The index of the next entry in the metadata stream.
-    next: Index,
+    stream: RecordStream,
     waiting: VecDeque<Waiting>,
     /// Bytes of changes since the last snapshot was started.
     change_bytes: u64,
@@ -90,20 +89,15 @@ impl MetadataLog {
         journal: &mut Journal,
         directory: &mut dyn Directory,
     ) -> Result<Self, MetadataError> {
-        let Some((first, end)) = journal.range(StreamId::METADATA) else {
-            return Ok(Self::new(Replayed::default(), Index(0)));
-        };
-        let slices = journal.read_at_boot(directory, StreamId::METADATA, first)?;
-        Ok(Self::new(replay(&slices)?, end))
+        let records = read_records(journal, directory, StreamId::METADATA)?;
+        Ok(Self::new(replay(&records)?, journal))
     }
 
     /// Creates an empty log for a node that has lost its metadata and must get it from its peers.
     pub fn lost(journal: &Journal) -> Self {
-        let range = journal.range(StreamId::METADATA);
-        let next = range.map_or(Index(0), |(_, end)| end);
         Self {
             is_lost: true,
-            ..Self::new(Replayed::default(), next)
+            ..Self::new(Replayed::default(), journal)
         }
     }
 
@@ -113,10 +107,10 @@ impl MetadataLog {
         self.is_lost
     }
 
-    fn new(replayed: Replayed, next: Index) -> Self {
+    fn new(replayed: Replayed, journal: &Journal) -> Self {
         Self {
             latest: replayed.metadata,
-            next,
+            stream: RecordStream::at_end(journal, StreamId::METADATA),
             waiting: VecDeque::new(),
             change_bytes: replayed.change_bytes,
             snapshot_bytes: replayed.snapshot_bytes,
@@ -163,7 +157,8 @@ impl MetadataLog {
         let decided = works.and_then(|()| self.latest.decide(command));
         let outcome = decided.and_then(|change| {
             let payload = encode_change_after(&change, &self.latest);
-            let group = self.stage(journal, &payload).map_err(Refusal::Journal)?;
+            let staged = self.stream.stage(journal, &payload);
+            let group = staged.map_err(Refusal::Journal)?;
             self.change_bytes += payload.len() as u64;
             Ok((change, group))
         });
@@ -192,7 +187,7 @@ impl MetadataLog {
         }
         let due = SNAPSHOT_DUE_BYTES.max(self.snapshot_bytes * SNAPSHOT_DUE_MULTIPLE);
         if self.snapshot.is_none() && self.change_bytes >= due {
-            self.snapshot = Some(Writer::new(&self.latest, self.next));
+            self.snapshot = Some(Writer::new(&self.latest, self.stream.trim_point()));
             self.change_bytes = 0;
         }
         if self.snapshot.is_some() {
@@ -227,7 +222,7 @@ impl MetadataLog {
         change: &Change,
     ) -> Result<(), JournalError> {
         let payload = encode_change_after(change, &self.latest);
-        self.last_appended = self.stage(journal, &payload)?;
+        self.last_appended = self.stream.stage(journal, &payload)?;
         self.change_bytes += payload.len() as u64;
         self.latest.apply_change(change);
         Ok(())
@@ -236,7 +231,7 @@ impl MetadataLog {
     /// Replaces the local state with a snapshot from the quorum, and starts to persist it.
     pub(super) fn replace(&mut self, metadata: Metadata) {
         self.latest = metadata;
-        self.snapshot = Some(Writer::new(&self.latest, self.next));
+        self.snapshot = Some(Writer::new(&self.latest, self.stream.trim_point()));
         self.change_bytes = 0;
         self.replaces = true;
     }
@@ -266,26 +261,9 @@ impl MetadataLog {
             return Ok(true);
         }
         let (part, last) = snapshot.part();
-        self.stage(journal, &part)?;
+        self.stream.stage(journal, &part)?;
         snapshot.advance(part.len(), last);
         Ok(false)
-    }
-
-    fn stage(&mut self, journal: &mut Journal, payload: &[u8]) -> Result<Sequence, JournalError> {
-        let placed = journal.stage(&Entry {
-            stream: StreamId::METADATA,
-            first: self.next,
-            term: Term(0),
-            count: 1,
-            time_max: -1,
-            note: [0; 16],
-            head: &[],
-            body: payload,
-            body_sum: crc32c(payload),
-            flush_within: None,
-        })?;
-        self.next = Index(self.next.0 + 1);
-        Ok(placed.group)
     }
 }
 

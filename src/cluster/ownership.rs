@@ -2,6 +2,7 @@
 
 use super::metadata_log::MetadataLog;
 use super::quorum::RaftLogSummary;
+use super::record_stream::read_records;
 use thalweg_base::NodeId;
 use thalweg_journal::{Journal, StreamId};
 use thalweg_runtime::Directory;
@@ -25,10 +26,10 @@ impl MetadataOwner {
         journal: &mut Journal,
         directory: &mut dyn Directory,
     ) -> Self {
-        let Some((first, _)) = journal.range(StreamId::QUORUM) else {
+        if journal.range(StreamId::QUORUM).is_none() {
             return Self::classify(local_node, log, Some(RaftLogSummary::default()));
-        };
-        let slices = journal.read_at_boot(directory, StreamId::QUORUM, first);
+        }
+        let slices = read_records(journal, directory, StreamId::QUORUM);
         let summary = slices.ok().and_then(|slices| {
             let records = slices.iter().map(|slice| &slice.payload[..]);
             RaftLogSummary::of(&records.collect::<Vec<_>>())

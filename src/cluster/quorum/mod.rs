@@ -27,7 +27,6 @@ use self::longest::LongestLog;
 use self::retention::Retention;
 pub use self::storage::RaftLogSummary;
 use self::storage::RaftStorage;
-pub(super) use self::storage::split_record;
 use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};

@@ -41,40 +41,6 @@ impl RaftLogSummary {
     }
 }
 
-/// Splits a record into several that have the same effect, with about `bytes_max` of entries each.
-/// A follower that catches up may get more entries in one step than a journal entry can hold.
-///
-/// # Panics
-/// The record is not one of this module's.
-pub fn split_record(record: Vec<u8>, bytes_max: usize) -> Vec<Vec<u8>> {
-    if record.len() <= bytes_max {
-        return vec![record];
-    }
-    let (mut storage, mut rest) = (RaftStorage::default(), In(&record));
-    storage
-        .replay_header(&mut rest)
-        .expect("the record is valid");
-    let mut head = record[..record.len() - rest.0.len()].to_vec();
-    let mut entries = &read_entries(&mut rest).expect("the record is valid")[..];
-    let mut parts = Vec::new();
-    while parts.is_empty() || !entries.is_empty() {
-        let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            bytes += entry.data.len();
-            bytes <= bytes_max || bytes == entry.data.len()
-        };
-        let part;
-        (part, entries) = entries.split_at(entries.iter().take_while(fits).count());
-        let mut out = Out(std::mem::replace(
-            &mut head,
-            storage.record_header(APPEND).0,
-        ));
-        write_entries(part, &mut out);
-        parts.push(out.0);
-    }
-    parts
-}
-
 /// The in-memory `Storage` that the `raft` crate reads.
 #[derive(Default)]
 pub struct RaftStorage {
@@ -163,20 +129,6 @@ impl RaftStorage {
     /// Replays a record at startup. Returns `None` if it is malformed or does not continue the log.
     pub fn replay(&mut self, record: &[u8]) -> Option<()> {
         let mut record = In(record);
-        self.replay_header(&mut record)?;
-        let entries = read_entries(&mut record)?;
-        let follows = entries
-            .first()
-            .is_none_or(|first| (self.before.0 + 1..=self.last() + 1).contains(&first.index));
-        let is_contiguous = entries
-            .windows(2)
-            .all(|pair| pair[0].index + 1 == pair[1].index);
-        record.end()?;
-        (follows && is_contiguous).then(|| self.append(&entries))
-    }
-
-    /// Reads a record up to its entries.
-    fn replay_header(&mut self, record: &mut In<'_>) -> Option<()> {
         let (format, kind) = (record.u8()?, record.u8()?);
         if format != FORMAT || kind > CHECKPOINT {
             return None;
@@ -186,9 +138,17 @@ impl RaftStorage {
         self.hard.commit = record.u64()?;
         if kind == CHECKPOINT {
             let before = (record.u64()?, record.u64()?);
-            self.reset(before, Voters::read(record)?);
+            self.reset(before, Voters::read(&mut record)?);
         }
-        Some(())
+        let entries = read_entries(&mut record)?;
+        let follows = entries
+            .first()
+            .is_none_or(|first| (self.before.0 + 1..=self.last() + 1).contains(&first.index));
+        let is_contiguous = entries
+            .windows(2)
+            .all(|pair| pair[0].index + 1 == pair[1].index);
+        record.end()?;
+        (follows && is_contiguous).then(|| self.append(&entries))
     }
 
     /// Applies the voter changes up to `applied`. `voters` must be the state as of `before`.
@@ -297,35 +257,5 @@ impl Voters {
             learners: nodes()?,
             joining: None,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_split_record_restores_the_same_state() {
-        let entry = |index: u64| Entry {
-            index,
-            term: 3,
-            data: vec![7; 40 * index as usize].into(),
-            ..Entry::default()
-        };
-        let mut storage = RaftStorage::default();
-        storage.reset((1, 2), Voters::default());
-        storage.append(&(2..9).map(entry).collect::<Vec<_>>());
-        (storage.hard.term, storage.hard.commit) = (3, 6);
-
-        let parts = split_record(storage.checkpoint_record(1, &storage.voters), 250);
-
-        let mut restored = RaftStorage::default();
-        assert!(parts.iter().all(|part| restored.replay(part).is_some()));
-        assert_eq!(parts.len(), 6);
-        assert_eq!(
-            (restored.before, restored.hard),
-            (storage.before, storage.hard)
-        );
-        assert_eq!(restored.entries, storage.entries);
     }
 }

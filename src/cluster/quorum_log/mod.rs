@@ -24,18 +24,16 @@ use super::metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement}
 use super::ownership::MetadataOwner;
 use super::quorum::{
     Change as VoterChange, CommittedEntry, In, MessageError, Out, Quorum, RaftLogSummary, Voters,
-    split_record,
 };
+use super::record_stream::{RecordStream, read_records};
 use super::snapshot;
 use thalweg_base::NodeId;
-use thalweg_journal::{Index, Journal, JournalError, Sequence, StreamId};
+use thalweg_journal::{Journal, JournalError, Sequence, StreamId};
 use thalweg_runtime::Directory;
 
 const RAFT: u8 = 0;
 const PROPOSE: u8 = 1;
 const REFUSED: u8 = 2;
-/// A longer record of the Raft log is split into several journal entries.
-const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// An encoded message for another quorum node, with its destination.
 pub type QuorumMessage = (NodeId, Vec<u8>);
@@ -71,8 +69,8 @@ struct UnflushedStep {
     number: u64,
     /// The write group of the record, or `None` while it waits for journal capacity.
     group: Option<Sequence>,
-    /// The parts of the record that are not staged yet.
-    records: VecDeque<Vec<u8>>,
+    /// The record, until it is staged. A step may have none.
+    record: Option<Vec<u8>>,
 }
 
 /// One node's Raft state, its committed metadata, and its pending commands.
@@ -93,8 +91,7 @@ pub struct QuorumLog {
     next_id: u64,
     refused: Vec<Refused>,
     unflushed: VecDeque<UnflushedStep>,
-    /// The index of the next record in the quorum stream.
-    next: Index,
+    stream: RecordStream,
     records_bytes: u64,
     /// Whether the stream has records, possibly unreadable, from an earlier quorum membership.
     has_stale_records: bool,
@@ -116,10 +113,10 @@ impl QuorumLog {
         directory: &mut dyn Directory,
         seed: u64,
     ) -> Result<Result<Self, MetadataLog>, MetadataError> {
-        let Some((first, end)) = journal.range(StreamId::QUORUM) else {
+        if journal.range(StreamId::QUORUM).is_none() {
             return Ok(Err(applied_log));
-        };
-        let slices = match journal.read_at_boot(directory, StreamId::QUORUM, first) {
+        }
+        let slices = match read_records(journal, directory, StreamId::QUORUM) {
             Ok(slices) => slices,
             Err(error) => {
                 // With a lost vote, this node could vote twice in one term.
@@ -143,9 +140,9 @@ impl QuorumLog {
             });
             return Ok(Err(applied_log));
         };
-        let bytes = records.iter().map(|record| record.len() as u64).sum();
-        let mut log = Self::new(local_node, quorum, applied_log, seed);
-        (log.next, log.records_bytes) = (end, bytes);
+        let mut log = Self::new(local_node, quorum, applied_log, journal, seed);
+        log.records_bytes = records.iter().map(|record| record.len() as u64).sum();
+        log.has_stale_records = false;
         Ok(Ok(log))
     }
 
@@ -163,8 +160,7 @@ impl QuorumLog {
             applied_log.append_committed(journal, &Change { version: 1, kind })?;
         }
         let (quorum, record) = Quorum::bootstrap(local_node, applied_log.metadata().version());
-        let mut log = Self::new(local_node, quorum, applied_log, seed);
-        log.skip_stale_records(journal);
+        let mut log = Self::new(local_node, quorum, applied_log, journal, seed);
         log.stage(journal, &record)?;
         Ok(log)
     }
@@ -176,12 +172,18 @@ impl QuorumLog {
         journal: &Journal,
         seed: u64,
     ) -> Self {
-        let mut log = Self::new(local_node, Quorum::joining(local_node), applied_log, seed);
-        log.skip_stale_records(journal);
-        log
+        let quorum = Quorum::joining(local_node);
+        Self::new(local_node, quorum, applied_log, journal, seed)
     }
 
-    fn new(local_node: NodeId, quorum: Quorum, applied_log: MetadataLog, seed: u64) -> Self {
+    /// Creates a log that appends after any records of an earlier quorum membership.
+    fn new(
+        local_node: NodeId,
+        quorum: Quorum,
+        applied_log: MetadataLog,
+        journal: &Journal,
+        seed: u64,
+    ) -> Self {
         let applied_term = quorum.applied_term();
         Self {
             local_node,
@@ -196,9 +198,9 @@ impl QuorumLog {
             next_id: seed & (u64::MAX >> 1),
             refused: Vec::new(),
             unflushed: VecDeque::new(),
-            next: Index(0),
+            stream: RecordStream::at_end(journal, StreamId::QUORUM),
             records_bytes: 0,
-            has_stale_records: false,
+            has_stale_records: journal.range(StreamId::QUORUM).is_some(),
             is_outdated: false,
             outbox: Vec::new(),
             settled: Vec::new(),
@@ -468,11 +470,10 @@ impl QuorumLog {
             }
         }
         self.committed.extend(step.committed);
-        let parts = step.record.map(|it| split_record(it, RECORD_BYTES_MAX));
         self.unflushed.push_back(UnflushedStep {
             number: step.number,
             group: None,
-            records: parts.unwrap_or_default().into(),
+            record: step.record,
         });
         self.write(journal);
         true

@@ -6,7 +6,7 @@ use crate::lineage::MetadataEnd;
 use crate::metadata_log::MetadataError;
 use crate::recover::Recovery;
 use thalweg_base::{NodeId, WallMs};
-use thalweg_journal::{Index, Journal, StreamId};
+use thalweg_journal::{Index, Journal};
 
 impl QuorumLog {
     /// Returns the end of the metadata that `into_archive` would return.
@@ -46,9 +46,7 @@ impl QuorumLog {
         let kinds = metadata.recovery_changes(local_node, recovery, at);
         let version = metadata.version() + kinds.len() as u64;
         let (quorum, record) = Quorum::bootstrap(local_node, version);
-        let mut log = Self::new(local_node, quorum, applied_log, seed);
-        let former = journal.range(StreamId::QUORUM);
-        log.next = former.map_or(Index(0), |(_, end)| end);
+        let mut log = Self::new(local_node, quorum, applied_log, journal, seed);
         log.has_stale_records = true;
         // The record precedes the changes. If only some of them persist, the record does not match
         // the metadata, which still has the old cluster id.

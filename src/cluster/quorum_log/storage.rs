@@ -1,9 +1,8 @@
 //! Stores a node's Raft state in the quorum stream, compacts it, and discards it after data loss.
 
 use super::{Quorum, QuorumLog, UnflushedStep};
-use thalweg_base::crc::crc32c;
 use thalweg_base::scale::scaled;
-use thalweg_journal::{Entry, Index, Journal, JournalError, Sequence, StreamId, Term};
+use thalweg_journal::{Journal, JournalError, Sequence, StreamId};
 
 /// The size at which the quorum stream is compacted.
 const RECORDS_BYTES_MAX: u64 = 1 << 20;
@@ -14,17 +13,15 @@ impl QuorumLog {
         let is_replacing = self.applied_log.is_replacing();
         let mut unflushed = std::mem::take(&mut self.unflushed);
         for step in unflushed.iter_mut().filter(|step| step.group.is_none()) {
-            let mut group = journal.flushed();
-            while let Some(record) = step.records.front().filter(|_| !is_replacing)
-                && let Ok(staged) = self.stage(journal, record)
-            {
-                group = staged;
-                step.records.pop_front();
-            }
-            if !step.records.is_empty() {
+            step.group = match &step.record {
+                None => Some(journal.flushed()),
+                Some(_) if is_replacing => None,
+                Some(record) => self.stage(journal, record).ok(),
+            };
+            if step.group.is_none() {
                 break;
             }
-            step.group = Some(group);
+            step.record = None;
         }
         self.unflushed = unflushed;
     }
@@ -34,21 +31,9 @@ impl QuorumLog {
         journal: &mut Journal,
         record: &[u8],
     ) -> Result<Sequence, JournalError> {
-        let placed = journal.stage(&Entry {
-            stream: StreamId::QUORUM,
-            first: self.next,
-            term: Term(0),
-            count: 1,
-            time_max: -1,
-            note: [0; 16],
-            head: &[],
-            body: record,
-            body_sum: crc32c(record),
-            flush_within: None,
-        })?;
-        self.next = Index(self.next.0 + 1);
+        let group = self.stream.stage(journal, record)?;
         self.records_bytes += record.len() as u64;
-        Ok(placed.group)
+        Ok(group)
     }
 
     pub(super) fn poll_flushed(&mut self, journal: &mut Journal) {
@@ -76,13 +61,6 @@ impl QuorumLog {
         self.resend_commands();
     }
 
-    /// Positions the quorum stream after any records of an earlier quorum membership.
-    pub(super) fn skip_stale_records(&mut self, journal: &Journal) {
-        let former = journal.range(StreamId::QUORUM);
-        self.next = former.map_or(Index(0), |(_, end)| end);
-        self.has_stale_records = former.is_some();
-    }
-
     /// Replaces the quorum stream with one checkpoint record, if it is long or has stale records.
     pub(super) fn maybe_compact(&mut self, journal: &mut Journal) {
         let is_idle = self.unflushed.is_empty() && self.committed.is_empty();
@@ -94,9 +72,11 @@ impl QuorumLog {
         if !is_due || !is_idle || !is_durable || self.quorum.last() == 0 {
             return;
         }
-        let first = self.next;
+        let first = self.stream.trim_point();
         let record = self.quorum.checkpoint_record();
-        if self.stage(journal, &record).is_ok() && journal.trim(StreamId::QUORUM, first).is_ok() {
+        // A checkpoint that exceeds a segment waits until its entries are applied.
+        let is_staged = self.stream.stage_whole(journal, &record).is_ok();
+        if is_staged && journal.trim(StreamId::QUORUM, first).is_ok() {
             // Uncommitted entries can make the checkpoint itself too long. If it counted, it would
             // be written again after every flush.
             let bytes = record.len() as u64;

@@ -3,6 +3,7 @@ use crate::{Placement, Uuid};
 use thalweg_base::ShardId;
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
+use thalweg_journal::Index;
 use thalweg_log::Overrides;
 use thalweg_log::test_world::World;
 use thalweg_runtime::BlockPool;
@@ -366,6 +367,31 @@ fn a_long_raft_log_is_compacted() {
     let created = cluster.propose(1, &create("after", 5));
     cluster.until(|cluster| cluster.nodes[1].results.contains_key(&created));
     assert!(cluster.nodes[1].results[&created].is_ok());
+}
+
+#[test]
+fn a_change_that_exceeds_a_segment_is_committed_and_survives_restarts() {
+    let mut cluster = Cluster::new(4);
+    let configs = Overrides::from([("k".to_owned(), "x".repeat(600_000))]);
+    let scope = crate::BrokerScope::Cluster;
+    let command = Command::AlterBrokerConfig {
+        scope,
+        configs: configs.clone(),
+    };
+
+    let altered = cluster.propose(0, &command);
+    cluster.until(|cluster| cluster.nodes[0].results.contains_key(&altered));
+    // Each node then replaces its log by a snapshot, whose first part exceeds a segment too.
+    cluster.until(|cluster| {
+        let mut ranges =
+            (cluster.nodes.iter()).map(|it| it.world.journal.range(StreamId::METADATA));
+        ranges.all(|range| range.is_some_and(|(first, _)| first > Index(0)))
+    });
+
+    for node in 0..3 {
+        cluster.restart(node);
+        assert!(*cluster.log(node).metadata().broker_overrides(scope) == configs);
+    }
 }
 
 #[test]

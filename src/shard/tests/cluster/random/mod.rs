@@ -243,6 +243,13 @@ fn a_follower_does_not_distrust_a_former_leader_for_a_partition_that_has_moved_o
 }
 
 #[test]
+fn a_few_runs_store_their_metadata_in_fragments() {
+    let seeds = scenario::MIXED_SEEDS.filter(|seed| scenario::fragment_bytes(*seed).is_some());
+
+    (seeds.take(2)).for_each(|seed| run_clean(seed, &mut Tally::default()));
+}
+
+#[test]
 fn a_few_runs_with_moves_reach_each_kind_of_move() {
     check_reached(4_000_000..4_000_012, moves::EVENTS);
 }

@@ -109,6 +109,14 @@ fn encrypting_nodes(seed: u64, nodes: usize) -> BTreeSet<usize> {
     }
 }
 
+/// Draws the size above which metadata records are stored in fragments, in a quarter of the runs
+/// with all features. Otherwise only one run in hundreds has a record that exceeds a segment.
+pub fn fragment_bytes(seed: u64) -> Option<usize> {
+    let mut random = Random::with_seed(seed).fork(53);
+    let is_drawn = MIXED_SEEDS.contains(&seed) && !keeps_its_run(seed) && random.one_in(4);
+    is_drawn.then(|| pick(&mut random, &[200, 1_000]))
+}
+
 /// Picks one of `values` uniformly at random.
 pub fn pick<T: Clone>(random: &mut Random, values: &[T]) -> T {
     values[random.below(values.len() as u64) as usize].clone()
