@@ -471,7 +471,10 @@ impl Cluster {
         let is_same = all.iter().all(|metadata| *metadata == all[0]);
         let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
         let in_sync = all[0].sets().all(|set| set.has_full_isr());
-        let has_sets = all[0].sets().any(|set| set.nodes.len() == nodes.min(NODES));
+        // A node that is cordoned as soon as it has joined is in no set.
+        let uncordoned = nodes.saturating_sub(all[0].roster().cordoned.len());
+        let factors = uncordoned.min(NODES)..=nodes.min(NODES);
+        let has_sets = all[0].sets().any(|set| factors.contains(&set.nodes.len()));
         is_same && are_live && in_sync && has_sets
     }
 
