@@ -77,13 +77,14 @@ impl Window {
     }
 }
 
-/// A rate, and the last frame that has used it.
+/// A rate, and the bytes that have used it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Quota {
     bytes_per_second: Option<u64>,
-    /// The time from which the last frame counts, and its size. The rate changes with the number of
-    /// senders, and the frame then counts at the new rate.
-    last: (Ticks, u64),
+    /// The bytes that the rate had not covered at the time `since`. The rate changes with the
+    /// number of senders, and they then count at the new rate.
+    bytes: u64,
+    since: Ticks,
 }
 
 impl Quota {
@@ -94,19 +95,21 @@ impl Quota {
         self.bytes_per_second = bytes_per_second;
     }
 
-    /// Returns the time until which the bytes sent so far have used up the rate.
-    fn used_until(&self, rate: u64) -> Ticks {
-        self.last.0 + Span(self.last.1 * 1_000_000_000 / rate.max(1))
+    /// Returns the bytes by which the sent frames exceed the rate at `now`.
+    fn excess(&self, rate: u64, now: Ticks) -> u64 {
+        let covered = u128::from(now.since(self.since).0) * u128::from(rate) / 1_000_000_000;
+        u128::from(self.bytes).saturating_sub(covered) as u64
     }
 
     fn allows(&self, now: Ticks) -> bool {
-        (self.bytes_per_second).is_none_or(|rate| rate > 0 && self.used_until(rate) <= now)
+        (self.bytes_per_second).is_none_or(|rate| rate > 0 && self.excess(rate, now) == 0)
     }
 
     fn record(&mut self, bytes: usize, now: Ticks) {
         if let Some(rate) = self.bytes_per_second {
             let credited = Ticks(now.0.saturating_sub(Self::CREDIT.0));
-            self.last = (self.used_until(rate).max(credited), bytes as u64);
+            self.bytes = self.excess(rate, credited) + bytes as u64;
+            self.since = credited;
         }
     }
 }
@@ -235,10 +238,12 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_still_counts_after_a_change_of_the_rate() {
+    fn frames_count_at_the_new_rate_after_a_change() {
         let (mut quota, start) = (Quota::default(), Ticks(0) + Span::seconds(1));
         quota.set_rate(Some(1_000));
-        quota.record(10_000, start);
+        // The reads for two links to one node can be in flight together.
+        quota.record(9_000, start);
+        quota.record(1_000, start);
 
         let waits_s = [500, 1_000, 5_000].map(|rate| {
             quota.set_rate(Some(rate));

@@ -49,10 +49,12 @@ impl Operator {
             return None;
         }
         let mut random = Random::with_seed(seed).fork(130);
+        // At the low rate, each move of the huge batch takes half of a check's timeout.
+        let rates = &["1000000", "64000000"][usize::from(sim.scenario.has_huge_batch)..];
         let configs = [
             (ENABLE_KEY, "true"),
             (DELAY_KEY, pick(&mut random, &["100", "100", "1000"])),
-            (RATE_KEY, pick(&mut random, &["1000000", "64000000"])),
+            (RATE_KEY, pick(&mut random, rates)),
         ];
         (sim.cluster.broker_configs).extend(configs.map(|(key, it)| (key, it.to_owned())));
         Some(Self {
