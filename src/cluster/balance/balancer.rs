@@ -317,7 +317,7 @@ impl Balancer {
     /// Returns the command that sets, raises or ends the throttle, if it is not as it should be.
     fn throttle(&mut self, context: Context<'_>) -> Option<Command> {
         let current = context.metadata.roster().move_rate;
-        let copies = (self.moves.started.iter()).any(|it| it.added().next().is_some());
+        let copies = self.moves.started.iter().any(PlannedMove::is_copy);
         let is_active = self.is_running || self.is_emptying();
         if !copies && !self.condition.as_ref()?.is_advancing {
             self.moves.note_progress(context.now);

@@ -163,6 +163,30 @@ fn a_new_node_gets_its_share_at_once_and_an_even_cluster_is_not_changed() {
 }
 
 #[test]
+fn no_node_leads_more_partitions_while_a_new_node_gets_its_share() {
+    let mut world = World::new(3, 1);
+    let lists: [&[u16]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+    world.create("t", 48, listed(&lists.repeat(16)), 2);
+    let mut it = Controller::of(world);
+    let most_led = |world: &World| {
+        let leaders = Vec::from_iter((0..48).map(|at| world.set("t", at).leader));
+        let led = |node| leaders.iter().filter(|it| **it == Some(node)).count();
+        (1..=4).map(NodeId).map(led).max()
+    };
+
+    it.world.join(1, None);
+    it.copies = false;
+    for _ in 0..20 {
+        it.run(1);
+        let _ = (it.world.metadata).apply(&Command::PreferLeaders { of: None });
+        assert!(most_led(&it.world) <= Some(16));
+        it.world.advance_moves();
+    }
+
+    assert_eq!(most_led(&it.world), Some(12));
+}
+
+#[test]
 fn a_node_gets_no_partition_that_its_disk_has_no_space_for() {
     for (free_gib, gets_replicas) in [(30, false), (300, true)] {
         let mut it = Controller::even();

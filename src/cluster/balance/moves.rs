@@ -105,10 +105,16 @@ impl Moves {
         self.next_slice = now + SLICE_INTERVAL;
         let mut busy = self.busy(metadata);
         let (mut slice, mut deferred) = (Vec::new(), Vec::new());
+        let mut follows_copy = self.started.iter().any(PlannedMove::is_copy);
         for _ in 0..LOOKAHEAD_MAX {
-            let Some(it) = self.queue.pop_front_if(|_| slice.len() < SLICE_MOVES_MAX) else {
+            // A change of the leader waits for the copies that precede it in the plan.
+            let is_due = |it: &mut PlannedMove| {
+                slice.len() < SLICE_MOVES_MAX && (it.is_copy() || !follows_copy)
+            };
+            let Some(it) = self.queue.pop_front_if(is_due) else {
                 break;
             };
+            follows_copy |= it.is_copy();
             if !busy.admits(&it) {
                 deferred.push(it);
             } else if is_current(metadata, &it) {

@@ -23,7 +23,8 @@ const PARTITION_WORK: usize = 20;
 pub(super) struct Plan {
     /// The loads before the moves.
     pub nodes: Vec<NodeLoad>,
-    /// The moves, beginning with those that copy nothing.
+    /// The moves in their order: changes of the leader to nodes that lead too few partitions, the
+    /// copies, and the other changes of the leader.
     pub moves: VecDeque<PlannedMove>,
 }
 
@@ -48,6 +49,10 @@ pub(super) struct Planner {
     search: Search,
     stage: Stage,
     plan: Plan,
+    /// The number of partitions that each host leads after the moves that precede the copies.
+    leaders: Vec<u64>,
+    /// The moves that follow the copies.
+    last_moves: VecDeque<PlannedMove>,
 }
 
 impl Planner {
@@ -59,6 +64,8 @@ impl Planner {
             search: Search::default(),
             stage: Stage::Survey("".into(), 0),
             plan: Plan::default(),
+            leaders: Vec::new(),
+            last_moves: VecDeque::new(),
         }
     }
 
@@ -92,6 +99,7 @@ impl Planner {
             }
         }
         self.plan.nodes = self.model.node_loads();
+        self.leaders = self.plan.nodes.iter().map(|it| it.leaders).collect();
         match self.goal {
             Goal::Balance { .. } if self.model.loads.has_racks() => self.begin(Sweep::Racks),
             Goal::Balance { .. } => self.next_measure(None),
@@ -170,6 +178,7 @@ impl Planner {
     /// Takes a partition out of the model, and adds its move. Returns false if none is left.
     fn output_next(&mut self) -> bool {
         let Some((_, it)) = self.model.partitions.pop_first() else {
+            self.plan.moves.append(&mut self.last_moves);
             return false;
         };
         let Some(reason) = it.reason.filter(|_| it.list != it.before) else {
@@ -186,9 +195,17 @@ impl Planner {
             bytes: it.bytes,
             reason,
         };
-        match planned.added().count() {
-            0 => self.plan.moves.push_front(planned),
-            _ => self.plan.moves.push_back(planned),
+        let (from, to) = (it.before[0], it.list[0]);
+        if planned.is_copy() {
+            self.plan.moves.push_back(planned);
+        } else if self.leaders[to] < self.model.loads.load(to, Measure::Leaders) as u64 {
+            self.leaders[from] -= 1;
+            self.leaders[to] += 1;
+            self.plan.moves.push_front(planned);
+        } else {
+            // The new leader would be overloaded until the copies have taken other partitions from
+            // it, which can take hours.
+            self.last_moves.push_back(planned);
         }
         true
     }

@@ -96,6 +96,11 @@ impl PlannedMove {
         added.copied()
     }
 
+    /// Returns false for a move that only reorders the replicas.
+    pub(super) fn is_copy(&self) -> bool {
+        self.added().next().is_some()
+    }
+
     pub fn copied_bytes(&self) -> u64 {
         self.bytes.saturating_mul(self.added().count() as u64)
     }
