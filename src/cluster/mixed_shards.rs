@@ -50,6 +50,7 @@ impl ReplicaSet {
     }
 
     /// Returns all replicas, the preferred leader first.
+    #[inline]
     pub fn replicas(&self) -> impl Iterator<Item = NodeShard> + '_ {
         self.nodes.iter().map(|node| self.replica(*node))
     }
@@ -59,6 +60,7 @@ impl ReplicaSet {
     }
 
     /// Returns true if the set has a replica on this shard of this node.
+    #[inline]
     pub fn is_on(&self, node: NodeId, shard: ShardId) -> bool {
         self.shard_on(node) == shard && self.nodes.contains(&node)
     }

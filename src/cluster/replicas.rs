@@ -104,26 +104,31 @@ impl ReplicaSet {
     }
 
     /// Returns the effective `min.insync.replicas`.
+    #[inline]
     pub fn min_isr(&self) -> u16 {
         let joining = self.joining.as_ref();
         joining.map_or(self.kind.min_in_sync, |joining| joining.min_in_sync)
     }
 
     /// Returns true if the ISR reaches min ISR, so that the high watermark can advance.
+    #[inline]
     pub fn has_min_isr(&self) -> bool {
         self.in_sync.len() >= usize::from(self.min_isr())
     }
 
     /// Returns true if all replicas are in the ISR.
+    #[inline]
     pub fn has_full_isr(&self) -> bool {
         self.in_sync.len() == self.nodes.len()
     }
 
+    #[inline]
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         self.in_sync.contains(&node)
     }
 
     /// Returns true if the node is in the ISR or the ELR.
+    #[inline]
     pub fn may_lead(&self, node: NodeId) -> bool {
         self.is_in_sync(node) || self.eligible.contains(&node)
     }

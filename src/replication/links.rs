@@ -72,17 +72,17 @@ impl Replicator {
         self.links.get(&peer).is_some_and(|link| link.is_up)
     }
 
-    /// Returns the other ends of the relayed links that the local sets need.
-    pub(super) fn relayed_peers(&self) -> BTreeSet<NodeShard> {
+    /// Returns the other ends of the relayed links that the local sets need, once for each set.
+    pub(super) fn relayed_peers(&self) -> impl Iterator<Item = NodeShard> {
         let replicas = self.mixed_sets.values().flat_map(|set| set.replicas());
-        replicas.filter(|it| it.shard != self.shard).collect()
+        replicas.filter(|it| it.shard != self.shard)
     }
 
     /// Returns the relayed links that are needed for the first time, and must be opened. They count
     /// as just lost, which gives them time to come up before an ISR shrinks.
     pub fn take_new_links(&mut self, journal: &Journal, now: Now) -> BTreeSet<NodeShard> {
-        let mut new = self.relayed_peers();
-        new.retain(|peer| !self.links.contains_key(peer));
+        let is_new = |peer: &NodeShard| !self.links.contains_key(peer);
+        let new: BTreeSet<NodeShard> = self.relayed_peers().filter(is_new).collect();
         let down = |peer: &NodeShard| (*peer, Link::new(false, journal, now));
         self.links.extend(new.iter().map(down));
         new
