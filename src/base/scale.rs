@@ -5,12 +5,15 @@
 
 use std::cell::Cell;
 
+use crate::Span;
+
 const IS_ENABLED: bool = cfg!(feature = "testing");
 
 thread_local! {
     static IS_SCALED_DOWN: Cell<Option<bool>> = const { Cell::new(None) };
     static IS_TEST_THREAD: Cell<bool> = const { Cell::new(false) };
     static FRAGMENT_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
+    static SWEEP_INTERVAL: Cell<Option<Span>> = const { Cell::new(None) };
 }
 
 /// Makes all limits small, or gives them their production values, for this thread. `None` restores
@@ -57,4 +60,16 @@ pub fn set_fragment_bytes(bytes: Option<usize>) {
 #[inline]
 pub fn fragment_bytes() -> Option<usize> {
     IS_ENABLED.then(|| FRAGMENT_BYTES.get()).flatten()
+}
+
+/// Makes the controllers of this thread look for unused replica sets at this interval.
+#[cfg(feature = "testing")]
+pub fn set_sweep_interval(interval: Option<Span>) {
+    SWEEP_INTERVAL.set(interval);
+}
+
+/// Returns the interval from `set_sweep_interval`.
+#[inline]
+pub fn sweep_interval() -> Option<Span> {
+    IS_ENABLED.then(|| SWEEP_INTERVAL.get()).flatten()
 }

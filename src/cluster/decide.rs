@@ -430,7 +430,7 @@ impl Metadata {
                 // A proposer with older metadata may have prepared the other sets. The controller
                 // then moves the topic.
                 let sets = |is_relaxed| self.sets_for(count, replicas, kind, is_relaxed);
-                let sets = sets(is_relaxed).or_else(|_| sets(!is_relaxed))?;
+                let sets = sets(is_relaxed).or_else(|why| sets(!is_relaxed).or(Err(why)))?;
                 sets.iter().map(|set| (set.shard, set.id)).unzip()
             }
             Placement::Spread | Placement::Among(_) | Placement::Listed(_) => {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::change::ChangeKind;
+use super::command::{Command, Placement};
 use super::decide::Refusal;
 use super::layout::{Host, layout, rounds};
 use super::members::{Replicas, membership};
@@ -19,7 +20,28 @@ use thalweg_base::{NodeId, ShardId};
 /// The replicas of a set, the preferred leader first.
 type Assignment = Vec<NodeShard>;
 
+/// The refusal of new partitions whose replica sets have to be created first.
+pub(super) const SETS_MISSING: Refusal = Refusal::UnknownShard { shard: None };
+
 impl Metadata {
+    /// Returns the command that creates the replica sets for `command`, if any are missing.
+    pub fn missing_sets(&self, command: &Command) -> Option<Command> {
+        let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
+            command
+        else {
+            return None;
+        };
+        let Placement::Replicated { replicas, kind } = placement.clone() else {
+            return None;
+        };
+        let sets = if self.creates_relaxed(command) {
+            Command::PrepareRelaxedSets { replicas, kind }
+        } else {
+            Command::PrepareSets { replicas, kind }
+        };
+        self.decide(&sets).is_ok().then_some(sets)
+    }
+
     /// Creates the sets that a topic needs and that do not exist yet.
     pub(super) fn prepare(
         &self,
@@ -132,7 +154,14 @@ impl Metadata {
             }
         };
         let chosen = chosen.filter(|chosen| !chosen.is_empty());
-        chosen.ok_or(Refusal::UnknownShard { shard: None })
+        chosen.ok_or_else(|| match self.prepare(replicas, kind, is_relaxed) {
+            Err(refusal @ Refusal::TooFewNodes { .. }) => refusal,
+            Err(Refusal::Unchanged) if matches!(replicas, Replicas::Factor(_)) => {
+                let why = "no node can lead new partitions now: see `thalweg cluster status`";
+                Refusal::NotPossible { why: why.into() }
+            }
+            _ => SETS_MISSING,
+        })
     }
 
     /// Keeps the sets that can take partitions of this factor now, one per assignment. Sets outside

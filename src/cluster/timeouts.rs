@@ -8,6 +8,7 @@ use super::command::Command;
 use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
 use thalweg_base::liveness::{FENCING_DELAY_MAX, REPORTS_WAIT, REPORTS_WAIT_MAX};
+use thalweg_base::scale::sweep_interval;
 use thalweg_base::{Span, Ticks};
 
 /// The interval between scans for unused sets. A set is deleted when two consecutive scans find it,
@@ -73,7 +74,8 @@ impl Timeouts {
         usual: &[(u16, SetKind)],
         now: Ticks,
     ) -> Option<Command> {
-        if self.swept.is_some_and(|at| now.since(at) < SWEEP_INTERVAL) {
+        let interval = sweep_interval().unwrap_or(SWEEP_INTERVAL);
+        if self.swept.is_some_and(|at| now.since(at) < interval) {
             return None;
         }
         self.swept = Some(now);

@@ -373,10 +373,7 @@ impl QuorumLog {
                     self.deferred.push((origin, command.clone()));
                 }
             }
-            Err(_) => {
-                let version = speculative.version();
-                self.refused.push(Refused { version, origin });
-            }
+            Err(refusal) => self.on_refusal(origin, command, &refusal),
         }
     }
 

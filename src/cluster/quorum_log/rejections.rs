@@ -1,9 +1,33 @@
 //! Delivers a rejection to its proposer, once the changes that it depends on are applied.
 
-use super::{Origin, Out, QuorumLog, REFUSED, Refused, Settlement};
+use super::{Command, Origin, Out, QuorumLog, REFUSED, Refused, Settlement};
 use crate::decide::Refusal;
+use crate::placement::SETS_MISSING;
+use thalweg_base::is_planted;
 
 impl QuorumLog {
+    /// Rejects a command on the controller, unless it only lacks replica sets. Its proposer creates
+    /// those, but they may have been deleted as unused since, or their nodes cordoned.
+    pub(super) fn on_refusal(&mut self, origin: Origin, command: &Command, refusal: &Refusal) {
+        let Some(known) = &self.speculative else {
+            return;
+        };
+        let version = known.version();
+        let lacks_sets = *refusal == SETS_MISSING && !is_planted("deleted sets stay missing");
+        let Some(sets) = lacks_sets.then(|| known.missing_sets(command)).flatten() else {
+            return self.refused.push(Refused { version, origin });
+        };
+        self.propose_as_controller(&sets);
+        if self.proposed().is_some_and(|it| it.version() > version) {
+            self.decide(origin, command);
+        } else {
+            // Leadership is being transferred. The command replaces the deferred creation of the
+            // sets, which it causes again.
+            self.deferred.pop();
+            self.deferred.push((origin, command.clone()));
+        }
+    }
+
     /// Delivers the rejections whose `version` is applied locally.
     pub(super) fn settle_refusals(&mut self) {
         let version = self.applied_log.metadata().version();
@@ -31,12 +55,12 @@ impl QuorumLog {
                         "the controller runs another version, which does not know this change";
                     Refusal::NotPossible { why: why.into() }
                 }
-                Ok(_) => {
-                    // The command has become valid since, so it is resent.
+                Err(refusal) if refusal != SETS_MISSING || refused.version == version => refusal,
+                Ok(_) | Err(_) => {
+                    // The command may have become valid since, so it is resent.
                     pending.sent_in_term = None;
                     continue;
                 }
-                Err(refusal) => refusal,
             };
             let token = Some(pending.token);
             let outcome = Err(refusal);

@@ -93,25 +93,7 @@ impl<'a> BrokerView<'a> {
 
     /// Returns the command that creates the replica sets for `command`, if any are missing.
     pub fn missing_sets(&self, command: &Command) -> Option<Command> {
-        let command = self.sets_of(command)?;
-        let decided = self.metadata.known()?.decide(&command);
-        decided.is_ok().then_some(command)
-    }
-
-    /// Returns the command that creates the replica sets that `command` needs.
-    pub fn sets_of(&self, command: &Command) -> Option<Command> {
-        let (Command::CreateTopic { placement, .. } | Command::CreatePartitions { placement, .. }) =
-            command
-        else {
-            return None;
-        };
-        let Placement::Replicated { replicas, kind } = placement.clone() else {
-            return None;
-        };
-        if self.metadata.known()?.creates_relaxed(command) {
-            return Some(Command::PrepareRelaxedSets { replicas, kind });
-        }
-        Some(Command::PrepareSets { replicas, kind })
+        self.metadata.known()?.missing_sets(command)
     }
 
     /// Returns this node's advertised address for a connection. Shards may have further ports.

@@ -112,13 +112,7 @@ pub(super) fn dry_run(
     command: &Command,
 ) -> Result<Change, Refusal> {
     let Some(sets) = view.missing_sets(command) else {
-        let decided = metadata.decide(command);
-        // If no replica set can be created for lack of nodes, report that cause.
-        let has_no_set = matches!(decided, Err(Refusal::UnknownShard { shard: None }));
-        let why = view.sets_of(command).filter(|_| has_no_set);
-        let why = why.and_then(|sets| metadata.decide(&sets).err());
-        let why = why.filter(|why| matches!(why, Refusal::TooFewNodes { .. }));
-        return why.map_or(decided, Err);
+        return metadata.decide(command);
     };
     let mut ahead = metadata.clone();
     ahead.apply(&sets)?;

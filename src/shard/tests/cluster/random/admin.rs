@@ -14,6 +14,7 @@ use crate::tests::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
 use crate::tests::{create_topic_request, name};
 use thalweg_base::NodeId;
 use thalweg_cluster::MIN_ISR_KEY;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
@@ -27,6 +28,8 @@ pub const TEMPORARY_TOPIC: &str = "temporary";
 const PARTITIONS_MAX: usize = 12;
 /// The number of failures after which a request is abandoned.
 const ATTEMPTS_MAX: u32 = 20;
+
+pub const ASSIGNMENT_REFUSED: &str = "a request without an assignment is refused for it";
 
 const FLUSH_MESSAGES: &str = "flush.messages";
 
@@ -144,6 +147,13 @@ impl Admin {
                 let partition = sim.ledger.partitions.get_mut(&id).expect("it is known");
                 partition.deletion_confirmed = partition.deletion_confirmed.max(offset);
             }
+        }
+        let is_creation = matches!(
+            operation,
+            Operation::CreateTopic(_) | Operation::AddPartitions(_)
+        );
+        if is_creation && result == Some(ErrorCode::InvalidReplicaAssignment.code()) {
+            sim.violate(ASSIGNMENT_REFUSED, describe(sim, &operation));
         }
         if result.is_some() {
             self.client.disconnect(&mut sim.cluster);

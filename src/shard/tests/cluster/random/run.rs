@@ -27,7 +27,7 @@ use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
 use crate::tests::text;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
-use thalweg_base::scale::{scale_down, set_fragment_bytes};
+use thalweg_base::scale::{scale_down, set_fragment_bytes, set_sweep_interval};
 use thalweg_runtime::sim::{Tally, logged};
 use thalweg_wire::messages::FindCoordinatorRequest;
 
@@ -100,6 +100,7 @@ pub fn run(seed: u64) -> Outcome {
     }
     scale_down(None);
     set_fragment_bytes(None);
+    set_sweep_interval(None);
     let mut sim = run.sim;
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
         if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() {
@@ -130,6 +131,7 @@ impl Run {
         scenario.secured = Secured::of(seed);
         scale_down(Some(scenario.has_small_limits));
         set_fragment_bytes(super::scenario::fragment_bytes(seed));
+        set_sweep_interval(super::scenario::sweep_interval(seed));
         let nodes = scenario.nodes();
         let transactors = scenario.focus.map_or(2, Focus::transactors);
         let mut sim = Sim {

@@ -117,6 +117,14 @@ pub fn fragment_bytes(seed: u64) -> Option<usize> {
     is_drawn.then(|| pick(&mut random, &[200, 1_000]))
 }
 
+/// Draws a short interval between the controller's searches for unused replica sets, in most runs
+/// with all features. With the default, a run has ended before its first set is deleted.
+pub fn sweep_interval(seed: u64) -> Option<Span> {
+    let mut random = Random::with_seed(seed).fork(54);
+    let is_drawn = MIXED_SEEDS.contains(&seed) && !keeps_its_run(seed);
+    is_drawn.then(|| Span::millis(pick(&mut random, &[100, 300])))
+}
+
 /// Picks one of `values` uniformly at random.
 pub fn pick<T: Clone>(random: &mut Random, values: &[T]) -> T {
     values[random.below(values.len() as u64) as usize].clone()
