@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::replicas::SetId;
-use thalweg_base::ShardId;
+use thalweg_base::{ShardId, is_planted};
 use thalweg_journal::StreamId;
 use thalweg_log::{Overrides, TopicConfig};
 
@@ -89,6 +89,11 @@ impl Run {
         shards.rotate_left(slot);
         if !sets.is_empty() {
             sets.rotate_left(slot);
+        }
+        // An entry without a partition would outlive its replica set.
+        if !is_planted("runs keep unused entries") {
+            shards.truncate((until - from) as usize);
+            sets.truncate(shards.len());
         }
         Some(Self {
             first: from,
@@ -268,6 +273,17 @@ mod tests {
         assert_eq!(topic.partition(7), None);
         assert_eq!(topic.partitions_from(6).count(), 1);
         assert_eq!(topic.streams_end(), 42);
+    }
+
+    #[test]
+    fn a_part_of_a_run_names_only_the_sets_of_its_partitions() {
+        let mut whole = run(0, 4, 16, &[0, 1, 2]);
+        whole.sets = [7, 8, 9].map(SetId).into();
+
+        let part = whole.part(2, 4).expect("it has partitions");
+
+        assert_eq!(part.sets, [9, 7].map(SetId));
+        assert!((2..4).all(|it| part.location(it) == whole.location(it)));
     }
 
     #[test]

@@ -226,18 +226,16 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 
 #[test]
 fn a_follower_does_not_distrust_a_former_leader_for_a_partition_that_has_moved_on() {
-    // The seed reaches this case only with the timing that the first bug causes.
-    let violations_with = |bugs| {
-        let _planted = plant(bugs);
+    // The seed reaches this case only with the timing that these two bugs cause.
+    let timing = "a change of the set fails appends + runs keep unused entries";
+    let violations_with = |bug| {
+        let _planted = plant(format!("{timing} + {bug}").leak());
         Vec::from_iter(run(10_001_011).violations.into_keys())
     };
 
+    assert_eq!(violations_with(""), [""; 0]);
     assert_eq!(
-        violations_with("a change of the set fails appends"),
-        [""; 0]
-    );
-    assert_eq!(
-        violations_with("a change of the set fails appends + a moved partition is compared"),
+        violations_with("a moved partition is compared"),
         [run::ERROR_LOGGED]
     );
 }
