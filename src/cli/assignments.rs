@@ -106,6 +106,7 @@ impl Assignment {
         }
         let mut behind = self.target();
         behind.retain(|id| !self.isr.contains(id));
+        behind.sort_unstable();
         let down: Vec<i32> = behind.iter().copied().filter(|id| !is_up(*id)).collect();
         Some(match self.leader {
             None => Wait::Leader,

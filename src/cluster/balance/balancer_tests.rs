@@ -343,6 +343,23 @@ fn emptying_waits_for_a_restart_and_then_replaces_a_new_replica_that_stays_down(
 }
 
 #[test]
+fn a_node_is_emptied_whichever_node_dies_at_whichever_time() {
+    for (dead, seconds) in (1..=5).flat_map(|node| (0..4).map(move |it| (NodeId(node), it))) {
+        let mut world = World::new(5, 1);
+        world.create("t", 200, Replicas::Factor(3), 2);
+        let mut it = Controller::of(world);
+        it.cordon(1);
+        it.run(seconds);
+
+        it.world.fence(&[dead]);
+        it.run(60);
+
+        let left = (it.replicas()[0], it.moving());
+        assert_eq!(left, (0, 0), "{dead:?} dies after {seconds} s");
+    }
+}
+
+#[test]
 fn an_unknown_node_and_the_last_one_cannot_be_cordoned() {
     let mut world = World::new(2, 1);
     let cordon = |node| Command::Balance(BalanceCommand::Cordon(NodeId(node)));

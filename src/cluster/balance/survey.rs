@@ -93,8 +93,8 @@ impl Metadata {
         }
     }
 
-    /// Returns the replicas that must be replaced so that nodes become empty. They include a new
-    /// replica that is down, for which such a move would wait.
+    /// Returns the replicas that must be replaced so that nodes become empty. They include the
+    /// replicas that are down, new or not, for which such a move waits.
     fn leaving_replicas(&self, place: PartitionLocation) -> Vec<NodeId> {
         let mut leaving = self.target_of(place).to_vec();
         leaving.retain(|node| !self.takes_replicas(*node));
@@ -102,8 +102,8 @@ impl Metadata {
         let empties = |set: &&Arc<ReplicaSet>| {
             set.is_reassigning() && set.nodes.iter().any(|it| !self.takes_replicas(*it))
         };
-        let adding = set.filter(empties).into_iter().flat_map(|set| set.adding());
-        leaving.extend(adding.filter(|it| self.takes_replicas(*it) && !self.is_working(*it)));
+        let target = set.filter(empties).into_iter().flat_map(|set| set.target());
+        leaving.extend(target.filter(|it| self.takes_replicas(**it) && !self.is_working(**it)));
         leaving
     }
 }
