@@ -38,7 +38,7 @@ pub(super) const BALANCE_CONFIGS: &[BrokerKey] = &[
         Long,
         "Bytes a second that a node receives for balancing, or from a node that is being emptied.",
     )
-    .default("67108864")
+    .default("33554432")
     .bounds(Between(1, i64::MAX))
     .dynamic(),
 ];
