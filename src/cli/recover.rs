@@ -227,7 +227,7 @@ impl RecoveryReport {
     fn to_join_text(&self, options: &Recover, new_id: &str) -> String {
         let (directory, node) = (options.data_dir.display(), self.node.0);
         let next = if options.execute {
-            "Start it with --peers as before."
+            "Start it as before."
         } else {
             "Nothing was changed: add --execute to proceed."
         };

@@ -1,14 +1,29 @@
-//! The id of a recovered cluster, which says how far the first survivor's metadata reached.
+//! The names that keep a node out of a cluster whose metadata has another history. It would delete
+//! the records of all topics and replicas that this metadata does not know.
 //!
-//! A further survivor discards its metadata when it joins, and then deletes the records of topics
-//! and replicas that the first does not know. It is stopped while the operator decides that, so the
-//! new id is all that it can compare its metadata with.
+//! The id of a recovered cluster says how far the first survivor's metadata reached. A further
+//! survivor is stopped while the operator decides that it joins, so the new id is all that it can
+//! compare its metadata with.
 
 /// URL-safe base64, as in Kafka's cluster ids.
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 /// The digits of an id's parts: a checksum, the term, the version, and a random number. Together
 /// they are as many as in any other id.
 const WIDTHS: [u32; 4] = [4, 5, 7, 6];
+
+/// Separates a cluster id from an incarnation id. No cluster id contains it.
+const SEPARATOR: char = ' ';
+
+/// Returns the stored name of a cluster that the process `incarnation` creates. `CLUSTER_ID` gives
+/// a node with a new disk the same id again, and the former members must not take it for theirs.
+pub fn with_incarnation(cluster_id: &str, incarnation: u64) -> String {
+    format!("{cluster_id}{SEPARATOR}{incarnation:016x}")
+}
+
+/// Returns the part of a stored name that clients see.
+pub(super) fn cluster_id_in(name: &str) -> &str {
+    name.split_once(SEPARATOR).map_or(name, |(id, _)| id)
+}
 
 /// The end of a node's metadata log, including uncommitted entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::change::{Change, ChangeKind, TopicChange};
 use super::command::BrokerScope;
+use super::lineage;
 use super::members::{Members, Membership, NodeState, Registration};
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
@@ -59,7 +60,7 @@ pub struct Metadata {
     pub(super) access: AccessState,
     /// Whether any partition has ever lost a replica, or begun to: see `downgrade`.
     pub(super) has_removed_replicas: bool,
-    /// The number of changes that have moved partitions without a replica set to another shard.
+    /// The number of changes that have moved partitions to another shard of a single node.
     pub(super) shard_switches: u32,
 }
 
@@ -115,7 +116,8 @@ impl Metadata {
             ChangeKind::LeadersElected { epoch } => self.apply_election(*epoch),
             ChangeKind::Topic { topic, what } => self.apply_topic(topic, *what),
             ChangeKind::Moved { topic, sets } => {
-                let is_switch = sets.is_empty() && self.removes_replica(&change.kind);
+                let is_local = sets.is_empty() || self.nodes.len() == 1;
+                let is_switch = is_local && self.removes_replica(&change.kind);
                 self.shard_switches += u32::from(is_switch);
                 self.apply_sets(sets);
                 self.apply_topic(topic, TopicChange::Configured);
@@ -246,6 +248,11 @@ impl Metadata {
 
     /// Returns the cluster id, which is empty before the first start.
     pub fn cluster_id(&self) -> &str {
+        lineage::cluster_id_in(&self.cluster_id)
+    }
+
+    /// Returns the name by which nodes recognise their cluster: see `lineage::with_incarnation`.
+    pub fn cluster_name(&self) -> &str {
         &self.cluster_id
     }
 

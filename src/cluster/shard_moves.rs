@@ -171,7 +171,7 @@ impl Metadata {
         }
     }
 
-    /// Returns how many moves between shards were completed on a standalone node.
+    /// Returns how many moves between shards were completed while there was a single node.
     pub fn shard_switches(&self) -> u32 {
         self.shard_switches
     }

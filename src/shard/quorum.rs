@@ -14,7 +14,9 @@ use thalweg_admin::InForce;
 use thalweg_admin::replicas::{PlacementContext, count};
 use thalweg_base::{NodeId, Now, Span, Ticks, is_planted};
 use thalweg_cluster::growth::{Follower, STEADY};
+use thalweg_cluster::lineage::with_incarnation;
 use thalweg_cluster::quorum::Change as VoterChange;
+use thalweg_cluster::roles::Role;
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::voting::{QuorumView, Step, Voting};
 use thalweg_cluster::{
@@ -24,6 +26,7 @@ use thalweg_cluster::{
 use thalweg_log::Overrides;
 
 use super::cluster::ClusterState;
+use super::config::cluster::ClusterConfig;
 use super::machine::Shard;
 use super::membership::finish_roster_changes;
 use super::message::Message;
@@ -56,8 +59,8 @@ impl Shard {
                 let is_first = is_first && !nodes.peers.awaits_discovery(self.turn.now.ticks);
                 let may_found = is_first && !controller.has_lost() || controller.was_standalone();
                 if may_found && !nodes.peers.config().joins {
-                    let (id, journal) = (&self.config.cluster_id, &mut self.owner.journal);
-                    match controller.found(node, id, journal, seed) {
+                    let name = name_of_new_cluster(&self.config.cluster_id, nodes.peers.config());
+                    match controller.found(node, &name, &mut self.owner.journal, seed) {
                         Ok(()) => {
                             thalweg_base::info!(
                                 "this node created a new cluster for the others to join"
@@ -71,7 +74,7 @@ impl Shard {
             }
         }
         if let Some(quorum) = controller.quorum() {
-            let cluster = quorum.metadata().cluster_id();
+            let cluster = quorum.metadata().cluster_name();
             // Metadata without quorum entries comes from an interrupted snapshot transfer.
             if !cluster.is_empty() && quorum.last() > 0 {
                 nodes.peers.join_cluster(cluster, self.turn.now.ticks);
@@ -313,6 +316,16 @@ impl Shard {
         commands.extend(context.known.join_completions(factor, &kind));
         commands
     }
+}
+
+/// Returns the name for a cluster that this process creates. A list of nodes with both roles may
+/// include release 0.2.0, which would show the whole name to clients, so it gets only the id.
+fn name_of_new_cluster(id: &str, config: &ClusterConfig) -> String {
+    let may_have_older_node = config.role == Role::Combined && config.peers.len() > 1;
+    if may_have_older_node || is_planted("a cluster is named by its id") {
+        return id.to_owned();
+    }
+    with_incarnation(id, config.process)
 }
 
 /// Returns the replication factor and set kind of default and internal topics. These sets are

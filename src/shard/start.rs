@@ -308,10 +308,15 @@ impl Shard {
         Ok(())
     }
 
+    /// Returns true if no other node has registered, whether or not this one has a peer port.
+    pub(crate) fn is_single(&self) -> bool {
+        self.nodes.is_none() || (self.metadata.known()).is_some_and(|it| it.nodes().len() == 1)
+    }
+
     /// Ends this shard without a further write. The driver then stops the others.
     fn abort_start(&mut self) -> Exiting {
         self.lifecycle.exit_code = Some(EXIT_STORAGE);
-        if self.nodes.is_none() {
+        if self.is_single() {
             // No shard has served a client yet, so none needs to wait for this one.
             self.turn.broadcast(|| Message::Drained);
         }

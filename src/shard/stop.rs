@@ -173,7 +173,7 @@ impl Shard {
         }
         // Before the election no client waits for a change, and a shard that has failed to start
         // would never apply it.
-        let is_early = self.nodes.is_none() && !self.lifecycle.has_elected;
+        let is_early = self.is_single() && !self.lifecycle.has_elected;
         let is_decided = is_early || self.controller.as_ref().is_none_or(|it| it.is_idle());
         if !(self.clients.connections.all_idle() && self.owner.is_idle() && is_decided) {
             return;

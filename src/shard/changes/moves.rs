@@ -94,11 +94,11 @@ impl Shard {
         }
     }
 
-    /// Deletes the records of former replicas. A standalone node first completes its start, which
-    /// fails if one of them is the only copy (`shard_moves::switch_count`).
+    /// Deletes the records of former replicas. A single node first completes its start, which fails
+    /// if one of them is the only copy (`shard_moves::switch_count`).
     pub(crate) fn empty_former_replicas(&mut self) {
         let is_starting = self.clients.listeners.state == ListenState::Starting;
-        let must_wait = self.nodes.is_none() && (is_starting || self.lifecycle.stopping.is_some());
+        let must_wait = self.is_single() && (is_starting || self.lifecycle.stopping.is_some());
         if must_wait || self.store_switch_count().is_err() {
             return;
         }

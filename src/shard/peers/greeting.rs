@@ -251,7 +251,8 @@ impl Peers {
         if is_foreign && !self.cluster.is_empty() {
             return Err(
                 "it belongs to another cluster: a node with a new disk must start with --peers on \
-                 an empty directory",
+                 an empty directory; if most voters have lost their disks, keep all other disks \
+                 and see `thalweg cluster recover`",
             );
         }
         Ok(())

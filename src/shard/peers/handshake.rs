@@ -19,8 +19,8 @@ const TLS_MARK: u32 = u32::from_be_bytes(*b"TLS1");
 const MARKED_NONCE_BITS: u32 = 96;
 /// The start of a `Transcript`. It differs from `MAGIC`, the start of all other proven bytes.
 const TRANSCRIPT_LABEL: &[u8] = b"thalweg peer link over TLS";
-/// The maximum length of a cluster id.
-const NAME_BYTES_MAX: usize = 64;
+/// The maximum length of a cluster's name: its id, a separator and an incarnation id.
+const NAME_BYTES_MAX: usize = 64 + 1 + 16;
 // The fixed fields of a greeting, its proof and its purpose take less than 128 bytes.
 const _: () = assert!(NAME_BYTES_MAX + 128 <= GREETING_BYTES_MAX.as_usize());
 
@@ -52,7 +52,7 @@ pub struct Hello {
     pub number: u128,
     /// Whether the sender has the cluster's metadata. If not, it may be admitted as a new member.
     pub has_quorum: bool,
-    /// The sender's cluster id, or empty if it has none.
+    /// The sender's `Metadata::cluster_name`, or empty if it has none.
     pub cluster: String,
 }
 

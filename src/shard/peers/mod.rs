@@ -82,7 +82,7 @@ pub struct Peers {
     shard: ShardId,
     config: Arc<ClusterConfig>,
     pool: BlockPool,
-    /// The cluster id, once this node belongs to a cluster.
+    /// `Metadata::cluster_name`, once this node belongs to a cluster.
     pub cluster: String,
     pub has_quorum: bool,
     /// The version of this shard's copy of the metadata.

@@ -1,10 +1,10 @@
-//! Keeps a standalone node from starting with metadata that has lost a move between shards.
+//! Keeps a single node from starting with metadata that has lost a move between shards.
 //!
 //! A start deletes the copies that the metadata places on other shards. That is wrong if the
-//! metadata has lost a switch, to damage or by a restore from a backup. In a cluster it comes from
-//! the quorum. On a standalone node each shard stores how many switches it has applied, before it
-//! empties an old replica. It also does so before it writes to a new one, unless the journal is
-//! busy at the switch: the count then follows on the next tick.
+//! metadata has lost a switch, to damage or by a restore from a backup. Several nodes get it from
+//! their quorum. On a single node, with or without a peer port, each shard stores how many switches
+//! it has applied, before it empties an old replica. It also does so before it writes to a new one,
+//! unless the journal is busy at the switch: the count then follows on the next tick.
 //!
 //! The count is the first index of the empty stream `StreamId::SWITCHES`. The metadata's version
 //! would not do, because a failed start can advance it.
@@ -17,9 +17,7 @@ use thalweg_journal::{Index, Journal, JournalError, StreamId};
 impl Shard {
     /// Stores the count of the switches in this shard's metadata, if it is new.
     pub(crate) fn store_switch_count(&mut self) -> Result<(), JournalError> {
-        let count = self
-            .standalone_metadata()
-            .map_or(0, Metadata::shard_switches);
+        let count = self.metadata.known().map_or(0, Metadata::shard_switches);
         let journal = &mut self.owner.journal;
         if stored_count(journal) < count {
             journal.trim(StreamId::SWITCHES, Index(count.into()))?;
@@ -30,7 +28,7 @@ impl Shard {
     /// Returns true, and logs why the node cannot start, if the metadata has lost a switch.
     pub(crate) fn has_lost_switches(&self) -> bool {
         let stored = stored_count(&self.owner.journal);
-        let known = self.standalone_metadata().map(Metadata::shard_switches);
+        let known = self.metadata.known().map(Metadata::shard_switches);
         if known.is_none_or(|known| stored <= known) || is_planted("switches are not counted") {
             return false;
         }
@@ -43,12 +41,6 @@ impl Shard {
              shards from one backup"
         );
         true
-    }
-
-    /// Returns the metadata, unless this node is or has been a member of a cluster.
-    fn standalone_metadata(&self) -> Option<&Metadata> {
-        let known = self.metadata.known().filter(|_| self.nodes.is_none());
-        known.filter(|it| it.member(self.config.node).is_none())
     }
 }
 

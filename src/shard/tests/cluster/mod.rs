@@ -56,6 +56,7 @@ mod snapshots;
 mod stages;
 mod stale_leaders;
 mod stalls;
+mod state;
 mod steady;
 mod steering;
 mod streams;
@@ -75,12 +76,11 @@ use kafka_protocol::protocol::Request as Message;
 
 use super::{config, create_topic_request};
 use crate::clients::listeners::ListenState;
-use crate::metadata::controller::Controller;
 use crate::{Addresses, Shard, ShardError};
 use thalweg_admin::replicas::replicate;
 use thalweg_admin::{BrokerConfig, BrokerKey};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
-use thalweg_cluster::{Metadata, PartitionLocation, Recovery, ReplicaSet};
+use thalweg_cluster::{Metadata, PartitionLocation, Recovery};
 use thalweg_journal::Settings;
 use thalweg_runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
 use thalweg_wire::client;
@@ -248,7 +248,11 @@ impl Cluster {
         is_clustered: bool,
     ) -> Result<(), ShardError> {
         self.processes += 1;
-        let process = self.processes;
+        // Kafka's configurations for separate controllers name the cluster's id.
+        let cluster_id = match self.deployment.controllers {
+            0 => format!("cluster-{}", self.processes),
+            _ => separate::CLUSTER_ID.to_owned(),
+        };
         let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
         let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
@@ -257,7 +261,7 @@ impl Cluster {
         let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
             let mut config = config(cores as u16);
             config.node = NodeId(node as u16);
-            config.cluster_id = format!("cluster-{process}");
+            config.cluster_id = cluster_id.clone();
             config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
             config.journal = journal;
             config.has_added_shards = has_added_shards;
@@ -383,65 +387,6 @@ impl Cluster {
             }
             Notice::Timer(_) | Notice::Dialled { .. } => {}
         }
-    }
-
-    /// Formats a node's state for the message of a failed test.
-    fn state(&mut self, node: usize) -> String {
-        let Some(machine) = self.net.world(node).machine(ShardId::ZERO) else {
-            return format!("node {node} is down");
-        };
-        let listeners = machine.clients.listeners.state;
-        let quorum = machine.controller.as_ref().and_then(Controller::quorum_ref);
-        let quorum = quorum.map(|quorum| {
-            (
-                quorum.term(),
-                quorum.leader(),
-                quorum.last(),
-                quorum.voters().clone(),
-            )
-        });
-        let links = machine.nodes.as_ref().map(|nodes| {
-            let contacts = nodes.peers.contacts();
-            let facts = contacts.map(|(node, it)| (node.0, it.link, it.process, it.has_quorum));
-            facts.collect::<Vec<_>>()
-        });
-        let mut lines = format!("node {node}: {listeners:?}\n  {quorum:?}\n  {links:?}");
-        let journal = &machine.owner.journal;
-        let (flushed, staged) = (journal.flushed(), journal.newest_staged());
-        let (is_full, is_idle) = (journal.is_full(), journal.is_idle());
-        lines += &format!("\n  journal: {flushed:?} of {staged:?}, full {is_full}, idle {is_idle}");
-        for shard in self.shards(node) {
-            let machine = self.net.world(node).machine(shard);
-            let nodes = machine.and_then(|machine| machine.nodes.as_ref());
-            lines += &nodes.map_or_else(String::new, |nodes| nodes.replicator.state());
-        }
-        let Some(metadata) = self.metadata(node) else {
-            return lines;
-        };
-        lines += &format!("\n  version {}", metadata.version());
-        for (node, _) in metadata.nodes() {
-            let member = metadata
-                .member(node)
-                .map(|it| (it.process, it.state, &it.troubled));
-            lines += &format!("\n  {node:?} {member:?}");
-        }
-        for set in metadata.sets().filter(|set| metadata.set_load(set.id) > 0) {
-            let ReplicaSet {
-                id,
-                nodes,
-                leader,
-                epoch,
-                in_sync,
-                eligible,
-                version,
-                ..
-            } = &**set;
-            lines += &format!(
-                "\n  {id:?} {nodes:?} led by {leader:?} in {epoch:?}, \
-                 {in_sync:?} {eligible:?}, {version}"
-            );
-        }
-        lines
     }
 
     pub fn metadata(&mut self, node: usize) -> Option<&Metadata> {

@@ -16,6 +16,9 @@ use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::*;
 
+/// The configured id of every cluster with separate controllers.
+pub const CLUSTER_ID: &str = "separate";
+
 impl Cluster {
     /// Makes the first nodes separate controllers, and all others separate brokers.
     pub fn separate_first(&mut self, controllers: usize) {
@@ -253,6 +256,32 @@ fn a_cluster_whose_only_controller_lost_its_disk_is_recovered_from_a_broker() {
     cluster.produce_to_leader("two");
     let stream = cluster.place(TOPIC, 0).stream;
     assert_eq!(cluster.values_on_disk(2, stream), [b"one", b"two"]);
+}
+
+#[test]
+fn brokers_do_not_join_a_new_cluster_that_has_their_configured_id() {
+    let mut cluster = formed(909, 1, 2);
+    cluster.create_topic(1, TOPIC, 1);
+    cluster.produce_to_leader("one");
+    let stream = cluster.place(TOPIC, 0).stream;
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.wipe(0);
+    cluster.boot(0);
+    cluster.start_broker();
+    // Raft would replace the brokers' metadata, as the new log is longer and has the same term.
+    (0..40).for_each(|it| cluster.create_topic(3, &format!("new-{it}"), 1));
+
+    (1..3).for_each(|node| cluster.boot(node));
+    cluster.advance(Span::seconds(5));
+
+    let id = cluster.call(3, &MetadataRequest::default(), 12).cluster_id;
+    assert_eq!(id.as_deref(), Some(CLUSTER_ID));
+    let quorum = cluster.quorum_of(0).expect("it is up");
+    assert_eq!(quorum.voters().learners, [NodeId(3)]);
+    for node in 1..3 {
+        assert!(!cluster.serves(node));
+        assert_eq!(cluster.values_on_disk(node, stream), [b"one"]);
+    }
 }
 
 #[test]

@@ -200,7 +200,8 @@ impl Run {
         let behind = self.consumers.iter().filter(|it| !it.is_at_end);
         let behind = behind.map(|it| (self.sim.ledger.name(it.partition), it.last_error));
         let behind: Vec<_> = behind.collect();
-        format!("stalled: {:?}; not at the end: {behind:?}", after.keys())
+        let (stalled, busy) = (after.keys(), self.busy_operators());
+        format!("stalled: {stalled:?}; busy: {busy:?}; not at the end: {behind:?}")
     }
 
     /// Checks that the writability which `thalweg cluster status` derives from Metadata and

@@ -51,7 +51,9 @@ pub fn start_with_backup(sim: &mut Sim) {
     let mut present = Vec::from_iter(sim.cluster.net.world(0).disks().map(|it| it.clone()));
     *sim.cluster.net.world(0).disk(ShardId::ZERO) = backup;
 
-    if starts(&mut sim.cluster) {
+    // The first step of growing a cluster must not get around the check.
+    let has_peer_port = sim.random.one_in(3);
+    if starts(&mut sim.cluster, has_peer_port) {
         sim.event(STARTED, "");
         check_shards_of_partitions(sim);
         sim.cluster.kill(0);
@@ -80,8 +82,8 @@ fn have_shards_stored(cluster: &mut Cluster) -> bool {
 }
 
 /// Boots the node, and returns whether it serves clients or has exited.
-fn starts(cluster: &mut Cluster) -> bool {
-    if cluster.boot_at(0, 0, false).is_err() {
+fn starts(cluster: &mut Cluster, has_peer_port: bool) -> bool {
+    if cluster.boot_at(0, 0, has_peer_port).is_err() {
         return false;
     }
     cluster.may_exit.push(0);

@@ -223,9 +223,12 @@ impl Run {
         self.check_removed_node()?;
         self.check_all()?;
         if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
-            return self.check_placement();
+            self.check_placement();
+        } else {
+            self.check_tolerated_fault()?;
         }
-        self.check_tolerated_fault()
+        self.check_wiped_controllers();
+        Some(())
     }
 
     /// Stops the admin clients after the faults, and removes the quota.
@@ -344,14 +347,24 @@ impl Run {
                     restart(&mut run.sim, node);
                 }
             }
-            let is_idle = run.security.iter().all(|it| it.changes.is_idle());
-            let is_idle = is_idle && run.mover.iter().all(Mover::is_idle);
             let is_settled = run.members.iter_mut().all(|it| it.settle(&run.sim));
-            is_idle && is_settled && run.admin.is_idle() && run.sim.is_healthy()
+            is_settled && run.busy_operators().is_empty() && run.sim.is_healthy()
         })?;
         (operator.iter_mut()).for_each(|it| it.disconnect(&mut self.sim.cluster));
         self.is_admin_active = was_admin_active;
         Some(())
+    }
+
+    /// Names the admin clients that wait for a response.
+    pub fn busy_operators(&self) -> Vec<&'static str> {
+        let all = [
+            ("ACLs", self.security.iter().all(|it| it.changes.is_idle())),
+            ("moves", self.mover.iter().all(Mover::is_idle)),
+            ("members", !self.sim.is_changing_members),
+            ("admin", self.admin.is_idle()),
+        ];
+        let busy = all.into_iter().filter(|(_, is_idle)| !is_idle);
+        busy.map(|(name, _)| name).collect()
     }
 
     pub fn advance(&mut self, span: Span) {

@@ -6,13 +6,17 @@ use std::ops::Range;
 use super::run::{Run, run};
 use super::scenario::{DiskLoss, MIXED_SEEDS, Scenario, pick};
 use super::sim::Sim;
+use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
+use thalweg_base::{NodeId, Span};
 
 /// The seeds that have separate controllers, if their scenario allows that. So does one in four of
 /// `MIXED_SEEDS`.
 const SEEDS: Range<u64> = 9_000_000..10_000_000;
 /// The most brokers at the start, so that these runs cost no more than others.
 const BROKERS_MAX: usize = 4;
+
+const JOINS_NEW_CLUSTER: &str = "a broker enters a new cluster that has the same id";
 
 const ONE: &str = "cluster: 1 separate controller";
 const THREE: &str = "cluster: 3 separate controllers";
@@ -55,6 +59,42 @@ impl Sim {
             self.boot(node);
         }
     }
+}
+
+impl Run {
+    /// Starts all controllers with empty disks while the brokers are down, so that they create a
+    /// new cluster with the configured id. No broker may enter it. This ends a run.
+    pub fn check_wiped_controllers(&mut self) {
+        let (cluster, controllers) = (&mut self.sim.cluster, self.sim.scenario.controllers);
+        // Empty nodes find each other only at the addresses in their list.
+        if controllers == 0 || (0..controllers).any(|node| cluster.has_moved(node)) {
+            return;
+        }
+        (0..cluster.nodes).for_each(|node| cluster.kill(node));
+        for node in 0..controllers {
+            cluster.wipe(node);
+            cluster.boot(node);
+        }
+        cluster.until("the controllers create a cluster", |it| {
+            (0..controllers).all(|node| it.serves(node))
+        });
+        (controllers..cluster.nodes).for_each(|node| cluster.boot(node));
+        cluster.advance(Span::millis(1_500));
+
+        let quorum = cluster.quorum_of(0).expect("it serves").voters().clone();
+        if (controllers..cluster.nodes).any(|node| quorum.contains(NodeId(node as u16))) {
+            self.sim.violate(JOINS_NEW_CLUSTER, format!("{quorum:?}"));
+        }
+    }
+}
+
+#[test]
+fn random_runs_notice_a_broker_in_a_new_cluster_with_the_same_id() {
+    let _planted = plant("a cluster is named by its id");
+
+    let is_noticed = |seed| run(seed).violations.contains_key(JOINS_NEW_CLUSTER);
+
+    assert!(SEEDS.take(12).any(is_noticed));
 }
 
 #[test]
