@@ -241,18 +241,18 @@ impl Peers {
     }
 
     pub(super) fn check(&self, remote: &Hello) -> Result<(), HandshakeError> {
-        if remote.to != self.local_node || !self.contacts.contains_key(&remote.from) {
-            return Err(
-                "it is not in the list of nodes, or expects another node at this address: a new \
-                 cluster needs the same --peers on all nodes, and a further node needs --join",
-            );
-        }
         let is_foreign = !remote.cluster.is_empty() && remote.cluster != self.cluster;
         if is_foreign && !self.cluster.is_empty() {
             return Err(
                 "it belongs to another cluster: a node with a new disk must start with --peers on \
                  an empty directory; if most voters have lost their disks, keep all other disks \
                  and see `thalweg cluster recover`",
+            );
+        }
+        if remote.to != self.local_node || !self.contacts.contains_key(&remote.from) {
+            return Err(
+                "it is not in the list of nodes, or expects another node at this address: a new \
+                 cluster needs the same --peers on all nodes, and a further node needs --join",
             );
         }
         Ok(())
