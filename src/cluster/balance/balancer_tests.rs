@@ -129,6 +129,17 @@ impl Controller {
         sets.map(|set| known.set_load(set.id) as usize).sum()
     }
 
+    /// Returns the most partitions that one node is sending or receiving.
+    fn most_moving(&self) -> usize {
+        let (known, mut counts) = (&self.world.metadata, BTreeMap::new());
+        for set in known.sets().filter(|set| set.is_reassigning()) {
+            for node in set.adding().into_iter().chain([set.former()[0]]) {
+                *counts.entry(node).or_default() += known.set_load(set.id) as usize;
+            }
+        }
+        counts.into_values().max().unwrap_or(0)
+    }
+
     fn replicas(&self) -> Vec<usize> {
         let mut counts = BTreeMap::from_iter(self.world.metadata.nodes().map(|it| (it.0, 0)));
         for node in self.world.lists().into_values().flatten() {
@@ -301,7 +312,7 @@ fn moves_are_bounded_also_under_a_new_controller_which_goes_on_at_once() {
         it.run(5);
         it.balancer = Balancer::default();
         it.run(5);
-        assert_eq!((it.moving(), it.rate()), (expected, Some(RATE)));
+        assert_eq!((it.most_moving(), it.rate()), (expected, Some(RATE)));
 
         it.copies = true;
         it.run(20);

@@ -23,8 +23,8 @@ const PARTITION_WORK: usize = 20;
 pub(super) struct Plan {
     /// The loads before the moves.
     pub nodes: Vec<NodeLoad>,
-    /// The moves in their order: changes of the leader to nodes that lead too few partitions, the
-    /// copies, and the other changes of the leader.
+    /// The moves, beginning with those that copy nothing. Those that would overload their new
+    /// leader come last.
     pub moves: VecDeque<PlannedMove>,
 }
 
@@ -49,9 +49,9 @@ pub(super) struct Planner {
     search: Search,
     stage: Stage,
     plan: Plan,
-    /// The number of partitions that each host leads after the moves that precede the copies.
+    /// The number of partitions that each host leads, or is given by the moves so far.
     leaders: Vec<u64>,
-    /// The moves that follow the copies.
+    /// The moves that would overload their new leader if they came earlier.
     last_moves: VecDeque<PlannedMove>,
 }
 
@@ -195,18 +195,21 @@ impl Planner {
             bytes: it.bytes,
             reason,
         };
-        let (from, to) = (it.before[0], it.list[0]);
-        if planned.is_copy() {
-            self.plan.moves.push_back(planned);
-        } else if self.leaders[to] < self.model.loads.load(to, Measure::Leaders) as u64 {
-            self.leaders[from] -= 1;
-            self.leaders[to] += 1;
-            self.plan.moves.push_front(planned);
-        } else {
-            // The new leader would be overloaded until the copies have taken other partitions from
-            // it, which can take hours.
-            self.last_moves.push_back(planned);
-        }
+        self.enqueue(planned, (it.before[0], it.list[0]));
         true
+    }
+
+    /// Adds a move, in which the host `to` takes over the leadership from the host `from`. If that
+    /// host leads enough partitions already, the move waits until others have relieved it.
+    fn enqueue(&mut self, planned: PlannedMove, (from, to): (usize, usize)) {
+        let leaders_max = self.model.loads.load(to, Measure::Leaders) as u64;
+        let overloads = from != to && self.leaders[to] >= leaders_max;
+        self.leaders[to] += u64::from(from != to);
+        match (overloads, planned.is_copy()) {
+            (false, false) => self.plan.moves.push_front(planned),
+            (false, true) => self.plan.moves.push_back(planned),
+            (true, true) => self.last_moves.push_front(planned),
+            (true, false) => self.last_moves.push_back(planned),
+        }
     }
 }
