@@ -226,7 +226,9 @@ impl Members {
             }
             Operation::RemoveVote(node) if code == 0 => sim.event("members: vote removed", node),
             Operation::AddVote(node) if code == 0 => sim.event("members: vote added", node),
-            Operation::AddVote(_) if !roster.observers.is_empty() => return Some(operation),
+            Operation::AddVote(node) if roster.observers.contains(&NodeId(node as u16)) => {
+                return Some(operation);
+            }
             _ => {}
         }
         None

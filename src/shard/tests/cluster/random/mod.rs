@@ -248,6 +248,12 @@ fn a_few_runs_store_their_metadata_in_fragments() {
 }
 
 #[test]
+fn a_topic_is_created_although_its_replica_sets_were_deleted_meanwhile() {
+    let bug = "deleted sets stay missing";
+    check_seed_depends_on(11_000_163, bug, admin::ASSIGNMENT_REFUSED);
+}
+
+#[test]
 fn a_few_runs_with_moves_reach_each_kind_of_move() {
     check_reached(4_000_000..4_000_012, moves::EVENTS);
 }
