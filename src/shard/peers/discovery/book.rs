@@ -47,6 +47,8 @@ pub struct AddressBook {
     controllers: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
     rounds: usize,
+    /// Whether the metadata was behind in the previous round, and has not changed since.
+    was_behind: bool,
 }
 
 impl AddressBook {
@@ -58,6 +60,7 @@ impl AddressBook {
             controllers: BTreeSet::new(),
             removed: BTreeSet::new(),
             rounds: 0,
+            was_behind: false,
         };
         for peer in configured {
             book.add(Source::Configured, peer.clone());
@@ -91,6 +94,7 @@ impl AddressBook {
 
     /// Takes the registered, joining and removed nodes from the metadata.
     pub fn follow(&mut self, known: &Metadata) {
+        self.was_behind = false;
         let roster = known.roster();
         roster.removed.iter().for_each(|node| self.remove(*node));
         self.registered = known.nodes().map(|(node, _)| node).collect();
@@ -106,8 +110,9 @@ impl AddressBook {
         }
     }
 
-    /// Begins a round, and returns the addresses to query in it.
-    pub fn round(&mut self, is_linked: impl Fn(NodeId) -> bool) -> Vec<Peer> {
+    /// Begins a round, and returns the addresses to query in it. `is_behind` is true if a linked
+    /// node has newer metadata.
+    pub fn round(&mut self, is_behind: bool, is_linked: impl Fn(NodeId) -> bool) -> Vec<Peer> {
         let (mut due, mut linked, mut is_one_missing) = (Vec::new(), Vec::new(), false);
         for (node, entry) in &mut self.entries {
             let has_link = is_linked(*node);
@@ -132,7 +137,9 @@ impl AddressBook {
         }
         self.rounds += 1;
         // Two nodes that have both moved find each other only through a third.
-        if is_one_missing && !linked.is_empty() {
+        // So do a node that has moved, and a controller that has joined without its knowledge.
+        let stays_behind = std::mem::replace(&mut self.was_behind, is_behind) && is_behind;
+        if (is_one_missing || stays_behind) && !linked.is_empty() {
             due.push(linked[self.rounds % linked.len()].clone());
         }
         due
@@ -208,9 +215,16 @@ mod tests {
     fn nothing_is_queried_while_all_nodes_are_linked_at_their_only_address() {
         let mut book = book();
 
-        assert_eq!(book.round(|_| true), []);
-        assert_eq!(book.round(|node| node.0 == 2), [], "a link may be reset");
-        assert_eq!(book.round(|node| node.0 == 2), [peer(3, "c"), peer(2, "b")]);
+        assert_eq!(book.round(false, |_| true), []);
+        assert_eq!(
+            book.round(false, |node| node.0 == 2),
+            [],
+            "a link may be reset"
+        );
+        assert_eq!(
+            book.round(false, |node| node.0 == 2),
+            [peer(3, "c"), peer(2, "b")]
+        );
     }
 
     #[test]
@@ -219,13 +233,13 @@ mod tests {
         let mut book = book();
         book.add(Source::Announced, new.clone());
 
-        assert_eq!(book.round(|_| true), [old.clone(), new.clone()]);
+        assert_eq!(book.round(false, |_| true), [old.clone(), new.clone()]);
         assert!(!book.on_response(&new), "it may only be faster");
         assert!(!book.on_response(&old));
-        assert_eq!(book.round(|_| true), []);
-        book.round(|node| node.0 == 3);
+        assert_eq!(book.round(false, |_| true), []);
+        book.round(false, |node| node.0 == 3);
         assert!(!book.on_response(&new));
-        book.round(|node| node.0 == 3);
+        book.round(false, |node| node.0 == 3);
         assert!(book.on_response(&new));
         assert_eq!(book.update(&[old, peer(3, "c")], true).addresses, [new]);
     }
@@ -237,6 +251,6 @@ mod tests {
         book.remove(NodeId(3));
         book.add(Source::Reported, peer(3, "c"));
 
-        assert_eq!(book.round(|_| false), [peer(2, "b")]);
+        assert_eq!(book.round(false, |_| false), [peer(2, "b")]);
     }
 }

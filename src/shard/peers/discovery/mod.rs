@@ -133,7 +133,9 @@ impl Peers {
         if is_due && self.config.is_elastic() {
             state.round_at = Some(now);
             let is_linked = |node| contacts.get(&node).is_some_and(|it| it.link.is_some());
-            for peer in state.book.round(is_linked) {
+            let is_ahead = |it: &Contact| it.link.is_some() && it.version > state.version;
+            let is_behind = contacts.values().any(is_ahead);
+            for peer in state.book.round(is_behind, is_linked) {
                 if !state.dials.values().any(|dialled| *dialled == peer) {
                     self.next_ticket += 1;
                     let (ticket, port) = (DialTicket(self.next_ticket), peer.port);

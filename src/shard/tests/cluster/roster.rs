@@ -269,6 +269,34 @@ fn an_empty_machine_replaces_a_node_under_a_new_address() {
 }
 
 #[test]
+fn a_node_with_a_new_address_finds_a_controller_that_has_joined_in_its_absence() {
+    for is_wiped in [false, true] {
+        let mut cluster = formed(640, 3);
+        cluster.kill(0);
+        cluster.join_next();
+        cluster.until_voters(3, &[1, 2, 3]);
+        cluster.until("the new node is the controller", |cluster| {
+            for node in [1, 2] {
+                let shard = cluster.net.world(node).machine_mut(ShardId::ZERO);
+                let quorum = shard.and_then(|it| it.controller.as_mut()?.quorum());
+                if let Some(quorum) = quorum.filter(|it| it.leads()) {
+                    quorum.hand_over(NodeId(3));
+                }
+            }
+            cluster.quorum_of(3).is_some_and(|it| it.leads())
+        });
+        if is_wiped {
+            cluster.wipe(0);
+        }
+
+        cluster.readdress(0);
+        cluster.boot(0);
+
+        cluster.until_settled();
+    }
+}
+
+#[test]
 fn a_copy_at_another_address_exits_and_never_replaces_its_running_node() {
     const COPY: usize = 3;
     for node in 0..3 {
