@@ -66,8 +66,9 @@ impl Shard {
                                 "this node created a new cluster for the others to join"
                             )
                         }
+                        // The next tick tries again. The shard reports a full or failed journal.
                         Err(error) => {
-                            thalweg_base::error!(?error, "this node cannot create a cluster")
+                            thalweg_base::debug!(?error, "this node cannot create a cluster yet")
                         }
                     }
                 }

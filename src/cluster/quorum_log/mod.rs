@@ -9,6 +9,7 @@
 //! Committed changes are stored in the metadata stream, as on a single node. The quorum stream
 //! holds votes and Raft entries, and is compacted when it grows long.
 
+mod bootstrap;
 mod forward;
 mod recover;
 mod rejections;
@@ -28,7 +29,7 @@ use super::quorum::{
 use super::record_stream::{RecordStream, read_records};
 use super::snapshot;
 use thalweg_base::NodeId;
-use thalweg_journal::{Journal, JournalError, Sequence, StreamId};
+use thalweg_journal::{Journal, Sequence, StreamId};
 use thalweg_runtime::Directory;
 
 const RAFT: u8 = 0;
@@ -144,25 +145,6 @@ impl QuorumLog {
         log.records_bytes = records.iter().map(|record| record.len() as u64).sum();
         log.has_stale_records = false;
         Ok(Ok(log))
-    }
-
-    /// Bootstraps a cluster from the local metadata, with this node as the only voter.
-    pub fn bootstrap(
-        local_node: NodeId,
-        mut applied_log: MetadataLog,
-        cluster_id: &str,
-        journal: &mut Journal,
-        seed: u64,
-    ) -> Result<Self, JournalError> {
-        if applied_log.metadata().version() == 0 {
-            let cluster_id = cluster_id.into();
-            let kind = ChangeKind::ClusterNamed { cluster_id };
-            applied_log.append_committed(journal, &Change { version: 1, kind })?;
-        }
-        let (quorum, record) = Quorum::bootstrap(local_node, applied_log.metadata().version());
-        let mut log = Self::new(local_node, quorum, applied_log, journal, seed);
-        log.stage(journal, &record)?;
-        Ok(log)
     }
 
     /// Starts without Raft state, and waits for the controller to add this node.

@@ -179,7 +179,7 @@ impl Controller {
         matches!(self.backend, Backend::Unknown(_))
     }
 
-    /// Founds a new cluster from the local metadata.
+    /// Founds a new cluster from the local metadata. It can be repeated after an error.
     pub fn found(
         &mut self,
         node: NodeId,
@@ -190,8 +190,13 @@ impl Controller {
         if let Backend::Unknown(archive) = &mut self.backend
             && let Some(archive) = archive.take()
         {
-            let log = QuorumLog::bootstrap(node, archive, cluster_id, journal, seed)?;
-            self.backend = Backend::Quorum(Box::new(log));
+            match QuorumLog::try_bootstrap(node, archive, cluster_id, journal, seed) {
+                Ok(log) => self.backend = Backend::Quorum(Box::new(log)),
+                Err((error, archive)) => {
+                    self.backend = Backend::Unknown(Some(*archive));
+                    return Err(error);
+                }
+            }
         }
         Ok(())
     }

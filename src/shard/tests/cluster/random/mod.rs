@@ -254,6 +254,11 @@ fn a_topic_is_created_although_its_replica_sets_were_deleted_meanwhile() {
 }
 
 #[test]
+fn a_single_node_creates_its_quorum_although_its_journal_is_busy_at_the_start() {
+    run_clean(25_000_475, &mut Tally::default());
+}
+
+#[test]
 fn a_few_runs_with_moves_reach_each_kind_of_move() {
     check_reached(4_000_000..4_000_012, moves::EVENTS);
 }
