@@ -36,7 +36,12 @@ impl Cluster {
             let nodes = machine.and_then(|machine| machine.nodes.as_ref());
             lines += &nodes.map_or_else(String::new, |nodes| nodes.replicator.state());
         }
-        lines += &self.metadata_difference(node).unwrap_or_default();
+        lines + &self.metadata_state(node)
+    }
+
+    /// Formats a node's members, and its replica sets that have partitions or lack a replica.
+    fn metadata_state(&mut self, node: usize) -> String {
+        let mut lines = self.metadata_difference(node).unwrap_or_default();
         let Some(metadata) = self.metadata(node) else {
             return lines;
         };
