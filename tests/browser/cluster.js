@@ -12,10 +12,13 @@ const HOST = "127.0.0.1";
 const NODES = [1, 2, 3];
 const COMMAND_MS_MAX = 90_000;
 
-/** Returns ports below the ephemeral range, so that no client takes one before its node. */
+/**
+ * Returns ports below the ephemeral range and below those of the steps that run beside this one,
+ * so that no client or other broker takes one before its node.
+ */
 async function freePorts(count) {
   const ports = [];
-  for (let port = 20_000 + (Date.now() % 10_000); ports.length < count; port++) {
+  for (let port = 7_000 + (Date.now() % 900); ports.length < count; port++) {
     const server = createServer().listen(port, HOST);
     await once(server, "listening").then(
       () => ports.push(port),
