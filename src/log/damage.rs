@@ -68,6 +68,8 @@ pub(super) struct Damage {
     pub failed_sources: BTreeSet<(StreamId, NodeId)>,
     /// For each partition, the offset below which records may have been rewritten before startup.
     pub rewritten_at_start: BTreeMap<StreamId, Offset>,
+    /// The log end offset of each partition at startup.
+    ends_at_start: BTreeMap<StreamId, Offset>,
     /// Partitions whose producer and transaction state is being rebuilt (see `rebuild`).
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
 }
@@ -106,6 +108,7 @@ impl Damage {
         self.remove(stream, Offset(0), Offset(i64::MAX));
         self.lost_tails.remove(&stream);
         self.rewritten_at_start.remove(&stream);
+        self.ends_at_start.remove(&stream);
         self.rebuilds.remove(&stream);
     }
 
@@ -231,7 +234,8 @@ impl Partitions {
                 });
             }
         }
-        for stream in self.slots.iter().flatten().map(|it| it.stream) {
+        for (stream, end) in self.slots.iter().flatten().map(|it| (it.stream, it.end)) {
+            self.damage.ends_at_start.insert(stream, end);
             self.damage
                 .note_rewritten(stream, journal.settled_end(stream).into());
         }
@@ -311,6 +315,17 @@ impl Partitions {
     pub fn has_repairable_damage(&self, stream: StreamId) -> bool {
         let mut ranges = self.damage.ranges_of(stream);
         self.damage.is_incomplete(stream) || ranges.any(|it| it.status != RepairStatus::Gap)
+    }
+
+    /// Returns whether the partition has records from before startup. Damaged ranges are not
+    /// stored, so theirs are unknown until they are read again, even those of gap markers.
+    pub fn may_have_forgotten_damage(&self, stream: StreamId) -> bool {
+        let known = self
+            .damage
+            .ends_at_start
+            .get(&stream)
+            .zip(self.find(stream));
+        known.is_some_and(|(end, partition)| partition.log_start < *end)
     }
 
     /// Records that `node` has no copy of the damaged range that begins at `first`.

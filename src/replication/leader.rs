@@ -48,6 +48,8 @@ pub struct LeaderState {
     pub is_refused: bool,
     /// The time at which the completion of the set's move was last requested, for this version.
     pub completion_requested: Option<Ticks>,
+    /// The partitions whose logs were scrubbed for the completion of the set's move.
+    pub scrubbed: BTreeSet<StreamId>,
 }
 
 impl LeaderState {
@@ -70,6 +72,7 @@ impl LeaderState {
             proposed_version: None,
             is_refused: false,
             completion_requested: None,
+            scrubbed: BTreeSet::new(),
         }
     }
 

@@ -3,17 +3,19 @@
 //! The ISR in the metadata is not enough for that. A replica whose disk has lost records stays in
 //! the ISR until the loss is detected, and the removed replica may have the only good copy of a
 //! damaged batch. So the successor first leads, has its log confirmed by the whole ISR, and repairs
-//! the damage that it knows of.
+//! its damage.
 
 use super::isr::has_caught_up;
 use super::leader::LeaderState;
-use super::replicator::{Replicator, Role};
+use super::replicator::{Replicator, Role, ShardStorage};
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{Command, ELASTIC_VERSION, Metadata, SetId};
 use thalweg_log::Partitions;
 
 /// The time after which the completion is requested again, for further topics or after a failure.
 const COMPLETION_RETRY: Span = Span::millis(500);
+/// The maximum number of a set's partitions in one request to the scrub.
+const SCRUBBED_AT_ONCE_MAX: usize = 64;
 
 impl Replicator {
     /// Returns the commands that complete the moves of sets that this shard leads. Called with
@@ -21,7 +23,7 @@ impl Replicator {
     pub fn complete_moves(
         &mut self,
         metadata: &Metadata,
-        partitions: &mut Partitions,
+        storage: &mut ShardStorage<'_>,
         now: Ticks,
     ) -> Vec<Command> {
         let is_due = |state: &LeaderState| {
@@ -38,6 +40,7 @@ impl Replicator {
         if ready.is_empty() || metadata.metadata_version() < ELASTIC_VERSION {
             return Vec::new();
         }
+        let partitions = &mut *storage.partitions;
         for stream in partitions.damaged_streams() {
             if partitions.has_repairable_damage(stream) && !is_planted("a move ignores damage") {
                 ready.retain(|set| partitions.set_of(stream) != Some(*set));
@@ -45,7 +48,9 @@ impl Replicator {
         }
         let mut commands = Vec::new();
         for set in ready {
-            if let Some(Role::Leads(state)) = self.roles.get_mut(&set) {
+            if let Some(Role::Leads(state)) = self.roles.get_mut(&set)
+                && (is_planted("a move does not scrub") || poll_scrub(state, storage))
+            {
                 state.completion_requested = Some(now);
                 commands.extend(metadata.move_completions(&state.set));
             }
@@ -76,4 +81,24 @@ impl Replicator {
             }
         }
     }
+}
+
+/// Scrubs the leader's logs that may have unknown damage. Returns true once none is left.
+///
+/// Copying a log to an added replica reads all of it, and both sides note its damage. So a scrub is
+/// needed only if the move adds no replica, or if the leader may have restarted since the copy.
+fn poll_scrub(state: &mut LeaderState, storage: &mut ShardStorage<'_>) -> bool {
+    let (partitions, was_copied) = (&*storage.partitions, !state.set.adding().is_empty());
+    let streams = (partitions.histories(state.set.id).into_iter())
+        .map(|history| history.stream)
+        .filter(|stream| !was_copied || partitions.may_have_forgotten_damage(*stream))
+        .filter(|stream| !state.scrubbed.contains(stream));
+    let streams = Vec::from_iter(streams.take(SCRUBBED_AT_ONCE_MAX));
+    if streams.is_empty() {
+        return true;
+    }
+    if storage.journal.scrub_now(&streams) {
+        state.scrubbed.extend(streams);
+    }
+    false
 }

@@ -88,8 +88,8 @@ impl Shard {
         self.empty_former_replicas();
         let known = self.metadata.known.as_ref();
         if let (Some(nodes), Some(known)) = (&mut self.nodes, known) {
-            let (partitions, now) = (&mut self.owner.partitions, self.turn.now.ticks);
-            let commands = nodes.replicator.complete_moves(known, partitions, now);
+            let (storage, now) = (&mut self.owner.storage(), self.turn.now.ticks);
+            let commands = nodes.replicator.complete_moves(known, storage, now);
             self.propose_detached(commands);
         }
     }

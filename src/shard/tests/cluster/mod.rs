@@ -15,6 +15,7 @@ mod clients;
 mod compaction;
 mod consumer_group;
 mod controller;
+mod damaged_moves;
 mod deleted_topics;
 mod diagnostics;
 mod disks;

@@ -29,7 +29,12 @@ fn brokers(nodes: &[usize]) -> Vec<i32> {
 }
 
 /// Returns a healthy cluster of this size, with two partitions of `TOPIC` on `replicas`.
-fn cluster_with(seed: u64, size: usize, replicas: &[usize], configs: &[(&str, &str)]) -> Cluster {
+pub fn cluster_with(
+    seed: u64,
+    size: usize,
+    replicas: &[usize],
+    configs: &[(&str, &str)],
+) -> Cluster {
     let mut cluster = Cluster::down_of(seed, &vec![1; size]);
     cluster.journal.segment_bytes = ByteCount::kib(256);
     cluster.journal.chunk_bytes = ByteCount::kib(64);
@@ -376,42 +381,6 @@ fn a_replica_moves_away_and_back_while_its_node_runs_restarts_or_sleeps() {
         cluster.boot(1);
         check_moved(&mut cluster, &mut clients, &[1]);
     }
-}
-
-#[test]
-fn a_replica_stays_while_it_may_have_the_only_good_copy_of_a_record() {
-    let keeps_the_record = || {
-        let mut cluster = cluster_with(5_217, 3, &[1, 2], &[("min.insync.replicas", "1")]);
-        cluster.produce("a rare value");
-        cluster.produce("another");
-        for node in [2, 1] {
-            cluster.stop(node);
-            cluster.until("the node stops", |cluster| !cluster.is_up(node));
-        }
-        assert!(
-            cluster
-                .net
-                .world(1)
-                .disk(ShardId::ZERO)
-                .rot_bytes(b"a rare value")
-        );
-        cluster.boot(1);
-        cluster.until("it leads", |it| it.leader(0, TOPIC, 0) == Some(1));
-
-        cluster.reassign_all(TOPIC, Some(&[1, 0]));
-        cluster.advance(Span::seconds(3));
-        cluster.boot(2);
-        cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1, 0]));
-        cluster.advance(Span::seconds(2));
-
-        let stream = cluster.place(TOPIC, 0).stream;
-        let found = cluster.values_on_disk(1, stream);
-        found.contains(&b"a rare value".to_vec())
-    };
-
-    assert!(keeps_the_record());
-    let _planted = plant("a move ignores damage");
-    assert!(!keeps_the_record(), "the planted bug has no effect");
 }
 
 #[test]

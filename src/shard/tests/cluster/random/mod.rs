@@ -226,8 +226,9 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 
 #[test]
 fn a_follower_does_not_distrust_a_former_leader_for_a_partition_that_has_moved_on() {
-    // The seed reaches this case only with the timing that these two bugs cause.
-    let timing = "a change of the set fails appends + runs keep unused entries";
+    // The seed reaches this case only with the timing that these bugs cause.
+    let timing =
+        "a change of the set fails appends + runs keep unused entries + a move does not scrub";
     let violations_with = |bug| {
         let _planted = plant(format!("{timing} + {bug}").leak());
         Vec::from_iter(run(10_001_011).violations.into_keys())

@@ -1,0 +1,84 @@
+//! Tests that a move keeps the replica that has the only good copy of a record.
+
+use super::Cluster;
+use super::moves::cluster_with;
+use super::scripted::TOPIC;
+use thalweg_base::plant::plant;
+use thalweg_base::{ShardId, Span};
+
+const VALUE: &str = "a rare value";
+
+fn stop(cluster: &mut Cluster, node: usize) {
+    cluster.stop(node);
+    cluster.until("the node stops", |cluster| !cluster.is_up(node));
+}
+
+/// Returns a cluster whose leader, node 1, has damage that it has not found. Node 2, which has the
+/// other replica, is down.
+fn cluster_with_damage() -> Cluster {
+    let mut cluster = cluster_with(5_217, 5, &[1, 2], &[("min.insync.replicas", "1")]);
+    cluster.produce(VALUE);
+    // A restart replays only the last segments, and must not find the damage there.
+    for _ in 0..40 {
+        cluster.produce(&"x".repeat(30_000));
+    }
+    stop(&mut cluster, 2);
+    stop(&mut cluster, 1);
+    let disk = cluster.net.world(1).disk(ShardId::ZERO);
+    assert!(disk.rot_bytes(VALUE.as_bytes()));
+    cluster.boot(1);
+    cluster.until("it leads", |it| it.leader(0, TOPIC, 0) == Some(1));
+    cluster
+}
+
+/// Moves the topic, restarts a node meanwhile, and starts node 2 much later. Returns true if all
+/// replicas then have the record.
+fn keeps_the_record(target: &[usize], restarted: Option<usize>) -> bool {
+    let mut cluster = cluster_with_damage();
+
+    cluster.reassign_all(TOPIC, Some(target));
+    cluster.advance(Span::seconds(3));
+    if let Some(node) = restarted {
+        stop(&mut cluster, node);
+        cluster.boot(node);
+        cluster.advance(Span::seconds(5));
+    }
+    cluster.boot(2);
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, target));
+    cluster.advance(Span::seconds(2));
+
+    let stream = cluster.place(TOPIC, 0).stream;
+    (target.iter()).all(|node| {
+        cluster
+            .values_on_disk(*node, stream)
+            .contains(&VALUE.into())
+    })
+}
+
+#[track_caller]
+fn check(target: &[usize], restarted: Option<usize>, bug: &'static str) {
+    assert!(keeps_the_record(target, restarted));
+    let _planted = plant(bug);
+    let is_kept = keeps_the_record(target, restarted);
+    assert!(!is_kept, "the planted bug has no effect");
+}
+
+#[test]
+fn a_move_waits_for_the_repair_of_damage_that_its_copy_has_found() {
+    check(&[1, 0], None, "a move ignores damage");
+}
+
+#[test]
+fn a_move_waits_for_the_repair_after_a_restart_of_the_damaged_replica() {
+    check(&[1, 3], Some(1), "a move does not scrub");
+}
+
+#[test]
+fn a_move_waits_for_the_repair_after_a_restart_of_the_replica_with_the_gap_marker() {
+    check(&[3], Some(3), "a move does not scrub");
+}
+
+#[test]
+fn a_smaller_replication_factor_waits_for_the_repair_of_damage_that_nobody_has_read() {
+    check(&[1], None, "a move does not scrub");
+}
