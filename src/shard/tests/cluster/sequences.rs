@@ -1,8 +1,10 @@
 //! The batches that an idempotent producer has in flight behind one that is refused.
 
+use super::moves::cluster_with;
 use super::planted::{code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
 use super::{ClientSocket, Cluster, NODES, Reply};
+use crate::tests::admin_apis::deletion_of;
 use crate::tests::{create_topic_request, produce_of, text};
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_runtime::sim::DiskFaults;
@@ -147,4 +149,26 @@ fn a_batch_behind_one_that_the_full_disk_refused_gets_the_same_error() {
 
     assert_eq!(behind, [full]);
     assert_eq!(cluster.pipeline(0, [numbered(refused + 1)]), [OK]);
+}
+
+#[test]
+fn a_deleted_batch_is_recognised_only_by_replicas_that_had_stored_it() {
+    let mut cluster = cluster_with(4_610, 4, &[1], &[]);
+    let offset_on = |cluster: &mut Cluster, node| {
+        cluster.advance(Span::millis(400));
+        let response = cluster.call(node, &numbered(0), 9);
+        assert_eq!(code_of(&response), OK);
+        response.responses[0].partition_responses[0].base_offset
+    };
+    assert_eq!(offset_on(&mut cluster, 1), 0);
+    cluster.move_all(TOPIC, &[1, 2]);
+
+    let response = cluster.call(1, &deletion_of(TOPIC, &[(0, 1)]), 2);
+    assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
+
+    assert_eq!(offset_on(&mut cluster, 1), 0);
+    cluster.move_all(TOPIC, &[2]);
+    assert_eq!(offset_on(&mut cluster, 2), 0);
+    cluster.move_all(TOPIC, &[3]);
+    assert_eq!(offset_on(&mut cluster, 3), 1);
 }

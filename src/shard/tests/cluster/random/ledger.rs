@@ -51,6 +51,9 @@ pub struct Partition {
     /// The highest offset of any DeleteRecords request, confirmed or not.
     pub deletion_requested: i64,
     pub deletion_confirmed: i64,
+    /// The batches that a producer may resend, by their first record, each with the lowest offset
+    /// at which it may have been appended.
+    pub unacknowledged: BTreeMap<RecordId, i64>,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +73,23 @@ impl Ledger {
 
     pub fn is_live(&self, id: PartitionId) -> bool {
         !self.partitions[&id].may_be_deleted
+    }
+
+    /// Notes that the batch that begins with `record` was sent.
+    pub fn note_sent(&mut self, record: RecordId) {
+        let partition = self.partition_of(record);
+        let end = partition.records.last_key_value().map_or(0, |it| it.0 + 1);
+        partition.unacknowledged.entry(record).or_insert(end);
+    }
+
+    /// Notes that the batch that begins with `record` will not be sent again.
+    pub fn note_completed(&mut self, record: RecordId) {
+        self.partition_of(record).unacknowledged.remove(&record);
+    }
+
+    fn partition_of(&mut self, record: RecordId) -> &mut Partition {
+        let id = self.records[record].partition;
+        self.partitions.get_mut(&id).expect("it is known")
     }
 
     /// Formats a partition as `topic-index`.

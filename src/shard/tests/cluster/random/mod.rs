@@ -191,8 +191,8 @@ fn runs_with_racks_notice_a_follower_that_serves_what_is_not_committed() {
 
 #[test]
 fn a_transaction_whose_first_batch_was_deleted_aborts_under_a_new_leader() {
-    // The seed reaches this case only while coordinators do not reload after a change of their set.
-    let _planted = plant("a coordinator outlives its epoch");
+    // The seed reaches this case only with the timing that these two cause.
+    let _planted = plant("a coordinator outlives its epoch + unacknowledged batches are deleted");
     let outcome = run(51_000_565);
 
     let is_refused = |event: &String| event.ends_with("transaction: failed: Produce: 45");

@@ -122,7 +122,9 @@ impl Sender {
 
     /// Forgets all batches. Those in flight may still arrive.
     pub fn abandon(&mut self, sim: &mut Sim) {
-        self.batches.clear();
+        for batch in self.batches.drain(..) {
+            sim.ledger.note_completed(batch.records[0].0);
+        }
         self.restart_sequence(sim);
     }
 
@@ -231,6 +233,7 @@ impl Sender {
         }
         // librdkafka sends a batch again that is behind a failed one.
         if index == 0 || self.is_java {
+            sim.ledger.note_completed(self.batches[index].records[0].0);
             self.batches.remove(index);
             self.acknowledged += 1;
         }
@@ -290,6 +293,7 @@ impl Sender {
         }
         self.batches[index].was_sent = true;
         let batch = &self.batches[index];
+        sim.ledger.note_sent(batch.records[0].0);
         let mut builder = BatchBuilder::new().producer(identity.id, identity.epoch, batch.sequence);
         if identity.transactional_id.is_some() {
             builder = builder.transactional();
