@@ -2,11 +2,21 @@
 //! tasks (KIP-1071).
 
 use super::error::GroupError;
+use thalweg_base::is_planted;
 
 /// The epoch with which a static member leaves temporarily (KIP-345).
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The epoch with which a member leaves permanently.
 pub const LEAVE_EPOCH: i32 = -1;
+
+/// Returns true if a known member's heartbeat with this epoch must be answered only after a write.
+///
+/// A member that joins again may have left at the previous coordinator. That record is not in this
+/// log, but survives if its replica leads again before anything is committed here. The assignment
+/// would then go to another member too.
+pub fn requires_write(epoch: i32) -> bool {
+    epoch == 0 && !is_planted("a rejoin writes nothing")
+}
 
 /// A member's progress in reconciling with its target assignment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

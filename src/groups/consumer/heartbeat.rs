@@ -9,7 +9,7 @@ use super::record::ConsumerRecord;
 use super::subscribe::resolve_regex;
 use crate::context::Context;
 use crate::error::GroupError;
-use crate::member_assignment::STATIC_LEAVE_EPOCH;
+use crate::member_assignment::{STATIC_LEAVE_EPOCH, requires_write};
 use crate::member_timers::MemberKey;
 use crate::rebalance_reason::Cause;
 use crate::request::{ConsumerHeartbeat, GroupId, HeartbeatResult, MemberId};
@@ -64,6 +64,9 @@ impl ConsumerGroup {
 
         let current = self.members.get(&id).map(|member| member.current.clone());
         let current = current.unwrap_or_default();
+        if previous.is_some() && requires_write(request.epoch) {
+            self.record_current(group, &id, current.clone());
+        }
         let send_assignment =
             request.epoch == 0 || request.is_full() || previous.as_ref() != Some(&current.assigned);
         Ok(HeartbeatResult {

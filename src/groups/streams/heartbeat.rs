@@ -13,6 +13,7 @@ use super::request::{Status, StreamsHeartbeat, StreamsHeartbeatResult};
 use super::topology::Topology;
 use crate::context::Context;
 use crate::error::GroupError;
+use crate::member_assignment::requires_write;
 use crate::rebalance_reason::{Cause, RebalanceReason};
 use crate::request::{GroupId, MemberId};
 
@@ -70,8 +71,17 @@ impl StreamsGroup {
         );
         let delay = self.update_target(&request.group, cx);
         let tasks_changed = self.reconcile(request, cx);
+        if matches!(membership, Membership::Known) && requires_write(request.epoch) {
+            self.rewrite_current(&request.group, &request.member);
+        }
         self.renew_session(&request.group, &request.member, cx);
         self.build_response(request, (&before, tasks_changed), delay, cx)
+    }
+
+    fn rewrite_current(&mut self, group: &GroupId, id: &MemberId) {
+        if let Some(current) = self.members.get(id).map(|member| member.current.clone()) {
+            self.record(group, StreamsRecord::Current(id.clone(), Some(current)));
+        }
     }
 
     /// Starts the initial rebalance delay when the first member joins.

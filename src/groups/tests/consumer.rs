@@ -501,3 +501,24 @@ fn an_invalid_heartbeat_is_rejected_regardless_of_group_state() {
     );
     assert!(world.groups.groups.is_empty());
 }
+
+#[test]
+fn a_member_that_joins_again_gets_its_assignment_only_after_a_committed_write() {
+    let mut world = World::new();
+    topic(&mut world, 2);
+    let request = || GroupRequest::Beat(Box::new(heartbeat("a", 0, &[])));
+    world.call(request());
+
+    let token = world.send(request());
+    world.complete_writes(Err(GroupError::NotAvailable));
+
+    let refused = world.take(token);
+    assert!(matches!(
+        refused,
+        Some(GroupResponse::Beaten(Err(GroupError::NotAvailable)))
+    ));
+    assert!(matches!(
+        world.call(request()),
+        GroupResponse::Beaten(Ok(_))
+    ));
+}

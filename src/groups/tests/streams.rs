@@ -412,3 +412,23 @@ fn all_members_receive_endpoints_and_shutdown_requests() {
         .expect("a member");
     assert_eq!(statuses(&response), [Status::ShutdownApplication]);
 }
+
+#[test]
+fn a_member_that_joins_again_gets_its_assignment_only_after_a_committed_write() {
+    let mut world = ready(0);
+    let request = || GroupRequest::StreamsBeat(Box::new(joining("a")));
+    world.call(request());
+
+    let token = world.send(request());
+    world.complete_writes(Err(GroupError::NotAvailable));
+
+    let refused = world.take(token);
+    assert!(matches!(
+        refused,
+        Some(GroupResponse::StreamsBeaten(Err(GroupError::NotAvailable)))
+    ));
+    assert!(matches!(
+        world.call(request()),
+        GroupResponse::StreamsBeaten(Ok(_))
+    ));
+}

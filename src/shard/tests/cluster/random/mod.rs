@@ -225,6 +225,11 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 }
 
 #[test]
+fn a_member_keeps_its_partitions_although_its_uncommitted_leave_survives_elsewhere() {
+    check_seed_depends_on(29_001_136, "a rejoin writes nothing", "panic");
+}
+
+#[test]
 fn a_follower_does_not_distrust_a_former_leader_for_a_partition_that_has_moved_on() {
     // The seed reaches this case only with the timing that these bugs cause.
     let timing =
