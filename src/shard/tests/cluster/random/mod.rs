@@ -200,16 +200,15 @@ fn a_transaction_whose_first_batch_was_deleted_aborts_under_a_new_leader() {
     assert!(outcome.violations.is_empty(), "{:?}", outcome.violations);
 }
 
-/// Asserts that a seed passes, and that it fails `check` if `bug` is planted.
-fn check_seed_depends_on(seed: u64, bug: &'static str, check: &str) {
+/// Asserts that a seed passes, and that it fails `check` if `bug` is planted. Returns the message
+/// of that failure.
+fn check_seed_depends_on(seed: u64, bug: &'static str, check: &str) -> String {
     let violations = run(seed).violations;
     assert!(violations.is_empty(), "{violations:?}");
 
     let _planted = plant(bug);
-    assert!(
-        run(seed).violations.contains_key(check),
-        "not noticed: {bug}"
-    );
+    let message = run(seed).violations.remove(check);
+    message.unwrap_or_else(|| panic!("not noticed: {bug}"))
 }
 
 #[test]
@@ -226,7 +225,8 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 
 #[test]
 fn a_member_keeps_its_partitions_although_its_uncommitted_leave_survives_elsewhere() {
-    check_seed_depends_on(29_001_136, "a rejoin writes nothing", "panic");
+    let message = check_seed_depends_on(29_001_136, "a rejoin writes nothing", "panic");
+    assert!(message.contains("owned twice"), "{message}");
 }
 
 #[test]
