@@ -82,3 +82,16 @@ fn a_move_waits_for_the_repair_after_a_restart_of_the_replica_with_the_gap_marke
 fn a_smaller_replication_factor_waits_for_the_repair_of_damage_that_nobody_has_read() {
     check(&[1], None, "a move does not scrub");
 }
+
+#[test]
+fn a_move_stops_waiting_for_a_lost_copy_when_its_node_returns_with_an_empty_disk() {
+    let mut cluster = cluster_with_damage();
+    cluster.reassign_all(TOPIC, Some(&[1]));
+    cluster.advance(Span::seconds(10));
+    assert!(!cluster.is_on(TOPIC, &[1]));
+
+    cluster.wipe(2);
+    cluster.boot(2);
+
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+}
