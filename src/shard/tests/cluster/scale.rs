@@ -67,7 +67,9 @@ impl Run {
         let mut cluster = Cluster::elastic(1, &vec![1; nodes + 1], nodes);
         (0..=nodes).for_each(|node| cluster.net.world(node).merges_pieces = true);
         cluster.broker_configs.push((ENABLE_KEY, "true".to_owned()));
-        // The caches of all nodes share one machine.
+        // The caches and disks of all nodes share one machine's memory. Small segments free the
+        // metadata log soon after each snapshot.
+        cluster.journal.segment_bytes = ByteCount::mib(2);
         cluster.journal.cache_bytes = ByteCount::mib(2);
         Self {
             cluster,
@@ -209,7 +211,11 @@ impl Run {
     /// Adds a node, and waits until the controller has stopped moving replicas to it.
     fn add_node(&mut self) {
         for node in 0..=self.nodes {
-            self.cluster.net.world(node).turn_delay_max = BALANCE_TURN_DELAY_MAX;
+            let world = self.cluster.net.world(node);
+            world.turn_delay_max = BALANCE_TURN_DELAY_MAX;
+            // Packets keep their delay between nodes. A further one within a node is slow to
+            // simulate.
+            world.network.delay_max = Span(0);
         }
         self.cluster.join_next();
         let deadline = super::after(&self.cluster, BALANCE_TIMEOUT);
