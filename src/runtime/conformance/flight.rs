@@ -181,7 +181,8 @@ fn a_file_prepared_again_is_zeroes_in_front_and_keeps_the_rest(rig: &mut impl Ri
     });
 }
 
-/// A read that races with a removal may succeed, but must not keep the old file open.
+/// A read that races with a removal may succeed, but must not keep the old file open. It may be
+/// short, because a removal truncates the unlinked file. The journal removes no file that it reads.
 fn a_recreated_file_does_not_have_the_old_contents(rig: &mut impl Rig) {
     let batch = |number| match number {
         0 => vec![prepare(0, FILE, 4)],
@@ -195,7 +196,10 @@ fn a_recreated_file_does_not_have_the_old_contents(rig: &mut impl Rig) {
     let check = |number, ended: &BatchResults| match number {
         2 => match ended.error(1) {
             Some(error) => assert_eq!(error.errno, ENOENT),
-            None => assert_eq!(ended.read(1), [0, 7, 0, 0]),
+            None => {
+                let pages = ended.read(1);
+                assert!([0, 7, 0, 0].starts_with(&pages), "{pages:?}");
+            }
         },
         5 => assert_eq!(ended.read(0), [0, 0, 9, 0]),
         _ => assert!(ended.all_ok()),

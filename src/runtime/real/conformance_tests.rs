@@ -306,14 +306,16 @@ fn all_of_this_holds_without_io_uring() {
         "::all_of_this_holds_without_io_uring"
     ));
     let scratch = Scratch::new();
-    let mut command = tests(&[module, "--skip", this_test]);
+    // A panic on a core aborts the process, which would lose captured output.
+    let mut command = tests(&[module, "--skip", this_test, "--nocapture"]);
     command.env("TMPDIR", &scratch.0);
 
     let output = command.env(WITHOUT_URING, "yes").output();
 
     let output = output.expect("it runs");
     let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{stdout}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}\n{stderr}");
     for one in ["the_real_driver_conforms", "a_slow_reader_gets_every_byte"] {
         assert!(stdout.contains(one), "{one} is gone: {stdout}");
     }
