@@ -30,7 +30,8 @@ use thalweg_base::ShardId;
 /// 10. Users, ACLs and client quotas; queries for the lag of groups.
 /// 11. See `ELASTIC_VERSION`.
 /// 12. See `MIXED_SHARDS_VERSION`.
-pub const METADATA_VERSION: u16 = MIXED_SHARDS_VERSION;
+/// 13. See `LAST_COPY_VERSION`.
+pub const METADATA_VERSION: u16 = LAST_COPY_VERSION;
 const REPLICATION_VERSION: u16 = 1;
 pub const EPOCH_BUMP_VERSION: u16 = 2;
 pub(super) const GROUP_CONFIG_VERSION: u16 = 3;
@@ -53,6 +54,9 @@ pub const SUMMARY_VERSION: u16 = 10;
 pub const ELASTIC_VERSION: u16 = 11;
 /// The metadata version that adds sets whose replicas are on shards with different numbers.
 pub const MIXED_SHARDS_VERSION: u16 = 12;
+/// The metadata version that adds deadlines of commands, elections that compare each partition,
+/// whole leader epoch histories, and planned leader changes that wait for the old leader.
+pub const LAST_COPY_VERSION: u16 = 13;
 
 impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,
