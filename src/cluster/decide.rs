@@ -67,6 +67,13 @@ pub enum Refusal {
     Outdated,
     /// The journal rejected the write, so the command had no effect.
     Journal(JournalError),
+    /// NOT_CONTROLLER: no controller decided a client's command in time. It never takes effect.
+    NoController,
+    /// NOT_CONTROLLER: a client's command was delayed, and a later one may have changed the same
+    /// resource. It never takes effect.
+    Superseded,
+    /// REQUEST_TIMED_OUT: a client's command has no result at its deadline. It may be committed.
+    TimedOut,
 }
 
 impl From<BadTopicName<'_>> for Refusal {

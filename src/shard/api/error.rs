@@ -340,6 +340,18 @@ impl From<&Refusal> for ApiError {
             Refusal::NotPossible { why } => Self::new(Code::InvalidRequest, why.to_string()),
             Refusal::AlreadyStarted | Refusal::Unchanged => Self::code_only(Code::None),
             Refusal::Journal(error) => (*error).into(),
+            Refusal::NoController => Self::new(
+                Code::NotController,
+                "this node did not reach the controller in time, so nothing was changed",
+            ),
+            Refusal::Superseded => Self::new(
+                Code::NotController,
+                "the request was delayed and could have undone a later one, so nothing was changed",
+            ),
+            Refusal::TimedOut => Self::new(
+                Code::RequestTimedOut,
+                "the controller did not confirm the change in time, and may have made it",
+            ),
         }
     }
 }

@@ -11,7 +11,8 @@ use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_cluster::{
-    Command, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION, ReplicaSet, Topic, Uuid,
+    Command, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION, Refusal, ReplicaSet, Topic,
+    Uuid,
 };
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -170,6 +171,11 @@ impl ElectLeadersCall {
     pub fn finish(mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> ElectLeadersResponse {
         // A preferred election is rejected if those replicas already lead or have left the ISR.
         let is_refused = outcomes.iter().any(Result::is_err);
+        let undecided = outcomes.iter().find_map(|outcome| match outcome {
+            Err(it @ (Refusal::NoController | Refusal::Superseded | Refusal::TimedOut)) => Some(it),
+            _ => None,
+        });
+        let undecided = undecided.map(ApiError::from);
         for topic in &mut self.response.replica_election_results {
             let found = view.metadata.topic_named(&topic.topic);
             let results = topic.partition_result.iter_mut();
@@ -178,7 +184,7 @@ impl ElectLeadersCall {
                     UNCLEAN => unclean_failure(view, &found, result.partition_id),
                     _ => is_refused.then(|| ApiError::code_only(ErrorCode::ElectionNotNeeded)),
                 };
-                if let Some(error) = error {
+                if let Some(error) = error.map(|it| undecided.clone().unwrap_or(it)) {
                     result.error_code = error.code.code();
                     result.error_message = error.message;
                 }

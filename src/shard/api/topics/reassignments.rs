@@ -266,7 +266,10 @@ impl ReassignCall {
             if *refusal == Refusal::Unchanged {
                 continue;
             }
-            if *refusal == Refusal::Outdated {
+            if matches!(
+                refusal,
+                Refusal::Outdated | Refusal::NoController | Refusal::Superseded
+            ) {
                 // The command was delayed. Clients repeat the request after this error.
                 self.response.error_code = ErrorCode::NotController.code();
             }
