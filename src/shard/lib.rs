@@ -75,8 +75,8 @@ mod workarounds;
 #[doc(hidden)]
 pub mod compat;
 
-#[cfg(test)]
-mod tests;
+#[cfg(feature = "testing")]
+pub mod testing;
 
 pub use boot::ShardError;
 pub use clients::early_clients::OWN_SOFTWARE;

@@ -70,7 +70,8 @@ fn no_page_has_a_retired_word() {
 /// Checks code spans that are a path in this tree, or a function or test written as `name()`.
 #[test]
 fn cited_files_and_functions_exist() {
-    let sources = files("src").into_iter().filter(|it| it.ends_with(".rs"));
+    let sources = ["src", "tests/simulator"].into_iter().flat_map(files);
+    let sources = sources.filter(|it| it.ends_with(".rs"));
     let code: String = sources.map(read).collect();
     let is_stale = |span: &&str| {
         if let Some(path) = span.strip_suffix("()") {

@@ -37,7 +37,10 @@ const LAYERED: &[Layered] = &[
     },
     Layered {
         module: "shard",
-        facade: ("Shard", "api changes relayed_links shard_moves workarounds"),
+        facade: (
+            "Shard",
+            "api changes relayed_links shard_moves testing workarounds",
+        ),
         shared: "timers",
         submodules: &[
             ("config", ""),
@@ -65,6 +68,11 @@ const LAYERED: &[Layered] = &[
                 "api",
                 "config connection workarounds message turn clients partitions metadata \
                  coordinator peer_protocol view machine",
+            ),
+            (
+                "testing",
+                "config connection peer_protocol peers clients partitions metadata shard_moves \
+                 lag api cluster membership stop machine",
             ),
         ],
     },

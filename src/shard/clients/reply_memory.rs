@@ -37,7 +37,7 @@ impl ReplyMemory {
         self.reserved -= bytes as u64;
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn reserved(&self) -> u64 {
         self.reserved
     }

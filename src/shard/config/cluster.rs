@@ -12,13 +12,6 @@ pub struct ClusterConfig {
     /// Whether this node belongs to an existing cluster, and must never found one.
     pub joins: bool,
     pub role: Role,
-    /// Keeps a simulated node from querying addresses and from limiting or replacing voters. Pinned
-    /// seeds depend on every message of their runs.
-    #[cfg(test)]
-    pub is_static: bool,
-    /// The metadata version that a simulated node claims to support.
-    #[cfg(test)]
-    pub level: u16,
     /// The port on which this node accepts peer connections.
     pub port: u16,
     /// The random incarnation id of this process. It distinguishes restarts and copies of a data
@@ -76,8 +69,8 @@ impl ClusterConfig {
 
     /// Returns true, except in simulations with `is_static`.
     pub(crate) fn is_elastic(&self) -> bool {
-        #[cfg(test)]
-        if self.is_static {
+        #[cfg(feature = "testing")]
+        if super::overrides::Overrides::get().is_static {
             return false;
         }
         true
@@ -85,9 +78,11 @@ impl ClusterConfig {
 
     /// Returns the highest metadata version that this node supports.
     pub(crate) fn metadata_version(&self) -> u16 {
-        #[cfg(test)]
-        if self.level != METADATA_VERSION {
-            return self.level;
+        #[cfg(feature = "testing")]
+        if let Some(older) = super::overrides::Overrides::get().older_release
+            && self.process <= older.last_process
+        {
+            return older.metadata_version;
         }
         METADATA_VERSION
     }

@@ -10,6 +10,8 @@ pub mod awaited;
 pub mod cluster;
 pub mod groups;
 pub mod layout;
+#[cfg(feature = "testing")]
+pub mod overrides;
 pub mod security;
 
 pub mod manifest;

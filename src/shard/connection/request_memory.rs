@@ -45,7 +45,7 @@ impl RequestMemory {
         }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn reserved(&self) -> u64 {
         self.reserved
     }

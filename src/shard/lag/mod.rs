@@ -52,7 +52,7 @@ pub struct LagMonitor {
     changes: Changes,
     groups: TrackedGroups,
     /// The groups that were measured and the offsets that were queried, since the start.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub work: (usize, usize),
 }
 
@@ -66,7 +66,7 @@ impl LagMonitor {
             in_flight: VecDeque::new(),
             changes: Changes::default(),
             groups: TrackedGroups::default(),
-            #[cfg(test)]
+            #[cfg(feature = "testing")]
             work: (0, 0),
         };
         monitor.set_alarm(turn);
@@ -95,7 +95,7 @@ impl LagMonitor {
         };
         if let Some((.., slice)) = self.in_flight.pop_front_if(is_finished) {
             for part in slice.parts {
-                #[cfg(test)]
+                #[cfg(feature = "testing")]
                 {
                     self.work.0 += 1;
                     self.work.1 += part.commits.iter().filter(|it| it.is_queried).count();
@@ -182,7 +182,7 @@ impl LagMonitor {
     }
 
     /// Returns the number of partitions that are tracked, summed over the groups.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn tracked_partitions(&self) -> usize {
         self.groups.partition_count()
     }

@@ -189,7 +189,7 @@ impl TrackedGroups {
         !self.changed.is_empty()
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn partition_count(&self) -> usize {
         self.groups.values().map(|it| it.partitions.len()).sum()
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Peers;
 use super::discovery::SentQuery;
-use super::fragments::LINK_FRAME_BYTES_MAX;
+use super::fragments::frame_bytes_max;
 use super::fragments::{self, Reassembly};
 use super::handshake::{Exporter, Greetings, Hello, Purpose};
 use super::round_trips::RoundTrips;
@@ -116,7 +116,7 @@ impl PeerConnection {
     pub fn authenticate(&mut self, purpose: Purpose) {
         self.uses_fragments = purpose != Purpose::Legacy;
         self.inbound.set_peer_max(if self.uses_fragments {
-            LINK_FRAME_BYTES_MAX
+            frame_bytes_max()
         } else {
             FRAME_BYTES_MAX
         });
@@ -141,7 +141,7 @@ impl PeerConnection {
 
     /// Queues one frame, in fragments if it is too large. Its pieces are not copied.
     pub fn send(&mut self, id: ConnectionId, frame: Vec<Bytes>, now: Ticks, out: &mut Vec<Send>) {
-        let max = LINK_FRAME_BYTES_MAX.as_usize();
+        let max = frame_bytes_max().as_usize();
         if !self.uses_fragments || length_of(&frame) <= max {
             return self.outbound.send(id, with_length(frame), now, out);
         }

@@ -9,14 +9,16 @@ use crate::peer_protocol::kind::FRAGMENT;
 use thalweg_base::limits::LINK_MESSAGE_BYTES_MAX;
 use thalweg_base::{ByteCount, limits};
 
-/// The largest unfragmented frame. Unit tests use a small one, so that their snapshots exceed it.
-pub const LINK_FRAME_BYTES_MAX: ByteCount = if cfg!(test) {
-    ByteCount::kib(2)
-} else {
-    limits::LINK_FRAME_BYTES_MAX
-};
-
 const HEADER_BYTES: usize = 2;
+
+/// Returns the size of the largest unfragmented frame. The simulator sets a small one.
+pub(super) fn frame_bytes_max() -> ByteCount {
+    #[cfg(feature = "testing")]
+    if let Some(bytes) = crate::config::overrides::Overrides::get().link_frame_bytes_max {
+        return bytes;
+    }
+    limits::LINK_FRAME_BYTES_MAX
+}
 
 /// Splits a frame into fragments of at most `bytes_max` bytes, without copying.
 pub(super) fn split(frame: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {

@@ -40,13 +40,13 @@ pub struct ShardMoves {
 
 impl ShardMoves {
     /// Returns true if this shard schedules moves, and has not found the shards even yet.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn is_scheduling(&self) -> bool {
         self.scheduler.is_some()
     }
 
     /// Returns true if this shard is the source or the target of a move.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn is_moving(&self) -> bool {
         self.source.is_some() || self.target.is_some()
     }

@@ -29,7 +29,7 @@ pub struct WaitingConversions {
 }
 
 impl WaitingConversions {
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn held(&self) -> usize {
         self.converted_bytes + self.in_flight + self.waiting.len()
     }

@@ -1,0 +1,100 @@
+//! What the simulator needs from a shard's private parts. Only the feature `testing` compiles it.
+//!
+//! Knows: the fields of `Shard`.
+//! Must not know: any test.
+//! May use: every submodule.
+
+use crate::api::requests::Requests;
+use crate::api::security::control::AccessControl;
+use crate::clients::Clients;
+use crate::cluster::ClusterState;
+use crate::lag::LagMonitor;
+use crate::metadata::MetadataCopy;
+use crate::partitions::Owner;
+use crate::stop::Lifecycle;
+use crate::{Shard, ShardConfig};
+use thalweg_base::activity::Activity;
+use thalweg_base::{Now, ShardId};
+use thalweg_journal::StreamId;
+
+pub use crate::api::fetch::redirects::LEADER_SERVES;
+pub use crate::clients::listeners::ListenState;
+pub use crate::clients::login::UNAUTHENTICATED_MAX;
+pub use crate::clients::migration::RoutingCounts;
+pub use crate::config::RACK_AWARE_SELECTOR;
+pub use crate::config::overrides::{OlderRelease, Overrides};
+pub use crate::connection::client_library::Library;
+pub use crate::membership::EXIT_REMOVED;
+pub use crate::metadata::controller::Controller;
+pub use crate::peer_protocol::kind::{FRAGMENT, HEARTBEAT, RAFT};
+pub use crate::peers::handshake::{Hello, Purpose, Transcript, is_proven, prove};
+pub use crate::shard_moves::ShardMoves;
+pub use crate::stop::EXIT_STORAGE;
+
+/// The state of a shard, for inspection. The fields are those of `Shard`.
+#[derive(Clone, Copy)]
+pub struct Parts<'a> {
+    pub id: ShardId,
+    pub config: &'a ShardConfig,
+    pub clients: &'a Clients,
+    pub access: &'a AccessControl,
+    pub requests: &'a Requests,
+    pub owner: &'a Owner,
+    pub lag: Option<&'a LagMonitor>,
+    pub metadata: &'a MetadataCopy,
+    pub controller: Option<&'a Controller>,
+    pub lifecycle: &'a Lifecycle,
+    pub shard_moves: &'a ShardMoves,
+    pub nodes: Option<&'a ClusterState>,
+}
+
+/// The state of a shard that tests change in order to stage a fault.
+pub struct PartsMut<'a> {
+    pub config: &'a mut ShardConfig,
+    pub owner: &'a mut Owner,
+    pub metadata: &'a mut MetadataCopy,
+    pub controller: Option<&'a mut Controller>,
+}
+
+impl Shard {
+    pub fn parts(&self) -> Parts<'_> {
+        Parts {
+            id: self.id,
+            config: &self.config,
+            clients: &self.clients,
+            access: &self.access,
+            requests: &self.requests,
+            owner: &self.owner,
+            lag: self.lag.as_deref(),
+            metadata: &self.metadata,
+            controller: self.controller.as_ref(),
+            lifecycle: &self.lifecycle,
+            shard_moves: &self.shard_moves,
+            nodes: self.nodes.as_deref(),
+        }
+    }
+
+    pub fn parts_mut(&mut self) -> PartsMut<'_> {
+        PartsMut {
+            config: &mut self.config,
+            owner: &mut self.owner,
+            metadata: &mut self.metadata,
+            controller: self.controller.as_mut(),
+        }
+    }
+
+    /// Returns the partition that is being compacted.
+    pub fn compacted_stream(&self) -> Option<StreamId> {
+        self.owner.compactor.current()
+    }
+
+    /// Forgets the requests to other nodes, so that their responses are dropped.
+    pub fn forget_peer_requests(&mut self) {
+        (self.nodes.iter_mut()).for_each(|it| it.pending = Default::default());
+    }
+
+    /// Takes the report of the stages alone, which starts none of the other reports.
+    pub fn take_stages(&mut self, now: Now, out: &mut Vec<Activity>) {
+        self.report_stages(now, out);
+    }
+}

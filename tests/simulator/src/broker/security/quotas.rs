@@ -1,0 +1,152 @@
+//! Throttling by client quotas.
+
+use super::*;
+
+const RATE: usize = 100_000;
+
+impl Broker {
+    /// Sets a quota for the user `admin`, whom ACLs do not restrict.
+    fn set_quota(&mut self, admin: SocketId, key: &str, value: f64) {
+        let request = quota_of("admin", &[key], Some(value));
+        assert_eq!(self.call(admin, &request, 1).entries[0].error_code, 0);
+    }
+}
+
+/// Asserts that `bytes` in `span` are the quota, plus the burst of ten seconds at the start.
+#[track_caller]
+fn assert_near_rate(bytes: usize, span: Span) {
+    let expected = RATE as f64 * (span.0 as f64 / 1e9 + 10.0);
+    let ratio = bytes as f64 / expected;
+    assert!((0.8..1.15).contains(&ratio), "{bytes} bytes in {span:?}");
+}
+
+#[test]
+fn producers_on_different_shards_share_the_quota_of_their_user() {
+    let (mut broker, admin) = secured(3);
+    broker.set_quota(admin, "producer_byte_rate", RATE as f64);
+    let sockets = [0, 1, 2].map(|shard| broker.connect_to(shard));
+    let sockets = sockets.map(|socket| broker.log_in(socket, "admin"));
+    let request = produce_of("a", 0, 1, batch_of(&[0; 5_000]));
+    let (started, mut bytes, mut throttled) = (broker.world.now(), 0, 0);
+
+    while broker.world.now().since(started) < Span::seconds(60) {
+        // Like old clients, these ignore the throttle time, so the broker must enforce it.
+        for socket in sockets {
+            broker.send(socket, &request, 9);
+        }
+        for socket in sockets {
+            let (_, response) = broker.reply::<ProduceRequest>(socket, 9);
+            throttled += usize::from(response.throttle_time_ms > 0);
+            bytes += 5_000;
+        }
+        broker.advance(Span::millis(50));
+    }
+
+    assert_near_rate(bytes, broker.world.now().since(started));
+    assert!(throttled > 0);
+}
+
+#[test]
+fn a_consumer_does_not_escape_its_quota_by_reconnecting() {
+    let (mut broker, admin) = secured(1);
+    for _ in 0..40 {
+        broker.produce(admin, "a", 0, &[0; 5_000]);
+    }
+    broker.set_quota(admin, "consumer_byte_rate", RATE as f64);
+    let (started, mut bytes, mut empty) = (broker.world.now(), 0, 0);
+
+    while broker.world.now().since(started) < Span::seconds(60) {
+        let socket = broker.session("admin");
+        let response = broker.call(socket, &fetch_of(&[("a", 0, 0)], 500, 1), 11);
+        let records = values_in(response.responses[0].partitions[0].records.as_ref());
+        assert!(!records.is_empty() || response.throttle_time_ms > 0);
+        empty += usize::from(records.is_empty());
+        bytes += records.len() * 5_000;
+        broker.advance(Span::millis(200));
+    }
+
+    assert_near_rate(bytes, broker.world.now().since(started));
+    assert!(empty > 0);
+}
+
+#[test]
+fn one_fetch_takes_at_most_a_second_of_a_shared_quota() {
+    let (mut broker, admin) = secured(1);
+    for _ in 0..100 {
+        broker.produce(admin, "a", 0, &[0; 5_000]);
+    }
+    broker.set_quota(admin, "consumer_byte_rate", RATE as f64);
+
+    for _ in 0..8 {
+        let socket = broker.session("admin");
+        let response = broker.call(socket, &fetch_of(&[("a", 0, 0)], 500, 1), 11);
+
+        let records = values_in(response.responses[0].partitions[0].records.as_ref());
+        assert!((RATE / 2..=RATE).contains(&(records.len() * 5_000)));
+    }
+}
+
+#[test]
+fn a_throttled_producer_holds_only_the_memory_of_its_unread_bytes() {
+    let (mut broker, admin) = secured(1);
+    broker.set_quota(admin, "producer_byte_rate", 1_000.0);
+    let request = produce_of("a", 0, 1, batch_of(&vec![0; 900_000]));
+    let frame = client::encode(&request, 9, 1, "throttled").unwrap();
+
+    let both = [&frame[..], &frame[..1_000]].concat();
+    broker.world.send(admin, both.into());
+    let (_, response) = broker.reply::<ProduceRequest>(admin, 9);
+
+    assert!(response.throttle_time_ms > 60_000);
+    let shard = broker.world.machine(ShardId::ZERO).unwrap();
+    let reserved = shard.parts().clients.connections.request_memory.reserved();
+    assert!((1_000..20_000).contains(&reserved), "{reserved}");
+}
+
+#[test]
+fn a_throttled_client_is_not_idle_and_delays_no_other_user() {
+    let (mut broker, admin) = with_topics(Broker::start_with(1, |config| {
+        config.security = Arc::new(security(|_| {}));
+        config.connections.idle = Some(Span::seconds(5));
+    }));
+    broker.set_quota(admin, "producer_byte_rate", 1_000.0);
+    let request = produce_of("a", 0, 1, batch_of(&[0; 30_000]));
+
+    let time_ms = broker.call(admin, &request, 9).throttle_time_ms;
+    let (throttled_at, bob) = (broker.world.now(), broker.session("bob"));
+    let of_bob = broker.call(bob, &MetadataRequest::default(), 12);
+    assert!(broker.world.now().since(throttled_at) < Span::seconds(1));
+    broker.call(admin, &MetadataRequest::default(), 12);
+
+    assert!((19_000..21_000).contains(&time_ms), "{time_ms}");
+    assert_eq!(of_bob.throttle_time_ms, 0);
+    assert!(broker.world.now().since(throttled_at) >= Span::seconds(19));
+}
+
+#[test]
+fn request_time_throttles_for_at_most_a_second() {
+    let (mut broker, admin) = secured(1);
+    broker.set_quota(admin, "request_percentage", 0.000_001);
+
+    let response = broker.call(admin, &MetadataRequest::default().with_topics(None), 12);
+
+    assert_eq!(response.throttle_time_ms, 1_000);
+    assert_eq!(response.topics.len(), 2);
+}
+
+#[test]
+fn mutations_beyond_the_quota_are_rejected_for_new_clients_and_delayed_for_old_ones() {
+    let (mut broker, admin) = secured(1);
+    broker.set_quota(admin, "controller_mutation_rate", 1.0);
+    let mut create = |topic, partitions, version| {
+        let socket = broker.session("admin");
+        let request = create_topic_request(topic, partitions, &[]);
+        let response = broker.call(socket, &request, version);
+        (response.topics[0].error_code, response.throttle_time_ms > 0)
+    };
+
+    assert_eq!(create("small", 5, 7), (0, false));
+    assert_eq!(create("large", 20, 7), (0, true));
+    assert_eq!(create("new", 1, 7), (89, true));
+    assert_eq!(create("old", 1, 5), (0, true));
+}

@@ -1,0 +1,139 @@
+//! Tests that consumer group members keep their membership through a coordinator failover.
+
+use super::clients::node_of;
+use super::{Cluster, Reply, SentRequest};
+use crate::broker::text;
+use thalweg_base::Span;
+use thalweg_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use thalweg_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use thalweg_wire::messages::*;
+use thalweg_wire::{ErrorCode, StrBytes};
+
+const GROUP: &str = "a-group";
+
+fn group() -> GroupId {
+    GroupId(text(GROUP))
+}
+
+impl Cluster {
+    /// Returns the group's coordinator according to `node`, or `None` if FindCoordinator fails.
+    fn coordinator(&mut self, node: usize) -> Option<usize> {
+        let request = FindCoordinatorRequest::default().with_key(text(GROUP));
+        let response = self.call(node, &request, 3);
+        (response.error_code == 0).then(|| node_of(&response.host))
+    }
+
+    fn wait_for<R: kafka_protocol::protocol::Request>(&mut self, sent: SentRequest) -> R::Response {
+        let mut received = None;
+        self.until("a reply comes", |cluster| {
+            match cluster.reply::<R>(sent) {
+                Reply::Received(response) => received = Some(response),
+                Reply::Pending => {}
+                Reply::Lost => panic!("the connection is lost"),
+            }
+            received.is_some()
+        });
+        received.expect("it came")
+    }
+
+    /// Joins and syncs two members. Returns their ids and the generation.
+    fn join(&mut self, node: usize) -> (Vec<StrBytes>, i32) {
+        let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
+        let join = JoinGroupRequest::default()
+            .with_group_id(group())
+            .with_session_timeout_ms(10_000)
+            .with_rebalance_timeout_ms(20_000)
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![protocol]);
+        let sent = [(); 2].map(|()| self.send_request(node, &join, 3).expect("it listens"));
+        let joined = sent.map(|sent| self.wait_for::<JoinGroupRequest>(sent));
+        let ids: Vec<StrBytes> = joined.iter().map(|it| it.member_id.clone()).collect();
+        let generation = joined[0].generation_id;
+        let all = joined.iter().map(|it| (it.error_code, it.generation_id));
+        assert_eq!(all.collect::<Vec<_>>(), [(0, generation); 2]);
+        let assignments = ids.iter().map(|id| {
+            SyncGroupRequestAssignment::default()
+                .with_member_id(id.clone())
+                .with_assignment(id.as_bytes().to_vec().into())
+        });
+        let assignments: Vec<_> = assignments.collect();
+        let sent = [0, 1].map(|index| {
+            let is_leader = joined[index].leader == ids[index];
+            let sync = SyncGroupRequest::default()
+                .with_group_id(group())
+                .with_member_id(ids[index].clone())
+                .with_generation_id(generation)
+                .with_assignments(if is_leader {
+                    assignments.clone()
+                } else {
+                    Vec::new()
+                });
+            self.send_request(node, &sync, 3).expect("it listens")
+        });
+        for (sent, id) in sent.into_iter().zip(&ids) {
+            let synced = self.wait_for::<SyncGroupRequest>(sent);
+            assert_eq!(synced.error_code, 0);
+            assert_eq!(&synced.assignment[..], id.as_bytes());
+        }
+        (ids, generation)
+    }
+}
+
+/// Takes the coordinator's node down, and asserts that heartbeats continue without a rebalance.
+fn check(seed: u64, take_down: impl Fn(&mut Cluster, usize)) {
+    let mut cluster = Cluster::formed(seed);
+    let first = cluster.coordinator(0).expect("the group has one");
+    cluster.until("it is ready", |cluster| {
+        let request = ListGroupsRequest::default();
+        cluster.call(first, &request, 3).error_code == 0
+    });
+    let (members, generation) = cluster.join(first);
+
+    take_down(&mut cluster, first);
+
+    let other = (first + 1) % super::NODES;
+    for member in members {
+        let heartbeat = HeartbeatRequest::default()
+            .with_group_id(group())
+            .with_member_id(member.clone())
+            .with_generation_id(generation);
+        cluster.until("another coordinates the group", |cluster| {
+            let Some(node) = cluster.coordinator(other).filter(|node| *node != first) else {
+                return false;
+            };
+            let response = cluster.call_within(Span::seconds(1), node, &heartbeat, 3);
+            let code = response.map(|it| ErrorCode::from_i16(it.error_code).expect("known"));
+            let retriable = [
+                ErrorCode::NotCoordinator,
+                ErrorCode::CoordinatorNotAvailable,
+                ErrorCode::CoordinatorLoadInProgress,
+            ];
+            assert!(
+                code.is_none_or(|code| code == ErrorCode::None || retriable.contains(&code)),
+                "{code:?}"
+            );
+            code == Some(ErrorCode::None)
+        });
+    }
+    let describe = DescribeGroupsRequest::default().with_groups(vec![group()]);
+    cluster.until("the group is as it was", |cluster| {
+        let Some(node) = cluster.coordinator(other) else {
+            return false;
+        };
+        let response = cluster.call(node, &describe, 3).groups.remove(0);
+        response.group_state.as_str() == "Stable" && response.members.len() == 2
+    });
+}
+
+#[test]
+fn members_stay_when_the_coordinators_node_shuts_down() {
+    check(81, |cluster, node| {
+        cluster.stop(node);
+        cluster.until("it ends", |cluster| !cluster.is_up(node));
+    });
+}
+
+#[test]
+fn members_stay_when_the_coordinators_node_is_killed() {
+    check(82, Cluster::kill);
+}

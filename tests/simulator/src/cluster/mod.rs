@@ -1,0 +1,547 @@
+//! Deterministic cluster simulation: three brokers, their disks, the network, and clients.
+//!
+//! `scripted` has one scenario per test. `disks` covers full and failed disks, `losses` disks that
+//! lost data, `identity` duplicate processes of a node, `placement` replica placement, `min_isr`
+//! `min.insync.replicas`, `isolated` network partitions, `stale_leaders` leaders that may have been
+//! replaced, and `growth` a single node that becomes a cluster. `planted` has scenarios that must
+//! fail with a planted bug, `chance` generates scenarios from seeds, and `replicas` inspects and
+//! compares the nodes' logs. Start reading at `Cluster`.
+
+mod access;
+mod acks_one;
+mod balance;
+mod chance;
+mod clients;
+mod command_deadlines;
+mod compaction;
+mod consumer_group;
+mod controller;
+mod damaged_moves;
+mod deleted_topics;
+mod diagnostics;
+mod disks;
+mod elastic;
+mod elections;
+mod encryption;
+mod group_lag;
+mod growth;
+mod handover;
+mod handshake;
+mod identity;
+mod isolated;
+mod link_traffic;
+mod links;
+mod logins;
+mod long_histories;
+mod losses;
+mod members;
+mod min_isr;
+mod mixed_shards;
+mod moves;
+mod operator_elections;
+mod placement;
+mod planted;
+mod racks;
+mod random;
+mod reassignment;
+mod relaxed;
+mod repair;
+mod replacement;
+mod replicas;
+mod replication;
+mod roster;
+mod scale;
+mod scripted;
+mod separate;
+mod sequences;
+mod set_aside;
+mod shard_moves;
+mod shares;
+mod snapshots;
+mod stages;
+mod stale_leaders;
+mod stalls;
+mod state;
+mod status;
+mod steady;
+mod steering;
+mod streams;
+mod summaries;
+mod transactional_offsets;
+mod transactions;
+mod unequal_shards;
+mod verification;
+mod voter_changes;
+mod voters;
+mod workarounds;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::protocol::Request as Message;
+
+use crate::broker::{config, create_topic_request};
+use thalweg_admin::replicas::replicate;
+use thalweg_admin::{BrokerConfig, BrokerKey};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::{Metadata, PartitionLocation, Recovery};
+use thalweg_journal::Settings;
+use thalweg_runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
+use thalweg_shard::testing::ListenState;
+use thalweg_shard::{Addresses, Shard, ShardError};
+use thalweg_wire::client;
+
+/// The default cluster size; `Cluster::down_of` allows others.
+const NODES: usize = 3;
+/// The index of a spare machine that belongs to none of the three nodes.
+const SPARE_MACHINE: usize = NODES;
+/// The port for links between nodes.
+const PEER_PORT: u16 = 9192;
+/// A timeout long enough for anything that is not stuck.
+const TIMEOUT: Span = Span::seconds(40);
+
+/// A client's end of a connection to a node.
+type ClientSocket = (usize, SocketId);
+
+/// A handle to a sent request, for polling its response.
+#[derive(Clone, Copy, Debug)]
+pub struct SentRequest {
+    end: ClientSocket,
+    id: i32,
+    version: i16,
+}
+
+/// The state of a sent request's response.
+pub enum Reply<R> {
+    Pending,
+    /// The connection closed before the response arrived.
+    Lost,
+    Received(R),
+}
+
+/// A simulated cluster, with the client side of all connections to it.
+pub struct Cluster {
+    pub net: Net<Shard>,
+    seed: u64,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// Broker keys and their values for every process that starts.
+    pub broker_configs: Vec<(&'static str, String)>,
+    /// The sizes of every journal. They are set before the first node starts.
+    journal: Settings,
+    /// The nodes whose process is allowed to exit on its own.
+    pub may_exit: Vec<usize>,
+    pub exit_codes: BTreeMap<usize, u8>,
+    /// The cluster secret that new processes authenticate with, and a second one that they accept.
+    secrets: (&'static str, Option<&'static str>),
+    /// The nodes whose new processes can encrypt their links.
+    pub encrypting: BTreeSet<usize>,
+    /// Whether new processes require a login and enforce ACLs.
+    pub authenticates: bool,
+    /// The sessions, if connections log in by themselves.
+    logins: Option<logins::Logins>,
+    /// The number of nodes, counted from 0, in the peer list of new processes.
+    listed: usize,
+    deployment: elastic::Deployment,
+    /// How often each node got an empty disk.
+    wiped: Vec<u64>,
+    /// The number of processes started so far, which is also the latest incarnation id.
+    processes: u64,
+    correlation: i32,
+    received: BTreeMap<ClientSocket, Vec<u8>>,
+    closed: BTreeSet<ClientSocket>,
+    /// The nodes that are shutting down gracefully.
+    stopping: BTreeSet<usize>,
+    /// A node and the recovery mode that the operator has set for its next starts.
+    recovery: Option<(usize, Recovery)>,
+}
+
+impl Cluster {
+    /// Boots three nodes with empty disks and one shard each.
+    pub fn start(seed: u64) -> Self {
+        Self::start_with(seed, 1)
+    }
+
+    /// Boots three nodes with empty disks and `shards` shards each.
+    pub fn start_with(seed: u64, shards: u16) -> Self {
+        let mut cluster = Self::down(seed, shards);
+        (0..NODES).for_each(|node| cluster.boot(node));
+        cluster
+    }
+
+    /// Boots three nodes and waits until they form a healthy cluster.
+    pub fn formed(seed: u64) -> Self {
+        let mut cluster = Self::start(seed);
+        cluster.until("the cluster is healthy", Self::is_healthy);
+        cluster
+    }
+
+    /// Creates three nodes with `shards` shards each, without booting them.
+    pub fn down(seed: u64, shards: u16) -> Self {
+        Self::down_with(seed, [shards; NODES])
+    }
+
+    /// Creates three nodes with the given shard counts, without booting them.
+    pub fn down_with(seed: u64, shards: [u16; NODES]) -> Self {
+        Self::down_of(seed, &shards)
+    }
+
+    /// Creates one node per entry of `shards`, with that many shards, without booting them.
+    pub fn down_of(seed: u64, shards: &[u16]) -> Self {
+        thalweg_base::scale::mark_test_thread();
+        thalweg_shard::testing::Overrides::default().set();
+        let nodes = shards.len();
+        if let Some(level) = std::env::var_os("THALWEG_SIM_LOG") {
+            // DEBUG is the level of the spans that name the node and the simulated time.
+            let level = if level == "trace" {
+                tracing::Level::TRACE
+            } else {
+                tracing::Level::DEBUG
+            };
+            let logs = tracing_subscriber::fmt().with_max_level(level);
+            let _ = logs
+                .without_time()
+                .with_ansi(false)
+                .with_test_writer()
+                .try_init();
+        }
+        let world = |node| {
+            let seed = seed.wrapping_mul(nodes as u64).wrapping_add(node);
+            let shards = shards[node as usize % nodes];
+            let mut world = World::new(seed, shards, DiskFaults::NONE);
+            world.nodes_port = Some(PEER_PORT);
+            world
+        };
+        Self {
+            net: Net::new(seed, (0..=nodes as u64).map(world).collect()),
+            seed,
+            nodes,
+            broker_configs: Vec::new(),
+            journal: config(1).journal,
+            may_exit: Vec::new(),
+            exit_codes: BTreeMap::new(),
+            secrets: ("a secret", None),
+            encrypting: BTreeSet::new(),
+            authenticates: false,
+            logins: None,
+            listed: nodes,
+            deployment: elastic::Deployment::default(),
+            wiped: vec![0; nodes],
+            processes: 0,
+            correlation: 0,
+            received: BTreeMap::new(),
+            closed: BTreeSet::new(),
+            stopping: BTreeSet::new(),
+            recovery: None,
+        }
+    }
+
+    pub fn boot(&mut self, node: usize) {
+        self.boot_as(node, true);
+    }
+
+    /// Boots a node as a cluster member if `is_clustered`, and standalone otherwise.
+    pub fn boot_as(&mut self, node: usize, is_clustered: bool) {
+        let booted = self.boot_at(node, node, is_clustered);
+        booted.unwrap_or_else(|error| panic!("node {node} does not boot: {error}"));
+    }
+
+    /// Boots a process with the id `node` on `machine`. It advertises that machine, while its peers
+    /// keep the node's usual address.
+    pub fn boot_at(
+        &mut self,
+        machine: usize,
+        node: usize,
+        is_clustered: bool,
+    ) -> Result<(), ShardError> {
+        self.processes += 1;
+        // Kafka's configurations for separate controllers name the cluster's id.
+        let cluster_id = match self.deployment.controllers {
+            0 => format!("cluster-{}", self.processes),
+            _ => separate::CLUSTER_ID.to_owned(),
+        };
+        let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
+        let cluster = Arc::new(self.cluster_config(machine, node, cores));
+        let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
+        let has_added_shards = self.deployment.enlarged.contains(&machine);
+        let world = self.net.world(machine);
+        let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
+            let mut config = config(cores as u16);
+            config.node = NodeId(node as u16);
+            config.cluster_id = cluster_id.clone();
+            config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
+            config.journal = journal;
+            config.has_added_shards = has_added_shards;
+            if let Some(broker) = &broker {
+                config.apply(broker.clone());
+            }
+            config.security = security.clone();
+            if is_clustered {
+                config.cluster = Some(cluster.clone());
+                balance::turn_off_by_default(&mut config);
+                replicate(Arc::make_mut(&mut config.broker), cluster.peers.len());
+            }
+            Shard::open(boot, config)
+        });
+        booted.map_err(|failure| match failure {
+            BootFailure::Refused(_, error) => error,
+            BootFailure::Died => unreachable!("no crash was injected"),
+        })
+    }
+
+    fn broker_config(&self) -> Option<Arc<BrokerConfig>> {
+        let mut broker = BrokerConfig::default();
+        for (name, value) in &self.broker_configs {
+            let key = BrokerKey::find(name).unwrap_or_else(|| panic!("no key {name}"));
+            broker.set(key, value).expect("the value is valid");
+        }
+        (!self.broker_configs.is_empty()).then(|| Arc::new(broker))
+    }
+
+    fn journal_of(&self, node: usize) -> Settings {
+        Settings {
+            incarnation: 1 + self.wiped[node],
+            ..self.journal
+        }
+    }
+
+    pub fn shards(&mut self, node: usize) -> Vec<ShardId> {
+        let count = self.net.world(node).disks().count();
+        (0..count as u16).map(ShardId).collect()
+    }
+
+    /// Kills a node's process. Its machine stays up, so peers see their connections close.
+    pub fn kill(&mut self, node: usize) {
+        self.stopping.remove(&node);
+        self.net.world(node).crash(false);
+    }
+
+    /// Starts a graceful shutdown of a node.
+    pub fn stop(&mut self, node: usize) {
+        self.stopping.insert(node);
+        self.net.world(node).stop();
+    }
+
+    /// Cuts a node's power, without notice to its peers. Restore its links before it boots again.
+    pub fn cut_power(&mut self, node: usize) {
+        self.isolate(node);
+        self.stopping.remove(&node);
+        self.net.world(node).crash(true);
+    }
+
+    pub fn isolate(&mut self, node: usize) {
+        let others = (0..self.nodes).filter(|other| *other != node);
+        others.for_each(|other| self.net.cut(node, other));
+    }
+
+    /// Replaces the disks of a stopped node with empty ones.
+    pub fn wipe(&mut self, node: usize) {
+        self.wiped[node] += 1;
+        let seed = self.seed + self.wiped[node];
+        for (shard, disk) in (0..).zip(self.net.world(node).disks()) {
+            *disk = SimDisk::new(seed ^ (shard << 32), DiskFaults::NONE);
+        }
+    }
+
+    pub fn is_up(&mut self, node: usize) -> bool {
+        self.net.world(node).is_up()
+    }
+
+    /// Returns true if a node has completed its start, and listens for clients.
+    pub fn serves(&mut self, node: usize) -> bool {
+        let machine = self.net.world(node).machine(ShardId::ZERO);
+        machine.is_some_and(|it| it.parts().clients.listeners.state == ListenState::Listening)
+    }
+
+    pub fn advance(&mut self, span: Span) {
+        let until = self.net.now() + span;
+        while let Some((node, notice)) = self.net.next(until) {
+            self.on_notice(node, notice);
+        }
+    }
+
+    /// Advances time until `condition` holds. Panics after `TIMEOUT`.
+    #[track_caller]
+    pub fn until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> bool) {
+        let end = self.net.now() + TIMEOUT;
+        while !condition(self) {
+            let state =
+                |cluster: &mut Self| (0..cluster.nodes).map(|node| cluster.state(node)).collect();
+            if self.net.now() > end {
+                let states: Vec<String> = state(self);
+                panic!("seed {}: never: {what}\n{}", self.seed, states.join("\n"));
+            }
+            self.advance(Span::millis(5));
+        }
+    }
+
+    fn on_notice(&mut self, node: usize, notice: Notice) {
+        match notice {
+            Notice::Readable(socket) => {
+                let bytes = self.read_after_login((node, socket));
+                let received = self.received.entry((node, socket)).or_default();
+                received.extend(bytes);
+            }
+            Notice::Closed(socket) => {
+                self.closed.insert((node, socket));
+            }
+            Notice::Stopped(0) if self.stopping.remove(&node) => {}
+            Notice::Stopped(code) => {
+                let may = self.may_exit.contains(&node);
+                assert!(may, "seed {}: node {node} ended: {code}", self.seed);
+                self.exit_codes.insert(node, code);
+                self.kill(node);
+            }
+            Notice::Timer(_) | Notice::Dialled { .. } => {}
+        }
+    }
+
+    pub fn metadata(&mut self, node: usize) -> Option<&Metadata> {
+        self.net
+            .world(node)
+            .machine(ShardId::ZERO)?
+            .known_metadata()
+    }
+
+    /// Returns true if all nodes are live, all ISRs are full, and all nodes have the same metadata.
+    pub fn is_healthy(&mut self) -> bool {
+        let mut all = Vec::new();
+        for node in 0..self.nodes {
+            let is_ready = self.serves(node);
+            let Some(metadata) = self.metadata(node).filter(|_| is_ready) else {
+                return false;
+            };
+            all.push(metadata.clone());
+        }
+        if all.iter().all(|it| it.version() == all[0].version()) {
+            all.iter_mut().for_each(|it| it.localize(NodeId(0)));
+        }
+        let nodes = self.nodes - self.deployment.controllers;
+        if !(0..self.nodes).all(|node| self.has_all_voters(node)) {
+            return false;
+        }
+        let is_same = all.iter().all(|metadata| *metadata == all[0]);
+        let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
+        let in_sync = all[0].sets().all(|set| set.has_full_isr());
+        // A node that is cordoned as soon as it has joined is in no set.
+        let uncordoned = nodes.saturating_sub(all[0].roster().cordoned.len());
+        let factors = uncordoned.min(NODES)..=nodes.min(NODES);
+        let has_sets = all[0].sets().any(|set| factors.contains(&set.nodes.len()));
+        is_same && are_live && in_sync && has_sets
+    }
+
+    /// Returns a partition's shard, stream and replica set.
+    pub fn place(&mut self, topic: &str, partition: u32) -> PartitionLocation {
+        let mut metadata = (0..self.nodes).filter_map(|node| {
+            let machine = self.net.world(node).machine(ShardId::ZERO)?;
+            machine.known_metadata()?.partition(topic, partition)
+        });
+        metadata.next().expect("the partition is known")
+    }
+
+    /// Returns a partition's leader according to the metadata of `node`.
+    pub fn leader(&mut self, node: usize, topic: &str, partition: u32) -> Option<usize> {
+        let metadata = self.metadata(node)?;
+        let place = metadata.partition(topic, partition)?;
+        Some(usize::from(metadata.leader_of(place)?.0.0))
+    }
+
+    pub fn send_request<R: Message>(
+        &mut self,
+        node: usize,
+        request: &R,
+        version: i16,
+    ) -> Option<SentRequest> {
+        let socket = self.net.world(node).connect()?;
+        let end = (node, socket);
+        self.set_user(end, logins::SUPER_USER);
+        Some(self.send_on(end, request, version))
+    }
+
+    /// Sends a request on an existing connection, without waiting for the response.
+    pub fn send_on<R: Message>(
+        &mut self,
+        end: ClientSocket,
+        request: &R,
+        version: i16,
+    ) -> SentRequest {
+        self.correlation += 1;
+        let id = self.correlation;
+        let frame = client::encode(request, version, id, "test").expect("it encodes");
+        self.send_after_login(end, frame);
+        SentRequest { end, id, version }
+    }
+
+    pub fn reply<R: Message>(&mut self, sent: SentRequest) -> Reply<R::Response> {
+        if let Some(frame) = self.take_frame(sent.end) {
+            let decoded = client::decode::<R>(sent.version, frame.clone());
+            let (id, response) = decoded.unwrap_or_else(|error| {
+                panic!("{error:?}: the reply to a request {}: {frame:?}", R::KEY);
+            });
+            assert_eq!(id, sent.id, "replies out of order");
+            return Reply::Received(response);
+        }
+        if self.closed.contains(&sent.end) {
+            Reply::Lost
+        } else {
+            Reply::Pending
+        }
+    }
+
+    fn take_frame(&mut self, end: ClientSocket) -> Option<Bytes> {
+        let received = self.received.get_mut(&end)?;
+        let length = i32::from_be_bytes(*received.first_chunk()?) as usize;
+        if received.len() < 4 + length {
+            return None;
+        }
+        let rest = received.split_off(4 + length);
+        let frame = std::mem::replace(received, rest);
+        Some(Bytes::from(frame).slice(4..))
+    }
+
+    /// Resets a client connection.
+    pub fn disconnect(&mut self, end: ClientSocket) {
+        self.net.world(end.0).reset(end.1);
+        self.received.remove(&end);
+        self.closed.remove(&end);
+        self.logins.iter_mut().for_each(|it| it.forget(end));
+    }
+
+    /// Sends a request on a new connection, and returns the response if it arrives within `span`.
+    pub fn call_within<R: Message>(
+        &mut self,
+        span: Span,
+        node: usize,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
+        let end = self.net.now() + span;
+        let sent = self.send_request(node, request, version)?;
+        while self.net.now() < end {
+            match self.reply::<R>(sent) {
+                Reply::Pending => self.advance(Span::millis(1)),
+                Reply::Lost => return None,
+                Reply::Received(response) => return Some(response),
+            }
+        }
+        None
+    }
+
+    #[track_caller]
+    pub fn call<R: Message>(&mut self, node: usize, request: &R, version: i16) -> R::Response {
+        let response = self.call_within(TIMEOUT, node, request, version);
+        response.expect("a reply")
+    }
+
+    #[track_caller]
+    pub fn create_topic(&mut self, node: usize, name: &str, partitions: i32) {
+        let response = self.call(node, &create_topic_request(name, partitions, &[]), 7);
+        assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+    }
+}
+
+/// Returns the simulated time `span` from now.
+pub fn after(cluster: &Cluster, span: Span) -> Ticks {
+    cluster.net.now() + span
+}
