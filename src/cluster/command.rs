@@ -175,6 +175,11 @@ pub enum Command {
     PreferLeaders {
         of: Option<Vec<SetId>>,
     },
+    /// Moves the leadership as planned, at the leader's request: see `leader_transfer`.
+    TransferLeadership {
+        set: SetId,
+        version: u32,
+    },
     /// Reports a journal's flushed position, its last write group when the process `started`, and
     /// its log ends in leaderless sets.
     ReportLogs {

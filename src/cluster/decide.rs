@@ -122,6 +122,7 @@ impl Metadata {
             | Command::DistrustLeader { .. }
             | Command::LeaveInSync { .. }
             | Command::ReplicateTopic { .. }
+            | Command::TransferLeadership { .. }
             | Command::PreferLeaders { .. } => self.decide_membership(command),
             Command::ReportLogs { .. }
             | Command::ElectReported { .. }
@@ -231,6 +232,9 @@ impl Metadata {
             } => self.shrink_isr(*set, *version, (*node, *has_lost)),
             Command::ReplicateTopic { id, factor, kind } => self.replicate(*id, *factor, kind),
             Command::PreferLeaders { of } => self.elect_preferred(of.as_deref()),
+            Command::TransferLeadership { set, version } => {
+                self.transfer_leadership(*set, *version)
+            }
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }

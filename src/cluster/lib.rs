@@ -50,6 +50,7 @@ mod durability;
 mod encode;
 mod invariants;
 mod layout;
+mod leader_transfer;
 mod lost;
 mod min_isr;
 mod mixed_shards;

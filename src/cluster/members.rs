@@ -178,17 +178,14 @@ impl Metadata {
         })))
     }
 
-    /// Starts a controlled shutdown, which moves leadership away from `node`. It also leaves every
-    /// ISR that reaches min ISR without it, or writes would stall until its exit is detected.
+    /// Starts a controlled shutdown, which moves leadership away from `node`: see
+    /// `leader_transfer`.
     pub(super) fn drain(&self, node: NodeId, process: u64) -> Result<ChangeKind, Refusal> {
         let leaving = self.with_state(node, process, NodeState::Leaving)?;
         let is_live = |other| other != node && self.is_live(other);
         let sets = self.changed_sets(is_live, |set| {
-            let others = set.in_sync.iter().filter(|other| is_live(**other)).count();
-            if others > 0 && others >= usize::from(set.min_isr()) {
-                set.remove_from_isr(node);
-            } else if others > 0 && set.leader == Some(node) {
-                set.leader = None;
+            if set.leader != Some(node) || !self.waits_for_leader(set) {
+                set.drain(node, is_live);
             }
         });
         Ok(membership(Some((node, leaving)), sets))
@@ -279,19 +276,6 @@ impl Metadata {
         } else {
             set.remove_from_isr_and_elr(node)
         }
-    }
-
-    /// Moves leadership to the preferred replica wherever it is in the ISR. `of` restricts the
-    /// election to the given sets.
-    pub(super) fn elect_preferred(&self, of: Option<&[SetId]>) -> Result<ChangeKind, Refusal> {
-        self.change_sets(|set| {
-            let first = set.nodes[0];
-            let is_meant = of.is_none_or(|of| of.contains(&set.id));
-            let is_fit = self.is_live(first) && !self.is_storage_offline(first, set.shard);
-            if is_meant && is_fit && set.is_in_sync(first) && set.leader != Some(first) {
-                set.leader = None;
-            }
-        })
     }
 
     /// Applies `change` to every replica set, and returns the result as a metadata change.

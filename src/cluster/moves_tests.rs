@@ -42,7 +42,7 @@ impl World {
                 process: self.process(node),
             });
         }
-        let _ = self.metadata.apply(&Command::PreferLeaders { of: None });
+        self.transfer_leaderships();
     }
 
     fn complete(&mut self) -> Result<(), Refusal> {

@@ -102,6 +102,17 @@ impl World {
         });
     }
 
+    /// Runs all planned leader changes, as the controller and the leaders would.
+    pub fn transfer_leaderships(&mut self) {
+        let _ = self.metadata.apply(&Command::PreferLeaders { of: None });
+        for set in Vec::from_iter(self.metadata.sets().cloned()) {
+            if self.metadata.is_transfer_due(&set) {
+                let (set, version) = (set.id, set.version);
+                self.apply(&Command::TransferLeadership { set, version });
+            }
+        }
+    }
+
     pub fn id(&self, topic: &str) -> Uuid {
         self.metadata.topic(topic).expect("it exists").id
     }

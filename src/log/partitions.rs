@@ -119,6 +119,8 @@ pub struct Partitions {
     pub(super) metadata_cut_short: bool,
     /// Replica sets that this node leads.
     pub(super) led: BTreeSet<SetId>,
+    /// Led replica sets in which `acks=1` waits for the commit, because the leader will change.
+    pub(super) transferring: BTreeSet<SetId>,
     /// Replica sets that this node follows, and that consumers may read.
     pub(super) readable: ReadableSets,
     /// Replica sets whose ISR is below `min.insync.replicas`, so that nothing is committed.
@@ -164,6 +166,7 @@ impl Partitions {
             cut_short: Vec::new(),
             metadata_cut_short: false,
             led: BTreeSet::new(),
+            transferring: BTreeSet::new(),
             readable: ReadableSets::new(),
             under_min_isr: BTreeSet::new(),
             shared: BTreeSet::new(),

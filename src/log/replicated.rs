@@ -154,7 +154,17 @@ impl Partitions {
         if leads {
             self.led.insert(set)
         } else {
+            self.transferring.remove(&set);
             self.led.remove(&set)
+        };
+    }
+
+    /// Sets whether later `acks=1` appends to a led set are acknowledged only once committed.
+    pub fn delay_leader_acks(&mut self, set: SetId, is_delayed: bool) {
+        if is_delayed {
+            self.transferring.insert(set)
+        } else {
+            self.transferring.remove(&set)
         };
     }
 
@@ -211,7 +221,9 @@ impl Partitions {
     /// Applies acks=1 to the change just made under `token`: it is acknowledged once durable on the
     /// leader, but still becomes visible only when committed.
     pub fn ack_on_leader(&mut self, journal: &Journal, stream: StreamId, token: AckToken) {
-        if let Some(set) = self.set_of(stream) {
+        if let Some(set) = self.set_of(stream)
+            && !self.transferring.contains(&set)
+        {
             let group = journal.newest_staged();
             self.pending.ack_on_leader(set, token, group);
         }

@@ -43,8 +43,8 @@ pub mod replicator {
                 }
                 IsrChange::Distrust { set, epoch, .. } => Wish::Distrust { set, epoch },
                 IsrChange::Resign { set, epoch, to } => Wish::Resign { set, epoch, to },
-                // Only `start_topic_moves`, which is newer than this function, leads to these.
-                IsrChange::MoveTopic { .. } => return None,
+                // Only features that are newer than this function lead to these.
+                IsrChange::MoveTopic { .. } | IsrChange::Transfer { .. } => return None,
             });
             self.take_isr_changes().into_iter().filter_map(convert).collect()
         }

@@ -74,6 +74,7 @@ impl Replicator {
             };
             state.update_high_watermark(flushed, &self.links, storage);
             self.proposals.extend(state.maybe_propose_move());
+            self.proposals.extend(state.maybe_propose_transfer());
             if !state.set.has_full_isr() {
                 let change = state.maybe_expand_isr(&self.links, &self.leaving);
                 self.proposals.extend(change);
@@ -88,6 +89,7 @@ impl Replicator {
         | IsrChange::Shrink { set, .. }
         | IsrChange::Distrust { set, .. }
         | IsrChange::Resign { set, .. }
+        | IsrChange::Transfer { set, .. }
         | IsrChange::MoveTopic { set, .. }) = change;
         let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
             return;
@@ -97,7 +99,9 @@ impl Replicator {
                 state.is_refused = true;
                 state.pending_isr.remove(&node);
             }
-            IsrChange::Shrink { version, .. } if version == state.set.version => {
+            IsrChange::Shrink { version, .. } | IsrChange::Transfer { version, .. }
+                if version == state.set.version =>
+            {
                 state.is_refused = true
             }
             IsrChange::Resign { epoch, .. } if epoch == state.set.epoch => state.is_refused = true,

@@ -27,6 +27,9 @@ pub struct LeaderState {
     pub committed_copy: CopyNumber,
     /// The move of a topic to a flushed set. `committed_copy` does not advance during it.
     pub topic_move: Option<TopicMove>,
+    /// During a planned leader change, the last write group that may have records which were
+    /// acknowledged before their commit.
+    pub transfer_after: Option<Sequence>,
     /// The high watermark that was last sent to each follower.
     pub sent_watermarks: BTreeMap<NodeId, Sequence>,
     /// Replicas with a pending ISR expansion. The high watermark already waits for them (KIP-497).
@@ -64,6 +67,7 @@ impl LeaderState {
             high_watermark: Sequence(0),
             committed_copy: CopyNumber(0),
             topic_move: None,
+            transfer_after: None,
             sent_watermarks: BTreeMap::new(),
             pending_isr: BTreeSet::new(),
             rejoining: BTreeMap::new(),
@@ -83,6 +87,7 @@ impl LeaderState {
             assert_eq!(set.epoch, self.set.epoch, "a new epoch needs a new state");
             self.pending_isr.clear();
             self.topic_move = None;
+            self.transfer_after = None;
             self.proposed_version = None;
             self.is_refused = false;
             self.completion_requested = None;

@@ -30,6 +30,7 @@ mod follower;
 mod health;
 mod isr;
 mod leader;
+mod leader_transfer;
 mod link_delay;
 mod links;
 mod offline;

@@ -82,6 +82,8 @@ pub enum IsrChange {
         epoch: LeaderEpoch,
         to: NodeId,
     },
+    /// Requests a planned leader change. The ISR has flushed all acknowledged records.
+    Transfer { set: SetId, version: u32 },
     /// Moves a topic from this relaxed set to a flushed one. The ISR has flushed all committed
     /// records.
     MoveTopic {
@@ -317,6 +319,7 @@ impl Replicator {
         self.update_role(set, storage, refused);
         if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
             state.has_partitions = metadata.set_load(set.id) > 0;
+            state.update_transfer(metadata, storage);
         }
         self.update_active(set.id);
         set.replicas()

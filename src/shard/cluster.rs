@@ -286,6 +286,7 @@ impl ClusterState {
                 }
                 Command::DistrustLeader { set, epoch, by }
             }
+            IsrChange::Transfer { set, version } => Command::TransferLeadership { set, version },
             IsrChange::MoveTopic {
                 set,
                 version,

@@ -12,7 +12,7 @@ use crate::clients::migration::RoutingCounts;
 use crate::partitions::Owner;
 use thalweg_base::limits::STOP_WAIT;
 use thalweg_base::{ShardId, Span, Ticks};
-use thalweg_cluster::{Command, NodeState};
+use thalweg_cluster::{Command, NodeState, ReplicaSet};
 use thalweg_runtime::Actions;
 
 use super::machine::Shard;
@@ -111,7 +111,7 @@ impl Shard {
     /// Returns whether this node still has a leadership that another could take. Quorum leadership
     /// moves last, because the controller performs the other transfers.
     fn has_leadership_to_transfer(&mut self) -> bool {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
+        let Some(known) = self.metadata.known() else {
             return false;
         };
         if known.is_live(self.config.node) {
@@ -120,7 +120,10 @@ impl Shard {
         if !known.nodes().any(|(node, _)| known.is_live(node)) {
             return false;
         }
-        nodes.replicator.leads() || self.transfer_quorum_leadership()
+        // The requests of all shards pass through shard 0, so each shard waits for the others.
+        let is_led = |set: &ReplicaSet| set.leader == Some(self.config.node);
+        let leads = known.sets().any(|set| is_led(set) && set.in_sync.len() > 1);
+        leads || self.transfer_quorum_leadership()
     }
 
     /// Starts the shutdown, after a stop signal or a fatal error.

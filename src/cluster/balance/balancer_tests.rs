@@ -189,7 +189,7 @@ fn no_node_leads_more_partitions_while_a_new_node_gets_its_share() {
     it.copies = false;
     for _ in 0..20 {
         it.run(1);
-        let _ = (it.world.metadata).apply(&Command::PreferLeaders { of: None });
+        it.world.transfer_leaderships();
         assert!(most_led(&it.world) <= Some(16));
         it.world.advance_moves();
     }

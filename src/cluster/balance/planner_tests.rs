@@ -37,7 +37,7 @@ impl World {
                 });
             }
         }
-        let _ = self.metadata.apply(&Command::PreferLeaders { of: None });
+        self.transfer_leaderships();
         for set in sets.iter().filter(|set| set.moving.is_some()) {
             let set = self.metadata.set(set.id).expect("none is deleted");
             for command in self.metadata.move_completions(set) {

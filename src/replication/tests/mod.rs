@@ -362,6 +362,7 @@ impl Cluster {
                 let by = self.nodes[index].id;
                 Command::DistrustLeader { set, epoch, by }
             }
+            IsrChange::Transfer { set, version } => Command::TransferLeadership { set, version },
             IsrChange::MoveTopic { .. } => unreachable!("these tests start no moves"),
             IsrChange::Resign { set, epoch, to } => Command::DistrustLeader { set, epoch, by: to },
         };

@@ -29,6 +29,7 @@ mod handover;
 mod handshake;
 mod identity;
 mod isolated;
+mod leader_transfer;
 mod link_traffic;
 mod links;
 mod logins;

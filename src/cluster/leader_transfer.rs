@@ -1,0 +1,174 @@
+//! Planned leader changes: back to the preferred replica, and away from a node that shuts down.
+//!
+//! A leader acknowledges `acks=1` records before its followers have them, so an election that it
+//! does not expect can lose them. A planned change is therefore requested by the leader itself,
+//! once its ISR has every record that it has acknowledged. Every node derives from the metadata
+//! which changes are due, so there is no state that could be left over.
+//!
+//! The controller still moves the leadership by itself in a set without partitions, and while a
+//! node runs a version before `LAST_COPY_VERSION`.
+
+use super::change::ChangeKind;
+use super::decide::Refusal;
+use super::members::membership;
+use super::metadata::Metadata;
+use super::replicas::{ReplicaSet, SetId};
+use super::replicate::LAST_COPY_VERSION;
+use thalweg_base::{NodeId, is_planted};
+
+impl Metadata {
+    /// Returns true if the leader of the set must request a `Command::TransferLeadership`.
+    pub fn is_transfer_due(&self, set: &ReplicaSet) -> bool {
+        self.successor(set).is_some() && self.waits_for_leader(set)
+    }
+
+    /// Returns true if a planned leader change of the set needs its leader's request.
+    pub(super) fn waits_for_leader(&self, set: &ReplicaSet) -> bool {
+        self.set_load(set.id) > 0
+            && self.metadata_version() >= LAST_COPY_VERSION
+            && !is_planted("a planned leader change does not wait")
+    }
+
+    /// Returns the in-sync replica that should take over from the set's leader, if there is one.
+    fn successor(&self, set: &ReplicaSet) -> Option<NodeId> {
+        let leader = set.leader?;
+        let candidates = match self.is_leaving(leader) {
+            true => &set.nodes[..],
+            false => &set.nodes[..1],
+        };
+        candidates.iter().copied().find(|node| {
+            *node != leader
+                && set.is_in_sync(*node)
+                && self.is_live(*node)
+                && !self.is_storage_offline(*node, set.shard_on(*node))
+        })
+    }
+
+    /// Moves leadership to the preferred replica wherever it is in the ISR, unless the leader must
+    /// request that. `of` restricts the election to the given sets.
+    pub(super) fn elect_preferred(&self, of: Option<&[SetId]>) -> Result<ChangeKind, Refusal> {
+        self.change_sets(|set| {
+            let is_meant = of.is_none_or(|of| of.contains(&set.id));
+            if is_meant && self.successor(set) == Some(set.nodes[0]) && !self.waits_for_leader(set)
+            {
+                set.leader = None;
+            }
+        })
+    }
+
+    /// Makes the successor the leader. The present leader has seen the ISR of this `version` flush
+    /// all records that it has acknowledged.
+    pub(super) fn transfer_leadership(
+        &self,
+        id: SetId,
+        version: u32,
+    ) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(LAST_COPY_VERSION)?;
+        let mut set = self.set_at(id, version)?;
+        let successor = self.successor(&set).ok_or(Refusal::Unchanged)?;
+        if let Some(leader) = set.leader.filter(|leader| self.is_leaving(*leader)) {
+            set.drain(leader, |node| self.is_live(node));
+        }
+        set.install_leader(successor, self.next_epoch());
+        set.version += 1;
+        Ok(membership(None, vec![set]))
+    }
+}
+
+impl ReplicaSet {
+    /// Takes the leadership from a node that shuts down, if another replica can have it. The node
+    /// also leaves an ISR that reaches min ISR without it, or writes would stall until its exit is
+    /// detected. `is_live` must be false for `node`.
+    pub(super) fn drain(&mut self, node: NodeId, is_live: impl Fn(NodeId) -> bool) {
+        let others = self.in_sync.iter().filter(|other| is_live(**other)).count();
+        if others > 0 && others >= usize::from(self.min_isr()) {
+            self.remove_from_isr(node);
+        } else if others > 0 && self.leader == Some(node) {
+            self.leader = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_world::World;
+    use crate::{Command, Replicas};
+
+    const A: NodeId = NodeId(1);
+    const B: NodeId = NodeId(2);
+
+    fn world() -> World {
+        let mut world = World::new(3, 1);
+        world.create("t", 1, Replicas::Listed(vec![vec![A, B, NodeId(3)]]), 2);
+        world
+    }
+
+    /// Restarts `A` at this metadata version, and lets it rejoin the ISR.
+    fn restart_preferred(world: &mut World, level: u16) {
+        world.fence(&[A]);
+        world.start_with(A, |it| it.level = level);
+        let set = world.set("t", 0);
+        world.apply(&Command::EnterInSync {
+            set: set.id,
+            version: set.version,
+            node: A,
+            process: world.process(A),
+        });
+        let _ = world.metadata.apply(&Command::PreferLeaders { of: None });
+    }
+
+    fn transfer(set: &ReplicaSet) -> Command {
+        let (set, version) = (set.id, set.version);
+        Command::TransferLeadership { set, version }
+    }
+
+    #[test]
+    fn the_preferred_replica_leads_again_only_at_the_leaders_request() {
+        let mut world = world();
+        restart_preferred(&mut world, LAST_COPY_VERSION);
+        let waiting = world.set("t", 0);
+        assert_eq!(waiting.leader, Some(B));
+        assert!(world.metadata.is_transfer_due(&waiting));
+
+        world.apply(&transfer(&waiting));
+
+        let after = world.set("t", 0);
+        assert_eq!(after.leader, Some(A));
+        assert!(after.epoch > waiting.epoch && after.has_full_isr());
+        assert!(!world.metadata.is_transfer_due(&after));
+    }
+
+    #[test]
+    fn the_controller_moves_the_leadership_itself_while_a_node_runs_an_older_version() {
+        let mut world = world();
+
+        restart_preferred(&mut world, LAST_COPY_VERSION - 1);
+
+        assert_eq!(world.set("t", 0).leader, Some(A));
+    }
+
+    #[test]
+    fn a_node_that_shuts_down_leads_until_its_request_and_then_leaves_the_isr() {
+        let mut world = world();
+        let process = world.process(A);
+        world.apply(&Command::DrainNode { node: A, process });
+        let waiting = world.set("t", 0);
+        assert_eq!(waiting.leader, Some(A));
+
+        world.apply(&transfer(&waiting));
+
+        let after = world.set("t", 0);
+        assert_eq!((after.leader, after.is_in_sync(A)), (Some(B), false));
+    }
+
+    #[test]
+    fn a_request_for_another_isr_is_refused() {
+        let mut world = world();
+        restart_preferred(&mut world, LAST_COPY_VERSION);
+        let request = transfer(&world.set("t", 0));
+        world.fence(&[NodeId(3)]);
+
+        assert_eq!(world.metadata.apply(&request), Err(Refusal::Outdated));
+    }
+}
