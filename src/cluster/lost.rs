@@ -36,7 +36,7 @@ impl Metadata {
     }
 
     /// Returns the founding node's shards that had unreplicated partitions and now register with a
-    /// new disk.
+    /// new disk, or not at all.
     pub(super) fn lost_shards(&self, node: NodeId, facts: &Registration) -> Vec<ShardId> {
         let known = self.member(node).filter(|_| self.founder == Some(node));
         let Some(known) = known.filter(|known| known.journals != facts.journals) else {
@@ -48,9 +48,10 @@ impl Metadata {
         if levels.any(|level| level < LOST_DISK_VERSION) {
             return Vec::new();
         }
-        let pairs = known.journals.iter().zip(&facts.journals);
-        let new = (0..).map(ShardId).zip(pairs);
-        let new = new.filter(|(_, (before, now))| before != now);
+        // A smaller machine has no journal for the higher shards.
+        let new = (0..).map(ShardId).zip(&known.journals);
+        let new =
+            new.filter(|(shard, before)| facts.journals.get(usize::from(shard.0)) != Some(before));
         new.map(|(shard, _)| shard)
             .filter(|shard| self.topics().any(|topic| topic.has_unreplicated_on(*shard)))
             .collect()
@@ -77,14 +78,14 @@ mod tests {
     const FIRST: NodeId = NodeId(1);
     const SECOND: NodeId = NodeId(2);
 
-    fn enroll(metadata: &mut Metadata, node: NodeId, journals: [u64; 2], level: u16) {
+    fn enroll(metadata: &mut Metadata, node: NodeId, journals: impl Into<Vec<u64>>, level: u16) {
         let process = metadata.version();
         let facts = Arc::new(Registration {
             process,
             state: NodeState::Live,
             listeners: Vec::new(),
             peer: String::new(),
-            journals: journals.to_vec(),
+            journals: journals.into(),
             troubled: Vec::new(),
             room: None,
             level,
@@ -146,6 +147,16 @@ mod tests {
         };
         let refused = metadata.apply(&replicate);
         assert!(matches!(refused, Err(Refusal::NotPossible { .. })));
+    }
+
+    #[test]
+    fn a_smaller_machine_loses_the_partitions_of_the_shard_that_it_lacks() {
+        let (mut metadata, places) = grown(LOST_DISK_VERSION);
+
+        enroll(&mut metadata, FIRST, [9], LOST_DISK_VERSION);
+        enroll(&mut metadata, FIRST, [9, 10], LOST_DISK_VERSION);
+
+        assert_eq!(places.map(|it| metadata.leader_of(it)), [None, None]);
     }
 
     #[test]

@@ -192,9 +192,11 @@ impl Metadata {
     }
 
     /// Returns true if a running node lacks its replica's shard, and nothing counts on its records.
+    /// Without a complete replica elsewhere it stays on that shard, whose disk may still return.
     fn has_lost_shard(&self, set: &ReplicaSet, NodeShard { node, shard }: NodeShard) -> bool {
         usize::from(shard.0) >= self.shard_count(node)
             && self.is_live(node)
+            && !(set.in_sync.is_empty() && set.eligible.is_empty())
             && !set.may_lead(node)
             && !set.candidates.suspect.contains(&node)
     }
