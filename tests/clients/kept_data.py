@@ -10,7 +10,9 @@ import sys
 import time
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin import (AclBindingFilter, AclOperation, AclPermissionType, AdminClient,
+                                   AlterConfigOpType, ConfigEntry, ConfigResource,
+                                   ResourcePatternType, ResourceType)
 
 PATIENCE = 30.0
 COMPACTION_S = 90.0
@@ -83,6 +85,20 @@ def left(admin, consumer, topic, partitions):
         time.sleep(1)
 
 
+def acls(admin):
+    every = AclBindingFilter(ResourceType.ANY, None, ResourcePatternType.ANY, None, None,
+                             AclOperation.ANY, AclPermissionType.ANY)
+    return sorted([it.restype.name, it.name, it.resource_pattern_type.name, it.principal, it.host,
+                   it.operation.name, it.permission_type.name]
+                  for it in admin.describe_acls(every).result(PATIENCE))
+
+
+def users(admin):
+    described = admin.describe_user_scram_credentials().result(PATIENCE)
+    return {name: [[it.mechanism.name, it.iterations] for it in user.scram_credential_infos]
+            for name, user in described.items()}
+
+
 def main(bootstrap, expected):
     expected = json.load(open(expected))
     admin = AdminClient({"bootstrap.servers": bootstrap})
@@ -116,6 +132,9 @@ def main(bootstrap, expected):
         check(resource.name, {name: found[name].value for name in wanted}, wanted)
     for topic, wanted in expected.get("left", {}).items():
         check(f"left of {topic}", left(admin, consumer, topic, wanted), wanted)
+    if "access" in expected:
+        check("ACLs", acls(admin), sorted(expected["access"]["acls"]))
+        check("users", users(admin), expected["access"]["users"])
     consumer.close()
     if wrong:
         sys.exit("\n".join(wrong))
