@@ -76,6 +76,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.api.topics.balancer",
     "thalweg.shard.boot",
     "thalweg.shard.changes",
+    "thalweg.shard.changes.former_replicas",
     "thalweg.shard.clients",
     "thalweg.shard.clients.connections",
     "thalweg.shard.clients.listeners",

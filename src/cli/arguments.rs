@@ -18,6 +18,7 @@ use super::paths;
 use super::recover::Recover;
 use super::remove_node::RemoveNode;
 use super::secure::Secure;
+use super::set_aside::SetAside;
 use super::status::HealthFlags;
 use super::time::parse_time;
 use super::top::Top;
@@ -144,6 +145,9 @@ pub enum Cluster {
     /// Without --execute, only shows what would be lost.
     #[command(after_help = "Example:\n  thalweg cluster elect --topic orders")]
     Elect(Elect),
+    /// List, restore or delete records that nodes kept because no other replica had them.
+    #[command(subcommand, after_help = "Example:\n  thalweg cluster set-aside list")]
+    SetAside(SetAside),
     /// Rebuild the cluster from one stopped node after permanently losing a majority of the nodes.
     ///
     /// Without --execute, only shows what would be lost.

@@ -92,6 +92,10 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         if name == "cluster balance" {
             continue;
         }
+        // Kafka sets no records aside; `tests/nodes/last_copy.py` runs these commands.
+        if name.starts_with("cluster set-aside ") {
+            continue;
+        }
         // Match a table row, or the arguments of a long-running command.
         let starts = [format!("(\"{name}"), format!("*\"{name}")];
         let rows = compared

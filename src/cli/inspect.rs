@@ -78,6 +78,7 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
         (StreamId::COMMITTED, "(committed)".to_owned()),
         (StreamId::STARTS, "(starts)".to_owned()),
         (StreamId::SWITCHES, "(switches)".to_owned()),
+        (StreamId::SET_ASIDE_COUNT, "(set-aside count)".to_owned()),
     ]);
     for topic in metadata.topics() {
         for partition in topic.partitions() {
@@ -375,6 +376,9 @@ fn stream_json(stream: &StreamFacts, info: &ClusterInfo) -> Value {
 /// Returns a stream's display name. An unknown stream belongs to a deleted topic, and is dropped at
 /// the next startup.
 fn name_of(names: &StreamNames, stream: StreamId) -> String {
+    if let Some(copy) = thalweg_log::CopyId::of(stream) {
+        return format!("{} (set aside)", name_of(names, copy.original));
+    }
     names
         .get(&stream)
         .cloned()

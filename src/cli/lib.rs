@@ -52,6 +52,7 @@ pub mod retry;
 pub mod secure;
 pub mod security;
 pub mod serve;
+mod set_aside;
 pub mod settings;
 pub mod status;
 pub mod table;
@@ -170,6 +171,7 @@ fn run(command: Command) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Balance(options)) => balance::run(&options),
         Command::Cluster(Cluster::Elect(options)) => elect::run(&options),
         Command::Cluster(Cluster::Status { health, broker }) => status::run_with(&health, &broker),
+        Command::Cluster(Cluster::SetAside(command)) => set_aside::run(&command),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options),

@@ -174,6 +174,10 @@ impl ReplicaSet {
     /// Installs `leader` for `epoch`. ELR members with the same log start and end join the ISR with
     /// it, because with a min ISR of one they would otherwise lose their eligibility.
     pub(super) fn install_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) {
+        let may_have_lost = self.is_relaxed && self.candidates.restarted.contains(&leader);
+        if !self.may_lead(leader) || may_have_lost {
+            self.unclean_epoch = Some(epoch);
+        }
         let end = self.candidates.log_of(leader);
         let mut equals = self.reported_eligible();
         equals.retain(|node| self.candidates.log_of(*node) == end);

@@ -63,6 +63,7 @@ mod record_stream;
 mod replay;
 mod replicate;
 mod snapshot;
+mod streams;
 #[cfg(test)]
 mod test_world;
 mod weighted_layout;

@@ -117,7 +117,7 @@ impl ReplicaSet {
         let kind = self.kind.at_most(target.len());
         let mut set = Self::new(self.id, self.shard, target, kind, self.epoch);
         set.set_shards(&Vec::from_iter(self.replicas().take(set.nodes.len())));
-        set.is_relaxed = self.is_relaxed;
+        (set.is_relaxed, set.unclean_epoch) = (self.is_relaxed, self.unclean_epoch);
         set.leader = self.leader.filter(|it| set.is_in_sync(*it)).or(set.leader);
         set
     }

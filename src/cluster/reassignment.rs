@@ -209,7 +209,8 @@ impl Metadata {
                 && sorted(&set.candidates.restarted) == sorted(&wanted.candidates.restarted)
                 && sorted(&set.candidates.suspect) == sorted(&wanted.candidates.suspect)
         };
-        if let Some(set) = sets.iter().find(|set| is_match(set)) {
+        if let Some(set) = sets.iter_mut().find(|set| is_match(set)) {
+            set.unclean_epoch = set.unclean_epoch.max(wanted.unclean_epoch);
             return set.id;
         }
         let is_free = |set: &ReplicaSet| is_compatible(set) && self.set_load(set.id) == 0;
@@ -225,6 +226,9 @@ impl Metadata {
             id,
             version,
             epoch: self.next_epoch(),
+            unclean_epoch: wanted
+                .unclean_epoch
+                .max(like.and_then(|it| it.unclean_epoch)),
             ..wanted
         });
         id

@@ -86,7 +86,7 @@ impl Metadata {
             let mut set = (**set).clone();
             set.leader = None;
             set.version += 1;
-            set.epoch = epoch;
+            (set.epoch, set.unclean_epoch) = (epoch, Some(epoch));
             set.restrict_to(&survivors);
             set
         });

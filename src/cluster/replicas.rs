@@ -57,6 +57,10 @@ pub struct ReplicaSet {
     pub leader: Option<NodeId>,
     /// The leader epoch, which increases with each election.
     pub epoch: LeaderEpoch,
+    /// The last epoch whose leader may have lacked committed records of one of the partitions.
+    /// Replicas set older records aside before they remove them. Older releases ignore this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unclean_epoch: Option<LeaderEpoch>,
     /// The ISR: replicas that have all committed records, and that the high watermark waits for.
     pub in_sync: Vec<NodeId>,
     /// The ELR (KIP-966): replicas whose removal left the ISR below min ISR, and that therefore
@@ -90,6 +94,7 @@ impl ReplicaSet {
             shard,
             other_shards: Vec::new(),
             leader: nodes.first().copied(),
+            unclean_epoch: None,
             in_sync: nodes.clone(),
             eligible: Vec::new(),
             candidates: Candidates::default(),

@@ -26,6 +26,9 @@ impl StreamId {
     /// A stream without entries, whose first index counts the moves between the shards of a
     /// standalone node.
     pub const SWITCHES: Self = Self(5);
+    /// A stream without entries, whose first index counts the copies of records that were set
+    /// aside.
+    pub const SET_ASIDE_COUNT: Self = Self(6);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 

@@ -18,6 +18,7 @@ use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::{History, SetId};
 use super::resync::{CompactionState, Resync};
+use super::set_aside::CopyId;
 use thalweg_base::{NodeId, Position, Ticks, is_planted};
 use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
 use thalweg_runtime::FileId;
@@ -134,7 +135,8 @@ impl Damage {
         let known = known.filter(|known| !known.is_intact());
         let is_known = known.is_some_and(|known| lost.row.is_none() || known.row.is_some());
         let is_full = known.is_none() && self.ranges.len() >= RANGES_MAX;
-        if is_known || is_full || !self.is_tracked || stream.is_internal() {
+        let is_replicated = !stream.is_internal() && CopyId::of(stream).is_none();
+        if is_known || is_full || !self.is_tracked || !is_replicated {
             return;
         }
         let mut end = Offset::from(lost.end);

@@ -81,6 +81,9 @@ pub enum LogError {
     /// The journal holds records of a partition that the metadata has not created yet. The latest
     /// metadata is lost, so nothing may be deleted based on the rest (KAFKA_STORAGE_ERROR).
     MetadataLost { stream: StreamId },
+    /// No other replica is known to have records that are to be removed. They stay until one is,
+    /// or until they are set aside. No client gets this error.
+    RemovalUnproven,
     /// A journal error. `Busy` and `Full` are retriable; the others map to KAFKA_STORAGE_ERROR.
     Journal(JournalError),
 }

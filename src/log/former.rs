@@ -2,15 +2,16 @@
 //!
 //! The journal never reuses the id of a dropped stream, and the partition may come back. So its
 //! stream is truncated to nothing, which frees the disk space as well, and is dropped only with the
-//! topic. While the journal has no space for the truncation, the partition waits in `NO_REPLICA`.
+//! topic. Until `removal` allows the truncation, the partition waits in `NO_REPLICA`.
 //! If it comes back meanwhile, it keeps its records, and is reconciled like any follower.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use super::error::LogError;
 use super::future::CopyState;
-use super::offset::{AckToken, Offset};
+use super::offset::AckToken;
 use super::partitions::Partitions;
+use super::removal::OtherReplicas;
 use super::replicated::SetId;
 use thalweg_journal::{Journal, Sequence, StreamId};
 
@@ -27,7 +28,7 @@ pub(super) struct FormerReplicas {
 }
 
 impl Partitions {
-    /// Gives up these replicas, and wakes their fetches. `empty_former_replicas` deletes their
+    /// Gives up these replicas, and wakes their fetches. `remove_former_replicas` deletes their
     /// records. Returns the tokens that waited for replication, which must not be acknowledged.
     /// Future replicas stay, because the metadata may be about to switch to them.
     pub fn give_up(&mut self, streams: impl IntoIterator<Item = StreamId>) -> Vec<AckToken> {
@@ -62,20 +63,32 @@ impl Partitions {
         }
     }
 
-    /// Deletes the records of at most `count` former replicas. Returns how many it has emptied. A
-    /// later call continues with the others, and with those that the journal had no space for.
-    pub fn empty_former_replicas(&mut self, journal: &mut Journal, count: usize) -> usize {
+    /// Returns the partitions that `remove_former_replicas` examines next, given the same `count`.
+    pub fn next_former_replicas(&self, count: usize) -> BTreeSet<StreamId> {
+        self.former.waiting.iter().take(count).copied().collect()
+    }
+
+    /// Examines at most `count` former replicas, and deletes the records of those for which
+    /// `others` proves that to be safe. Returns how many it has emptied. Later calls continue with
+    /// the rest.
+    pub fn remove_former_replicas(
+        &mut self,
+        journal: &mut Journal,
+        count: usize,
+        others: impl Fn(StreamId) -> OtherReplicas,
+    ) -> usize {
         let mut emptied = BTreeSet::new();
-        while emptied.len() < count
-            && let Some(stream) = self.former.waiting.front().copied()
-        {
+        let next = self
+            .former
+            .waiting
+            .drain(..count.min(self.former.waiting.len()));
+        for stream in Vec::from_iter(next) {
             if self.set_of(stream) == Some(NO_REPLICA) {
-                if self.empty(journal, stream).is_err() {
-                    break;
+                match self.empty(journal, stream, others(stream)) {
+                    Ok(()) => _ = emptied.insert(stream),
+                    Err(_) => self.former.waiting.push_back(stream),
                 }
-                emptied.insert(stream);
             }
-            self.former.waiting.pop_front();
         }
         if !emptied.is_empty() {
             self.pending.discard(NO_REPLICA, &emptied);
@@ -83,13 +96,21 @@ impl Partitions {
         emptied.len()
     }
 
-    fn empty(&mut self, journal: &mut Journal, stream: StreamId) -> Result<(), LogError> {
+    /// Like `remove_former_replicas`, for a caller that knows all of them to have a complete
+    /// leader.
+    pub fn empty_former_replicas(&mut self, journal: &mut Journal, count: usize) -> usize {
+        let unclean_epoch = None;
+        self.remove_former_replicas(journal, count, |_| OtherReplicas::Led { unclean_epoch })
+    }
+
+    fn empty(
+        &mut self,
+        journal: &mut Journal,
+        stream: StreamId,
+        others: OtherReplicas,
+    ) -> Result<(), LogError> {
         let had_records = journal.range(stream).is_some_and(|(_, end)| end.0 > 0);
-        // The count is of records that a failover has lost.
-        let truncated = self.truncated;
-        let result = self.truncate_to_leader(journal, stream, (Offset(0), Offset(0)));
-        self.truncated = truncated;
-        result?;
+        self.truncate_former(journal, stream, others)?;
         self.forget(stream);
         self.damage.forget(stream);
         self.former.emptied.insert(stream);
@@ -117,6 +138,7 @@ impl Partitions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::offset::Offset;
     use crate::test_world::{P, Q, World, batch, produced};
 
     const SET: SetId = SetId(1);

@@ -85,6 +85,7 @@ fn a_truncation_invalidates_a_copy_in_progress() {
     world.append(&batch(&[1])).expect("appended");
     world.flush();
     let (partitions, journal) = (&mut world.partitions, &mut world.journal);
+    partitions.enter_set(P, SetId(1));
     partitions.set_copy_state(P, CopyState::Copying);
 
     let truncated = partitions.truncate_to_leader(journal, P, (Offset(0), Offset(0)));

@@ -10,8 +10,9 @@
 //! requests are complete.
 //!
 //! Start reading at `Partitions::append`, then `Partitions::settle`, then `read`. Follower appends
-//! and truncation are in `replicated`. For compaction, `compaction` has the rules, `compactor` runs
-//! them, and `cleanable` picks the partition. `damage` tracks records that the disk has lost.
+//! are in `replicated`, and `removal` decides on every truncation of records. For compaction,
+//! `compaction` has the rules, `compactor` runs them, and `cleanable` picks the partition. `damage`
+//! tracks records that the disk has lost.
 
 pub mod partitions;
 
@@ -27,7 +28,9 @@ mod epochs;
 mod former;
 mod future;
 mod pending;
+mod removal;
 pub mod replicated;
+mod set_aside;
 mod waiters;
 mod watches;
 
@@ -87,11 +90,13 @@ pub use producers::FirstSequence;
 pub use read::{
     FetchParams, Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadPlan, RecordSearch, SearchPlan,
 };
+pub use removal::OtherReplicas;
 pub use replicated::{Followed, History, SetId};
 pub use resync::CompactionState;
 pub use retention_clock::{
     ClockEvent, ClockEvidence, ProducerEvidence, RetentionClock, RetentionTime, TimestampSampler,
 };
+pub use set_aside::{CopyFacts, CopyId, SET_ASIDE_READ};
 pub use settled::{Decided, Settled};
 pub use transactions::Aborted;
 

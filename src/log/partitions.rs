@@ -14,7 +14,9 @@ use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
 use super::producers::{CachedBatch, FirstSequence, ProducerCount};
+use super::removal::UncleanElections;
 use super::replicated::SetId;
+use super::set_aside::SetAside;
 use super::settled::Settled;
 use super::streams::StreamMap;
 use super::waiters::Waiters;
@@ -100,6 +102,8 @@ pub struct Partitions {
     /// Streams of deleted partitions that the journal was too busy to drop.
     pub(super) dropping: VecDeque<StreamId>,
     pub(super) former: FormerReplicas,
+    pub(super) unclean: UncleanElections,
+    pub(super) set_aside: SetAside,
     /// The default configuration for recovered partitions whose topic is not known yet.
     pub(super) unconfigured: Arc<TopicConfig>,
     /// The number of producers tracked across all partitions, for the per-shard limit.
@@ -157,6 +161,8 @@ impl Partitions {
             watches: Watches::default(),
             dropping: VecDeque::new(),
             former: FormerReplicas::default(),
+            unclean: UncleanElections::default(),
+            set_aside: SetAside::default(),
             unconfigured: Arc::new(TopicConfig::default()),
             producer_count: ProducerCount::default(),
             retention_cursor: now.ticks.0 as usize,

@@ -153,6 +153,7 @@ impl Partitions {
             compacted.forgotten = compacted.forgotten.min(end);
             compacted.is_changed = true;
         }
+        self.set_aside.end_job(stream);
         self.damage.remove(stream, end, Offset(i64::MAX));
         let rebuild = self.damage.rebuilds.get_mut(&stream);
         if let Some(state) = rebuild.filter(|state| state.end >= end) {

@@ -187,6 +187,7 @@ impl Partitions {
     pub fn forget_set(&mut self, set: SetId) {
         self.lead_set(set, false);
         self.note_replicas(set, false, false);
+        self.note_unclean_epoch(set, None);
         self.pending.forget_set(set);
     }
 
@@ -341,7 +342,7 @@ impl Partitions {
 
     /// Returns the slot of a partition that a leader changes. One that is frozen is busy: after the
     /// switch of its shard, or without one, the leader's frame is handled again.
-    fn followed_slot(&mut self, stream: StreamId) -> Result<usize, LogError> {
+    pub(super) fn followed_slot(&mut self, stream: StreamId) -> Result<usize, LogError> {
         let slot = self.slot(stream)?;
         match partition_at(&mut self.slots, slot).copy {
             CopyState::Frozen => Err(JournalError::Busy.into()),
@@ -383,40 +384,6 @@ impl Partitions {
             journal.trim(stream, start.into())?;
             partition.trim(start);
             self.watches.changed(stream);
-        }
-        Ok(())
-    }
-
-    /// Truncates a follower to `end`, where it diverges from the current leader, and advances its
-    /// log start offset to the leader's `start`. A log that ends before `start` is emptied.
-    pub fn truncate_to_leader(
-        &mut self,
-        journal: &mut Journal,
-        stream: StreamId,
-        (start, end): (Offset, Offset),
-    ) -> Result<(), LogError> {
-        let slot = self.followed_slot(stream)?;
-        let partition = partition_at(&mut self.slots, slot);
-        if end < partition.end && journal.range(stream).is_some() {
-            if end.max(start) < partition.high_watermark
-                && let Some((first, last)) = journal.range(StreamId::COMMITTED)
-                && first < last
-            {
-                // Committed records are being truncated, so the saved high watermarks are invalid.
-                journal.trim(StreamId::COMMITTED, last)?;
-            }
-            // Two steps, because the journal truncates only an empty stream below its start.
-            for end in [end.max(partition.log_start), end] {
-                let before = partition_at(&mut self.slots, slot).end;
-                journal.truncate(stream, end.into())?;
-                self.truncated += (before.0 - end.0).unsigned_abs();
-                self.truncate_state(slot, end);
-            }
-        }
-        let partition = partition_at(&mut self.slots, slot);
-        if start > partition.log_start {
-            journal.trim(stream, start.into())?;
-            self.start_at(slot, start);
         }
         Ok(())
     }

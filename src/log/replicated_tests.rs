@@ -85,6 +85,7 @@ fn a_follower_truncates_below_its_own_log_start() {
     world.trim(Some(2)).expect("trimmed");
 
     let (partitions, journal) = (&mut world.partitions, &mut world.journal);
+    partitions.enter_set(P, SetId(1));
     let aligned = partitions.truncate_to_leader(journal, P, (Offset(1), Offset(1)));
     world.flush();
     world.crash();

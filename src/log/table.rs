@@ -8,12 +8,13 @@ use super::error::LogError;
 use super::offset::LeaderEpoch;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
+use super::set_aside::CopyId;
 use thalweg_base::{ByteCount, is_planted};
 use thalweg_journal::{Journal, JournalError, StreamId};
 
 impl Partitions {
     pub fn count(&self) -> usize {
-        self.slot_of.len()
+        self.slot_of.len() - self.set_aside_count()
     }
 
     pub fn contains(&self, stream: StreamId) -> bool {
@@ -55,7 +56,8 @@ impl Partitions {
     /// unassigned stream id.
     ///
     /// A partition without a stream is empty, unless the journal reports that its records may be
-    /// lost. A stream without a partition belongs to a deleted topic and is dropped.
+    /// lost. A stream without a partition belongs to a deleted topic and is dropped, unless it has
+    /// records that are set aside.
     ///
     /// # Errors
     ///
@@ -66,7 +68,8 @@ impl Partitions {
         next_stream: StreamId,
         journal: &mut Journal,
     ) -> Result<(), LogError> {
-        let last = self.slot_of.keys().copied().max();
+        let original = |stream: &StreamId| CopyId::of(*stream).map_or(*stream, |it| it.original);
+        let last = self.slot_of.keys().map(original).max();
         if let Some(stream) = last.filter(|last| *last >= next_stream)
             && !is_planted("streams dropped by stale metadata")
         {
@@ -87,6 +90,7 @@ impl Partitions {
         journal.reconcile(&mut without.into_iter(), self);
         let unwanted = keep.into_iter().zip(self.slots.iter());
         let unwanted = unwanted.filter_map(|(kept, slot)| (!kept).then_some(slot.as_ref()?.stream));
+        let unwanted = unwanted.filter(|stream| CopyId::of(*stream).is_none());
         let unwanted = unwanted.filter(|_| !is_planted("a deleted topic comes back"));
         let unwanted: Vec<StreamId> = unwanted.collect();
         for stream in unwanted {
@@ -96,6 +100,7 @@ impl Partitions {
             self.watches.changed(stream);
             self.dropping.push_back(stream);
         }
+        self.adopt_copies(journal);
         self.drop_streams(journal)
     }
 
@@ -188,6 +193,9 @@ impl Partitions {
         }
         self.free.push(slot);
         self.compacted.remove(&stream);
+        self.unclean.reconciled.remove(&stream);
+        self.set_aside.copies.remove(&stream);
+        self.set_aside.end_job(stream);
         true
     }
 
@@ -231,5 +239,8 @@ impl Partitions {
         self.slots[slot as usize] = Some(partition);
         self.slot_of.insert(stream, slot);
         self.former.emptied.remove(&stream);
+        self.set_aside
+            .copies
+            .extend(CopyId::of(stream).map(|_| stream));
     }
 }

@@ -251,6 +251,8 @@ impl Replicator {
             LogError::Journal(
                 JournalError::Full | JournalError::Stopped | JournalError::Device(_),
             ) => {}
+            // The leader reconciles the logs again, until the records are set aside.
+            LogError::RemovalUnproven => {}
             _ => self.errors.push((set, error)),
         }
         Ok(())

@@ -270,6 +270,7 @@ impl Replicator {
         if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
             *is_aligned = true;
         }
+        storage.partitions.note_reconciled(set, epoch);
         let waited = storage.partitions.begin_set_epoch(set, epoch, group);
         assert!(waited.is_empty(), "producers wait for a follower");
         Ok(())
@@ -308,14 +309,18 @@ fn truncate_logs(
     ends: &[(StreamId, Offset, Offset)],
     storage: &mut ShardStorage<'_>,
 ) -> Result<(), LogError> {
-    let partitions = &mut *storage.partitions;
+    let (partitions, mut result) = (&mut *storage.partitions, Ok(()));
     for (stream, start, end) in ends.iter().filter(|_| !is_planted("no truncation")) {
         // The leader may not know yet that the partition was deleted or has left the set.
         if partitions.set_of(*stream) == Some(set) {
-            partitions.truncate_to_leader(storage.journal, *stream, (*start, *end))?;
+            match partitions.truncate_to_leader(storage.journal, *stream, (*start, *end)) {
+                // The records of all partitions are set aside before the next attempt.
+                unproven @ Err(LogError::RemovalUnproven) => result = unproven,
+                other => other?,
+            }
         }
     }
-    Ok(())
+    result
 }
 
 /// The differences between a leader's logs and a follower's.

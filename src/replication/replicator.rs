@@ -316,6 +316,7 @@ impl Replicator {
         refused: &mut Vec<AckToken>,
     ) {
         self.note_caught_up(set, storage);
+        (storage.partitions).note_unclean_epoch(set.id, set.unclean_epoch);
         self.update_role(set, storage, refused);
         if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
             state.has_partitions = metadata.set_load(set.id) > 0;
@@ -372,6 +373,7 @@ impl Replicator {
         }
         let role = if leads {
             self.leader_changes += 1;
+            storage.partitions.note_reconciled(set.id, set.epoch);
             Role::Leads(Box::new(LeaderState::new(set.clone())))
         } else {
             Role::Follows {

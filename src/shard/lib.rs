@@ -87,6 +87,7 @@ pub use config::cluster::{ClusterConfig, Peer};
 pub use config::layout::Layout;
 pub use config::manifest::{Manifest, ShardPlace};
 pub use config::security::{ListenerSecurity, PeerTls, SecurityConfig};
+pub use config::set_aside;
 pub use machine::Shard;
 pub use message::Message;
 pub use partitions::committed::{Committed, read_committed};

@@ -458,6 +458,10 @@ pub enum PartitionQuery {
     DeleteRecords {
         before: Option<Offset>,
     },
+    /// Lists the copies of records that are set aside, after the one in the queried stream.
+    ListSetAside,
+    /// Deletes the copy in the queried stream.
+    DeleteSetAside,
 }
 
 /// The result of a query, by its kind.
@@ -470,6 +474,7 @@ pub enum QueryResult {
     /// The partition's state and, if known, the space on its file system.
     Facts(PartitionFacts, Option<DiskSpace>),
     LogStart(Offset),
+    SetAside(Vec<thalweg_log::CopyFacts>),
 }
 
 /// A ListOffsets query about one partition.

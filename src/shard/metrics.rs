@@ -72,6 +72,10 @@ static TRUNCATED: Metric = Metric::counter(
     "Records that were truncated here, as the next leader did not have them. No producer with \
      acks=all was promised them; one with acks=1 may have been.",
 );
+static SET_ASIDE: Metric = Metric::gauge(
+    "thalweg_set_aside_copies",
+    "Copies of records that this shard keeps, because no other replica was known to have them.",
+);
 static PEER_UP: Metric = Metric::gauge(
     "thalweg_peer_up",
     "1: this shard has a link to the one of its number on the other node.",
@@ -213,6 +217,8 @@ impl Shard {
             whole(&FENCED, if reports { missing.count() as u32 } else { 0 });
         }
         out.push(Reading::whole(&TRUNCATED, self.owner.partitions.truncated));
+        let copies = self.owner.partitions.set_aside_count() as u64;
+        out.push(Reading::whole(&SET_ASIDE, copies));
         nodes.replicator.readings(self.turn.now.ticks, out);
         nodes.repairer.readings(&self.owner.partitions, out);
     }

@@ -252,6 +252,7 @@ impl Shard {
             self.clients.listeners.state = ListenState::Requested;
             self.owner.journal.accept_damage();
             self.empty_former_replicas();
+            self.report_kept_copies();
             if self.id == ShardId::ZERO {
                 self.propose_initial_users();
                 self.start_shard_moves();
@@ -305,6 +306,7 @@ impl Shard {
         }
         drop(wanted);
         self.give_up_replicas(former);
+        self.delete_copies_of_deleted_topics();
         Ok(())
     }
 

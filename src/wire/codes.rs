@@ -56,6 +56,10 @@ pub const UNCLEAN_CANDIDATE: i32 = 10_010;
 /// A Thalweg tagged field in DescribeLogDirs: the replica's log end offset, as an i64.
 pub const LOG_END_OFFSET: i32 = 10_011;
 
+/// A Thalweg tagged field in DescribeLogDirs, Fetch and DeleteRecords, in JSON: the request is
+/// about the copies of records that a node has set aside.
+pub const SET_ASIDE: i32 = 10_090;
+
 /// An empty Thalweg tagged field in ApiVersions, sent only to the CLI: broker ids are the node id
 /// times 1000 plus the shard.
 pub const BROKER_IDS_OF_NODES: i32 = 10_012;

@@ -132,6 +132,12 @@ groups:
         annotations:
           summary: "Records are lost on all replicas."
           description: "The log of {{ $labels.instance }} names them, and the offset to seek to."
+      - alert: ThalwegRecordsSetAside
+        expr: sum by (job, instance) (thalweg_set_aside_copies) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps records that no other replica is known to have."
+          description: "Restore or delete them with 'thalweg cluster set-aside'."
       - alert: ThalwegLeadersFlapping
         expr: sum by (job) (increase(thalweg_leader_changes_total[5m])) > 0
         for: 10m

@@ -309,7 +309,12 @@ impl Cluster {
             journal: &mut node.world.journal,
             partitions: &mut node.world.partitions,
         };
-        for done in storage.journal.take_finished() {
+        let mut reads = storage.journal.take_finished();
+        let copied = reads
+            .extract_if(.., |it| it.token == thalweg_log::SET_ASIDE_READ)
+            .next();
+        (storage.partitions).continue_set_aside(storage.journal, copied, now);
+        for done in reads {
             replicator.read_ended(done, &mut storage, now);
         }
         let broken = replicator.end_turn(&mut storage, now);

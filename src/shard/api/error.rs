@@ -135,7 +135,9 @@ impl From<LogError> for ApiError {
             LogError::TimedOut
             | LogError::NotEnoughReplicas
             | LogError::NotEnoughReplicasAfterAppend => replication_error(&error),
-            LogError::MetadataLost { .. } => Self::code_only(Code::KafkaStorageError),
+            LogError::MetadataLost { .. } | LogError::RemovalUnproven => {
+                Self::code_only(Code::KafkaStorageError)
+            }
             LogError::Journal(error) => error.into(),
         }
     }

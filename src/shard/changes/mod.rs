@@ -10,6 +10,7 @@
 //! Start reading at `Shard::apply_changes`. A new effect of a change needs its counterpart in
 //! `snapshot`.
 
+mod former_replicas;
 mod moves;
 mod snapshot;
 
@@ -111,6 +112,9 @@ impl Shard {
         self.metadata.changes.resume_at = None;
         if !is_deletion {
             self.metadata.copy_change(change);
+        }
+        if is_deletion {
+            self.delete_copies_of_deleted_topics();
         }
         self.owner.note_in_history(self.id, topic, *what, first);
         let (known, turn) = (self.metadata.known(), &mut self.turn);

@@ -1,9 +1,7 @@
 //! Applies the moves of partitions between replica sets, which may add or remove this node.
 
-use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
 use thalweg_base::is_planted;
-use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
 use thalweg_cluster::{PartitionLocation, ReplicaSet, Topic};
 use thalweg_journal::StreamId;
 
@@ -86,25 +84,12 @@ impl Shard {
     /// Runs on each peer tick.
     pub(crate) fn advance_moves(&mut self) {
         self.empty_former_replicas();
+        self.report_set_aside();
         let known = self.metadata.known.as_ref();
         if let (Some(nodes), Some(known)) = (&mut self.nodes, known) {
             let (storage, now) = (&mut self.owner.storage(), self.turn.now.ticks);
             let commands = nodes.replicator.complete_moves(known, storage, now);
             self.propose_detached(commands);
-        }
-    }
-
-    /// Deletes the records of former replicas. A single node first completes its start, which fails
-    /// if one of them is the only copy (`shard_moves::switch_count`).
-    pub(crate) fn empty_former_replicas(&mut self) {
-        let is_starting = self.clients.listeners.state == ListenState::Starting;
-        let must_wait = self.is_single() && (is_starting || self.lifecycle.stopping.is_some());
-        if must_wait || self.store_switch_count().is_err() {
-            return;
-        }
-        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
-        if partitions.empty_former_replicas(journal, PARTITIONS_CHANGED_PER_TURN_MAX) > 0 {
-            self.metadata.log_reports.note_truncation(journal);
         }
     }
 }

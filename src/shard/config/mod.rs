@@ -13,6 +13,7 @@ pub mod layout;
 #[cfg(feature = "testing")]
 pub mod overrides;
 pub mod security;
+pub mod set_aside;
 
 pub mod manifest;
 

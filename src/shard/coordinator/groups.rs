@@ -192,6 +192,7 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::FencedLeaderEpoch { .. }
         | LogError::UnknownLeaderEpoch { .. }
         | LogError::MetadataLost { .. }
+        | LogError::RemovalUnproven
         | LogError::Journal(
             JournalError::Device(_)
             | JournalError::Stopped

@@ -95,6 +95,11 @@ impl MetadataCopy {
         self.known.as_ref()
     }
 
+    /// Returns true if this node has the shard.
+    pub fn runs_shard(&self, shard: ShardId) -> bool {
+        self.shards.contains(&shard)
+    }
+
     /// Returns the users, ACLs and client quotas.
     #[inline]
     pub fn access(&self) -> &AccessState {

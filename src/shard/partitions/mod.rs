@@ -33,7 +33,7 @@ use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
 use thalweg_journal::{FIRST_COPY, Journal, JournalError, ReadDone, ReadToken, StreamId};
 use thalweg_log::{
     AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions, Round,
-    Settled, WatchToken,
+    SET_ASIDE_READ, Settled, WatchToken,
 };
 use thalweg_replication::ShardStorage;
 use thalweg_replication::replicator::FIRST_READ;
@@ -200,6 +200,7 @@ impl Owner {
         }
         self.continue_searches(&mut turn.outbox);
         self.retry_queries(turn);
+        let mut set_aside = None;
         for done in self.journal.take_finished() {
             if done.token == COMPACTION_READ {
                 self.compactor.read_ended(done);
@@ -209,10 +210,13 @@ impl Owner {
                 self.follower_reads.push(done)
             } else if done.token == COPY_READ {
                 turn.send_shard_move(turn.shard_id, ShardMoveMessage::Read(done))
+            } else if done.token == SET_ASIDE_READ {
+                set_aside = Some(done)
             } else {
                 self.read_finished(done, turn)
             }
         }
+        (self.partitions).continue_set_aside(&mut self.journal, set_aside, turn.now);
         self.compact(turn);
     }
 
@@ -296,6 +300,7 @@ impl Owner {
     /// Stops staging and compaction, so that the journal can drain.
     pub fn close(&mut self) {
         self.compactor = Compactor::default();
+        self.partitions.stop_set_aside();
         self.journal.close();
     }
 

@@ -9,10 +9,13 @@ use crate::turn::Turn;
 use thalweg_base::limits::LONG_SEARCHES_MAX;
 use thalweg_base::{Now, ShardId};
 use thalweg_journal::JournalError;
-use thalweg_log::LogError;
+use thalweg_log::{LogError, Offset};
 
 use super::Owner;
 use super::acks::ReplyId;
+
+/// The maximum number of copies in one page of `PartitionQuery::ListSetAside`.
+const LISTED_MAX: usize = 500;
 
 /// A request's remaining queries, deferred because the journal was busy or the turn's budget spent.
 #[derive(Debug)]
@@ -111,6 +114,18 @@ impl Owner {
                 .facts(&self.journal, stream)
                 .map(|facts| QueryResult::Facts(facts, self.journal.disk_space()))
                 .ok_or_else(|| self.partitions.missing(stream)),
+            PartitionQuery::ListSetAside => {
+                let copies = partitions.set_aside_after(&self.journal, stream);
+                Ok(QueryResult::SetAside(copies.take(LISTED_MAX).collect()))
+            }
+            PartitionQuery::DeleteSetAside => {
+                let token = Some(self.acks.next_token());
+                let deleted = partitions.delete_set_aside(&mut self.journal, stream, token);
+                return (
+                    deleted.map(|()| QueryResult::LogStart(Offset(0))),
+                    deleted.is_ok(),
+                );
+            }
             PartitionQuery::DeleteRecords { before } => {
                 let token = self.acks.next_token();
                 let deleted = partitions.delete_records(&mut self.journal, stream, before, token);

@@ -17,6 +17,7 @@ use crate::timers::Token;
 use thalweg_base::limits::FETCH_PARTITIONS_PER_TURN_MAX;
 use thalweg_base::stages::Stage;
 use thalweg_base::{ShardId, Ticks};
+use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::fetch_request::FetchPartition;
 use thalweg_wire::{ErrorCode, StrBytes, fetch_reply};
@@ -239,7 +240,11 @@ impl FetchCall {
         let topic = self.topics.len() - 1;
         let version = self.context.to.version;
         let found = self.find_topic(metadata, topic).and_then(|found| {
-            metadata.readable_partition(found, partition.partition, version, self.any_replica)
+            let index = partition.partition;
+            match partition.unknown_tagged_fields.get(&SET_ASIDE) {
+                None => metadata.readable_partition(found, index, version, self.any_replica),
+                Some(address) => metadata.set_aside_copy(found, index, address),
+            }
         });
         let place = PartIndex(self.parts.len() as u32);
         self.parts.push(Part {

@@ -10,6 +10,7 @@ use crate::metadata::MetadataCopy;
 use thalweg_base::Span;
 use thalweg_cluster::Uuid;
 use thalweg_log::Offset;
+use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -38,6 +39,13 @@ impl Shard {
                     offset => Some(Offset(offset)),
                 };
                 let index = partition.partition_index;
+                if let Some(address) = partition.unknown_tagged_fields.get(&SET_ASIDE) {
+                    call.part(
+                        index,
+                        self.metadata.copy_deletion(&topic.name, index, address),
+                    );
+                    continue;
+                }
                 let query = PartitionQuery::DeleteRecords { before };
                 let found = self
                     .metadata

@@ -9,6 +9,7 @@ mod describe_log_dirs;
 mod describe_producers;
 mod list_offsets;
 mod offset_for_leader_epoch;
+mod set_aside;
 
 use std::collections::BTreeMap;
 
@@ -46,6 +47,7 @@ pub enum QueryKind {
     EpochEnds,
     Producers,
     LogDirs,
+    SetAside,
 }
 
 /// A request that waits for the shards that own its partitions.
@@ -240,6 +242,10 @@ impl Shard {
             QueryKind::LogDirs => {
                 let space = self.owner.journal.disk_space();
                 let response = describe_log_dirs::response(&self.view(), space, call);
+                return self.respond(context, &response);
+            }
+            QueryKind::SetAside => {
+                let response = set_aside::response(&self.view(), call);
                 return self.respond(context, &response);
             }
         };

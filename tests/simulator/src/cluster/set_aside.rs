@@ -1,3 +1,236 @@
 //! Replicas that a node would discard without proof of another complete copy.
 //!
 //! Their records are set aside until an operator restores or deletes them.
+
+use super::Cluster;
+use super::elections::{check, kill_and_wait, leader, with_configs, write};
+use super::placement::MIN_ISR;
+use crate::broker::{fetch_of, name, values_in};
+use thalweg_base::plant::plant;
+use thalweg_base::{ShardId, Span};
+use thalweg_runtime::sim::SimDisk;
+use thalweg_shard::set_aside::{ListedCopy, Listing, ListingCursor, encode_tag};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::SET_ASIDE;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
+use thalweg_wire::messages::{
+    DeleteRecordsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, ElectLeadersRequest,
+};
+
+const TOPIC: &str = "t";
+
+impl Cluster {
+    /// Lists the copies that a node has set aside.
+    pub fn set_aside_on(&mut self, node: usize) -> Vec<ListedCopy> {
+        let (mut copies, mut next) = (Vec::new(), Some(ListingCursor::default()));
+        while let Some(cursor) = next {
+            let request = DescribeLogDirsRequest::default()
+                .with_unknown_tagged_field(SET_ASIDE, encode_tag(&cursor));
+            let response = self.call(node, &request, 4);
+            let page = serde_json::from_slice(&response.unknown_tagged_fields[&SET_ASIDE]);
+            let page: Listing = page.expect("it is a listing");
+            copies.extend(page.copies);
+            next = page.next;
+        }
+        copies
+    }
+
+    /// Returns the values of each copy on a node.
+    fn values_set_aside_on(&mut self, node: usize) -> Vec<Vec<String>> {
+        let copies = self.set_aside_on(node).into_iter();
+        let values = copies.map(|copy| {
+            let mut request = fetch_of(&[(TOPIC, copy.partition as i32, copy.start_offset)], 0, 0);
+            let tags = &mut request.topics[0].partitions[0].unknown_tagged_fields;
+            tags.insert(SET_ASIDE, encode_tag(&copy.address));
+            let response = self.call(node, &request, 12);
+            let values = values_in(response.responses[0].partitions[0].records.as_ref());
+            Vec::from_iter(values.into_iter().flat_map(String::from_utf8))
+        });
+        values.collect()
+    }
+
+    fn delete_copy(&mut self, node: usize, copy: &ListedCopy) -> i16 {
+        let partition = DeleteRecordsPartition::default()
+            .with_partition_index(copy.partition as i32)
+            .with_unknown_tagged_field(SET_ASIDE, encode_tag(&copy.address));
+        let topic = DeleteRecordsTopic::default()
+            .with_name(name(TOPIC))
+            .with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(10_000);
+        self.call(node, &request, 2).topics[0].partitions[0].error_code
+    }
+
+    fn elect_any_replica(&mut self, partition: u32) {
+        let partitions = TopicPartitions::default()
+            .with_topic(name(TOPIC))
+            .with_partitions(vec![partition as i32]);
+        let request = ElectLeadersRequest::default()
+            .with_election_type(1)
+            .with_timeout_ms(10_000)
+            .with_topic_partitions(Some(vec![partitions]));
+        self.until("a replica is elected", |cluster| {
+            cluster.call(0, &request, 2);
+            leader(cluster, partition).is_some()
+        });
+    }
+
+    fn boot_and_serve(&mut self, node: usize) {
+        self.boot(node);
+        self.until("the node serves", |cluster| cluster.serves(node));
+    }
+
+    /// Takes the disks out of a stopped node, and gives it this many empty ones.
+    fn unmount(&mut self, node: usize, shards: u16) -> Vec<SimDisk> {
+        let disks = self.net.world(node).disks();
+        let mut disks = Vec::from_iter(disks.map(|disk| disk.copy_with_crash_seed(3)));
+        disks.iter_mut().for_each(SimDisk::cut_power);
+        self.wipe(node);
+        self.net.world(node).set_shards(shards);
+        disks
+    }
+
+    fn mount(&mut self, node: usize, disks: Vec<SimDisk>) {
+        self.wiped[node] -= 1;
+        let world = self.net.world(node);
+        world.set_shards(disks.len() as u16);
+        (world.disks().zip(disks)).for_each(|(place, disk)| *place = disk);
+    }
+}
+
+/// Returns a cluster in which node 2 has returned after an unclean election of node 3.
+fn after_an_unclean_election(seed: u64) -> Cluster {
+    let mut cluster = with_configs(seed, 2, &[&[2, 3]], &[(MIN_ISR, "1")]);
+    write(&mut cluster, 0, "both");
+    kill_and_wait(&mut cluster, 3);
+    write(&mut cluster, 0, "only on 2");
+    write(&mut cluster, 0, "this too");
+    kill_and_wait(&mut cluster, 2);
+    cluster.boot_and_serve(3);
+    cluster.elect_any_replica(0);
+    write(&mut cluster, 0, "new");
+    cluster.boot(2);
+    cluster.until_healthy();
+    check(&mut cluster, 0, &["both", "new"]);
+    cluster
+}
+
+#[test]
+fn records_that_an_unclean_election_truncates_are_kept_until_the_operator_deletes_them() {
+    let mut cluster = after_an_unclean_election(1);
+    cluster.cut_power(2);
+    cluster.net.heal();
+    cluster.boot(2);
+    cluster.until_healthy();
+    assert_eq!(cluster.values_set_aside_on(2), [["only on 2", "this too"]]);
+    assert_eq!(cluster.set_aside_on(3), []);
+    let copy = cluster.set_aside_on(2).remove(0);
+
+    let codes = [(); 2].map(|()| cluster.delete_copy(2, &copy));
+
+    assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
+    cluster.cut_power(2);
+    cluster.net.heal();
+    cluster.boot(2);
+    cluster.until_healthy();
+    assert_eq!(cluster.set_aside_on(2), []);
+    check(&mut cluster, 0, &["both", "new"]);
+}
+
+#[test]
+fn nothing_is_kept_if_removals_need_no_proof() {
+    let _planted = plant("records are removed without proof");
+
+    assert_eq!(after_an_unclean_election(1).set_aside_on(2), []);
+}
+
+#[test]
+fn a_copy_is_deleted_with_its_topic_also_on_a_node_that_is_down() {
+    for is_down in [false, true] {
+        let mut cluster = after_an_unclean_election(2);
+        let shard = cluster.set_aside_on(2)[0].address.shard;
+        if is_down {
+            kill_and_wait(&mut cluster, 2);
+        }
+
+        let request = DeleteTopicsRequest::default().with_topic_names(vec![name(TOPIC)]);
+        cluster.call(0, &request.with_timeout_ms(10_000), 5);
+        if is_down {
+            cluster.boot(2);
+        }
+        cluster.until_healthy();
+
+        let machine = cluster.net.world(2).machine(shard).expect("it is up");
+        assert_eq!(
+            machine.parts().owner.partitions.set_aside_count(),
+            0,
+            "{is_down}"
+        );
+    }
+}
+
+#[test]
+fn a_former_replica_is_set_aside_if_its_successor_has_lost_its_disk_and_deleted_otherwise() {
+    for is_lost in [false, true] {
+        let mut cluster = with_configs(3, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+        write(&mut cluster, 0, "one");
+        kill_and_wait(&mut cluster, 3);
+        cluster.move_all(TOPIC, &[2]);
+        kill_and_wait(&mut cluster, 2);
+        cluster.boot_and_serve(3);
+        cluster.advance(Span::seconds(2));
+        assert!(cluster.has_former_replica(), "node 2 may never return");
+
+        if is_lost {
+            cluster.wipe(2);
+        }
+        cluster.boot(2);
+        cluster.until("the replica is gone", |it| !it.has_former_replica());
+
+        let expected = vec![["one"]; usize::from(is_lost)];
+        assert_eq!(cluster.values_set_aside_on(3), expected);
+    }
+}
+
+/// Returns a cluster whose node 2 has started once without its disks and with one shard, the
+/// partition that it alone had on shard 1, and those disks.
+fn started_without_disks(seed: u64) -> (Cluster, u32, Vec<SimDisk>) {
+    let mut cluster = with_configs(seed, 2, &[&[2], &[2]], &[(MIN_ISR, "1")]);
+    let partition = u32::from(cluster.place(TOPIC, 0).shard == ShardId::ZERO);
+    assert_eq!(cluster.place(TOPIC, partition).shard, ShardId(1));
+    write(&mut cluster, partition, "only copy");
+    kill_and_wait(&mut cluster, 2);
+    let disks = cluster.unmount(2, 1);
+    cluster.boot_and_serve(2);
+    cluster.advance(Span::seconds(2));
+    assert_eq!(leader(&mut cluster, partition), None);
+    (cluster, partition, disks)
+}
+
+#[test]
+fn one_start_without_the_disks_and_with_fewer_shards_deletes_nothing() {
+    let (mut cluster, partition, disks) = started_without_disks(4);
+
+    kill_and_wait(&mut cluster, 2);
+    cluster.mount(2, disks);
+    cluster.boot_and_serve(2);
+    cluster.elect_any_replica(partition);
+
+    check(&mut cluster, partition, &["only copy"]);
+}
+
+#[test]
+fn a_smaller_machine_can_be_elected_and_the_old_disks_then_keep_their_records_aside() {
+    let (mut cluster, partition, disks) = started_without_disks(5);
+    cluster.elect_any_replica(partition);
+    check(&mut cluster, partition, &[]);
+
+    kill_and_wait(&mut cluster, 2);
+    cluster.mount(2, disks);
+    cluster.boot_and_serve(2);
+    cluster.until("the replica is gone", |it| !it.has_former_replica());
+
+    assert_eq!(cluster.values_set_aside_on(2), [["only copy"]]);
+}

@@ -1,0 +1,280 @@
+//! `thalweg cluster set-aside`: lists, restores and deletes the records that nodes have kept,
+//! because no other replica was known to have them.
+
+mod restore;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fmt;
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::arguments::{Broker, Output};
+use super::client::{Client, address_of, check, shown, text};
+use super::table::Table;
+use super::topic::ADMIN_TIMEOUT;
+use super::{Failure, print_line};
+use thalweg_base::{NodeId, ShardId};
+use thalweg_shard::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
+use thalweg_wire::codes::SET_ASIDE;
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use thalweg_wire::messages::{
+    DeleteRecordsRequest, DescribeClusterRequest, DescribeLogDirsRequest, TopicName,
+};
+
+/// The exit code if a node could not be queried (EX_TEMPFAIL of sysexits.h).
+const EXIT_UNKNOWN: u8 = 75;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum SetAside {
+    /// List the copies of all nodes. Exits with 75 if a node could not be queried.
+    #[command(after_help = "Example:\n  thalweg cluster set-aside list")]
+    List {
+        #[command(flatten)]
+        broker: Broker,
+    },
+    /// Append the records of a copy to their partition, at new offsets. The copy stays.
+    #[command(after_help = "Example:\n  thalweg cluster set-aside restore 2.0.1 --to recovered")]
+    Restore {
+        /// The copy, as 'list' shows it.
+        #[arg(value_parser = parse_name)]
+        copy: CopyName,
+        /// An existing topic to write to instead of the original one.
+        #[arg(long, value_name = "TOPIC")]
+        to: Option<String>,
+        #[command(flatten)]
+        broker: Broker,
+    },
+    /// Delete copies for good. Without --execute, only shows them.
+    #[command(after_help = "Example:\n  thalweg cluster set-aside delete 2.0.1 --execute")]
+    Delete {
+        /// The copies, as 'list' shows them.
+        #[arg(required = true, value_name = "COPY", value_parser = parse_name)]
+        copies: Vec<CopyName>,
+        /// Delete them. Records that were not restored are permanently lost.
+        #[arg(long)]
+        execute: bool,
+        #[command(flatten)]
+        broker: Broker,
+    },
+}
+
+/// The name of a copy: its node, shard and number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyName {
+    node: NodeId,
+    address: CopyAddress,
+}
+
+impl fmt::Display for CopyName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let CopyAddress { shard, number } = self.address;
+        write!(f, "{}.{}.{number}", self.node.0, shard.0)
+    }
+}
+
+fn parse_name(text: &str) -> Result<CopyName, String> {
+    let parse = || {
+        let (node, rest) = text.split_once('.')?;
+        let (shard, number) = rest.split_once('.')?;
+        let (shard, number) = (ShardId(shard.parse().ok()?), number.parse().ok()?);
+        Some(CopyName {
+            node: NodeId(node.parse().ok()?),
+            address: CopyAddress { shard, number },
+        })
+    };
+    parse().ok_or_else(|| "expected a name like 2.0.1, from 'cluster set-aside list'".to_owned())
+}
+
+/// A copy and the node that has it.
+type Found = (NodeId, ListedCopy);
+
+pub fn run(command: &SetAside) -> Result<u8, Failure> {
+    match command {
+        SetAside::List { broker } => list(broker),
+        SetAside::Restore { copy, to, broker } => {
+            let mut client = connect(broker, copy.node)?;
+            let found = select(&copies_of(&mut client)?, *copy)?;
+            restore::run(&mut client, (*copy, &found), to.as_deref(), broker)
+        }
+        SetAside::Delete {
+            copies,
+            execute,
+            broker,
+        } => delete(copies, *execute, broker),
+    }
+}
+
+fn list(broker: &Broker) -> Result<u8, Failure> {
+    let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
+    let (_, cluster) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
+    check(cluster.error_code, None, "the cluster")?;
+    let brokers = cluster.brokers.iter();
+    let nodes =
+        BTreeMap::from_iter(brokers.filter_map(|it| Some((NodeId::named_by(it.broker_id.0)?, it))));
+    let (mut found, mut unknown) = (Vec::new(), Vec::new());
+    for (node, it) in nodes {
+        let client = match it.is_fenced {
+            true => Err(Failure::failed("it is down")),
+            false => Client::connect_advertised(&address_of(it.host.as_str(), it.port)),
+        };
+        match client.and_then(|mut client| copies_of(&mut client)) {
+            Ok(copies) => found.extend(copies.into_iter().map(|copy| (node, copy))),
+            Err(failure) => unknown.push((node, failure.message)),
+        }
+    }
+    match broker.output {
+        Output::Text if found.is_empty() && unknown.is_empty() => {
+            print_line("No records are set aside.")?
+        }
+        Output::Text => {
+            if !found.is_empty() {
+                print_line(table(&found))?;
+            }
+            for (node, why) in &unknown {
+                print_line(format!("Node {} could not be queried: {why}", node.0))?;
+            }
+        }
+        Output::Json => print_line(json!({
+            "copies": Vec::from_iter(found.iter().map(to_json)),
+            "unknown_brokers": Vec::from_iter(unknown.iter().map(|it| it.0.broker_id())),
+        }))?,
+    }
+    Ok(if unknown.is_empty() { 0 } else { EXIT_UNKNOWN })
+}
+
+/// Deletes the copies, once all of them are known to exist.
+fn delete(names: &[CopyName], execute: bool, broker: &Broker) -> Result<u8, Failure> {
+    let (mut nodes, mut found) = (BTreeMap::new(), Vec::new());
+    for name in names {
+        if let Entry::Vacant(entry) = nodes.entry(name.node) {
+            let mut client = connect(broker, name.node)?;
+            entry.insert((copies_of(&mut client)?, client));
+        }
+        let copy = (name.node, select(&nodes[&name.node].0, *name)?);
+        if !found.contains(&copy) {
+            found.push(copy);
+        }
+    }
+    for (node, copy) in found.iter().filter(|_| execute) {
+        let (_, client) = nodes.get_mut(node).expect("it was listed");
+        delete_one(client, copy)?;
+    }
+    match (broker.output, execute) {
+        (Output::Text, true) => print_line(format!("Deleted:\n{}", table(&found)))?,
+        (Output::Text, false) => print_line(format!(
+            "With --execute, these records would be deleted for good:\n{}",
+            table(&found)
+        ))?,
+        (Output::Json, _) => print_line(json!({
+            "executed": execute,
+            "copies": Vec::from_iter(found.iter().map(to_json)),
+        }))?,
+    }
+    Ok(0)
+}
+
+fn delete_one(client: &mut Client, copy: &ListedCopy) -> Result<(), Failure> {
+    // A broker that ignored the tagged field would delete nothing below offset 0.
+    let partition = DeleteRecordsPartition::default()
+        .with_partition_index(copy.partition as i32)
+        .with_offset(0)
+        .with_unknown_tagged_field(SET_ASIDE, encode_tag(&copy.address));
+    let topic = DeleteRecordsTopic::default()
+        .with_name(TopicName(text(&copy.topic)))
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+    let (_, reply) = client.call(&request)?;
+    let mut results = reply.topics.iter().flat_map(|topic| &topic.partitions);
+    results.try_for_each(|it| check(it.error_code, None, &shown(&copy.topic)))
+}
+
+fn connect(broker: &Broker, node: NodeId) -> Result<Client, Failure> {
+    Client::connect(&broker.bootstrap_server)?.connect_other(|_| node.broker_id())
+}
+
+/// Returns all copies of the client's node.
+fn copies_of(client: &mut Client) -> Result<Vec<ListedCopy>, Failure> {
+    let (mut copies, mut next) = (Vec::new(), Some(ListingCursor::default()));
+    while let Some(cursor) = next {
+        let request = DescribeLogDirsRequest::default()
+            .with_topics(Some(Vec::new()))
+            .with_unknown_tagged_field(SET_ASIDE, encode_tag(&cursor));
+        let (_, reply) = client.call(&request)?;
+        check(reply.error_code, None, "the node's log directories")?;
+        let tag = reply.unknown_tagged_fields.get(&SET_ASIDE);
+        let page: Option<Listing> = tag.and_then(|tag| serde_json::from_slice(tag).ok());
+        let page = page.ok_or_else(|| Failure::failed("its version sets no records aside"))?;
+        copies.extend(page.copies);
+        next = page.next;
+    }
+    Ok(copies)
+}
+
+fn select(copies: &[ListedCopy], name: CopyName) -> Result<ListedCopy, Failure> {
+    let found = copies.iter().find(|copy| copy.address == name.address);
+    found.cloned().ok_or_else(|| {
+        Failure::failed(format!(
+            "there is no copy {name}; 'thalweg cluster set-aside list' shows all"
+        ))
+    })
+}
+
+fn name_of((node, copy): &Found) -> String {
+    let (node, address) = (*node, copy.address);
+    CopyName { node, address }.to_string()
+}
+
+fn table(found: &[Found]) -> Table {
+    let mut table = Table::new(&["COPY", "TOPIC", "PARTITION", "OFFSETS", "BYTES", "STATE"]);
+    for one in found {
+        let copy = &one.1;
+        table.row(vec![
+            name_of(one),
+            shown(&copy.topic).into_owned(),
+            copy.partition.to_string(),
+            match copy.start_offset < copy.end_offset {
+                true => format!("{} to {}", copy.start_offset, copy.end_offset - 1),
+                false => "none".to_owned(),
+            },
+            copy.bytes.to_string(),
+            match copy.is_incomplete {
+                true => "being copied, or waiting for disk space".to_owned(),
+                false => "kept".to_owned(),
+            },
+        ]);
+    }
+    table
+}
+
+fn to_json(one: &Found) -> Value {
+    let (node, copy) = one;
+    json!({
+        "copy": name_of(one),
+        "broker": node.broker_id(),
+        "topic": copy.topic,
+        "partition": copy.partition,
+        "start_offset": copy.start_offset,
+        "end_offset": copy.end_offset,
+        "bytes": copy.bytes,
+        "is_incomplete": copy.is_incomplete,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_read_as_it_is_shown_and_nothing_else_is_a_name() {
+        let shown = parse_name("2.0.17").map(|name| name.to_string());
+
+        assert_eq!(shown.as_deref(), Ok("2.0.17"));
+        for wrong in ["", "2", "2.0", "2.0.1.1", "a.0.1", "2.-1.1", "70000.0.1"] {
+            assert!(parse_name(wrong).is_err(), "{wrong}");
+        }
+    }
+}

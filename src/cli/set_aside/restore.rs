@@ -1,0 +1,292 @@
+//! Appends the records of a copy to a topic, with their keys, headers and timestamps.
+//!
+//! The copy is read twice. The first pass collects the transaction markers, so that the second can
+//! leave out every transaction that the copy does not show to be committed. A `read_committed`
+//! fetch would stop for good at the first open one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde_json::json;
+
+use super::CopyName;
+use crate::arguments::{Broker, Output};
+use crate::client::{Client, check, shown, text};
+use crate::cluster::Cluster;
+use crate::consume::fetch::whole_batches;
+use crate::produce::{Outgoing, send_records};
+use crate::{Failure, print_line};
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_shard::set_aside::{ListedCopy, encode_tag};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::batch::{BatchHeader, Marker, NewRecord, Record, records};
+use thalweg_wire::codes::SET_ASIDE;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::{BrokerId, FetchRequest, TopicName};
+
+/// The bytes of one fetch, whose records are produced together.
+const FETCH_BYTES: i32 = 256 << 10;
+
+/// The outcomes of the transactions in a copy.
+#[derive(Debug, Default)]
+struct Outcomes {
+    /// Whether each marker commits, by its producer id and offset.
+    markers: BTreeMap<(i64, i64), bool>,
+    /// The damaged offsets, any of which may have been a marker.
+    damaged: BTreeSet<i64>,
+}
+
+impl Outcomes {
+    /// Returns whether the transaction of a producer's batch was committed, or `None` if the copy
+    /// does not show its end.
+    fn is_committed(&self, producer: i64, offset: i64) -> Option<bool> {
+        let mut later = self
+            .markers
+            .range((producer, offset)..=(producer, i64::MAX));
+        let ((_, marker), commits) = later.next()?;
+        let is_certain = self.damaged.range(offset..*marker).next().is_none();
+        is_certain.then_some(*commits)
+    }
+}
+
+/// What has become of the records of a copy.
+#[derive(Debug, Default)]
+struct Counts {
+    restored: usize,
+    aborted: usize,
+    undecided: usize,
+}
+
+/// A record on its way to the partition that it is restored to.
+struct Restored {
+    record: Record,
+    headers: Vec<(String, Option<Vec<u8>>)>,
+    partition: i32,
+}
+
+impl Restored {
+    fn of(record: Record, partition: i32) -> Self {
+        let header = |(key, value): &(Bytes, Option<Bytes>)| {
+            let key = String::from_utf8_lossy(key).into_owned();
+            (key, value.as_deref().map(<[u8]>::to_vec))
+        };
+        Self {
+            headers: record.headers.iter().map(header).collect(),
+            record,
+            partition,
+        }
+    }
+}
+
+impl Outgoing for Restored {
+    fn name(&self) -> String {
+        format!("the record at offset {}", self.record.offset)
+    }
+
+    fn record(&self, _now_ms: i64) -> NewRecord<'_> {
+        NewRecord {
+            timestamp: self.record.timestamp,
+            key: self.record.key.as_deref(),
+            value: self.record.value.as_deref(),
+            headers: &[],
+        }
+    }
+
+    fn headers(&self) -> &[(String, Option<Vec<u8>>)] {
+        &self.headers
+    }
+
+    fn partition(&self) -> Option<i32> {
+        Some(self.partition)
+    }
+}
+
+/// Restores a copy that the node of `client` has. Returns 1 if it has damaged records.
+pub fn run(
+    client: &mut Client,
+    (name, copy): (CopyName, &ListedCopy),
+    to: Option<&str>,
+    broker: &Broker,
+) -> Result<u8, Failure> {
+    if copy.is_incomplete {
+        return Err(Failure::failed(format!(
+            "copy {name} is not complete yet; if it stays so, free disk space on its node"
+        )));
+    }
+    let topic = to.unwrap_or(&copy.topic);
+    let mut cluster = Cluster::connect(&broker.bootstrap_server, topic, false)?;
+    let partition = copy.partition as i32 % cluster.partitions().len().max(1) as i32;
+    let mut markers = BTreeMap::new();
+    let damaged = read(client, copy, |batches| {
+        for (header, batch) in batches.iter().filter(|(header, _)| header.is_control()) {
+            let key = (header.producer_id, header.last_offset());
+            markers.extend(Marker::read(batch).map(|marker| (key, marker.commits)));
+        }
+        Ok(())
+    })?;
+    let (outcomes, mut counts) = (Outcomes { markers, damaged }, Counts::default());
+    let damaged = read(client, copy, |batches| {
+        let records = select(batches, copy.start_offset, &outcomes, &mut counts)?;
+        let records = Vec::from_iter(records.into_iter().map(|it| Restored::of(it, partition)));
+        if !records.is_empty() {
+            send_records(&mut cluster, &records)?;
+        }
+        counts.restored += records.len();
+        Ok(())
+    });
+    let damaged = damaged.map_err(|mut failure| {
+        let restored = counts.restored;
+        failure.message += &format!("; at least {restored} records were restored before that");
+        failure
+    })?;
+    report((name, topic, partition), &counts, damaged.len(), broker)?;
+    Ok(u8::from(!damaged.is_empty()))
+}
+
+/// Returns the records from `start` on that a `read_committed` consumer would get.
+fn select(
+    batches: &[(BatchHeader, Bytes)],
+    start: i64,
+    outcomes: &Outcomes,
+    counts: &mut Counts,
+) -> Result<Vec<Record>, Failure> {
+    let mut selected = Vec::new();
+    for (header, batch) in batches.iter().filter(|(header, _)| !header.is_control()) {
+        let last = header.last_offset();
+        let broken = |error| Failure::failed(format!("the batch at offset {last}: {error}"));
+        let all = records(batch, BATCH_BYTES_MAX.as_usize()).map_err(broken)?;
+        let mut all = all.collect::<Result<Vec<_>, _>>().map_err(broken)?;
+        all.retain(|record| record.offset >= start);
+        let is_committed = match header.is_transactional() {
+            true => outcomes.is_committed(header.producer_id, last),
+            false => Some(true),
+        };
+        match is_committed {
+            Some(true) => selected.append(&mut all),
+            Some(false) => counts.aborted += all.len(),
+            None => counts.undecided += all.len(),
+        }
+    }
+    Ok(selected)
+}
+
+/// Passes all batches of a copy to `each`, in order. Returns the damaged offsets.
+fn read(
+    client: &mut Client,
+    copy: &ListedCopy,
+    mut each: impl FnMut(&[(BatchHeader, Bytes)]) -> Result<(), Failure>,
+) -> Result<BTreeSet<i64>, Failure> {
+    let (mut next, mut damaged) = (copy.start_offset, BTreeSet::new());
+    while next < copy.end_offset {
+        let (_, reply) = client.call(&fetch_request(copy, next))?;
+        check(reply.error_code, None, &shown(&copy.topic))?;
+        let data = reply.responses.iter().flat_map(|it| &it.partitions).next();
+        let data = data.ok_or_else(|| Failure::failed("the node's response lacks the copy"))?;
+        if data.error_code == ErrorCode::CorruptMessage.code() {
+            damaged.insert(next);
+        } else {
+            check(data.error_code, None, &shown(&copy.topic))?;
+        }
+        let batches = Vec::from_iter(whole_batches(data));
+        each(&batches)?;
+        // A response is empty at an offset that is damaged, or that compaction has removed.
+        next = 1 + batches
+            .last()
+            .map_or(next, |it| it.0.last_offset().max(next));
+    }
+    Ok(damaged)
+}
+
+fn fetch_request(copy: &ListedCopy, from: i64) -> FetchRequest {
+    let partition = FetchPartition::default()
+        .with_partition(copy.partition as i32)
+        .with_current_leader_epoch(-1)
+        .with_fetch_offset(from)
+        .with_partition_max_bytes(FETCH_BYTES)
+        .with_unknown_tagged_field(SET_ASIDE, encode_tag(&copy.address));
+    let topic = FetchTopic::default()
+        .with_topic(TopicName(text(&copy.topic)))
+        .with_topic_id(copy.topic_id)
+        .with_partitions(vec![partition]);
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_max_bytes(FETCH_BYTES)
+        .with_session_epoch(-1)
+        .with_topics(vec![topic])
+}
+
+fn report(
+    (name, topic, partition): (CopyName, &str, i32),
+    counts: &Counts,
+    damaged: usize,
+    broker: &Broker,
+) -> Result<(), Failure> {
+    if broker.output == Output::Json {
+        return print_line(json!({
+            "copy": name.to_string(),
+            "topic": topic,
+            "partition": partition,
+            "restored": counts.restored,
+            "aborted": counts.aborted,
+            "undecided": counts.undecided,
+            "damaged": damaged,
+        }));
+    }
+    let (restored, topic) = (counts.restored, shown(topic));
+    print_line(format!(
+        "Restored {restored} records to {topic}-{partition}."
+    ))?;
+    for (count, what) in [
+        (counts.aborted, "records of aborted transactions"),
+        (
+            counts.undecided,
+            "records of transactions whose end the copy lacks",
+        ),
+        (damaged, "damaged offsets"),
+    ] {
+        if count > 0 {
+            print_line(format!("Left out {count} {what}."))?;
+        }
+    }
+    print_line(format!(
+        "The copy stays until 'thalweg cluster set-aside delete {name} --execute'."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_wire::batch::BatchBuilder;
+
+    #[test]
+    fn only_plain_records_and_certainly_committed_transactions_are_restored() {
+        let batch = |producer: Option<i64>, offset| {
+            let builder = match producer {
+                Some(id) => BatchBuilder::new().producer(id, 0, 0).transactional(),
+                None => BatchBuilder::new(),
+            };
+            let bytes = builder.base_offset(offset).value(0, b"v").build();
+            (BatchHeader::parse(&bytes).expect("it is valid"), bytes)
+        };
+        let producers = [
+            (None, 0),
+            (Some(7), 1),
+            (Some(7), 3),
+            (Some(8), 5),
+            (None, 6),
+        ];
+        let producers = producers.into_iter().chain([(Some(9), 7), (Some(7), 10)]);
+        let batches = Vec::from_iter(producers.map(|(producer, offset)| batch(producer, offset)));
+        let outcomes = Outcomes {
+            markers: BTreeMap::from([((7, 2), false), ((7, 4), true), ((9, 9), true)]),
+            damaged: BTreeSet::from([8]),
+        };
+        let mut counts = Counts::default();
+
+        let selected = select(&batches, 1, &outcomes, &mut counts).expect("they are valid");
+
+        let offsets = Vec::from_iter(selected.iter().map(|record| record.offset));
+        assert_eq!(offsets, [3, 6]);
+        assert_eq!((counts.aborted, counts.undecided), (1, 3));
+    }
+}

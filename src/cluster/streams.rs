@@ -1,0 +1,92 @@
+//! Finds partitions by their streams, and tells a former replica what is known of the others.
+
+use std::collections::BTreeSet;
+
+use super::metadata::Metadata;
+use super::topic::{PartitionLocation, Topic};
+use thalweg_journal::StreamId;
+use thalweg_log::OtherReplicas;
+
+impl Metadata {
+    /// Returns the partitions that have these streams. It visits every topic once.
+    pub fn locate<'a>(
+        &'a self,
+        streams: &'a BTreeSet<StreamId>,
+    ) -> impl Iterator<Item = (&'a Topic, PartitionLocation)> {
+        self.topics().flat_map(move |topic| {
+            let mut next = 0;
+            let indexes = topic.stream_ranges().flat_map(move |range| {
+                let (first, start) = (next, range.start.0);
+                next += (range.end.0 - start) as u32;
+                (streams.range(range)).map(move |stream| first + (stream.0 - start) as u32)
+            });
+            indexes.filter_map(move |index| Some((&**topic, topic.partition(index)?)))
+        })
+    }
+
+    /// Returns what is known of a partition's replicas, for a shard that has none of them.
+    pub fn other_replicas(&self, place: PartitionLocation) -> OtherReplicas {
+        if self.is_lost(place) {
+            return OtherReplicas::Lost;
+        }
+        match place.set.and_then(|set| self.set(set)) {
+            Some(set) if set.leader.is_none() => OtherReplicas::Offline,
+            set => OtherReplicas::Led {
+                unclean_epoch: set.and_then(|set| set.unclean_epoch),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_world::{World, kind};
+    use crate::{Command, Placement, Replicas};
+    use thalweg_base::NodeId;
+
+    #[test]
+    fn streams_are_found_in_topics_that_have_grown() {
+        let mut world = World::new(3, 1);
+        for name in ["a", "b"] {
+            world.create(name, 3, Replicas::Factor(3), 2);
+        }
+        let (replicas, kind) = (Replicas::Factor(3), kind(2));
+        world.apply(&Command::CreatePartitions {
+            id: world.id("a"),
+            total: 5,
+            placement: Placement::Replicated { replicas, kind },
+        });
+        let wanted = [("a", 1), ("a", 4), ("b", 0)];
+        let place = |(name, index)| world.metadata.partition(name, index).expect("it exists");
+        let mut streams = BTreeSet::from(wanted.map(|it| place(it).stream));
+        streams.insert(world.metadata.next_stream());
+
+        let found = world.metadata.locate(&streams);
+
+        let found = Vec::from_iter(found.map(|(topic, it)| (&*topic.name, it.partition)));
+        assert_eq!(found, wanted);
+    }
+
+    #[test]
+    fn only_a_running_complete_replica_proves_that_records_exist_elsewhere() {
+        let (mut world, node) = (World::new(3, 1), NodeId(2));
+        world.create("t", 1, Replicas::Listed(vec![vec![node]]), 1);
+        let others = |world: &World| {
+            let place = world.metadata.partition("t", 0).expect("it exists");
+            world.metadata.other_replicas(place)
+        };
+        let led = |unclean_epoch| OtherReplicas::Led { unclean_epoch };
+        assert_eq!(others(&world), led(None));
+
+        world.fence(&[node]);
+        assert_eq!(others(&world), OtherReplicas::Offline);
+        world.start_with(node, |it| it.journals = vec![2]);
+        assert_eq!(others(&world), OtherReplicas::Lost);
+        world.report(node, &world.set("t", 0), (0, 0));
+        let (id, partitions) = (world.id("t"), vec![0]);
+        world.apply(&Command::ElectUnclean { id, partitions });
+
+        assert_eq!(others(&world), led(Some(world.set("t", 0).epoch)));
+    }
+}

@@ -1,0 +1,225 @@
+use super::*;
+use crate::set_aside::{CopyFacts, SET_ASIDE_READ};
+use crate::test_world::{P, World, batch};
+use thalweg_base::random::Random;
+use thalweg_journal::Sequence;
+
+const SET: SetId = SetId(1);
+const COMPLETE: OtherReplicas = OtherReplicas::Led {
+    unclean_epoch: None,
+};
+
+/// Returns a follower that has `batches` batches of two records from epoch 1, of which it knows
+/// the first `committed` to be committed.
+fn follower(overrides: &[(&str, &str)], batches: i64, committed: i64) -> World {
+    let mut world = World::with(&[]);
+    world.partitions.enter_set(P, SET);
+    world.partitions.lead_set(SET, true);
+    (world.partitions).continue_in_epoch(SET, LeaderEpoch(1), Sequence(0));
+    for number in 0..batches {
+        world.append(&batch(&[number, number])).expect("it leads");
+        if number < committed {
+            let group = world.journal.newest_staged();
+            world.partitions.commit_set(SET, group);
+        }
+        world.flush();
+    }
+    world.partitions.lead_set(SET, false);
+    world.create(P, overrides);
+    world
+}
+
+impl World {
+    fn truncate(&mut self, start: i64, end: i64) -> Result<(), LogError> {
+        let range = (Offset(start), Offset(end));
+        (self.partitions).truncate_to_leader(&mut self.journal, P, range)
+    }
+
+    fn copy_for_one_turn(&mut self) {
+        let read = self.journal.take_finished().pop();
+        assert!(read.as_ref().is_none_or(|it| it.token == SET_ASIDE_READ));
+        (self.partitions).continue_set_aside(&mut self.journal, read, self.now);
+        self.step();
+    }
+
+    fn truncate_when_proven(&mut self, start: i64, end: i64) {
+        for _ in 0..1_000 {
+            match self.truncate(start, end) {
+                Err(LogError::RemovalUnproven) => self.copy_for_one_turn(),
+                result => return result.expect("the journal has space"),
+            }
+        }
+        panic!("the records are never set aside");
+    }
+
+    fn copies(&self) -> Vec<CopyFacts> {
+        Vec::from_iter(self.partitions.set_aside_after(&self.journal, StreamId(0)))
+    }
+
+    fn copied_offsets(&self) -> Vec<Range<i64>> {
+        let copies = self.copies().into_iter();
+        Vec::from_iter(copies.map(|it| it.offsets.start.0..it.offsets.end.0))
+    }
+
+    /// Cuts the power, and opens `P` as a follower that has missed an unclean election.
+    fn restart(&mut self) {
+        self.crash();
+        let config = self.partitions.config_of(P).expect("it has records");
+        let mut wanted = [(P, LeaderEpoch(2), config)].into_iter();
+        let opened = (self.partitions).reconcile(&mut wanted, StreamId(99), &mut self.journal);
+        opened.expect("a copy is no sign of lost metadata");
+        self.partitions.enter_set(P, SET);
+        (self.partitions).note_unclean_epoch(SET, Some(LeaderEpoch(2)));
+    }
+
+    fn remove_former(&mut self, others: OtherReplicas) -> usize {
+        (self.partitions).remove_former_replicas(&mut self.journal, 10, |_| others)
+    }
+}
+
+#[test]
+fn a_tail_that_a_complete_leader_lacks_is_truncated_without_a_copy() {
+    let mut world = follower(&[], 5, 3);
+
+    assert_eq!(world.truncate(0, 6), Ok(()));
+
+    assert_eq!((world.end(P), world.copies()), (6, Vec::new()));
+}
+
+#[test]
+fn committed_records_that_the_leader_lacks_are_set_aside_before_the_truncation() {
+    let mut world = follower(&[], 5, 3);
+    let original = world.entries(P);
+    assert_eq!(world.truncate(0, 4), Err(LogError::RemovalUnproven));
+    assert_eq!(world.end(P), 10);
+
+    world.truncate_when_proven(0, 4);
+
+    assert_eq!((world.end(P), world.copied_offsets()), (4, vec![4..10]));
+    let stream = world.copies()[0].id.stream().expect("it exists");
+    let mut copied = world.entries(stream);
+    copied.iter_mut().for_each(|head| head.stream = P);
+    assert_eq!(copied, original[2..]);
+    assert_eq!(world.partitions.take_set_aside(), [P]);
+    assert_eq!(world.partitions.count(), 2);
+}
+
+#[test]
+fn a_tail_from_before_an_unclean_election_is_set_aside_and_a_later_one_is_not() {
+    for (unclean_epoch, copies) in [(1, 0), (2, 1)] {
+        let mut world = follower(&[], 5, 0);
+        (world.partitions).note_unclean_epoch(SET, Some(LeaderEpoch(unclean_epoch)));
+
+        world.truncate_when_proven(0, 2);
+
+        assert_eq!(world.copies().len(), copies, "{unclean_epoch}");
+    }
+}
+
+#[test]
+fn a_compacted_log_is_fetched_again_without_a_copy_unless_its_leader_may_lack_records() {
+    for (unclean_epoch, copies) in [(None, 0), (Some(LeaderEpoch(2)), 1)] {
+        let mut world = follower(&[("cleanup.policy", "compact")], 5, 5);
+        world.partitions.note_unclean_epoch(SET, unclean_epoch);
+
+        world.truncate_when_proven(0, 0);
+
+        assert_eq!((world.end(P), world.copies().len()), (0, copies));
+    }
+}
+
+#[test]
+fn records_below_the_leaders_log_start_are_not_set_aside() {
+    let mut world = follower(&[], 5, 5);
+
+    world.truncate_when_proven(3, 0);
+
+    assert_eq!(world.copied_offsets(), vec![3..10]);
+}
+
+#[test]
+fn a_former_replica_waits_for_a_leader_and_is_set_aside_if_the_partition_is_lost() {
+    let mut world = follower(&[], 5, 5);
+    world.partitions.give_up([P]);
+    for _ in 0..20 {
+        assert_eq!(world.remove_former(OtherReplicas::Offline), 0);
+        world.copy_for_one_turn();
+    }
+    assert_eq!((world.end(P), world.copies()), (10, Vec::new()));
+
+    let mut turns = 0..1_000;
+    while world.remove_former(OtherReplicas::Lost) == 0 {
+        turns.next().expect("the copy ends");
+        world.copy_for_one_turn();
+    }
+
+    assert!(!world.partitions.contains(P));
+    assert_eq!(world.copied_offsets(), vec![0..10]);
+}
+
+#[test]
+fn an_idle_former_replica_needs_no_copy_if_it_was_reconciled_after_the_unclean_election() {
+    let unclean_epoch = Some(LeaderEpoch(2));
+    for (is_reconciled, others, removed) in [
+        (false, COMPLETE, 1),
+        (false, OtherReplicas::Led { unclean_epoch }, 0),
+        (true, OtherReplicas::Led { unclean_epoch }, 1),
+    ] {
+        let mut world = follower(&[], 5, 5);
+        world.partitions.note_unclean_epoch(SET, unclean_epoch);
+        if is_reconciled {
+            world.partitions.note_reconciled(SET, LeaderEpoch(2));
+        }
+        world.partitions.give_up([P]);
+
+        assert_eq!(world.remove_former(others), removed, "{others:?}");
+    }
+}
+
+#[test]
+fn deleting_an_incomplete_copy_lets_the_truncation_proceed() {
+    thalweg_base::scale::mark_test_thread();
+    let mut world = follower(&[], 50, 50);
+    assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+    world
+        .partitions
+        .continue_set_aside(&mut world.journal, None, world.now);
+    let copy = world.copies().remove(0);
+    assert!(copy.is_incomplete);
+
+    let stream = copy.id.stream().expect("it exists");
+    let deleted = (world.partitions).delete_set_aside(&mut world.journal, stream, None);
+
+    assert_eq!((deleted, world.truncate(0, 0)), (Ok(()), Ok(())));
+    world.flush();
+    world.crash();
+    assert_eq!(world.copies(), []);
+}
+
+#[test]
+fn power_cuts_during_a_copy_lose_no_record_and_leave_one_copy() {
+    let mut resumed = 0;
+    for seed in 0..60 {
+        let mut random = Random::with_seed(seed);
+        thalweg_base::scale::mark_test_thread();
+        let mut world = follower(&[], 20, 0);
+        let (start, end) = (random.below(9) as i64, 2 * random.below(10) as i64);
+        for _ in 0..random.below(4) {
+            world.restart();
+            for _ in 0..random.below(12) {
+                let _ = world.truncate(start, end);
+                world.copy_for_one_turn();
+            }
+        }
+        world.restart();
+        resumed += usize::from(world.end(P) == 40 && !world.copies().is_empty());
+
+        world.truncate_when_proven(start, end);
+        world.flush();
+        world.restart();
+
+        let expected = start.max(end)..40;
+        assert_eq!(world.copied_offsets(), [expected], "seed {seed}");
+    }
+    assert!(resumed > 5, "only {resumed} copies were interrupted");
+}

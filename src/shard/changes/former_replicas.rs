@@ -1,0 +1,109 @@
+//! The removal of former replicas, and the records that are set aside for lack of proof that they
+//! may go. `thalweg_log` decides; this file gives it the metadata, and logs what it keeps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::clients::listeners::ListenState;
+use crate::machine::Shard;
+use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
+use thalweg_cluster::Metadata;
+use thalweg_journal::StreamId;
+use thalweg_log::OtherReplicas;
+
+/// The maximum number of partitions that one log message names.
+const NAMED_MAX: usize = 10;
+
+impl Shard {
+    /// Deletes the records of former replicas, as far as that is proven to be safe.
+    ///
+    /// A single node first completes its start, which fails if one of them is the only copy
+    /// (`shard_moves::switch_count`). A cluster member waits until its metadata is current, because
+    /// a later change may say that the partition has lost its other replicas.
+    pub(crate) fn empty_former_replicas(&mut self) {
+        let is_starting = self.clients.listeners.state == ListenState::Starting;
+        let must_wait = match self.is_single() {
+            true => is_starting || self.lifecycle.stopping.is_some(),
+            false => self.owner.may_be_stale || !self.metadata.changes.is_empty(),
+        };
+        if must_wait || self.store_switch_count().is_err() {
+            return;
+        }
+        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        let streams = partitions.next_former_replicas(PARTITIONS_CHANGED_PER_TURN_MAX);
+        let Some(known) = self.metadata.known().filter(|_| !streams.is_empty()) else {
+            return;
+        };
+        let located = known.locate(&streams);
+        let others = located.map(|(_, place)| (place.stream, known.other_replicas(place)));
+        let others = BTreeMap::from_iter(others);
+        // The deletion of a topic, which is applied in slices, removes its former replicas.
+        let others_of = |stream| {
+            others
+                .get(&stream)
+                .copied()
+                .unwrap_or(OtherReplicas::Offline)
+        };
+        if partitions.remove_former_replicas(journal, PARTITIONS_CHANGED_PER_TURN_MAX, others_of)
+            > 0
+        {
+            self.metadata.log_reports.note_truncation(journal);
+        }
+    }
+
+    /// Logs the partitions whose records have begun to be set aside. Runs on each peer tick.
+    pub(crate) fn report_set_aside(&mut self) {
+        let streams = BTreeSet::from_iter(self.owner.partitions.take_set_aside());
+        if let Some(known) = self.metadata.known().filter(|_| !streams.is_empty()) {
+            thalweg_base::warn!(
+                partitions = names(known, &streams),
+                "this node must remove records that no other replica is known to have, so it sets \
+                 them aside; restore or delete them with 'thalweg cluster set-aside'"
+            );
+        }
+    }
+
+    /// Logs the copies that this shard has found at its start.
+    pub(crate) fn report_kept_copies(&self) {
+        let streams = self.originals_of_copies();
+        if let Some(known) = self.metadata.known().filter(|_| !streams.is_empty()) {
+            thalweg_base::warn!(
+                partitions = names(known, &streams),
+                "this node has records that are set aside; restore or delete them with 'thalweg \
+                 cluster set-aside'"
+            );
+        }
+    }
+
+    /// Deletes the copies whose topics were deleted. If the journal is full, the next start does.
+    pub(crate) fn delete_copies_of_deleted_topics(&mut self) {
+        let mut deleted = self.originals_of_copies();
+        let Some(known) = self.metadata.known().filter(|_| !deleted.is_empty()) else {
+            return;
+        };
+        for stream in Vec::from_iter(known.locate(&deleted).map(|(_, place)| place.stream)) {
+            deleted.remove(&stream);
+        }
+        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        let copies = partitions.set_aside_after(journal, StreamId(0));
+        let copies = copies.filter(|copy| deleted.contains(&copy.id.original));
+        for copy in Vec::from_iter(copies.filter_map(|copy| copy.id.stream())) {
+            let _ = partitions.delete(journal, copy);
+        }
+    }
+
+    fn originals_of_copies(&self) -> BTreeSet<StreamId> {
+        let copies = (self.owner.partitions).set_aside_after(&self.owner.journal, StreamId(0));
+        copies.map(|copy| copy.id.original).collect()
+    }
+}
+
+/// Formats the names of the first partitions, and the number of the others.
+fn names(known: &Metadata, streams: &BTreeSet<StreamId>) -> String {
+    let named = known.locate(streams).take(NAMED_MAX);
+    let mut names =
+        Vec::from_iter(named.map(|(it, place)| format!("{}-{}", it.name, place.partition)));
+    if streams.len() > names.len() {
+        names.push(format!("{} more", streams.len() - names.len()));
+    }
+    names.join(", ")
+}
