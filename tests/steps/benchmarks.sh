@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The load generator at small sizes, and the guard on instructions per batch.
 
-step presets      alone fast python   'every preset of loadgen runs and loses no record'
-step instructions idle  slow valgrind 'instructions per batch are within 5 % of the recorded ones'
+step presets      rotating 120 alone python,release 'every preset of loadgen runs and loses no record'
+step instructions rotating 120 idle  valgrind,release 'instructions per batch are within 5 % of the recorded ones'
 
 step_presets() {
     "$TARGET/tests/loadgen" smoke --thalweg-bin "$TARGET/tests/thalweg" \

@@ -1,22 +1,21 @@
 # shellcheck shell=bash
 # Real Kafka clients against one broker.
 
-step steering      shared fast kcat,python,java,go,kafkajs 'clients are steered over 8 shards'
-step weekend       shared fast faketime,kcat  'retention resumes after two days of downtime'
-step kcat          shared fast kcat,python    'kcat produces and consumes 100,000 records'
-step confluent     shared fast python         'confluent-kafka: headers, timestamps, idempotence'
-step kept_data     shared fast python,zstd    'data directories of earlier versions are read whole'
-step groups        shared fast python,java,go 'members of both group protocols join, leave and die'
-step java          shared fast java           'the Java client: topics, produce, consume, groups'
-step apache        shared fast java           "Apache Kafka's tools, on one node and on three"
-step transactions  shared fast python,java    'committed records are read exactly once'
-step shares        shared fast java           'members of a share group divide a topic'
-step pythons       shared fast python         'kafka-python and aiokafka'
-step go_clients    shared fast go             'franz-go and Sarama, with overlapping rebalances'
-step kafkajs       shared fast kafkajs        'kafkajs, with overlapping groups'
-step missing       shared fast python         'unsupported requests fail at once and do not hang'
-step build_rdkafka idle   fast -              'the client of the step rdkafka is built'
-step rdkafka       last   fast -              'rdkafka for Rust produces and consumes'
+step steering     rotating 120 shared kcat,python,java,go,kafkajs 'clients are steered over 8 shards'
+step weekend      rotating  60 shared faketime,kcat 'retention resumes after two days of downtime'
+step kcat         default   60 shared kcat,python 'kcat produces and consumes 100,000 records'
+step confluent    ci        60 shared python 'confluent-kafka: headers, timestamps, idempotence'
+step kept_data    ci        90 shared python,zstd 'data directories of earlier versions are read whole'
+step groups       ci        90 shared python,java,go 'members of both group protocols join, leave and die'
+step java         ci        90 shared java 'the Java client: topics, produce, consume, groups'
+step apache       rotating 180 shared java "Apache Kafka's tools, on one node and on three"
+step transactions ci        60 shared python,java 'committed records are read exactly once'
+step shares       ci        60 shared java 'members of a share group divide a topic'
+step pythons      ci        90 shared python 'kafka-python and aiokafka'
+step go_clients   ci        90 shared go 'franz-go and Sarama, with overlapping rebalances'
+step kafkajs      ci        60 shared kafkajs 'kafkajs, with overlapping groups'
+step missing      ci        30 shared python 'unsupported requests fail at once and do not hang'
+step rdkafka      rotating 300 shared - 'rdkafka for Rust produces and consumes'
 
 step_kcat() { on_both_cores tests/clients/kcat.sh {} "$CACHE/venv/bin/python"; }
 
@@ -41,12 +40,22 @@ on_both_cores() {
 step_confluent() { with_broker "$CACHE/venv/bin/python" tests/clients/confluent.py {}; }
 
 step_kept_data() {
-    local kept=tests/fixtures python=$CACHE/venv/bin/python
-    kept_single $kept/format-1/{data.tar.zst,expected.json} &&
-        kept_single $kept/format-2/single.{tar.zst,json} &&
-        unpack_kept $kept/format-2/three.tar.zst &&
+    local kept=tests/fixtures/release-32f8b9c
+    local secured='--override super.users=User:ANONYMOUS --override authorizer.class.name='
+    secured+=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+    kept_single tests/fixtures/format-1/{data.tar.zst,expected.json} &&
+        kept_single tests/fixtures/format-2/single.{tar.zst,json} &&
+        kept_three tests/fixtures/format-2/three.{tar.zst,json} &&
+        kept_single $kept/killed.{tar.zst,json} &&
+        BROKER_OPTIONS=$secured kept_single $kept/access.{tar.zst,json} &&
+        kept_three $kept/three.{tar.zst,json}
+}
+
+kept_three() { # the archive, and what a client must find in it
+    local python=$CACHE/venv/bin/python
+    unpack_kept "$1" &&
         "$python" -B tests/nodes/kept_cluster.py "$TARGET/tests/thalweg" "$SCRATCH/data" \
-            "$python" tests/clients/kept_data.py {} $kept/format-2/three.json
+            "$python" tests/clients/kept_data.py {} "$2"
 }
 
 unpack_kept() { rm -rf "$SCRATCH/data" && tar --zstd -xf "$1" -C "$SCRATCH"; }
@@ -54,7 +63,8 @@ unpack_kept() { rm -rf "$SCRATCH/data" && tar --zstd -xf "$1" -C "$SCRATCH"; }
 kept_single() { # the archive, and what a client must find in it
     unpack_kept "$1" || return 1
     # The groups' offsets grow old, too.
-    BROKER_DATA=$SCRATCH/data BROKER_OPTIONS='--override offsets.retention.minutes=1000000000' \
+    BROKER_DATA=$SCRATCH/data \
+        BROKER_OPTIONS="${BROKER_OPTIONS:-} --override offsets.retention.minutes=1000000000" \
         with_broker "$CACHE/venv/bin/python" tests/clients/kept_data.py {} "$2"
 }
 
@@ -76,12 +86,12 @@ java_members() { java_program Members "$1"; }
 go_members() { timeout -k 9 300 "$TARGET/tests/go/members" "$1"; }
 
 # The client is outside the workspace, because it compiles librdkafka.
-step_build_rdkafka() {
+build_rdkafka() {
     local client=(--manifest-path tests/rdkafka/Cargo.toml --locked -q --target-dir "$TARGET/rdkafka")
     twice cargo build "${client[@]}" && cargo clippy "${client[@]}" -- -D warnings
 }
 
-step_rdkafka() { step_build_rdkafka && on_both_cores "$TARGET/rdkafka/debug/client-rdkafka" {}; }
+step_rdkafka() { build_rdkafka && on_both_cores "$TARGET/rdkafka/debug/client-rdkafka" {}; }
 
 step_java() {
     with_broker java_program Client {} topics configs produce consume places changes groups \

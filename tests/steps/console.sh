@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The web console in a browser, and its HTTP API.
 
-step console shared fast chromium,browser_tools,kafkajs 'each page shows what commands report'
-step http_api shared fast curl,python "the manual's examples work, and a search is bounded"
+step console  ci       180 shared chromium,browser_tools,kafkajs 'each page shows what commands report'
+step http_api rotating  60 shared curl,python,release "the manual's examples work, and a search is bounded"
 
 step_console() {
     NODE_PATH=$CACHE/browser/node_modules:$CACHE/kafkajs/node_modules \

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The compose file and the Kubernetes manifests, replayed in namespaces without a container engine.
 
-step deployed alone fast root,python 'the compose file and the manifests form clusters that restart'
+step deployed rotating 120 alone root,python 'the compose file and the manifests form clusters that restart'
 
 # Side by side, because both mostly wait.
 step_deployed() {

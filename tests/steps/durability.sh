@@ -1,18 +1,18 @@
 # shellcheck shell=bash
 # Kills and power cuts of one broker under load, by tests/rig.
 
-step no_uring     shared slow kcat,python,java,go 'clients, kills and power cuts without io_uring'
-step kills        shared slow - 'kill -9 on the volatile disk loses no acknowledged record'
-step plain_kills  shared slow - 'kill -9 on plain files loses no acknowledged record'
-step restart      alone  slow - 'after kill -9, many partitions are served again within 10 s'
-step rig_trial    alone  slow - 'the power rig keeps flushed writes and loses the others'
-step power_cuts   alone  slow - 'power cuts lose no acknowledged record'
-step relaxed      alone  slow - 'relaxed topics: kills, power cuts and flushes, on both drivers'
-step plug         alone  slow - 'pull-the-plug reports no loss, except with a planted bug'
-step ledger       alone  slow - 'with one request in flight, each acknowledgement has a flush'
-step kills_bite   alone  slow - 'kills on the volatile disk catch both planted bugs'
-step cuts_bite    alone  slow - 'power cuts catch both planted bugs'
-step ledger_bites alone  slow - 'the flush ledger catches both planted bugs'
+step no_uring     rotating 240 shared kcat,python,java,go 'clients, kills and power cuts without io_uring'
+step kills        default   60 shared - 'kill -9 on the volatile disk loses no acknowledged record'
+step plain_kills  rotating  60 shared - 'kill -9 on plain files loses no acknowledged record'
+step restart      rotating  60 alone  release 'after kill -9, many partitions are served again within 10 s'
+step rig_trial    rotating  30 alone  - 'the power rig keeps flushed writes and loses the others'
+step power_cuts   ci        60 alone  - 'power cuts lose no acknowledged record'
+step relaxed      rotating 120 alone  - 'relaxed topics: kills, power cuts and flushes, on both drivers'
+step plug         rotating  60 alone  - 'pull-the-plug reports no loss, except with a planted bug'
+step ledger       rotating  30 alone  - 'with one request in flight, each acknowledgement has a flush'
+step kills_bite   rotating  30 alone  - 'kills on the volatile disk catch both planted bugs'
+step cuts_bite    rotating  60 alone  - 'power cuts catch both planted bugs'
+step ledger_bites rotating  30 alone  - 'the flush ledger catches both planted bugs'
 
 step_kills() {
     rig thalweg-faults kills --count "$KILLS" --cores 2,1,3,2 --faults volatile-disk

@@ -1,12 +1,12 @@
 # shellcheck shell=bash
 # Applications that are built on Kafka, while they and the brokers are killed.
 
-step connect      shared fast java                 'Kafka Connect copies a file through a topic'
-step distributed  shared fast python,java          'distributed Connect writes each line once'
-step streams      shared fast java                 'Kafka Streams adds each number once'
-step debezium     shared fast python,java,postgres 'Debezium reads each PostgreSQL change once'
-step registry     shared fast python,java          'a schema registry finds its schemas again'
-step applications alone  fast root,python,java,postgres 'these four survive kills of three nodes'
+step connect      rotating  60 shared java 'Kafka Connect copies a file through a topic'
+step distributed  rotating  90 shared python,java 'distributed Connect writes each line once'
+step streams      rotating  90 shared java 'Kafka Streams adds each number once'
+step debezium     rotating  90 shared python,java,postgres 'Debezium reads each PostgreSQL change once'
+step registry     rotating  90 shared python,java 'a schema registry finds its schemas again'
+step applications rotating 180 alone  root,python,java,postgres 'these four survive kills of three nodes'
 
 step_connect() { with_broker tests/clients/connect.sh {} "$TOOL_JARS"; }
 

@@ -1,22 +1,23 @@
 # shellcheck shell=bash
 # Comparisons with Apache Kafka 4.4.0.
 
-step differential alone  fast java           'every difference in the responses is a listed one'
-step decisions    alone  fast java           'logins and ACLs are decided as Kafka decides them'
-step commands     alone  fast python,java,go 'tools print the same, and Kafka passes our tests'
-step failover     last   slow root,python,java,go 'the unavailability after each fault is measured'
-step beside_moves last   slow python,java    'moves and balancing are measured'
-step beside       shared slow python,java    'transactions, compaction and groups can be measured'
+step differential       ci        150 alone  java 'every difference in the responses is a listed one'
+step differential_three rotating  180 alone  java 'the same with three nodes of each'
+step decisions          rotating  120 alone  java 'logins and ACLs are decided as Kafka decides them'
+step commands           rotating  240 alone  python,java,go 'tools print the same, and Kafka passes our tests'
+step failover           long     5400 last   root,python,java,go,release 'the unavailability after each fault is measured'
+step beside_moves       long     1800 last   python,java,release 'moves and balancing are measured'
+step beside             rotating  120 shared python,java,release 'transactions, compaction and groups can be measured'
 
-step_differential() {
-    local nodes
-    for nodes in 1 3; do
-        echo "nodes of each: $nodes"
-        "$TARGET/tests/differential" --nodes $nodes --thalweg "$TARGET/tests/thalweg" \
-            --loadgen "$TARGET/tests/loadgen" --folder "$SCRATCH/differential" && continue
-        log_ends "$SCRATCH"/differential/*.log
-        return 1
-    done
+step_differential() { compare_responses 1; }
+
+step_differential_three() { compare_responses 3; }
+
+compare_responses() { # the number of nodes of each
+    "$TARGET/tests/differential" --nodes "$1" --thalweg "$TARGET/tests/thalweg" \
+        --loadgen "$TARGET/tests/loadgen" --folder "$SCRATCH/differential" && return
+    log_ends "$SCRATCH"/differential/*.log
+    return 1
 }
 
 step_decisions() {

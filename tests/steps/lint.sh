@@ -1,14 +1,14 @@
 # shellcheck shell=bash
 # Formatters and linters, and the library's compatibility with the last release.
 
-step format       idle fast -          'cargo fmt would change nothing'
-step python_lint  idle fast python     'ruff accepts the newer Python files'
-step shell_lint   idle fast shellcheck 'shellcheck accepts the newer shell scripts'
-step go_lint      idle fast go         'go vet accepts the newer Go programs'
-step js_lint      idle fast eslint     'eslint accepts the newer JavaScript files'
-step js_types     idle fast browser_tools "tsc accepts the console's pages"
-step lints        idle fast -          'clippy has no warnings'
-step released_api idle fast -          "the last release's loadgen compiles against the library"
+step format       quick  30 idle - 'cargo fmt would change nothing'
+step python_lint  ci     10 idle python 'ruff accepts the newer Python files'
+step shell_lint   ci     20 idle shellcheck 'shellcheck accepts the newer shell scripts'
+step go_lint      ci     30 idle go 'go vet accepts the newer Go programs'
+step js_lint      ci     20 idle eslint 'eslint accepts the newer JavaScript files'
+step js_types     ci     20 idle browser_tools "tsc accepts the console's pages"
+step lints        ci    420 idle - 'clippy has no warnings'
+step released_api ci    180 idle - "the loadgen of each release compiles against the library"
 
 # These checks have their own target directory, because cargo locks it while they run.
 CHECKED=(--locked -q --workspace --target-dir "$TARGET/lint"
@@ -22,7 +22,8 @@ step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
-        tests/nodes/{members,moves,racks}.py tests/nodes/secured*.py tests/clients/security.py
+        tests/nodes/{last_copy,members,moves,racks}.py tests/nodes/secured*.py \
+        tests/clients/security.py
 }
 
 step_shell_lint() {
@@ -43,13 +44,21 @@ run_eslint() { # the folder of its config, and what to check
 
 step_js_types() { "$CACHE/browser/node_modules/.bin/tsc" --project tests/browser; }
 
-step_lints() { cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings; }
+# The second pass has the features of a release build, which most runs do not make.
+step_lints() {
+    cargo clippy "${CHECKED[@]}" --all-targets -- -D warnings &&
+        cargo clippy "${CHECKED[@]}" --bin thalweg -- -D warnings
+}
+
+step_released_api() {
+    cp -r Cargo.toml Cargo.lock src tests benches loadgen tuning "$SCRATCH" &&
+        check_released_loadgen && RELEASED=$RELEASED_BEFORE check_released_loadgen
+}
 
 # Checks a copy of this tree in which loadgen has its released source.
-step_released_api() {
+check_released_loadgen() {
     released_commit >/dev/null || return
-    cp -r Cargo.toml Cargo.lock src tests benches loadgen tuning "$SCRATCH" &&
-        rm -r "$SCRATCH/loadgen/src" &&
+    rm -r "$SCRATCH/loadgen/src" &&
         git archive "$RELEASED" loadgen/src | tar -xm -C "$SCRATCH" &&
         sed -i '1i #![allow(deprecated)]' "$SCRATCH/loadgen/src/main.rs" || return 1
     # With a test among the targets, the dependencies are those that clippy has already checked.

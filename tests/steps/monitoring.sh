@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The dashboard and the alert rules, in promtool and in a real Prometheus.
 
-step prometheus shared fast openssl,python,prometheus 'scraped figures are right, and alerts fire'
+step prometheus rotating 120 shared openssl,python,prometheus 'scraped figures are right, and alerts fire'
 
 step_prometheus() {
     local script private=()

@@ -1,24 +1,30 @@
 # shellcheck shell=bash
 # Clusters of real processes, under faults and upgrades.
 
-step cluster        alone fast root,python,java,go 'three nodes lose nothing under each fault'
-step moves          alone fast python,java 'replicas move under load and kills, and lose nothing'
-step members        alone fast python,java 'nodes join, change their address and are removed under load'
-step elastic        alone fast python,java,go 'transactions survive growing and shrinking with kills'
-step racks          alone fast python 'a consumer reads in its rack, and outlives that node'
-step storm          alone fast python 'five nodes lose and repeat nothing under random faults'
-step secure_storm   alone fast python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
-step build_released idle  slow root   'the broker of the last release is built'
-step upgrade        last  slow root,python,java,go 'upgrade, downgrade and later growth lose nothing'
+step cluster          ci       180 alone  root,python,java,go 'three nodes lose nothing under each fault'
+step cluster_variants rotating 240 alone  root,python,java,go 'the same with two shards, relaxed topics and transactions'
+step last_copy        default   90 shared python3 "an operator's mistakes destroy no last copy of a record"
+step moves            rotating  90 alone  python,java 'replicas move under load and kills, and lose nothing'
+step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
+step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
+step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
+step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
+step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
+step build_released   ci       300 idle   root 'the broker of the last release is built'
+step upgrade          ci       120 last   root,python,java,go 'upgrade, downgrade and later growth lose nothing'
+step upgrade_older    rotating 300 last   root,python,java,go 'the same from the release before that'
 
 # Its brokers forget what they have not flushed: each kill is a power cut, too. Writers of
 # transactions meet the faults by which they lose their coordinator, or are lost themselves; the
 # others they pass as well, but take minutes.
 step_cluster() {
-    local broker=$TARGET/tests/thalweg-faults
     "$CACHE/venv/bin/python" -B -m doctest tests/nodes/clients.py &&
-        try_nodes 1800 "$broker" plain &&
-        try_nodes 300 "$broker" plain --shards 2 --only killed,frozen,wiped,rolled &&
+        try_nodes 1800 "$TARGET/tests/thalweg-faults" plain
+}
+
+step_cluster_variants() {
+    local broker=$TARGET/tests/thalweg-faults
+    try_nodes 300 "$broker" plain --shards 2 --only killed,frozen,wiped,rolled &&
         try_nodes 300 "$TARGET/tests/thalweg" plain --shards 2 --only killed,frozen,rolled \
             --override listener.layout=auto --override log.flush.interval.messages=1000000 &&
         try_nodes 300 "$broker" transactions --only killed,orphaned,all_powerless &&
@@ -30,6 +36,12 @@ try_relayed_nodes() { # the broker
     timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/relayed.py "$1" "$SCRATCH/relayed" &&
         return
     log_ends "$SCRATCH"/relayed/*.log
+    return 1
+}
+
+step_last_copy() {
+    timeout -k 9 300 python3 -B tests/nodes/last_copy.py "$TARGET/tests/thalweg" "$SCRATCH" && return
+    log_ends "$SCRATCH"/*/*.log
     return 1
 }
 
@@ -89,6 +101,8 @@ step_upgrade() {
     try_nodes 300 "$TARGET/tests/thalweg" "$UPGRADED_CLIENTS" --earlier "$RELEASED_BROKER" &&
         grow_released 1 && grow_released 3
 }
+
+step_upgrade_older() { RELEASED=$RELEASED_BEFORE step_upgrade; }
 
 grow_released() { # the number of nodes that the release has
     local folder=$SCRATCH/upgraded-$1

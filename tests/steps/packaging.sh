@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # Crates, packages and the container image.
 
-step testcontainers shared fast root,python,java,go,kafkajs "Testcontainers' modules start the image"
-step installed      shared fast root,python,zstd,rpmbuild 'packages install, start, upgrade and purge'
-step crates         shared fast - 'the crates can be packaged, without broken links'
-step container      shared slow - 'the documented Docker commands build, run and stop the image'
+step testcontainers rotating   90 shared root,python,java,go,kafkajs "Testcontainers' modules start the image"
+step installed      rotating   90 shared root,python,zstd,rpmbuild,release 'packages install, start, upgrade and purge'
+step crates         rotating   30 shared - 'the crates can be packaged, without broken links'
+step container      long     1200 shared - 'the documented Docker commands build, run and stop the image'
 
 # Each module's container, and a client in its language.
 step_testcontainers() {
@@ -57,7 +57,6 @@ step_installed() {
 # By docker, or by what CONTAINER_ENGINE names (podman); CONTAINER_BUILD_OPTIONS are for its `build`.
 step_container() {
     local said=$SCRATCH/container.log
-    build_tested || return
     tested readme the_image_is_built --nocapture >"$said" 2>&1
     local status=$?
     cat "$said"

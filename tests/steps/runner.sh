@@ -11,21 +11,23 @@
 #   last     one at a time, after all others: these use what an idle step has built
 
 SKIP=77 # The status of a step that cannot run on this machine.
-STEPS=() SELECTED=() MODE=run QUICK=
-declare -A GROUP LANE SPEED NEEDS SHOWS
+STEPS=() SELECTED=() MODE=run
+declare -A GROUP TIER BUDGET LANE NEEDS SHOWS
 
-step() { # name, lane, `fast` or `slow`, what it needs (see `is_available`) or `-`, what it shows
+# The arguments are the name, the tier (see tiers.sh), the budget in seconds, the lane, what the
+# step needs (see `is_available`) or `-`, and what it shows.
+step() {
     local file=${BASH_SOURCE[1]##*/}
     STEPS+=("$1")
-    GROUP[$1]=${file%.sh} LANE[$1]=$2 SPEED[$1]=$3 NEEDS[$1]=${4#-} SHOWS[$1]=$5
+    GROUP[$1]=${file%.sh} TIER[$1]=$2 BUDGET[$1]=$3 LANE[$1]=$4 NEEDS[$1]=${5#-} SHOWS[$1]=$6
 }
 
 parse_arguments() {
     local argument
     for argument in "$@"; do
         case $argument in
-            --long) export THALWEG_LONG=1 ;;
-            --quick) QUICK=1 ;;
+            --long) export THALWEG_LONG=1 THALWEG_TIER=long ;;
+            --quick | --ci) export THALWEG_TIER=${argument#--} ;;
             --list) MODE=list ;;
             --child) MODE=child ;;
             -h | --help) sed -n '2,/^set /s/^# \?//p' tests/run && exit ;;
@@ -43,6 +45,7 @@ main() {
         exit 2
     done
     trap 'exit 130' INT TERM
+    [ "$MODE" = child ] || select_steps
     case $MODE in
         list) list_steps ;;
         child) run_child "${SELECTED[0]}" ;;
@@ -52,8 +55,10 @@ main() {
 
 list_steps() {
     local name
+    printf '%-11s %-18s %-11s %7s\n' group step tier budget
     for name in "${STEPS[@]}"; do
-        printf '%-11s %-15s %s  %s\n' "${GROUP[$name]}" "$name" "${SPEED[$name]}" "${SHOWS[$name]}"
+        printf '%-11s %-18s %-11s %6ss  %s\n' "${GROUP[$name]}" "$name" \
+            "${TIER[$name]} ${PART[$name]:-}" "${BUDGET[$name]}" "${SHOWS[$name]}"
     done
 }
 
@@ -78,10 +83,6 @@ run_lanes() {
     return 0
 }
 
-is_selected() { # step
-    [[ ${#SELECTED[@]} = 0 || " ${SELECTED[*]} " =~ \ ($1|${GROUP[$1]})\  ]]
-}
-
 # Of several workers in one lane, the one that creates a step's directory runs the step.
 run_lane() {
     local name
@@ -104,7 +105,7 @@ run_step() {
     esac
     # A background job ignores SIGINT, and so would the programs that tests interrupt.
     STEP_DIRECTORY=$directory nice -n $niceness env --default-signal=INT,QUIT \
-        tests/run --child ${QUICK:+--quick} "$1" </dev/null >>"$log" 2>&1 &
+        tests/run --child "$1" </dev/null >>"$log" 2>&1 &
     pid=$!
     if ! timeout --foreground "$STEP_SECONDS" tail -n +1 -s 0.1 --pid=$pid -f "$followed"; then
         echo "stopped after $STEP_SECONDS s" >>"$log"
@@ -123,7 +124,6 @@ run_child() { # step
     SCRATCH=$STEP_DIRECTORY/scratch
     mkdir "$SCRATCH" || return
     trap 'stop_descendants $$' EXIT
-    [ -z "$QUICK" ] || [ "${SPEED[$1]}" = fast ] || skip 'slow, and --quick' || return
     for need in ${NEEDS[$1]//,/ }; do
         is_available "$need" && continue
         # Root can install everything, so a missing program is a failure.
@@ -164,13 +164,14 @@ descendants() { # process
 }
 
 report() {
-    local name status seconds why passed=0 skipped=0 failed=() times=()
+    local name status seconds why passed=0 skipped=0 failed=() times=() late=
     printf '\n=== %s s in all; user and system time of the steps: ' "$SECONDS"
     times >"$RUN/times" && tail -n 1 "$RUN/times"
     for name in "${STEPS[@]}"; do
         is_selected "$name" || continue
         read -r status seconds <"$RUN/$name/outcome" || { status=unknown seconds=0; }
         times+=("$seconds $name")
+        [ -n "${THALWEG_LONG:-}" ] || [ "$seconds" -le "${BUDGET[$name]}" ] || late+=" $name"
         if [ "$status" = 0 ]; then
             passed=$((passed + 1))
             report_row passed "$name" "$seconds" "${SHOWS[$name]}"
@@ -192,8 +193,12 @@ report() {
     done
     printf 'seconds:%s\n' "$(printf '%s\n' "${times[@]}" | sort -rn |
         awk '$1 > 9 { printf " %s %s", $2, $1 }')"
+    # A busy or slow machine must not fail a run, so a budget is only reported.
+    [ -z "$late" ] || echo "over budget:$late"
     echo "$passed passed, ${#failed[@]} failed, $skipped skipped"
     [ ${#failed[@]} = 0 ] && [ "$passed" -gt 0 ]
 }
 
-report_row() { printf '%-8s %-15s %5ss  %s\n' "$@"; }
+report_row() { # outcome, step, seconds, text
+    printf '%-8s %-18s %5ss of %4ss  %s\n' "$1" "$2" "$3" "${BUDGET[$2]}" "$4"
+}

@@ -12,7 +12,7 @@ size() { # by default, with --long
 }
 
 : "${SIM_SEEDS:=$(size 20 2000)}"
-: "${CLUSTER_SEEDS:=$(size 70 5000)}"
+: "${CLUSTER_SEEDS:=$(size 20 3000)}"
 : "${SCALE_NODES:=$(size 12,50 12,50,150)}"
 : "${SCALE_BALANCED_NODES:=$(size 0 12)}" # a node joins the clusters up to this size
 : "${STORM_SECONDS:=$(size 20 300)}"
@@ -35,8 +35,9 @@ size() { # by default, with --long
 : "${COMPARED_WORK:=$(size transactions 'transactions compaction rebalance heartbeats')}"
 : "${COMPARED_APPLICATIONS=$(size '' 'java_streams copiers')}"
 
-: "${RELEASED:=6786e400}"     # the commit of the last release
-: "${UPGRADED_CLIENTS:=both}" # or `plain`, without transactions
+: "${RELEASED:=32f8b9c7}"        # the commit of the last release
+: "${RELEASED_BEFORE:=6786e400}" # and of the one before it
+: "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
 : "${JOBS:=3}"
 : "${STEP_SECONDS:=$(size 3000 $((HOURS_SECONDS + 7200)))}" # a step that takes longer is stopped

@@ -1,10 +1,13 @@
 # shellcheck shell=bash
 # Installs tools and clients, and builds what the other groups run.
 
-step tools      first  fast - 'a C compiler, rustfmt, clippy and the crates are installed'
-step build      second fast - 'the tests, and the broker as users get it, are built'
-step packages   second fast - 'the tools and clients that the tests call are installed and built'
-step kafka_jars third  fast - "Kafka's broker is installed"
+step tools         quick    60 first  - 'a C compiler, rustfmt, clippy and the crates are installed'
+step build         quick   660 second - 'the broker and the unit tests are built'
+step basic_clients default 120 second - 'kcat and the Python clients are installed'
+step packages      ci      420 second - 'the tools and clients that the tests call are installed and built'
+step build_tests   ci      420 third  - 'the integration tests and the benchmarks are built'
+step build_release long    600 third  - 'the broker is built as users get it'
+step kafka_jars    ci       60 third  - "Kafka's broker is installed"
 
 is_root() { [ "$(id -u)" = 0 ]; }
 
@@ -13,6 +16,7 @@ have() { command -v "$1" >/dev/null 2>&1 || [ -x "/usr/sbin/$1" ] || [ -x "/sbin
 is_available() { # a need of a step
     case $1 in
         root) is_root ;;
+        release) cmp -s "$TARGET"/{trial,tests}/thalweg ;;
         python) "$CACHE/venv/bin/python" -c \
             'import confluent_kafka.schema_registry.avro, kafka.net, aiokafka' 2>/dev/null ;;
         java) have javac && [ -d "$TOOL_JARS" ] && [ -d "$APPLICATIONS" ] ;;
@@ -33,19 +37,23 @@ step_tools() {
     twice cargo fetch --locked
 }
 
-step_packages() {
+step_basic_clients() {
     local venv=()
     has_venv || venv=(ensurepip:python3-venv)
-    install kcat shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
-        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl "${venv[@]}" \
+    install kcat "${venv[@]}" || [ $? = "$SKIP" ] || return 1
+    mkdir -p "$CACHE" && install_python
+}
+
+step_packages() {
+    install shellcheck valgrind mkfs.ext4:e2fsprogs losetup:mount ip:iproute2 zstd faketime \
+        systemd-analyze:systemd dpkg-deb:dpkg rpmbuild:rpm openssl curl \
         javac:default-jdk-headless mvn:maven go:golang-go node:nodejs npm || [ $? = "$SKIP" ] ||
         return 1
     is_available chromium || install chromium || [ $? = "$SKIP" ] || return 1
     install_postgres || [ $? = "$SKIP" ] || return 1
     install_prometheus || [ $? = "$SKIP" ] || return 1
     mkdir -p "$CACHE" &&
-        together '' install_python install_java install_kafkajs install_eslint install_go \
-            install_browser_tools &&
+        together '' install_java install_kafkajs install_eslint install_go install_browser_tools &&
         build_clients
 }
 
@@ -58,9 +66,13 @@ install() { # commands, each with `:PACKAGE` if that has another name
     done
     [ ${#wanted[@]} -gt 0 ] || return 0
     is_root || skip "needs root for: apt-get install ${wanted[*]}" || return
-    twice apt-get -q update
-    twice env DEBIAN_FRONTEND=noninteractive \
-        apt-get -q -y install --no-install-recommends "${wanted[@]}"
+    apt_get update
+    apt_get -y install --no-install-recommends "${wanted[@]}"
+}
+
+# Two steps install packages, and apt-get fails at once if another holds its lock.
+apt_get() {
+    twice flock "$STEP_DIRECTORY/../apt.lock" env DEBIAN_FRONTEND=noninteractive apt-get -q "$@"
 }
 
 has_venv() { /usr/bin/python3 -c 'import ensurepip' 2>/dev/null; }
@@ -167,7 +179,7 @@ install_prometheus() {
     local packages=(prometheus) file
     ! is_available prometheus || return 0
     is_root || skip 'needs root for: apt-get update, to download prometheus' || return
-    twice apt-get -q update
+    apt_get update
     # Older distributions have promtool in the same package.
     ! apt-cache show promtool 2>/dev/null | grep -q '^Package' || packages+=(promtool)
     (cd "$SCRATCH" && twice apt-get -q download "${packages[@]}") || return 1
@@ -188,27 +200,38 @@ TRIED=(--locked -q --profile trial -p thalweg -p loadgen --bench instructions)
 export CARGO_PROFILE_SIM_DEBUG=${CARGO_PROFILE_SIM_DEBUG:-false}
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
-build_tested() { cargo build "${TESTED[@]}" -q --bins --tests; }
-
+# Runs a test program, which is built first. A library's unit tests are named by their crate.
 tested() { # the name of a test program, and its arguments
-    local program
-    program=$(cargo test "${TESTED[@]}" --bins --tests --no-run 2>&1 |
-        sed -n "s|^ *Executable .* (\(.*/$1-[^/]*\))\$|\1|p")
+    local program target=(--test "$1") said=$SCRATCH/built.$BASHPID
+    [ -f "tests/$1.rs" ] || [ -f "tests/simulator/tests/$1.rs" ] || target=(--lib)
+    cargo test "${TESTED[@]}" "${target[@]}" --no-run >"$said" 2>&1 || { cat "$said"; return 1; }
+    program=$(sed -n "s|^ *Executable .* (\(.*/$1-[^/]*\))\$|\1|p" "$said")
     [ -n "$program" ] || { echo "cargo has no test $1"; return 1; }
     "$program" "${@:2}"
 }
 
-# The builds run side by side, because each leaves a core idle at times. The programs are copied,
-# because a build by hand would replace them during the run.
+# The programs are copied, because a build by hand would replace them during the run. A test among
+# the targets gives the dependencies the same features as in all other builds.
 step_build() {
     mkdir -p "$TARGET/tests" &&
-        together '' build_tried build_tested &&
-        cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET"/sim/{differential,rig} "$TARGET/tests/" &&
+        cargo test "${TESTED[@]}" -q --no-run --lib --test tidy &&
+        cargo build "${TESTED[@]}" -q --bin thalweg --bin rig --test tidy &&
+        cp "$TARGET"/sim/{thalweg,rig} "$TARGET/tests/" &&
         cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-faults"
 }
 
-# The build must not depend on the user's protoc.
-build_tried() { PROTOC=/bin/false cargo build "${TRIED[@]}" --bin thalweg --bin loadgen; }
+step_build_tests() {
+    cargo build "${TESTED[@]}" -q --bins --tests &&
+        cp "$TARGET"/sim/{differential,loadgen} "$TARGET/tests/"
+}
+
+# All later steps of the run use these programs, unless they need faults. The build must not depend
+# on the user's protoc.
+step_build_release() {
+    mkdir -p "$TARGET/tests" &&
+        PROTOC=/bin/false cargo build "${TRIED[@]}" --bin thalweg --bin loadgen &&
+        cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET/tests/"
+}
 
 build_clients() {
     mkdir -p "$TARGET/tests/java" || return 1

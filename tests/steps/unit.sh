@@ -1,22 +1,31 @@
 # shellcheck shell=bash
 # The tests that cargo builds: unit tests, integration tests and the simulators.
 
-step cargo_tests alone  fast - 'unit and integration tests'
-step shard_tests idle   fast - 'the unit tests that run simulated brokers and clusters'
-step simulator   idle   slow - 'more seeds of simulated brokers, clusters and journal crashes'
-step clusters    idle   slow - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
-step scale       idle   slow - 'the costs of a simulated cluster grow no faster than its size'
-step hours       idle   slow - 'memory and disk use stay bounded in a long simulated run'
-step mutated     shared slow - 'a live broker answers mutated frames as predicted'
+step tidy          quick     30 idle   - 'the source follows the rules of style'
+step unit_tests    quick    180 alone  - 'the unit tests of the libraries'
+step cargo_tests   ci       360 alone  - 'the integration tests, and the benchmarks at their small sizes'
+step shard_tests   default  180 idle   - 'the scripted tests of one simulated broker'
+step cluster_tests ci       420 idle   - 'the scripted tests of simulated clusters'
+step simulator     ci       180 idle   - 'more seeds of simulated brokers, clusters and journal crashes'
+step clusters      default  180 idle   - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
+step scale         rotating 180 idle   - 'the costs of a simulated cluster grow no faster than its size'
+step hours         rotating 120 idle   - 'memory and disk use stay bounded in a long simulated run'
+step mutated       rotating  60 shared - 'a live broker answers mutated frames as predicted'
 
-# For root, a test that lacks a tool fails. The container image has a step of its own.
-step_cargo_tests() {
+step_tidy() { tested tidy; }
+
+# The simulated brokers and clusters have steps of their own, which can run beside others.
+step_unit_tests() { cargo_test --lib --exclude simulator; }
+
+step_cargo_tests() { cargo_test --bins --test '*' --bench '*'; }
+
+# In CI, a test that lacks a tool fails. The container image has a step of its own.
+cargo_test() { # the targets
     local status line list=$SCRATCH/skipped
-    ! is_root || export THALWEG_TOOLS_REQUIRED=1
-    build_tested || return
+    ! { is_root && includes_tier ci; } || export THALWEG_TOOLS_REQUIRED=1
     THALWEG_SKIPPED=$list THALWEG_CACHE=$CACHE THALWEG_LOADGEN=$TARGET/sim/loadgen \
         THALWEG_FUZZ_SEED=$SEED CONTAINER_ENGINE='' \
-        cargo test "${TESTED[@]}" --exclude thalweg-shard --no-fail-fast
+        cargo test "${TESTED[@]}" "$@" --no-fail-fast
     status=$?
     [ ! -f "$list" ] || while read -r line; do
         [[ $line == 'SKIPPED the container image:'* ]] || skip "${line#SKIPPED }"
@@ -24,33 +33,30 @@ step_cargo_tests() {
     return "$status"
 }
 
-step_shard_tests() {
-    build_tested && THALWEG_FUZZ_SEED=$SEED tested thalweg_shard
-}
+step_shard_tests() { THALWEG_FUZZ_SEED=$SEED tested simulator --skip cluster::; }
+
+step_cluster_tests() { THALWEG_FUZZ_SEED=$SEED tested simulator cluster:: --skip random_clusters; }
 
 # A failing seed is printed with the command that repeats it.
 # Each of the two keeps one core busy.
 step_simulator() {
     local states status
-    build_tested || return
     THALWEG_CRASH_STATES=$CRASH_STATES tested journal_crash --nocapture \
         >"$SCRATCH/journal_crash.log" 2>&1 &
     states=$!
-    THALWEG_SIM_SEEDS=$SIM_SEEDS tested simulator --nocapture
+    THALWEG_SIM_SEEDS=$SIM_SEEDS tested simulator --nocapture broker::random
     status=$?
     # Three nodes take longer than one.
-    THALWEG_SIM_SEEDS=$((SIM_SEEDS / 2)) tested thalweg_shard --nocapture \
+    THALWEG_SIM_SEEDS=$((SIM_SEEDS / 2)) tested simulator --nocapture \
         cluster::chance::a_cluster || status=1
     wait "$states" || status=1
     cat "$SCRATCH/journal_crash.log"
     return "$status"
 }
 
-# One process per core. The first runs the seeds that have found a fault, and those from 0 on; the
-# second begins at SEED.
+# One process per core. The first runs the seeds from 0 on, and the second begins at SEED.
 step_clusters() {
-    local test=(thalweg_shard --nocapture random_clusters) other status
-    build_tested || return
+    local test=(simulator --nocapture random_clusters) other status
     THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$((CLUSTER_SEEDS / 2)) tested "${test[@]}" \
         >"$SCRATCH/clusters.log" 2>&1 &
     other=$!
@@ -62,19 +68,16 @@ step_clusters() {
 }
 
 step_scale() {
-    build_tested || return
     THALWEG_SIM_NODES=$SCALE_NODES THALWEG_SIM_BALANCED_NODES=$SCALE_BALANCED_NODES \
-        tested thalweg_shard --nocapture cluster::scale
+        tested simulator --nocapture cluster::scale
 }
 
 step_hours() {
-    build_tested || return
     THALWEG_SIM_PARTITIONS=$HOURS_PARTITIONS THALWEG_SIM_SECONDS=$HOURS_SECONDS \
-        tested simulator_long --nocapture
+        tested hours --nocapture
 }
 
 step_mutated() {
-    build_tested || return
     THALWEG_HOSTILE_FRAMES=$HOSTILE_FRAMES THALWEG_HOSTILE_SEED=$SEED \
         tested hostile mutated --nocapture
 }
