@@ -495,6 +495,14 @@ fn next_step(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::CoordinatorNotAvailable => {
             "`thalweg cluster status` shows whether a node is missing or a disk is full"
         }
+        ErrorCode::NotController => {
+            "repeat the command, perhaps with another --bootstrap-server; `thalweg cluster status` \
+             shows whether there is a controller"
+        }
+        ErrorCode::RequestTimedOut => {
+            "check whether it has taken effect before you repeat it; `thalweg cluster status` \
+             shows what is missing"
+        }
         ErrorCode::SecurityDisabled => {
             "ACLs need the broker setting \
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"

@@ -1,15 +1,18 @@
 //! Keeps a reassignment that reaches the controller late, or twice, from undoing a later one.
 //!
-//! A node keeps a command until it has a result, and sends it again on a new link. It may have been
-//! cut off for long, while the operator has repeated, changed or cancelled the move elsewhere. So a
+//! A node keeps a command until its deadline, and sends it again on a new link. It may have been
+//! cut off while the operator has repeated, changed or cancelled the move elsewhere. So a
 //! delayed reassignment is refused if one of its partitions has had a new leader epoch since it was
 //! requested, as every reassignment begins one. A client that still waits then repeats its request.
+//!
+//! This is needed only while a node runs a release before `LAST_COPY_VERSION`. From that version on
+//! the controller checks every delayed command of a client: see `quorum_log`.
 
 use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::replicate::ELASTIC_VERSION;
+use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION};
 use super::topic::PartitionLocation;
 use thalweg_base::is_planted;
 use thalweg_log::LeaderEpoch;
@@ -20,7 +23,7 @@ impl Metadata {
     pub(super) fn delayed(&self, command: &Command) -> Option<Command> {
         reassigned(command)?;
         // No replica can be removed until all nodes are upgraded.
-        let is_needed = self.metadata_version() >= ELASTIC_VERSION;
+        let is_needed = (ELASTIC_VERSION..LAST_COPY_VERSION).contains(&self.metadata_version());
         (is_needed && !is_planted("an old reassignment is resent")).then(|| Command::Delayed {
             epoch: self.highest_epoch,
             command: Box::new(command.clone()),

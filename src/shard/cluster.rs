@@ -501,6 +501,7 @@ impl Shard {
                 let Some(controller) = &mut self.controller else {
                     return;
                 };
+                controller.set_time(now.ticks);
                 if controller.is_undecided() && !controller.was_standalone() {
                     // A quorum leader is admitting this node.
                     let seed = self.turn.random.next_u64();

@@ -18,6 +18,7 @@ use crate::view::BrokerView;
 use thalweg_admin::listeners::{dynamic_listeners, listeners_differ};
 use thalweg_admin::{InForce, ListenAt, share_a_port};
 use thalweg_base::ShardId;
+use thalweg_cluster::deadline::Deadline;
 use thalweg_cluster::{BrokerScope, Command, Metadata, Refusal, edited};
 use thalweg_log::Overrides;
 use thalweg_runtime::{Bind, BindRefusal, Bound, ListenerId};
@@ -43,6 +44,7 @@ struct Proposal {
     token: Token,
     commands: Vec<Command>,
     index: usize,
+    deadline: Option<Deadline>,
 }
 
 /// An update in progress.
@@ -67,7 +69,7 @@ struct ListenerUpdate {
 /// What the shard has to do next for an update.
 pub enum Step {
     /// Proposes the commands of the current update; `on_decided` gets the outcomes.
-    Propose(Vec<Command>),
+    Propose(Vec<Command>, Option<Deadline>),
     /// Responds to a shard's proposal.
     Respond(ShardId, Token, Vec<Outcome>),
     /// Lets all shards accept connections at startup, on the restored listeners if there are any.
@@ -97,12 +99,19 @@ impl ListenerUpdates {
     }
 
     /// Queues a proposal whose command at `index` changes the listeners.
-    pub fn push(&mut self, from: ShardId, token: Token, commands: Vec<Command>, index: usize) {
+    pub fn push(
+        &mut self,
+        (from, token): (ShardId, Token),
+        commands: Vec<Command>,
+        index: usize,
+        deadline: Option<Deadline>,
+    ) {
         self.queue.push_back(Proposal {
             from,
             token,
             commands,
             index,
+            deadline,
         });
     }
 
@@ -204,10 +213,10 @@ impl ListenerUpdates {
     }
 
     fn propose(&mut self, mut update: ListenerUpdate, mut proposal: Proposal) -> Step {
-        let commands = std::mem::take(&mut proposal.commands);
+        let (commands, deadline) = (std::mem::take(&mut proposal.commands), proposal.deadline);
         update.proposal = Some(proposal);
         self.current = Some(update);
-        Step::Propose(commands)
+        Step::Propose(commands, deadline)
     }
 
     /// Rejects the command that changes the listeners. The proposal's other commands are still
@@ -276,10 +285,12 @@ impl Shard {
             (self.listener_updates).start_next(&self.metadata, &self.config, listeners)
         }) {
             match step {
-                Step::Propose(commands) => {
+                Step::Propose(commands, deadline) => {
                     let token = (self.requests.calls).start(Call::ListenerUpdate, &mut self.turn);
                     if let Some(controller) = &mut self.controller {
-                        controller.propose(&mut self.owner.journal, self.id, token, commands);
+                        let sender = (self.id, token);
+                        controller.set_time(self.turn.now.ticks);
+                        controller.propose(&mut self.owner.journal, sender, commands, deadline);
                     }
                 }
                 Step::Respond(to, token, outcomes) => {

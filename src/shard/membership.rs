@@ -10,6 +10,7 @@ use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, RosterCommand};
 use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog};
 
+use super::api::calls::Call;
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
 use super::config::awaited::Awaited;
@@ -155,8 +156,10 @@ impl Shard {
         let wanted = join.request.node;
         let wanted = wanted.filter(|_| admission == Admission::Reserving);
         (nodes.peers).answer_join(join, admission, self.turn.now.ticks);
-        let reserve = |node| Command::Roster(node, join.request.reservation());
-        self.propose_detached(wanted.map(reserve));
+        if let Some(node) = wanted {
+            let reserve = Command::Roster(node, join.request.reservation());
+            self.propose_until(self.default_deadline(), vec![reserve], Call::Detached);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::config::address::Listener;
 pub use crate::connection::client_identity::{ClientIdentity, ClientUpdate, Observation};
+pub use crate::connection::context::RequestContext;
 use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
@@ -20,7 +21,7 @@ pub use crate::shard_moves::protocol::ShardMoveMessage;
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
-use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid};
+use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid, deadline::Deadline};
 use thalweg_groups::{GroupRequest, GroupResponse};
 use thalweg_journal::{Slice, StreamId};
 use thalweg_log::{
@@ -30,7 +31,7 @@ use thalweg_log::{
 use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
 use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
-use thalweg_wire::{ReplyTo, Request, StrBytes, WireError};
+use thalweg_wire::{Request, StrBytes, WireError};
 
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
@@ -75,10 +76,11 @@ pub enum Message {
     /// Instructs a shard to accept connections. Broadcast once every shard has joined.
     Listen,
 
-    /// Proposes metadata commands to shard 0, in order.
+    /// Proposes metadata commands to shard 0, in order. Those of a client have a deadline.
     Propose {
         token: Token,
         commands: Vec<Command>,
+        deadline: Option<Deadline>,
     },
     /// The response to `Propose`, with one outcome per command. Sent once every shard has applied
     /// the changes.
@@ -491,22 +493,6 @@ impl ListOffsetsQuery {
     pub fn searches(&self) -> bool {
         matches!(self.spec, OffsetSpec::Time(_) | OffsetSpec::MaxTimestamp)
     }
-}
-
-/// The routing and encoding information for the response to a client request.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestContext {
-    pub connection: ConnectionId,
-    /// The response's position in the connection's order, or `None` for acks=0.
-    pub slot: Option<Slot>,
-    pub to: ReplyTo,
-    /// The client's API version, if the request was converted from one that is not decoded
-    /// (`wire::old_admin`, `wire::later`).
-    pub client_version: Option<i16>,
-    /// The size of the request frame.
-    pub bytes: usize,
-    /// When the request was decoded; its latency counts from here.
-    pub since: Ticks,
 }
 
 /// The result of decoding, encoding or recompression on another thread.

@@ -30,7 +30,11 @@ impl Shard {
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),
-            Message::Propose { token, commands } => self.proposal_received(from, token, commands),
+            Message::Propose {
+                token,
+                commands,
+                deadline,
+            } => self.proposal_received((from, token), commands, deadline),
             Message::Proposed { token, outcomes } => self.on_proposal_decided(token, outcomes),
             Message::Changes { changes } => self.changes_received(changes),
             Message::Applied { version } => self.applied(from, version),

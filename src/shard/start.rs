@@ -12,6 +12,7 @@ use crate::partitions::damage::{
 };
 use crate::view::BrokerView;
 use thalweg_base::{ShardId, Span};
+use thalweg_cluster::deadline::Deadline;
 use thalweg_cluster::{Change, Command, Metadata, Placement, QuorumLog, Refusal};
 use thalweg_journal::StreamId;
 use thalweg_log::{LeaderEpoch, LogError};
@@ -376,19 +377,21 @@ impl Shard {
     /// Handles another shard's proposal on shard 0.
     pub(super) fn proposal_received(
         &mut self,
-        from: ShardId,
-        token: Token,
+        sender: (ShardId, Token),
         mut commands: Vec<Command>,
+        deadline: Option<Deadline>,
     ) {
         if let Some(index) = self.listener_updates.find_update(&commands, &self.view()) {
-            self.listener_updates.push(from, token, commands, index);
+            self.listener_updates
+                .push(sender, commands, index, deadline);
             return self.run_listener_updates(None);
         }
         if !self.metadata.failed.is_empty() {
             skip_failed_shards(&self.metadata, &self.config, &mut commands);
         }
         if let Some(controller) = &mut self.controller {
-            controller.propose(&mut self.owner.journal, from, token, commands);
+            controller.set_time(self.turn.now.ticks);
+            controller.propose(&mut self.owner.journal, sender, commands, deadline);
         }
     }
 
@@ -398,6 +401,7 @@ impl Shard {
         let Some(controller) = &mut self.controller else {
             return;
         };
+        controller.set_time(self.turn.now.ticks);
         let changes = controller.settle(&mut self.owner.journal);
         // This runs in every turn, and a standalone node has nothing to publish in most.
         if self.nodes.is_some() || !changes.is_empty() || controller.has_requests() {

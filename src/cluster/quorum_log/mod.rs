@@ -6,20 +6,29 @@
 //! proposer recomputes the reason. After a controller change, pending commands are resent once all
 //! entries of earlier terms are applied locally, so that no command runs twice.
 //!
+//! A client's command has a deadline. Its proposer gives it up then (`forward`), the controller
+//! checks it before the decision (`held`), and a delayed one never undoes a later one (`recent`).
+//!
 //! Committed changes are stored in the metadata stream, as on a single node. The quorum stream
 //! holds votes and Raft entries, and is compacted when it grows long.
 
 mod bootstrap;
+mod decisions;
 mod forward;
+mod held;
+mod recent;
 mod recover;
 mod rejections;
 mod storage;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use self::forward::PendingCommand;
+use self::held::{Held, Probe};
+use self::recent::{CommandId, RecentChanges};
 use super::change::{Change, ChangeKind};
 use super::command::Command;
-use super::encode::{Logged, change_of, decode, encode_change_after};
+use super::encode::{Logged, change_of, decode};
 use super::metadata::Metadata;
 use super::metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
 use super::ownership::MetadataOwner;
@@ -28,41 +37,60 @@ use super::quorum::{
 };
 use super::record_stream::{RecordStream, read_records};
 use super::snapshot;
-use thalweg_base::NodeId;
+use thalweg_base::{NodeId, Ticks};
 use thalweg_journal::{Journal, Sequence, StreamId};
 use thalweg_runtime::Directory;
 
 const RAFT: u8 = 0;
 const PROPOSE: u8 = 1;
 const REFUSED: u8 = 2;
+// The kinds of messages since `LAST_COPY_VERSION`.
+const PROPOSE_FOR_CLIENT: u8 = 3;
+const PROBE: u8 = 4;
+const PROBE_RESPONSE: u8 = 5;
+const EXPIRED: u8 = 6;
+const SUPERSEDED: u8 = 7;
+
+/// The bit of an entry's id that marks a client's command. No node's ids have it.
+const OF_CLIENT: u64 = 1 << 63;
 
 /// An encoded message for another quorum node, with its destination.
 pub type QuorumMessage = (NodeId, Vec<u8>);
 
-/// The proposer of an entry. `id` is unique on that node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The proposer of a command. `id` is unique on that node, and new each time that it is sent.
+#[derive(Clone, Copy, Debug)]
 struct Origin {
     node: NodeId,
     id: u64,
+    client: Option<ClientOrigin>,
 }
 
-/// A local command that has no result yet.
-struct PendingCommand {
-    token: ProposalToken,
-    command: Command,
-    /// The Raft term in which the command was last sent to the controller.
-    sent_in_term: Option<u64>,
-    /// The request ids under which the command was sent, newest last. A success under any id
-    /// completes it, but a rejection only under the newest, because a retry may be accepted.
-    sent_as: Vec<u64>,
-    /// What replaces the command if it cannot be sent at once, or is sent again.
-    if_delayed: Option<Command>,
+/// What the controller knows about the request behind a client's command.
+#[derive(Clone, Copy, Debug)]
+struct ClientOrigin {
+    command: CommandId,
+    /// As in `Deadline`.
+    known_version: u64,
+    /// Whether the command was resent or has waited, so that later requests may have overtaken it.
+    is_delayed: bool,
 }
 
 /// A rejection that is delivered once the metadata is applied up to `version`.
 struct Refused {
     version: u64,
-    origin: Origin,
+    node: NodeId,
+    id: u64,
+    verdict: Verdict,
+}
+
+/// Why the controller has rejected a command. The values are the kinds of the messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+enum Verdict {
+    /// The metadata does not allow the command. Its proposer computes the reason.
+    Invalid = REFUSED,
+    Expired = EXPIRED,
+    Superseded = SUPERSEDED,
 }
 
 /// A Raft step whose record is not yet durable.
@@ -88,6 +116,14 @@ pub struct QuorumLog {
     applied_term: u64,
     /// Commands that arrived while this Raft leader could not process them.
     deferred: Vec<(Origin, Command)>,
+    held: Held,
+    /// The clients' changes that are applied locally, and those that this controller has proposed.
+    recently_applied: RecentChanges,
+    recently_proposed: RecentChanges,
+    /// The version after which this process has seen every change, rather than a snapshot.
+    seen_since: u64,
+    /// The time of the current turn: see `set_time`.
+    now: Ticks,
     pending: BTreeMap<u64, PendingCommand>,
     next_id: u64,
     refused: Vec<Refused>,
@@ -167,6 +203,7 @@ impl QuorumLog {
         seed: u64,
     ) -> Self {
         let applied_term = quorum.applied_term();
+        let seen_since = applied_log.metadata().version();
         Self {
             local_node,
             quorum,
@@ -175,9 +212,14 @@ impl QuorumLog {
             committed: VecDeque::new(),
             applied_term,
             deferred: Vec::new(),
+            held: Held::default(),
+            recently_applied: RecentChanges::default(),
+            recently_proposed: RecentChanges::default(),
+            seen_since,
+            now: Ticks(0),
             pending: BTreeMap::new(),
             // Random, because entries from an earlier incarnation may still be in flight.
-            next_id: seed & (u64::MAX >> 1),
+            next_id: seed % (OF_CLIENT / 2),
             refused: Vec::new(),
             unflushed: VecDeque::new(),
             stream: RecordStream::at_end(journal, StreamId::QUORUM),
@@ -224,6 +266,15 @@ impl QuorumLog {
 
     pub fn tick(&mut self) {
         self.quorum.tick();
+        self.held.is_probe_due = true;
+    }
+
+    /// Sets the time against which deadlines are checked. Must precede `on_message` and `settle` in
+    /// each turn.
+    pub fn set_time(&mut self, now: Ticks) {
+        self.now = now;
+        self.recently_applied.expire(now);
+        self.recently_proposed.expire(now);
     }
 
     /// Returns true on the controller while `voters` lacks a change that it has proposed.
@@ -255,7 +306,7 @@ impl QuorumLog {
     }
 
     /// Handles a new link to a node, and resends commands that may have been lost. A duplicate
-    /// command is rejected or has no effect; for reassignments see `delayed`.
+    /// command is rejected or has no effect; for those of clients see `recent`.
     pub fn link_began(&mut self, to: NodeId) {
         self.quorum.link_was_lost(to);
         self.quorum.greet();
@@ -264,112 +315,27 @@ impl QuorumLog {
         self.resend_commands();
     }
 
-    /// Queues a command for the controller. `settle` returns its result.
-    pub fn propose(&mut self, command: &Command, token: ProposalToken) {
-        self.next_id += 1;
-        let mut pending = PendingCommand {
-            token,
-            command: command.clone(),
-            sent_in_term: None,
-            sent_as: Vec::new(),
-            if_delayed: self.metadata().delayed(command),
-        };
-        if self.active_controller().is_none() {
-            pending.mark_delayed();
-        }
-        self.pending.insert(self.next_id, pending);
-    }
-
     /// Returns true if this node is the Raft leader and has applied all entries of earlier terms.
     pub fn is_active_controller(&self) -> bool {
         self.speculative.is_some()
     }
 
-    /// Proposes a command that originates in the controller, such as fencing. It is not retried
-    /// after a failover, because the next controller decides for itself. Returns false if it has no
-    /// effect.
-    pub fn propose_as_controller(&mut self, command: &Command) -> bool {
-        let outcome = self
-            .speculative
-            .as_ref()
-            .map(|speculative| speculative.decide(command));
-        if !matches!(outcome, Some(Ok(_))) {
-            return false;
-        }
-        self.next_id += 1;
-        let (node, id) = (self.local_node, self.next_id);
-        let placements = self.placements;
-        self.decide(Origin { node, id }, command);
-        self.placements = placements;
-        true
-    }
-
-    /// Handles a Raft message, a forwarded command or a rejection from another node.
+    /// Handles a message from another node: one of Raft, a command, a probe or a rejection.
     pub fn on_message(&mut self, from: NodeId, message: &[u8]) -> Result<(), MessageError> {
         let (kind, rest) = message.split_first().ok_or(MessageError::Malformed)?;
         let mut bytes = In(rest);
-        match *kind {
-            RAFT => self.quorum.on_message(from, rest),
-            PROPOSE => {
-                let id = bytes.u64().ok_or(MessageError::Malformed)?;
-                let origin = Origin { node: from, id };
-                match serde_json::from_slice(bytes.0) {
-                    Ok(command) => self.decide(origin, &command),
-                    Err(_) => self.refuse_unknown(origin),
-                }
-                Ok(())
-            }
-            REFUSED => {
-                let (id, version) = (bytes.u64(), bytes.u64());
-                let (id, version) = id.zip(version).ok_or(MessageError::Malformed)?;
-                let node = self.local_node;
-                let origin = Origin { node, id };
-                self.refused.push(Refused { version, origin });
-                Ok(())
-            }
-            _ => Err(MessageError::Malformed),
-        }
-    }
-
-    /// Validates a command on the controller and proposes its change. A deposed controller drops
-    /// the command, and the proposer resends it to the next one.
-    fn decide(&mut self, origin: Origin, command: &Command) {
-        let Some(speculative) = &mut self.speculative else {
-            if self.quorum.leads() {
-                self.deferred.push((origin, command.clone()));
-            }
-            return;
+        let handled = match *kind {
+            RAFT => return self.quorum.on_message(from, rest),
+            PROPOSE => self.on_command(from, bytes),
+            PROPOSE_FOR_CLIENT => self.on_client_command(from, bytes),
+            PROBE => Probe::read(&mut bytes).map(|probe| self.on_probe(from, probe)),
+            PROBE_RESPONSE => self.on_probe_response(from, bytes),
+            REFUSED => self.on_rejection(Verdict::Invalid, bytes),
+            EXPIRED => self.on_rejection(Verdict::Expired, bytes),
+            SUPERSEDED => self.on_rejection(Verdict::Superseded, bytes),
+            _ => None,
         };
-        match speculative.decide(command) {
-            Ok(change) => {
-                let mut data = Out::default();
-                data.u16(origin.node.0);
-                data.u64(origin.id);
-                data.0.extend(encode_change_after(&change, speculative));
-                if self.quorum.propose(data.0) {
-                    speculative.apply_change(&change);
-                    self.placements += u64::from(command.is_placement());
-                } else {
-                    // Leadership is being transferred. If that fails, this node continues in the
-                    // same term.
-                    self.deferred.push((origin, command.clone()));
-                }
-            }
-            Err(refusal) => self.on_refusal(origin, command, &refusal),
-        }
-    }
-
-    /// Rejects an unknown command from a node that runs a newer release.
-    fn refuse_unknown(&mut self, origin: Origin) {
-        thalweg_base::warn!(
-            node = origin.node.0,
-            "a node of a newer version has proposed an unknown metadata change: it is refused \
-             until this node runs the newer version, too"
-        );
-        if let Some(speculative) = &self.speculative {
-            let version = speculative.version();
-            self.refused.push(Refused { version, origin });
-        }
+        handled.ok_or(MessageError::Malformed)
     }
 
     /// Records that this node cannot apply the log, and must exit to be upgraded.
@@ -390,11 +356,13 @@ impl QuorumLog {
             self.apply(journal);
             self.update_role();
             self.forward_commands();
+            self.decide_held();
             self.settle_refusals();
             if !self.step(journal) {
                 break;
             }
         }
+        self.expire_commands();
         let unsent = self.quorum.unsent();
         self.send_raft(unsent);
         self.maybe_compact(journal);
@@ -440,6 +408,7 @@ impl QuorumLog {
         {
             self.committed.clear();
             self.applied_term = snapshot.term;
+            self.seen_since = snapshot.index;
             // The snapshot may hide the results of pending commands, so they are resent.
             self.resend_commands();
             self.is_replaced = true;
@@ -485,8 +454,16 @@ impl QuorumLog {
             }
             self.applied_term = entry.term;
             self.committed.pop_front();
-            let local = origin.filter(|origin| origin.node == self.local_node);
-            let pending = local.and_then(|origin| self.take_pending(origin.id));
+            let mut pending = None;
+            if let Some((node, id)) = origin {
+                let first_id = id & !OF_CLIENT;
+                if id != first_id {
+                    (self.recently_applied).record(&change, CommandId { node, first_id });
+                }
+                if node == self.local_node {
+                    pending = self.take_pending(first_id);
+                }
+            }
             self.settled.push(Settlement {
                 token: pending.map(|pending| pending.token),
                 outcome: Ok(change),
@@ -508,8 +485,10 @@ impl QuorumLog {
                     // These rejections may depend on uncommitted changes. The commands go to the
                     // next controller.
                     self.refused.clear();
+                    self.recently_proposed = RecentChanges::default();
                 }
                 self.deferred.clear();
+                self.held.clear();
             }
             _ => {}
         }
@@ -527,11 +506,11 @@ impl QuorumLog {
     }
 }
 
-/// Decodes a committed entry into its proposer and its change, given the preceding state.
+/// Decodes a committed entry into its proposer, its id there and its change, given the preceding state.
 fn decode_entry(
     entry: &CommittedEntry,
     before: &Metadata,
-) -> Result<(Option<Origin>, Change), &'static str> {
+) -> Result<(Option<(NodeId, u64)>, Change), &'static str> {
     let Some(data) = &entry.data else {
         let version = entry.index;
         let kind = ChangeKind::QuorumMoved;
@@ -549,8 +528,7 @@ fn decode_entry(
     if change.version != entry.index || change.version != before.version() + 1 {
         return Err("the entry has an unexpected version");
     }
-    let (node, id) = (NodeId(origin.0), origin.1);
-    Ok((Some(Origin { node, id }), change))
+    Ok((Some((NodeId(origin.0), origin.1)), change))
 }
 
 #[cfg(test)]

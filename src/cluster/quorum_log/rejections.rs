@@ -1,6 +1,6 @@
 //! Delivers a rejection to its proposer, once the changes that it depends on are applied.
 
-use super::{Command, Origin, Out, QuorumLog, REFUSED, Refused, Settlement};
+use super::{Command, In, Origin, Out, QuorumLog, Refused, Settlement, Verdict};
 use crate::decide::Refusal;
 use crate::placement::SETS_MISSING;
 use thalweg_base::is_planted;
@@ -15,7 +15,7 @@ impl QuorumLog {
         let version = known.version();
         let lacks_sets = *refusal == SETS_MISSING && !is_planted("deleted sets stay missing");
         let Some(sets) = lacks_sets.then(|| known.missing_sets(command)).flatten() else {
-            return self.refused.push(Refused { version, origin });
+            return self.reject(origin, Verdict::Invalid);
         };
         self.propose_as_controller(&sets);
         if self.proposed().is_some_and(|it| it.version() > version) {
@@ -28,14 +28,26 @@ impl QuorumLog {
         }
     }
 
+    /// Handles a rejection without its kind. Returns `None` if it is malformed.
+    pub(super) fn on_rejection(&mut self, verdict: Verdict, mut bytes: In<'_>) -> Option<()> {
+        let (id, version) = (bytes.u64()?, bytes.u64()?);
+        self.refused.push(Refused {
+            version,
+            node: self.local_node,
+            id,
+            verdict,
+        });
+        Some(())
+    }
+
     /// Delivers the rejections whose `version` is applied locally.
     pub(super) fn settle_refusals(&mut self) {
         let version = self.applied_log.metadata().version();
         let is_due = |refused: &mut Refused| refused.version <= version;
         for refused in self.refused.extract_if(.., is_due).collect::<Vec<_>>() {
-            let Origin { node, id } = refused.origin;
+            let Refused { node, id, .. } = refused;
             if node != self.local_node {
-                let mut message = Out(vec![REFUSED]);
+                let mut message = Out(vec![refused.verdict as u8]);
                 message.u64(id);
                 message.u64(refused.version);
                 self.outbox.push((node, message.0));
@@ -44,7 +56,13 @@ impl QuorumLog {
             let Some(pending) = self.pending.get_mut(&id) else {
                 continue;
             };
-            let refusal = match self.applied_log.metadata().decide(&pending.command) {
+            let decided = match refused.verdict {
+                Verdict::Invalid => self.applied_log.metadata().decide(&pending.command),
+                _ if pending.may_be_hidden(self.seen_since) => Err(Refusal::TimedOut),
+                Verdict::Expired => Err(Refusal::NoController),
+                Verdict::Superseded => Err(Refusal::Superseded),
+            };
+            let refusal = match decided {
                 // The controller rejected the command in this same state, so a retry would fail
                 // too.
                 Ok(_)

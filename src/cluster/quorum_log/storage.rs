@@ -55,6 +55,7 @@ impl QuorumLog {
         self.committed.clear();
         self.applied_term = 0;
         self.deferred.clear();
+        self.held.clear();
         self.refused.clear();
         self.unflushed.clear();
         self.outbox.clear();

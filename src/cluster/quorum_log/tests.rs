@@ -1,8 +1,11 @@
+#[path = "deadline_tests.rs"]
+mod deadlines;
+
 use super::*;
 use crate::{Placement, Uuid};
-use thalweg_base::ShardId;
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
+use thalweg_base::{ShardId, Span};
 use thalweg_journal::Index;
 use thalweg_log::Overrides;
 use thalweg_log::test_world::World;
@@ -17,6 +20,8 @@ struct Node {
     copy: Metadata,
     results: BTreeMap<u64, Result<Change, super::super::Refusal>>,
     fault: Option<Fault>,
+    /// The node's monotonic clock. The clocks of two nodes are hours apart.
+    now: Ticks,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,6 +71,7 @@ impl Cluster {
             copy: Metadata::default(),
             results: BTreeMap::new(),
             fault: None,
+            now: Ticks(0) + Span::seconds(u64::from(id % 3) * 10_000),
         });
         let mut cluster = Self {
             random: Random::with_seed(seed),
@@ -124,6 +130,10 @@ impl Cluster {
     }
 
     fn pass(&mut self) {
+        for node in &mut self.nodes {
+            node.now = node.now + Span::millis(10);
+            node.log.iter_mut().for_each(|log| log.set_time(node.now));
+        }
         (0..self.nodes.len()).for_each(|index| self.turn(index));
         let count = self.random.below(1 + self.messages.len() as u64) as usize;
         for (from, to, message) in self.messages.drain(..count) {

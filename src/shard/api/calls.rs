@@ -12,7 +12,7 @@ use crate::api::queries::QueryCall;
 use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
 use crate::api::shares::groups::ShareGroupCall;
-use crate::api::topics::balance::BalanceCall;
+use crate::api::topics::balance::{BalanceCall, CordonCall};
 use crate::api::topics::create_partitions::CreatePartitionsCall;
 use crate::api::topics::create_topics::CreateTopicsCall;
 use crate::api::topics::delete_topics::DeleteTopicsCall;
@@ -28,6 +28,7 @@ use crate::turn::Turn;
 use thalweg_base::limits::MESH_CALLS_MAX;
 use thalweg_base::{IdMap, ShardId};
 use thalweg_cluster::Command;
+use thalweg_cluster::deadline::Deadline;
 use thalweg_replication::IsrChange;
 
 use super::produce::call::ProduceCall;
@@ -60,6 +61,8 @@ pub enum Call {
     Election,
     /// An UnregisterBroker, AddRaftVoter or RemoveRaftVoter request.
     Member(Box<MemberCall>),
+    /// A request to cordon a node, or to end that.
+    Cordon(Box<CordonCall>),
     /// An UpdateFeatures request.
     Features(Box<RequestContext>),
     /// A change of users, ACLs or quotas.
@@ -98,6 +101,7 @@ impl Call {
             | Self::Registration
             | Self::Election
             | Self::Member(_)
+            | Self::Cordon(_)
             | Self::Features(_)
             | Self::Security(_)
             | Self::ListenerUpdate
@@ -150,10 +154,27 @@ impl Calls {
         token
     }
 
-    /// Proposes commands to the controller. `Shard::on_proposal_decided` gets the outcomes.
+    /// Proposes the node's own commands. `Shard::on_proposal_decided` gets the outcomes.
     pub fn propose(&mut self, commands: Vec<Command>, call: Call, turn: &mut Turn) {
+        self.propose_until(None, commands, call, turn);
+    }
+
+    fn propose_until(
+        &mut self,
+        deadline: Option<Deadline>,
+        commands: Vec<Command>,
+        call: Call,
+        turn: &mut Turn,
+    ) {
         let token = self.start(call, turn);
-        turn.send(ShardId::ZERO, Message::Propose { token, commands });
+        turn.send(
+            ShardId::ZERO,
+            Message::Propose {
+                token,
+                commands,
+                deadline,
+            },
+        );
     }
 
     pub fn get_mut(&mut self, token: Token) -> Option<&mut Call> {
@@ -200,8 +221,14 @@ impl Calls {
 }
 
 impl Shard {
+    /// Proposes commands to the controller, with the deadline of the call's request if it has one.
     pub(crate) fn propose(&mut self, commands: Vec<Command>, call: Call) {
-        self.requests.calls.propose(commands, call, &mut self.turn);
+        let deadline = self.deadline_of(&call);
+        (self.requests.calls).propose_until(deadline, commands, call, &mut self.turn);
+    }
+
+    pub(crate) fn propose_until(&mut self, deadline: Deadline, commands: Vec<Command>, call: Call) {
+        (self.requests.calls).propose_until(Some(deadline), commands, call, &mut self.turn);
     }
 
     /// Proposes each command on its own, and ignores the outcomes.
@@ -221,10 +248,11 @@ impl Shard {
         let view = self.view();
         let missing = commands.iter().filter_map(|one| view.missing_sets(one));
         let missing: Vec<Command> = missing.collect();
+        let deadline = self.deadline_of(&call).unwrap_or(self.default_deadline());
         if !missing.is_empty() {
-            self.propose(missing, Call::Detached);
+            self.propose_until(deadline, missing, Call::Detached);
         }
-        self.propose(commands, call);
+        self.propose_until(deadline, commands, call);
     }
 
     /// Completes the call whose metadata proposal shard 0 has decided.
@@ -233,6 +261,7 @@ impl Shard {
             Some(Call::Registration) => self.registered(&outcomes),
             Some(Call::Election) => self.leaders_elected(&outcomes),
             Some(Call::Member(call)) => self.on_member_decided(*call, &outcomes),
+            Some(Call::Cordon(call)) => self.on_cordon_decided(*call, &outcomes),
             Some(Call::Metadata(call)) => self.topics_auto_created(*call, &outcomes),
             Some(Call::CreateTopics(call)) => {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))

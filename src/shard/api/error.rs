@@ -285,6 +285,13 @@ fn name_collision(name: &str, with: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidTopicException, message)
 }
 
+const ID_TAKEN: &str = "the random topic id is in use already; try again";
+const NO_CONTROLLER: &str =
+    "this node did not reach the controller in time, so nothing was changed";
+const SUPERSEDED: &str =
+    "the request was delayed and could have undone a later one, so nothing was changed";
+const UNCONFIRMED: &str = "the controller did not confirm the change in time, and may have made it";
+
 impl From<&Refusal> for ApiError {
     fn from(refusal: &Refusal) -> Self {
         use ErrorCode as Code;
@@ -316,10 +323,7 @@ impl From<&Refusal> for ApiError {
                 },
             ),
             Refusal::InvalidConfig(error) => error.into(),
-            Refusal::IdTaken => Self::new(
-                Code::UnknownServerError,
-                "the random topic id is in use already; try again",
-            ),
+            Refusal::IdTaken => Self::new(Code::UnknownServerError, ID_TAKEN),
             Refusal::TooFewNodes { found, live } => Self::new(
                 Code::InvalidReplicationFactor,
                 format!("replication factor {found} is larger than the number of nodes, {live}"),
@@ -342,18 +346,9 @@ impl From<&Refusal> for ApiError {
             Refusal::NotPossible { why } => Self::new(Code::InvalidRequest, why.to_string()),
             Refusal::AlreadyStarted | Refusal::Unchanged => Self::code_only(Code::None),
             Refusal::Journal(error) => (*error).into(),
-            Refusal::NoController => Self::new(
-                Code::NotController,
-                "this node did not reach the controller in time, so nothing was changed",
-            ),
-            Refusal::Superseded => Self::new(
-                Code::NotController,
-                "the request was delayed and could have undone a later one, so nothing was changed",
-            ),
-            Refusal::TimedOut => Self::new(
-                Code::RequestTimedOut,
-                "the controller did not confirm the change in time, and may have made it",
-            ),
+            Refusal::NoController => Self::new(Code::NotController, NO_CONTROLLER),
+            Refusal::Superseded => Self::new(Code::NotController, SUPERSEDED),
+            Refusal::TimedOut => Self::new(Code::RequestTimedOut, UNCONFIRMED),
         }
     }
 }

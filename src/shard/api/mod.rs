@@ -25,6 +25,7 @@ pub mod shares;
 mod api_versions;
 pub mod authorize;
 mod configs;
+mod deadlines;
 mod error;
 mod features;
 mod fields;
@@ -117,10 +118,11 @@ impl Shard {
 
     fn handle_request(
         &mut self,
-        context: RequestContext,
+        mut context: RequestContext,
         mut request: Request,
         client_id: Option<StrBytes>,
     ) {
+        context.timeout_ms = deadlines::timeout_ms_of(&request);
         let mut refused = RefusedTopics::default();
         let security = &self.config.security;
         if security.authorizer.is_some() || security.audit.is_some() {
@@ -286,6 +288,7 @@ impl Shard {
             client_version: None,
             bytes,
             since: self.turn.now.ticks,
+            timeout_ms: deadlines::TIMEOUT_MS_MAX,
         })
     }
 

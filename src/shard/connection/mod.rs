@@ -11,6 +11,7 @@ pub mod access;
 pub mod client_identity;
 pub mod client_library;
 pub mod client_row;
+pub mod context;
 pub mod inbound;
 pub mod request_memory;
 pub mod share_sessions;

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use crate::message::{Message, Outbox, Outcome};
 use crate::timers::Token;
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::limits::TICK_WAIT;
+use thalweg_base::liveness::PAUSE_MAX;
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::deadline::{Deadline, Pauses};
 use thalweg_cluster::{
     Change, Command, MetadataLog, MetadataOwner, ProposalToken, QuorumLog, Refusal, Settlement,
 };
@@ -39,7 +42,10 @@ pub struct Controller {
     requests: BTreeMap<RequestId, Request>,
     /// Commands that the journal was too busy for, in order: proposed again in the next turn, and
     /// before any later one.
-    retries: VecDeque<(ProposalToken, Command)>,
+    retries: VecDeque<Proposal>,
+    /// The time of the current turn.
+    now: Ticks,
+    pauses: Pauses,
     /// Replies that wait until every shard has applied the metadata version given first.
     replies: VecDeque<(u64, ShardId, Message)>,
     shard_id: ShardId,
@@ -57,13 +63,20 @@ pub struct Controller {
     is_abandoned: bool,
 }
 
+/// A command that the log has not accepted yet.
+struct Proposal {
+    token: ProposalToken,
+    command: Command,
+    deadline: Option<Deadline>,
+}
+
 impl Backend {
     /// Proposes a command. Returns false if the caller must retry later.
-    fn propose(&mut self, journal: &mut Journal, command: &Command, token: ProposalToken) -> bool {
+    fn propose(&mut self, journal: &mut Journal, it: &Proposal) -> bool {
         match self {
-            Self::Standalone(log) => log.propose(journal, command, token),
+            Self::Standalone(log) => log.propose(journal, &it.command, it.token),
             Self::Quorum(log) => {
-                log.propose(command, token);
+                log.propose_until(&it.command, it.token, it.deadline);
                 true
             }
             Self::Unknown(_) => false,
@@ -131,6 +144,8 @@ impl Controller {
             pending: HashMap::new(),
             requests: BTreeMap::new(),
             retries: VecDeque::new(),
+            now: Ticks(0),
+            pauses: Pauses::default(),
             replies: VecDeque::new(),
             shard_id,
             applied: BTreeMap::from([(shard_id, version)]),
@@ -210,14 +225,33 @@ impl Controller {
         }
     }
 
+    /// Sets the time against which deadlines are checked. Must precede `propose`, `settle` and the
+    /// quorum's messages in each turn.
+    #[inline]
+    pub fn set_time(&mut self, now: Ticks) {
+        self.now = now;
+        let (version, gap_max) = match &mut self.backend {
+            Backend::Quorum(log) => {
+                log.set_time(now);
+                (log.metadata().version(), PAUSE_MAX)
+            }
+            // An idle node without peers has a turn only for each tick.
+            Backend::Standalone(_) | Backend::Unknown(_) => (0, Span(2 * TICK_WAIT.0)),
+        };
+        // There are no ticks before the start is complete, or after a failure of the journal.
+        if self.all_joined() && !self.is_abandoned {
+            self.pauses.on_turn(now, version, gap_max);
+        }
+    }
+
     /// Proposes `commands` in order. `Message::Proposed` follows when all are decided, durable and
-    /// applied by every shard.
+    /// applied by every shard, or have missed the `deadline` of a client's request.
     pub fn propose(
         &mut self,
         journal: &mut Journal,
-        from: ShardId,
-        token: Token,
+        (from, token): (ShardId, Token),
         commands: Vec<Command>,
+        deadline: Option<Deadline>,
     ) {
         let id = RequestId(self.next_id);
         self.next_id += 1;
@@ -227,22 +261,39 @@ impl Controller {
             outcomes: vec![None; commands.len()],
         };
         self.requests.insert(id, request);
+        let deadline = deadline.map(|it| self.pauses.backdated(it));
         for (index, command) in commands.into_iter().enumerate() {
-            let proposal = ProposalToken(self.next_id);
+            let token = ProposalToken(self.next_id);
             self.next_id += 1;
-            self.pending.insert(proposal, (id, index));
-            if !self.retries.is_empty() || !self.backend.propose(journal, &command, proposal) {
-                self.retries.push_back((proposal, command));
+            self.pending.insert(token, (id, index));
+            let proposal = Proposal {
+                token,
+                command,
+                deadline,
+            };
+            if !self.retries.is_empty() || !self.submit(journal, &proposal) {
+                self.retries.push_back(proposal);
             }
         }
     }
 
+    /// Passes a command to the log, or fails it if it is late. Returns false if it must be retried.
+    fn submit(&mut self, journal: &mut Journal, proposal: &Proposal) -> bool {
+        let is_late = |deadline: Deadline| deadline.decide_by() <= self.now;
+        if proposal.deadline.is_some_and(is_late) {
+            self.record(proposal.token, Err(Refusal::NoController));
+            return true;
+        }
+        self.backend.propose(journal, proposal)
+    }
+
     /// Returns the changes that have become durable, in order. Call `publish` with them.
     pub fn settle(&mut self, journal: &mut Journal) -> Vec<Change> {
-        while let Some((proposal, command)) = self.retries.front()
-            && self.backend.propose(journal, command, *proposal)
-        {
-            self.retries.pop_front();
+        while let Some(proposal) = self.retries.pop_front() {
+            if !self.submit(journal, &proposal) {
+                self.retries.push_front(proposal);
+                break;
+            }
         }
         let mut changes = Vec::new();
         let settlements = self.backend.settle(journal);
@@ -313,8 +364,8 @@ impl Controller {
         for proposal in self.backend.abandon() {
             self.record(proposal, stopped());
         }
-        for (proposal, _) in std::mem::take(&mut self.retries) {
-            self.record(proposal, stopped());
+        for proposal in std::mem::take(&mut self.retries) {
+            self.record(proposal.token, stopped());
         }
         self.publish(version, &[], out);
     }

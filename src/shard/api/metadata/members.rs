@@ -8,7 +8,7 @@ use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
-use thalweg_base::{NodeId, Span, Ticks};
+use thalweg_base::{NodeId, Ticks};
 use thalweg_cluster::Command;
 use thalweg_cluster::roster::RosterCommand;
 use thalweg_wire::messages::{
@@ -16,9 +16,6 @@ use thalweg_wire::messages::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 use thalweg_wire::{ErrorCode, StrBytes};
-
-/// The longest wait for a committed decision. Kafka's clients wait 30 s for a response.
-const WAIT_MAX: Span = Span::seconds(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Goal {
@@ -30,7 +27,7 @@ enum Goal {
 /// A request that waits for its decision, or for the controller to carry that out.
 #[derive(Debug)]
 pub struct MemberCall {
-    context: RequestContext,
+    pub context: RequestContext,
     goal: Goal,
     node: NodeId,
 }
@@ -150,7 +147,7 @@ impl MemberCall {
             return Some(Err(error.unwrap_or(invalid(why))));
         }
         let why = "the change is recorded, and is completed once enough voters are up";
-        let is_late = now.since(self.context.since) >= WAIT_MAX;
+        let is_late = now.since(self.context.since) >= self.context.timeout();
         is_late.then(|| Err(ApiError::new(ErrorCode::RequestTimedOut, why)))
     }
 }

@@ -48,7 +48,7 @@ const NULL_NAME_SINCE: i16 = 12;
 /// A Metadata request that waits for topics to be auto-created.
 #[derive(Debug)]
 pub struct MetadataCall {
-    context: RequestContext,
+    pub context: RequestContext,
     topics: Vec<MetadataRequestTopic>,
     /// The topics that are being created, in the order of the proposed commands.
     created: Vec<StrBytes>,
@@ -159,6 +159,10 @@ impl Shard {
             match outcome {
                 // Another client has created it meanwhile.
                 Ok(_) | Err(Refusal::TopicExists { .. }) => {}
+                // Clients repeat the request after this error, as when Kafka creates a topic.
+                Err(Refusal::NoController | Refusal::Superseded | Refusal::TimedOut) => {
+                    refused.insert(name.clone(), ErrorCode::LeaderNotAvailable);
+                }
                 Err(refusal) => {
                     refused.insert(name.clone(), ApiError::from(refusal).code);
                 }

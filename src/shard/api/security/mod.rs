@@ -28,7 +28,7 @@ type Finish = dyn FnOnce(&[Outcome]) -> Result<Bytes, WireError>;
 
 /// A request that waits for the controller's decision on its commands.
 pub struct SecurityCall {
-    context: RequestContext,
+    pub context: RequestContext,
     /// The audit event of a change, without its detail. The connection may be closed by then.
     event: AuditEvent,
     finish: Box<Finish>,

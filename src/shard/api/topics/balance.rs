@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::balancer;
+use crate::api::calls::Call;
 use crate::machine::Shard;
-use crate::message::RequestContext;
-use thalweg_cluster::ELASTIC_VERSION;
-use thalweg_cluster::balance::{BalanceRequest, BalanceResponse, Hold, Report};
+use crate::message::{Outcome, RequestContext};
+use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse, Hold, Report};
+use thalweg_cluster::{Command, ELASTIC_VERSION, Refusal};
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
     AlterPartitionReassignmentsResponse, ListPartitionReassignmentsResponse,
@@ -19,9 +21,16 @@ use thalweg_wire::messages::{
 /// A request that waits for the controller.
 #[derive(Debug)]
 pub struct BalanceCall {
-    context: RequestContext,
+    pub context: RequestContext,
     /// Whether it came in an AlterPartitionReassignments.
     may_alter: bool,
+}
+
+/// A request that changes the metadata. It is proposed here, so that it has a deadline.
+#[derive(Debug)]
+pub struct CordonCall {
+    pub balance: BalanceCall,
+    command: Command,
 }
 
 pub fn has_balance_request(tags: &BTreeMap<i32, Bytes>) -> bool {
@@ -61,6 +70,12 @@ impl Shard {
             (Some(_), Some(false), _) => {
                 refused("some nodes run a version that does not know this")
             }
+            (Some(BalanceRequest::Cordon(node)), Some(true), _) => {
+                return self.propose_cordon(call, BalanceCommand::Cordon(node));
+            }
+            (Some(BalanceRequest::Uncordon(node)), Some(true), _) => {
+                return self.propose_cordon(call, BalanceCommand::Uncordon(node));
+            }
             (Some(_), Some(true), None) => BalanceResponse::Unavailable,
             (Some(request), Some(true), Some(controller)) => {
                 let token = self.turn.next_token();
@@ -69,6 +84,28 @@ impl Shard {
             }
         };
         self.respond_to_balance_call(call, &response);
+    }
+
+    fn propose_cordon(&mut self, balance: BalanceCall, command: BalanceCommand) {
+        let command = Command::Balance(command);
+        let commands = vec![command.clone()];
+        self.propose(
+            commands,
+            Call::Cordon(Box::new(CordonCall { balance, command })),
+        );
+    }
+
+    pub(in crate::api) fn on_cordon_decided(&mut self, call: CordonCall, outcomes: &[Outcome]) {
+        let response = match outcomes {
+            [Ok(_)] => {
+                balancer::log(&call.command);
+                BalanceResponse::Accepted
+            }
+            [Err(Refusal::Unchanged)] => BalanceResponse::Accepted,
+            [Err(Refusal::NotPossible { why })] => BalanceResponse::Refused(why.to_string()),
+            _ => BalanceResponse::Unavailable,
+        };
+        self.respond_to_balance_call(call.balance, &response);
     }
 
     pub(super) fn respond_to_balance_call(&mut self, call: BalanceCall, it: &BalanceResponse) {

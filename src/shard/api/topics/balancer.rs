@@ -115,6 +115,7 @@ impl Shard {
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
 
+    /// Proposes the request of a node before `LAST_COPY_VERSION`. Later ones propose it themselves.
     fn propose_balance(&mut self, command: BalanceCommand) -> Option<BalanceResponse> {
         let (quorum, command) = (
             self.controller.as_mut()?.quorum()?,
@@ -149,7 +150,7 @@ impl Shard {
     }
 }
 
-fn log(command: &Command) {
+pub(super) fn log(command: &Command) {
     match command {
         Command::Balance(BalanceCommand::Cordon(node)) => {
             thalweg_base::info!("node {} is cordoned: its replicas move to others", node.0)

@@ -1,0 +1,94 @@
+//! The deadlines of the commands that clients' requests cause: see `thalweg_cluster::deadline`.
+
+use crate::api::calls::Call;
+use crate::machine::Shard;
+use crate::message::RequestContext;
+use thalweg_base::{Span, Ticks};
+use thalweg_cluster::Metadata;
+use thalweg_cluster::deadline::{Deadline, RESPONSE_WAIT_MAX};
+use thalweg_wire::Request;
+
+/// The `RequestContext::timeout_ms` of a request without a timeout, or with a longer one.
+pub const TIMEOUT_MS_MAX: u16 = (RESPONSE_WAIT_MAX.0 / Span::millis(1).0) as u16;
+
+/// Returns the timeout of an admin request. Clients send 0 or -1 if they have none.
+#[inline]
+pub fn timeout_ms_of(request: &Request) -> u16 {
+    let timeout_ms = match request {
+        Request::CreateTopics(it) => it.timeout_ms,
+        Request::DeleteTopics(it) => it.timeout_ms,
+        Request::CreatePartitions(it) => it.timeout_ms,
+        Request::ElectLeaders(it) => it.timeout_ms,
+        Request::AlterPartitionReassignments(it) => it.timeout_ms,
+        Request::AddRaftVoter(it) => it.timeout_ms,
+        Request::UpdateFeatures(it) => it.timeout_ms,
+        _ => 0,
+    };
+    match u16::try_from(timeout_ms) {
+        Ok(timeout_ms @ 1..TIMEOUT_MS_MAX) => timeout_ms,
+        _ => TIMEOUT_MS_MAX,
+    }
+}
+
+impl RequestContext {
+    /// Returns how long after its arrival an admin request gets its response at the latest.
+    pub(crate) fn timeout(&self) -> Span {
+        Span::millis(self.timeout_ms.into())
+    }
+}
+
+impl Call {
+    /// Returns the client's request for which the call proposes commands, if there is one.
+    fn request(&self) -> Option<&RequestContext> {
+        match self {
+            Self::Metadata(call) => Some(&call.context),
+            Self::CreateTopics(call) => Some(&call.context),
+            Self::DeleteTopics(call) => Some(&call.context),
+            Self::CreatePartitions(call) => Some(&call.context),
+            Self::AlterConfigs(call) => Some(&call.context),
+            Self::ElectLeaders(call) => Some(&call.context),
+            Self::Reassign(call) => Some(&call.context),
+            Self::FindCoordinator(call) => Some(&call.context),
+            Self::Member(call) => Some(&call.context),
+            Self::Cordon(call) => Some(&call.balance.context),
+            Self::Features(context) => Some(context),
+            Self::Security(call) => Some(&call.context),
+            // The node's own commands name the state that they are based on, or are safe late.
+            Self::ProducerIdBlock
+            | Self::Registration
+            | Self::Election
+            | Self::ListenerUpdate
+            | Self::Replicas(_)
+            | Self::ShardSwitch
+            | Self::Detached => None,
+            // These propose nothing.
+            Self::Produce(_)
+            | Self::Fetch(_)
+            | Self::Query(_)
+            | Self::Group(_)
+            | Self::Transaction(_)
+            | Self::Markers(_)
+            | Self::Share(_)
+            | Self::ShareGroup(_) => None,
+        }
+    }
+}
+
+impl Shard {
+    /// Returns the deadline of a call's commands, or `None` if they are not a client's.
+    pub(super) fn deadline_of(&self, call: &Call) -> Option<Deadline> {
+        let request = call.request()?;
+        Some(self.deadline_since(request.since, request.timeout()))
+    }
+
+    /// Returns the deadline of commands whose client does not wait for them, but repeats its
+    /// request.
+    pub(crate) fn default_deadline(&self) -> Deadline {
+        self.deadline_since(self.turn.now.ticks, RESPONSE_WAIT_MAX)
+    }
+
+    fn deadline_since(&self, received: Ticks, timeout: Span) -> Deadline {
+        let version = self.metadata.known().map_or(0, Metadata::version);
+        Deadline::new(received, version, timeout)
+    }
+}

@@ -1,0 +1,24 @@
+//! What a request's response needs to know about it.
+
+use super::slots::Slot;
+use thalweg_base::Ticks;
+use thalweg_runtime::ConnectionId;
+use thalweg_wire::ReplyTo;
+
+/// The routing and encoding information for the response to a client request.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestContext {
+    pub connection: ConnectionId,
+    /// The response's position in the connection's order, or `None` for acks=0.
+    pub slot: Option<Slot>,
+    pub to: ReplyTo,
+    /// The client's API version, if the request was converted from one that is not decoded
+    /// (`wire::old_admin`, `wire::later`).
+    pub client_version: Option<i16>,
+    /// The size of the request frame.
+    pub bytes: usize,
+    /// When the request was decoded; its latency counts from here.
+    pub since: Ticks,
+    /// The timeout of an admin request: see `api::deadlines`.
+    pub timeout_ms: u16,
+}
