@@ -429,6 +429,14 @@ impl Status {
                 STEADY.0 / 1_000_000_000
             )?;
         }
+        if let [one, other] = self.voters[..] {
+            writeln!(
+                f,
+                "Only nodes {} vote on the metadata, so both must stay, and keep their disks. Add \
+                 a node, or take one vote with 'kafka-metadata-quorum.sh remove-controller'.",
+                self.numbers.join([one.min(other), one.max(other)], " and ")
+            )?;
+        }
         if self.has_no_controller {
             writeln!(
                 f,

@@ -3,7 +3,7 @@
 //!
 //! A voter is demoted only if most of the remaining voters are up to date, because they must commit
 //! every later change. `growth` then promotes a learner if the number of voters is even.
-//! `voter_racks` moves votes between racks.
+//! `voter_racks` moves votes between racks. A removal never leaves two voters without a learner.
 
 use std::collections::BTreeMap;
 
@@ -59,6 +59,17 @@ pub struct Voting {
     by_racks: Option<(Ticks, usize)>,
 }
 
+/// Returns true if the removal of a node is about to leave two voters, and no node that could
+/// become the third. The loss of either disk would then stop the cluster, so one gives up its vote
+/// first.
+pub fn has_surplus_voter(voters: &Voters, roster: &Roster) -> bool {
+    let has_candidate = || voters.learners.iter().any(|node| roster.may_vote(*node));
+    !roster.removing.is_empty()
+        && voters.all().count() == 2
+        && !has_candidate()
+        && !is_planted("a removal leaves two voters")
+}
+
 impl Voting {
     /// Returns the next step, if one is due. `growth` is the promotion that `Growth` proposes.
     pub fn next(
@@ -97,6 +108,10 @@ impl Voting {
                 Some(node) => Some(Step::Change(Change::Learner(node))),
                 None => ready().next().map(promote),
             };
+        }
+        if has_surplus_voter(voters, roster) {
+            let other = voters.all().find(|node| *node != view.leader)?;
+            return Some(Step::Change(Change::Learner(other)));
         }
         if let Some(change) = self.spread_over_racks(view, now) {
             return Some(Step::Change(change));
@@ -252,6 +267,18 @@ mod tests {
         );
         assert_eq!(World::new(3, 3).removing(2, &[1]), None);
         assert_eq!(World::new(3, 4).removing(2, &[1]), change(Change::Voter, 3));
+    }
+
+    #[test]
+    fn a_removal_leaves_one_voter_rather_than_two_unless_a_third_can_follow() {
+        assert_eq!(
+            World::new(2, 3).removing(2, &[]),
+            change(Change::Learner, 1)
+        );
+        assert_eq!(World::new(2, 4).removing(2, &[3]), None);
+        assert_eq!(World::new(4, 5).removing(4, &[]), None);
+        let chosen_by_operator = World::new(2, 2).after(Span(0), None);
+        assert_eq!(chosen_by_operator, None);
     }
 
     #[test]

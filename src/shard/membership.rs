@@ -8,6 +8,7 @@ use thalweg_admin::replicas::replicate;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, RosterCommand};
+use thalweg_cluster::voting::has_surplus_voter;
 use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog};
 
 use super::api::calls::Call;
@@ -174,7 +175,8 @@ pub(super) fn finish_roster_changes(quorum: &mut QuorumLog) {
     let promoted = promoted.map(|node| Command::Roster(*node, RosterCommand::FinishPromotion));
     let demoted = roster.removing.iter().filter(|node| {
         // A leader that is no voter hands over first.
-        !votes(node) && quorum.leader() != Some(**node) || is_planted("a removed node votes")
+        let is_demoted = !votes(node) && quorum.leader() != Some(**node);
+        is_demoted && !has_surplus_voter(voters, roster) || is_planted("a removed node votes")
     });
     let demoted = demoted.map(|node| Command::Roster(*node, RosterCommand::FinishRemoval));
     for command in promoted.chain(demoted).collect::<Vec<_>>() {
