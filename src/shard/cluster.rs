@@ -38,6 +38,7 @@ use super::peers::awaited::StartupWaitLog;
 use super::peers::claim::DuplicateRejection;
 use super::peers::downgrades::Downgrades;
 use super::peers::events::MembershipLog;
+use super::peers::fenced::FencedLeaders;
 use super::peers::{LinkEvent, Peers};
 use super::relayed_links::RelayedLinks;
 use super::stop::{ControlledShutdown, EXIT_STORAGE};
@@ -79,6 +80,7 @@ pub struct ClusterState {
     /// Throttles the logging of follower errors.
     follower_errors: LogThrottle,
     pub(super) membership_log: MembershipLog,
+    pub(super) fenced: FencedLeaders,
     /// The promotion of learners to voters, while this node leads the quorum.
     pub(super) growth: Growth,
     /// The balancer, while this node is the active controller.
@@ -101,6 +103,7 @@ impl ClusterState {
             wait_log: StartupWaitLog::default(),
             follower_errors: LogThrottle::default(),
             membership_log: MembershipLog::of(shard),
+            fenced: FencedLeaders::default(),
             peers: Peers::new(config.node, shard, cluster, tls, pool),
             replicator,
             repairer: Repairer::default(),

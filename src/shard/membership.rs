@@ -47,12 +47,15 @@ impl Shard {
             if event == MembershipEvent::Rejoined {
                 nodes.peers.on_rejoined(node, now);
             }
+            let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
+            if is_lost {
+                nodes.fenced.on_fenced(node, known, &nodes.peers, now);
+            }
             nodes.membership_log.on_event(node, event);
             let contact = nodes.peers.contact(node);
             if leads {
                 event.log(node, contact, (known, membership), now);
             }
-            let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
             if is_lost && contact.is_some_and(Contact::failed_silently) {
                 self.schedule_disconnects(node);
             }

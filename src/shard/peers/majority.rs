@@ -5,11 +5,35 @@
 //!
 //! Reaching a majority is not enough, since changes come only from the quorum leader. If only that
 //! link is down, the symptom is a peer with newer metadata.
+//!
+//! A node whose link has closed is fenced sooner, after `DISCONNECTED_TIMEOUT`. If it has not
+//! noticed the close, it returns its committed offsets for the rest of its session. They are not
+//! stale, because `FencedLeaders` keeps its successor from accepting a commit until then.
 
 use super::Peers;
 use super::contact::Contact;
-use thalweg_base::liveness::SESSION_TIMEOUT;
-use thalweg_base::{NodeId, Ticks};
+use thalweg_base::liveness::{HEARTBEAT_INTERVAL, PEER_TICK, SESSION_TIMEOUT};
+use thalweg_base::{NodeId, Span, Ticks, is_planted};
+use thalweg_cluster::{Metadata, SetId};
+
+/// How long after its last bytes a node may believe that it is up to date. Its last ping may be a
+/// heartbeat later than those bytes, and it checks its session once per tick.
+const BELIEF_MAX: Span = Span(SESSION_TIMEOUT.0 + HEARTBEAT_INTERVAL.0 + 3 * PEER_TICK.0);
+
+/// The nodes that were fenced a moment ago while they led internal topics.
+#[derive(Debug, Default)]
+pub struct FencedLeaders(Vec<FencedLeader>);
+
+#[derive(Debug)]
+struct FencedLeader {
+    node: NodeId,
+    /// The version of the metadata that fences it.
+    version: u64,
+    /// The time at which its session has certainly ended.
+    until: Ticks,
+    /// The internal replica sets that it led.
+    sets: Vec<SetId>,
+}
 
 impl Peers {
     /// Returns the connected nodes that do not have the cluster's metadata.
@@ -58,5 +82,39 @@ impl Peers {
         let is_left_out = leader.as_ref().is_none_or(is_silent) && self.contacts().any(knows_more);
         let is_minority = silent.len() * 2 >= voters.len();
         (!silent.is_empty() && (is_minority || is_left_out)).then_some(silent)
+    }
+}
+
+impl FencedLeaders {
+    /// Records that the next change of `known` fences a node.
+    pub fn on_fenced(&mut self, node: NodeId, known: &Metadata, peers: &Peers, now: Ticks) {
+        self.0.retain(|it| now < it.until);
+        let Some(contact) = peers.contact(node) else {
+            return;
+        };
+        // A node that lacks this shard has never sent anything to it.
+        let alive_at = match contact.process {
+            0 => now,
+            _ => contact.last_received,
+        };
+        let led = known.sets().filter(|set| set.leader == Some(node));
+        let internal = led.filter(|set| set.kind.is_internal);
+        self.0.push(FencedLeader {
+            node,
+            version: known.version() + 1,
+            until: alive_at + BELIEF_MAX,
+            sets: internal.map(|set| set.id).collect(),
+        });
+    }
+
+    /// Returns true if a former leader of the set may run, and may not know that it is fenced.
+    pub fn may_still_answer(&self, set: SetId, peers: &Peers, now: Ticks) -> bool {
+        self.0.iter().any(|fenced| {
+            let contact = peers.contact(fenced.node);
+            now < fenced.until
+                && fenced.sets.contains(&set)
+                && contact.is_some_and(|it| !it.has_ended && it.version < fenced.version)
+                && !is_planted("a new coordinator does not wait")
+        })
     }
 }

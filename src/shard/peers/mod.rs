@@ -24,6 +24,7 @@ pub mod discovery;
 pub mod downgrades;
 mod encryption;
 pub mod events;
+pub mod fenced;
 pub(crate) mod fragments;
 mod greeting;
 pub mod handshake;

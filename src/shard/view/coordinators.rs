@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::view::BrokerView;
 use thalweg_base::{ShardId, is_planted};
 use thalweg_cluster::{Command, Uuid};
-use thalweg_groups::GroupError;
+use thalweg_groups::{GroupError, OFFSETS_TOPIC};
 use thalweg_shares::SHARES_TOPIC;
 use thalweg_txn::TRANSACTIONS_TOPIC;
 
@@ -22,6 +22,12 @@ impl BrokerView<'_> {
             && !(self.may_be_deposed && self.metadata.is_shared(place));
         if !is_sole && !is_planted("two coordinators") {
             return Err(GroupError::NotCoordinator);
+        }
+        // Only committed offsets are returned without a write, which a former leader cannot make.
+        if let (Some(nodes), Some(set), OFFSETS_TOPIC) = (self.nodes, place.set, topic)
+            && (nodes.fenced).may_still_answer(set, &nodes.peers, self.now.ticks)
+        {
+            return Err(GroupError::Loading);
         }
         Ok((place.shard, place.partition))
     }
