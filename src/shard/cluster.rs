@@ -35,13 +35,12 @@ use super::partitions::damage::report_repairs;
 use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::peers::awaited::StartupWaitLog;
-use super::peers::claim::DuplicateRejection;
 use super::peers::downgrades::Downgrades;
 use super::peers::events::MembershipLog;
 use super::peers::fenced::FencedLeaders;
 use super::peers::{LinkEvent, Peers};
 use super::relayed_links::RelayedLinks;
-use super::stop::{ControlledShutdown, EXIT_STORAGE};
+use super::stop::ControlledShutdown;
 use super::timers::Timer;
 
 /// The additional state of a shard in cluster mode.
@@ -333,23 +332,6 @@ impl Shard {
         {
             nodes.rejoin_sent_at = now;
             self.propose_detached(self.view().registration());
-        }
-    }
-
-    /// Exits if peers keep rejecting this process because another one runs with the same node id.
-    fn exit_if_duplicate(&mut self) {
-        if let Some(nodes) = &self.nodes
-            && let Some(refused) = nodes.peers.refused.filter(DuplicateRejection::is_final)
-            && nodes.local_state(self.metadata.known()).is_none()
-        {
-            thalweg_base::error!(
-                by = refused.by.0,
-                "another process runs as node {}, and the cluster keeps that one: this one \
-                 exits. Its data directory is a copy of the other's, or both have the same node \
-                 id. Nothing is lost by removing a copy",
-                self.config.node.0
-            );
-            self.lifecycle.exit_code = Some(EXIT_STORAGE);
         }
     }
 

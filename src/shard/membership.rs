@@ -18,9 +18,11 @@ use super::config::awaited::Awaited;
 use super::config::cluster::PeerUpdate;
 use super::machine::Shard;
 use super::metadata::controller::Controller;
+use super::peers::claim::DuplicateRejection;
 use super::peers::contact::Contact;
 use super::peers::discovery::PendingJoin;
 use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
+use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
 pub const EXIT_REMOVED: u8 = 78;
@@ -136,6 +138,24 @@ impl Shard {
             );
         }
         self.stop();
+    }
+
+    /// Exits if peers keep rejecting this process because another one runs with the same node id.
+    pub(super) fn exit_if_duplicate(&mut self) {
+        if let Some(nodes) = &self.nodes
+            && let Some(refused) = nodes.peers.refused.filter(DuplicateRejection::is_final)
+            && nodes.local_state(self.metadata.known()).is_none()
+        {
+            thalweg_base::error!(
+                by = refused.by.0,
+                "another process runs as node {}, and the cluster keeps that one: this one \
+                 exits. Either one data directory is a copy of the other, or two machines have \
+                 the same node id. Keep this directory until you know which: it may have the only \
+                 copy of some records. To run the node from it, stop the other process first",
+                self.config.node.0
+            );
+            self.lifecycle.exit_code = Some(EXIT_STORAGE);
+        }
     }
 
     /// Returns whether the quorum has removed this node. Runs on shard 0.
