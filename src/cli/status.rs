@@ -19,7 +19,9 @@ use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_cluster::growth::STEADY;
 use thalweg_cluster::roles::Role;
 use thalweg_shard::{AWAITED_TAG, Awaited};
-use thalweg_wire::codes::{BROKER_ONLY, CONTROLLER_ONLY, CORDONED, WITH_CONTROLLERS};
+use thalweg_wire::codes::{
+    BROKER_ONLY, CONTROLLER_ONLY, CORDONED, METADATA_STALLED, WITH_CONTROLLERS,
+};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -116,6 +118,7 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
         let is_up = |id| status.nodes.get(&id).is_some_and(|node| node.is_up);
         status.moves = Moves::of(Assignment::all(&listed, &reply), status.numbers, is_up);
     }
+    status.is_stalled = (cluster.unknown_tagged_fields).contains_key(&METADATA_STALLED);
     status.reported_by = cluster.controller_id.0;
     if let Some(quorum) = quorum(&mut client) {
         status.apply_quorum(&quorum);
@@ -265,6 +268,8 @@ struct Status {
     voters: Vec<i32>,
     /// Whether the queried broker knows of no active controller.
     has_no_controller: bool,
+    /// Whether metadata changes have long waited for their commit.
+    is_stalled: bool,
     /// The broker that was queried.
     reported_by: i32,
     partitions: usize,
@@ -391,7 +396,7 @@ impl Status {
 
     /// Returns the nodes of which any one can stop without loss of availability.
     fn may_stop(&self) -> Vec<i32> {
-        if self.has_no_controller {
+        if self.has_no_controller || self.is_stalled {
             return Vec::new();
         }
         let voters = if self.voters.is_empty() {
@@ -399,9 +404,13 @@ impl Status {
         } else {
             self.voters.clone()
         };
-        let is_up = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_up);
+        // The offline shard may be the one that stores the metadata.
+        let can_commit = |id: &&i32| {
+            let node = self.nodes.get(id);
+            node.is_some_and(|node| node.is_up && !node.is_storage_offline)
+        };
         let is_majority = |without: i32| {
-            let rest = voters.iter().filter(is_up);
+            let rest = voters.iter().filter(can_commit);
             rest.filter(|voter| **voter != without).count() * 2 > voters.len()
         };
         let free = self.nodes.values();
@@ -442,6 +451,12 @@ impl Status {
                 f,
                 "There is no controller: until a majority of nodes is up, nothing can be created \
                  or changed, and no partition gets another leader."
+            )?;
+        }
+        if self.is_stalled && !self.has_no_controller {
+            writeln!(
+                f,
+                "Metadata changes are not committed: the disks of too many voters hang or are full."
             )?;
         }
         if self.has_lost_majority() {

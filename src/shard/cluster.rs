@@ -384,9 +384,10 @@ impl Shard {
         if let Some(known) = known {
             nodes.replicator.start_topic_moves(known, journal);
         }
-        nodes
-            .storage
-            .check(self.id, journal, &nodes.replicator, turn);
+        let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
+        let is_behind = nodes.replicator.is_behind(journal.written())
+            || quorum.is_some_and(QuorumLog::is_disk_behind);
+        nodes.storage.check(self.id, journal, is_behind, turn);
 
         if std::mem::take(&mut nodes.must_register) {
             self.register_in_cluster();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_journal::Journal;
-use thalweg_replication::{Health, JournalSample, Replicator};
+use thalweg_replication::{Health, JournalSample};
 
 use super::machine::Shard;
 use super::message::Message;
@@ -49,12 +49,12 @@ fn should_report(before: Option<u8>, now: Option<u8>) -> bool {
 
 impl StorageStatus {
     /// Checks the journal's health and free space, and reports changes to shard 0. Runs on each
-    /// peer tick.
+    /// peer tick. `is_behind` is true if other nodes have stored what this journal has not.
     pub(super) fn check(
         &mut self,
         shard: ShardId,
         journal: &Journal,
-        replicator: &Replicator,
+        is_behind: bool,
         turn: &mut Turn,
     ) {
         let free_space = journal.disk_space().map(|space| steps_of(space.usable));
@@ -64,7 +64,7 @@ impl StorageStatus {
             self.free_space = free_space;
             turn.send(ShardId::ZERO, Message::Room(free_space));
         }
-        let sample = JournalSample::of(journal, replicator.is_behind(journal.written()));
+        let sample = JournalSample::of(journal, is_behind);
         let before = self.health.fault();
         self.health.tick(sample, turn.now.ticks);
         let after = self.health.fault();

@@ -35,6 +35,9 @@ pub const SHARDS_NEEDED: i32 = 10_004;
 /// cause is a full disk. A cluster's metadata does not record the cause.
 pub const DISK_FULL: i32 = 10_060;
 
+/// An empty Thalweg tagged field in a DescribeCluster response: metadata changes are not committed.
+pub const METADATA_STALLED: i32 = 10_061;
+
 /// An empty Thalweg tagged field in a DescribeCluster request: separate controllers are listed too.
 pub const WITH_CONTROLLERS: i32 = 10_050;
 

@@ -96,6 +96,12 @@ impl Status {
                 is_outage: true,
                 remedy: self.recovery_remedy().or_else(remedy),
             });
+        } else if self.is_stalled {
+            findings.push(Finding {
+                message: "the controller cannot commit metadata changes".to_owned(),
+                is_outage: true,
+                remedy: Some("Check whether the voters' disks hang or are full.".to_owned()),
+            });
         }
         findings.extend(self.nodes.values().filter_map(|it| self.finding_of(it)));
         if self.under_min_isr > 0 {
@@ -145,7 +151,7 @@ impl Status {
         let are_votes_due = voters < limit && (candidates > 1 || voters.is_multiple_of(2));
         let start = "Start the node. If it is running, 'thalweg doctor --peers LIST' shows why it \
                      cannot connect.";
-        let disk = "See the node's log: its disk is full or has failed.";
+        let disk = "See the node's log: its disk is full, has failed or hangs.";
         let shards = self.shards_remedy(node);
         let faults = [
             (node.is_empty, "has an empty disk", None),

@@ -189,3 +189,35 @@ fn an_observer_is_a_problem_unless_the_node_count_is_even() {
         assert_eq!(status.problems().len(), expected, "{voters} of {count}");
     }
 }
+
+#[test]
+fn a_voter_with_offline_storage_does_not_count_for_the_majority() {
+    let mut brokers = brokers(0);
+    (brokers[2].unknown_tagged_fields).insert(DISK_IN_TROUBLE, bytes::Bytes::new());
+    let mut status = Status::of(&brokers, [].into_iter());
+    status.voters = vec![1, 2, 3];
+
+    assert_eq!(status.may_stop(), [3]);
+    assert_eq!(status.problems().len(), 1);
+}
+
+#[test]
+fn a_cluster_that_cannot_commit_metadata_is_not_healthy() {
+    let mut status = Status::of(&brokers(0), [].into_iter());
+
+    status.is_stalled = true;
+
+    let problem = "the controller cannot commit metadata changes";
+    assert_eq!(status.problems(), [problem]);
+    assert!(status.may_stop().is_empty());
+}
+
+#[test]
+fn two_voters_are_named_with_what_to_do() {
+    let mut status = Status::of(&brokers(0), [].into_iter());
+
+    status.voters = vec![2, 1];
+
+    let text = status.to_string();
+    assert!(text.contains("Only nodes 1 and 2 vote"), "{text}");
+}

@@ -232,6 +232,12 @@ impl Quorum {
         self.leads() && log.term(self.applied).is_ok_and(|term| term == self.term())
     }
 
+    /// Returns true if other nodes have committed entries that the local disk has not flushed.
+    pub fn is_disk_behind(&self) -> bool {
+        let log = &self.node.raft.raft_log;
+        log.persisted < log.committed
+    }
+
     /// Returns a follower's match index, as known to the leader.
     pub fn match_index(&self, follower: NodeId) -> Option<u64> {
         let progress = self.node.raft.prs().get(raft_id(follower))?;

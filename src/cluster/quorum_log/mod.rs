@@ -37,6 +37,7 @@ use super::quorum::{
 };
 use super::record_stream::{RecordStream, read_records};
 use super::snapshot;
+use thalweg_base::liveness::STALLED_TICKS_MAX;
 use thalweg_base::{NodeId, Ticks};
 use thalweg_journal::{Journal, Sequence, StreamId};
 use thalweg_runtime::Directory;
@@ -124,6 +125,9 @@ pub struct QuorumLog {
     seen_since: u64,
     /// The time of the current turn: see `set_time`.
     now: Ticks,
+    /// The last committed index, and the ticks for which later entries have waited for their
+    /// commit.
+    uncommitted: (u64, u32),
     pending: BTreeMap<u64, PendingCommand>,
     next_id: u64,
     refused: Vec<Refused>,
@@ -217,6 +221,7 @@ impl QuorumLog {
             recently_proposed: RecentChanges::default(),
             seen_since,
             now: Ticks(0),
+            uncommitted: (0, 0),
             pending: BTreeMap::new(),
             // Random, because entries from an earlier incarnation may still be in flight.
             next_id: seed % (OF_CLIENT / 2),
@@ -267,6 +272,19 @@ impl QuorumLog {
     pub fn tick(&mut self) {
         self.quorum.tick();
         self.held.is_probe_due = true;
+        let (committed, (before, ticks)) = (self.quorum.applied(), self.uncommitted);
+        let waits = committed == before && committed < self.quorum.last();
+        self.uncommitted = (committed, if waits { ticks.saturating_add(1) } else { 0 });
+    }
+
+    /// Returns true if changes have long waited for a commit, as when most voters' disks hang.
+    pub fn is_stalled(&self) -> bool {
+        self.uncommitted.1 >= 2 * STALLED_TICKS_MAX
+    }
+
+    /// Returns true if this node votes, and the other voters commit what its disk has not flushed.
+    pub fn is_disk_behind(&self) -> bool {
+        self.quorum.is_disk_behind() && self.voters().voters.contains(&self.local_node)
     }
 
     /// Sets the time against which deadlines are checked. Must precede `on_message` and `settle` in
@@ -336,6 +354,16 @@ impl QuorumLog {
             _ => None,
         };
         handled.ok_or(MessageError::Malformed)
+    }
+
+    /// Rejects an unknown command from a node that runs a newer release.
+    fn refuse_unknown(&mut self, origin: Origin) {
+        thalweg_base::warn!(
+            node = origin.node.0,
+            "a node of a newer version has proposed an unknown metadata change: it is refused \
+             until this node runs the newer version, too"
+        );
+        self.reject(origin, Verdict::Invalid);
     }
 
     /// Records that this node cannot apply the log, and must exit to be upgraded.
@@ -506,7 +534,8 @@ impl QuorumLog {
     }
 }
 
-/// Decodes a committed entry into its proposer, its id there and its change, given the preceding state.
+/// Decodes a committed entry into its proposer, its id there and its change, given the preceding
+/// state.
 fn decode_entry(
     entry: &CommittedEntry,
     before: &Metadata,

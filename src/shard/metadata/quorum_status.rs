@@ -19,6 +19,8 @@ pub struct QuorumStatus {
     pub empty: Vec<NodeId>,
     /// Whether this node receives metadata changes but has no disk space to persist them.
     pub is_held_up: bool,
+    /// Whether changes have long waited for their commit.
+    pub is_stalled: bool,
     /// Whether this node keeps serving but may have missed leader changes; see `Peers::is_current`.
     pub is_unsure: bool,
     /// Whether this node has ever been up to date while another node was a voter. Until then, as
@@ -39,6 +41,7 @@ impl QuorumStatus {
             missed: Vec::new(),
             empty: Vec::new(),
             is_held_up: quorum.is_held_up() && !is_planted("old metadata is believed"),
+            is_stalled: quorum.is_stalled(),
             is_unsure: false,
             was_current: false,
             peers: PeerUpdate::default(),

@@ -12,7 +12,7 @@ use crate::view::BrokerView;
 use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
 use thalweg_wire::codes::{BROKER_ONLY, CONTROLLER_ONLY, WITH_CONTROLLERS};
-use thalweg_wire::codes::{CORDONED, DISK_FULL, SHARD_COUNT};
+use thalweg_wire::codes::{CORDONED, DISK_FULL, METADATA_STALLED, SHARD_COUNT};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
 use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use thalweg_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -50,6 +50,9 @@ pub fn describe_cluster(
                 .contains_key(&WITH_CONTROLLERS)
             {
                 brokers.extend(view.controllers());
+            }
+            if view.metadata.quorum.is_stalled {
+                (response.unknown_tagged_fields).insert(METADATA_STALLED, Bytes::new());
             }
             let missed = &view.metadata.quorum.missed;
             let is_fenced =
