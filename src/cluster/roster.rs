@@ -18,7 +18,7 @@ use super::replicas::{ReplicaSet, SetKind};
 use super::replicate::ELASTIC_VERSION;
 use super::roles::{BrokerDefaults, Role, RoleRequest};
 use super::topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
-use thalweg_base::NodeId;
+use thalweg_base::{NodeId, is_planted};
 
 /// The most partitions that a refusal names.
 const PARTITIONS_NAMED_MAX: usize = 10;
@@ -329,6 +329,16 @@ impl Metadata {
             self.founder = self.nodes.keys().next().copied();
             members.lost.clear();
         }
+    }
+
+    /// Returns the command that treats a new node of `--peers` like one with `--join`, if internal
+    /// topics were created without it and may need more replicas.
+    pub fn join_of_listed(&self, node: NodeId, address: String) -> Option<Command> {
+        let mut topics = INTERNAL_TOPICS.iter().filter_map(|name| self.topic(name));
+        let is_needed = !self.nodes.contains_key(&node)
+            && topics.any(|topic| topic.partitions().any(|place| place.set.is_some()))
+            && !is_planted("a listed node widens nothing");
+        is_needed.then_some(Command::Roster(node, RosterCommand::Reserve { address }))
     }
 
     /// Returns the commands that complete the joins of live nodes. Internal topics that were

@@ -374,6 +374,13 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
         let is_admitted = nodes.admitted.get(&node) == Some(&contact.process) && !has_vote;
         let is_empty = !contact.has_quorum && !is_admitted;
         if is_linked && (!quorum.voters().contains(node) || is_empty) {
+            // The node registers only once it is a learner. Release 0.2.0 cannot read a roster.
+            if let Some(peer) = nodes.peers.peer(node)
+                && !nodes.peers.has_legacy_link(node)
+                && let Some(join) = quorum.metadata().join_of_listed(node, peer.address())
+            {
+                quorum.propose_as_controller(&join);
+            }
             if quorum.change_voters(VoterChange::Learner(node)) {
                 nodes.admitted.insert(node, contact.process);
             }

@@ -82,7 +82,7 @@ impl Peers {
     }
 
     /// Returns the address at which a node is dialled.
-    pub(super) fn peer(&self, node: NodeId) -> Option<&Peer> {
+    pub fn peer(&self, node: NodeId) -> Option<&Peer> {
         let mut changed = self.update().addresses.iter();
         (changed.find(|peer| peer.node == node)).or_else(|| self.config.peer(node))
     }
