@@ -242,6 +242,7 @@ impl Startup<'_> {
                 self.addresses.clone(),
                 journal,
             );
+            config.is_cluster_id_fixed = self.settings.cluster_id.is_some();
             config.log_dirs = log_dirs.clone();
             config.clock_accepted = manifest.clock_accepted;
             config.has_added_shards = manifest.has_added_shards;

@@ -26,7 +26,7 @@ use thalweg_cluster::{
 use thalweg_log::Overrides;
 
 use super::cluster::ClusterState;
-use super::config::cluster::ClusterConfig;
+use super::config::ShardConfig;
 use super::machine::Shard;
 use super::membership::finish_roster_changes;
 use super::message::Message;
@@ -59,7 +59,11 @@ impl Shard {
                 let is_first = is_first && !nodes.peers.awaits_discovery(self.turn.now.ticks);
                 let may_found = is_first && !controller.has_lost() || controller.was_standalone();
                 if may_found && !nodes.peers.config().joins {
-                    let name = name_of_new_cluster(&self.config.cluster_id, nodes.peers.config());
+                    let name = name_of_new_cluster(
+                        &self.config,
+                        &nodes.peers,
+                        controller.was_standalone(),
+                    );
                     match controller.found(node, &name, &mut self.owner.journal, seed) {
                         Ok(()) => {
                             thalweg_base::info!(
@@ -319,14 +323,20 @@ impl Shard {
     }
 }
 
-/// Returns the name for a cluster that this process creates. A list of nodes with both roles may
-/// include release 0.2.0, which would show the whole name to clients, so it gets only the id.
-fn name_of_new_cluster(id: &str, config: &ClusterConfig) -> String {
-    let may_have_older_node = config.role == Role::Combined && config.peers.len() > 1;
-    if may_have_older_node || is_planted("a cluster is named by its id") {
-        return id.to_owned();
+/// Returns the name for a cluster that this process creates: see `with_incarnation`.
+///
+/// Release 0.2.0 would show the whole name to clients. So a cluster that it could run, a former
+/// single node or a list of nodes with both roles, gets only its id if that is random. So does one
+/// in which a node runs that release.
+fn name_of_new_cluster(config: &ShardConfig, peers: &Peers, was_standalone: bool) -> String {
+    let (id, cluster) = (&config.cluster_id, peers.config());
+    let is_combined_list = cluster.role == Role::Combined && cluster.peers.len() > 1;
+    let may_downgrade = (was_standalone || is_combined_list) && !config.is_cluster_id_fixed;
+    let has_older_node = (peers.contacts()).any(|(node, _)| peers.has_legacy_link(node));
+    if may_downgrade || has_older_node || is_planted("a cluster is named by its id") {
+        return id.clone();
     }
-    with_incarnation(id, config.process)
+    with_incarnation(id, cluster.process)
 }
 
 /// Returns the replication factor and set kind of default and internal topics. These sets are

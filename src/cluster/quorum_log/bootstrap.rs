@@ -1,11 +1,13 @@
 //! Creates a quorum from the metadata of one node, which is its only voter.
 
 use super::{Change, ChangeKind, MetadataLog, Quorum, QuorumLog};
+use crate::lineage::cluster_id_in;
 use thalweg_base::NodeId;
 use thalweg_journal::{Journal, JournalError};
 
 impl QuorumLog {
-    /// Bootstraps a cluster from the local metadata, with this node as the only voter.
+    /// Bootstraps a cluster from the local metadata, with this node as the only voter. Metadata of
+    /// a single node takes the name `cluster_id` only if that adds an incarnation id to its own id.
     ///
     /// # Errors
     /// The journal rejects the write. `try_bootstrap` allows another attempt.
@@ -32,10 +34,11 @@ impl QuorumLog {
         journal: &mut Journal,
         seed: u64,
     ) -> Result<Self, (JournalError, Box<MetadataLog>)> {
-        if applied_log.metadata().version() == 0 {
-            let cluster_id = cluster_id.into();
+        let (known, id) = (applied_log.metadata(), cluster_id_in(cluster_id));
+        if known.version() == 0 || known.cluster_name() == id && id != cluster_id {
+            let (cluster_id, version) = (cluster_id.into(), known.version() + 1);
             let kind = ChangeKind::ClusterNamed { cluster_id };
-            let change = Change { version: 1, kind };
+            let change = Change { version, kind };
             if let Err(error) = applied_log.append_committed(journal, &change) {
                 return Err((error, Box::new(applied_log)));
             }
