@@ -2,10 +2,10 @@
 //!
 //! That release ignores unknown fields, but refuses an unknown format. So changes and snapshots get
 //! `FORMAT_ELASTIC` once they rely on such a field, and not before: a cluster that has used no new
-//! feature can still be downgraded.
+//! feature can still be downgraded. `FORMAT_LAST_COPY` does the same for the next release.
 
 use super::change::ChangeKind;
-use super::encode::{FORMAT, FORMAT_ELASTIC};
+use super::encode::{FORMAT, FORMAT_ELASTIC, FORMAT_LAST_COPY};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
 use super::topic::PartitionLocation;
@@ -16,6 +16,7 @@ impl Metadata {
         let sets = match change {
             ChangeKind::Membership(membership) => &membership.sets[..],
             ChangeKind::Moved { sets, .. } => &sets[..],
+            ChangeKind::Roster(it) if !it.roster.generations.is_empty() => return FORMAT_LAST_COPY,
             _ => &[],
         };
         format(self.removes_replica(change) || sets.iter().any(ReplicaSet::has_mixed_shards))
@@ -23,6 +24,9 @@ impl Metadata {
 
     /// Returns the format of a snapshot of this state.
     pub(super) fn snapshot_format(&self) -> u8 {
+        if !self.roster().generations.is_empty() {
+            return FORMAT_LAST_COPY;
+        }
         let is_mixed = self.sets().any(|set| set.has_mixed_shards());
         format(is_mixed || self.has_removed_replicas || !self.roster().is_empty())
     }

@@ -28,6 +28,8 @@ pub(super) const KIND_SNAPSHOT: u8 = 2;
 pub(super) const FORMAT: u8 = 1;
 /// The same encoding as `FORMAT`, for entries that release 0.2.0 must refuse: see `downgrade`.
 pub(super) const FORMAT_ELASTIC: u8 = 2;
+/// The same again, for entries that every release before `LAST_COPY_VERSION` must refuse.
+pub(super) const FORMAT_LAST_COPY: u8 = 3;
 
 /// A metadata log entry, decoded as far as possible without the preceding state.
 #[expect(clippy::large_enum_variant, reason = "one exists at a time")]
@@ -170,11 +172,11 @@ pub(super) fn decode(payload: &[u8]) -> Result<Logged<'_>, Unreadable> {
         return Err("the entry is shorter than its header");
     };
     match (kind, format) {
-        (KIND_CHANGE, FORMAT | FORMAT_ELASTIC) => {
+        (KIND_CHANGE, FORMAT..=FORMAT_LAST_COPY) => {
             let record = serde_json::from_slice(rest).map_err(|_| why_unreadable(rest))?;
             Ok(Logged::Change(record))
         }
-        (KIND_SNAPSHOT, FORMAT | FORMAT_ELASTIC) => Ok(Logged::Part(rest)),
+        (KIND_SNAPSHOT, FORMAT..=FORMAT_LAST_COPY) => Ok(Logged::Part(rest)),
         _ => Err(NEWER),
     }
 }

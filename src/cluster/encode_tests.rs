@@ -187,7 +187,7 @@ fn a_hundred_thousand_partitions_encode_in_under_400_bytes() {
 
 #[test]
 fn an_entry_in_a_newer_format_is_rejected() {
-    assert!(decode(&[KIND_CHANGE, FORMAT_ELASTIC + 1, b'{', b'}']).is_err());
+    assert!(decode(&[KIND_CHANGE, FORMAT_LAST_COPY + 1, b'{', b'}']).is_err());
     assert!(decode(&[KIND_SNAPSHOT + 1, FORMAT]).is_err());
     assert!(decode(&[]).is_err());
 }

@@ -102,12 +102,13 @@ impl Metadata {
         request: &RoleRequest,
         roster: &mut Roster,
     ) -> Result<Vec<ReplicaSet>, Refusal> {
-        self.check_not_removed(node)?;
-        if let Some(address) = &request.joins_from {
-            if self.nodes.contains_key(&node) {
-                return Err(Refusal::Unchanged);
+        match &request.joins_from {
+            None => self.check_not_removed(node)?,
+            Some(_) if self.nodes.contains_key(&node) => return Err(Refusal::Unchanged),
+            Some(address) => {
+                self.reuse_if_removed(node, roster)?;
+                roster.reserved.insert(node, address.clone());
             }
-            roster.reserved.insert(node, address.clone());
         }
         let is_new = roster.role(node) != request.role;
         if is_new {

@@ -3,6 +3,9 @@
 //! A removal has two steps. `Unregister` marks the node, so that the controller takes its vote
 //! (`voting`). `FinishRemoval` then deletes it, unless it got a replica meanwhile. The controller
 //! works from this state alone, so a change of the controller interrupts nothing.
+//!
+//! An empty node may take the id of a removed one. The id then has a new *generation*. The removed
+//! node's disk has metadata with the old one, by which the others refuse it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +18,7 @@ use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetKind};
-use super::replicate::ELASTIC_VERSION;
+use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION};
 use super::roles::{BrokerDefaults, Role, RoleRequest};
 use super::topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 use thalweg_base::{NodeId, is_planted};
@@ -36,8 +39,11 @@ pub struct Roster {
     pub observers: BTreeSet<NodeId>,
     /// The nodes that are removed as soon as they have no vote.
     pub removing: BTreeSet<NodeId>,
-    /// The ids of former nodes, which are never used again.
+    /// The ids of former nodes, until an empty node takes one.
     pub removed: BTreeSet<NodeId>,
+    /// How often each id was taken again after a removal, if it ever was.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub generations: BTreeMap<NodeId, u32>,
     /// The nodes that get no new replicas, and that the controller empties: see `balance`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub cordoned: BTreeSet<NodeId>,
@@ -151,7 +157,13 @@ impl Metadata {
         };
         let (roster, id) = (self.roster(), node.0);
         if roster.removed.contains(&node) || roster.removing.contains(&node) {
-            return Admission::Taken(format!("node {id} was removed, and its id stays taken"));
+            return match request.is_chosen && self.may_reuse_ids() {
+                true if roster.removed.contains(&node) => Admission::Reserving,
+                true => Admission::Deferred(format!("node {id} is being removed")),
+                false => Admission::Taken(format!(
+                    "node {id} was removed, and its id stays taken until all nodes are upgraded"
+                )),
+            };
         }
         if self.nodes.contains_key(&node) {
             let runs = self
@@ -203,7 +215,7 @@ impl Metadata {
         match command {
             RosterCommand::Reserve { address } => {
                 self.require_metadata_version(ELASTIC_VERSION)?;
-                self.check_not_removed(node)?;
+                self.reuse_if_removed(node, &mut roster)?;
                 if !self.nodes.contains_key(&node) {
                     roster.reserved.entry(node).or_insert(address.clone());
                 }
@@ -304,6 +316,28 @@ impl Metadata {
             return Ok(());
         }
         Err(impossible(format!("only node {} can vote", node.0)))
+    }
+
+    /// Returns true if an empty node may take the id of a removed one.
+    pub fn may_reuse_ids(&self) -> bool {
+        self.metadata_version() >= LAST_COPY_VERSION
+    }
+
+    /// Begins the next generation of the id in `roster`, if it belongs to a former node.
+    pub(super) fn reuse_if_removed(
+        &self,
+        node: NodeId,
+        roster: &mut Roster,
+    ) -> Result<(), Refusal> {
+        if !self.may_reuse_ids() {
+            return self.check_not_removed(node);
+        }
+        if roster.removed.remove(&node) {
+            *roster.generations.entry(node).or_default() += 1;
+            roster.controllers.remove(&node);
+            roster.brokers.remove(&node);
+        }
+        Ok(())
     }
 
     /// Checks that the id does not belong to a former node.

@@ -145,7 +145,7 @@ fn an_empty_node_gets_a_members_id_only_by_choice_and_while_that_member_is_down(
 }
 
 #[test]
-fn a_removed_node_leaves_no_set_behind_and_its_id_stays_taken() {
+fn a_removed_node_leaves_no_set_behind_and_its_id_stays_taken_beside_older_nodes() {
     let mut known = cluster(3);
     create(&mut known, "t", 1, &[1, 3]);
     let id = known.topic("t").expect("it exists").id;
@@ -241,4 +241,29 @@ fn a_join_widens_the_internal_topics_once() {
 
     assert!(known.sets_with_partitions().all(|it| it.nodes.len() == 3));
     assert!(known.roster().is_empty());
+}
+
+#[test]
+fn a_removed_id_is_taken_again_only_by_a_join_that_names_it() {
+    let mut known = Metadata::default();
+    for node in 1..=3 {
+        register(&mut known, node, LAST_COPY_VERSION).expect("it is new");
+    }
+    for generation in 1..=2 {
+        assert_eq!(remove(&mut known, 3), Ok(()));
+        assert!(register(&mut known, 3, LAST_COPY_VERSION).is_err());
+        let offered = admission(&known, "a:1", None, false);
+        assert_eq!(offered, Admission::Offered(NodeId(4)));
+        let chosen = |known: &Metadata| admission(known, "a:1", Some(3), true);
+        assert_eq!(chosen(&known), Admission::Reserving);
+
+        assert!(reserve(&mut known, 3, "a:1").is_ok());
+
+        assert_eq!(chosen(&known), Admission::Admitted);
+        assert_eq!(register(&mut known, 3, LAST_COPY_VERSION), Ok(()));
+        assert_eq!(known.roster().generations[&NodeId(3)], generation);
+        let stored = snapshot::to_bytes(&known);
+        assert_eq!(stored[5], crate::encode::FORMAT_LAST_COPY);
+        assert_eq!(snapshot::from_bytes(&stored).as_ref(), Ok(&known));
+    }
 }

@@ -37,7 +37,7 @@ use super::peer_protocol::pending::{PendingRequests, Requester};
 use super::peers::awaited::StartupWaitLog;
 use super::peers::downgrades::Downgrades;
 use super::peers::events::MembershipLog;
-use super::peers::fenced::FencedLeaders;
+use super::peers::majority::FencedLeaders;
 use super::peers::{LinkEvent, Peers};
 use super::relayed_links::RelayedLinks;
 use super::stop::ControlledShutdown;
@@ -439,6 +439,7 @@ impl Shard {
                     self.notify_link_ends();
                 }
                 LinkEvent::Join(join) => self.on_join_request(&join),
+                LinkEvent::RemovedIdRequested(node, address) => self.reuse_id(node, address),
                 LinkEvent::ProcessExited => nodes.peers_changed = true,
                 LinkEvent::Frame(node, frame) => match PeerMessage::decode(&frame) {
                     Ok(message @ (PeerMessage::Request(..) | PeerMessage::Response(..))) => {

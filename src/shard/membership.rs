@@ -133,7 +133,7 @@ impl Shard {
         if before != EXIT_REMOVED && self.id == ShardId::ZERO {
             thalweg_base::warn!(
                 "node {} was removed from the cluster, so this process exits. To use the machine \
-                 again, start it with --join on an empty data directory, and without a node id",
+                 again, start it on an empty data directory, with --join or as before",
                 self.config.node.0
             );
         }
@@ -184,6 +184,12 @@ impl Shard {
             let reserve = Command::Roster(node, join.request.reservation());
             self.propose_until(self.default_deadline(), vec![reserve], Call::Detached);
         }
+    }
+
+    /// Proposes that an empty node gets the id of a removed one. It announces itself until then.
+    pub(super) fn reuse_id(&mut self, node: NodeId, address: String) {
+        let reserve = Command::Roster(node, RosterCommand::Reserve { address });
+        self.propose_until(self.default_deadline(), vec![reserve], Call::Detached);
     }
 }
 

@@ -30,6 +30,7 @@ impl Peers {
             number,
             has_quorum: self.has_quorum,
             cluster: self.cluster.clone(),
+            generation: self.local_generation(),
         };
         if self.encryption.is_enabled() {
             hello.offer_tls();
@@ -84,7 +85,7 @@ impl Peers {
     ) -> Result<(), HandshakeError> {
         let (remote, rest) = Hello::decode(frame).ok_or_else(|| invalid_hello_reason(frame))?;
         let purpose = Purpose::decode(rest).ok_or_else(|| invalid_hello_reason(frame))?;
-        if self.is_removed(remote.from) {
+        if self.is_former_node(&remote) {
             self.refuse_removed(id, remote.from, turn.now.ticks);
             return Ok(());
         }
@@ -169,7 +170,7 @@ impl Peers {
     /// Makes a connection part of a link, now that the other node has proven the secret.
     pub(super) fn complete(&mut self, id: ConnectionId, greetings: &Greetings, now: Ticks) {
         let (remote, purpose) = (&greetings.remote, greetings.purpose);
-        if self.is_removed(remote.from) {
+        if self.is_former_node(remote) {
             return self.end(id);
         }
         let Some(connection) = self.connections.get_mut(&id) else {

@@ -19,6 +19,8 @@ const TLS_MARK: u32 = u32::from_be_bytes(*b"TLS1");
 const MARKED_NONCE_BITS: u32 = 96;
 /// The start of a `Transcript`. It differs from `MAGIC`, the start of all other proven bytes.
 const TRANSCRIPT_LABEL: &[u8] = b"thalweg peer link over TLS";
+/// The value of a hello's `has_quorum` byte that stands for true, followed by the generation.
+const HAS_GENERATION: u8 = 2;
 /// The maximum length of a cluster's name: its id, a separator and an incarnation id.
 const NAME_BYTES_MAX: usize = 64 + 1 + 16;
 // The fixed fields of a greeting, its proof and its purpose take less than 128 bytes.
@@ -54,6 +56,9 @@ pub struct Hello {
     pub has_quorum: bool,
     /// The sender's `Metadata::cluster_name`, or empty if it has none.
     pub cluster: String,
+    /// The generation of the sender's id in its metadata (`Roster::generations`). It is sent only
+    /// if it is above 0, so only to releases that know it.
+    pub generation: u32,
 }
 
 impl Hello {
@@ -76,7 +81,12 @@ impl Hello {
         out.u64(self.process);
         out.u64(self.number as u64);
         out.u64((self.number >> 64) as u64);
-        out.u8(u8::from(self.has_quorum));
+        if self.has_quorum && self.generation > 0 {
+            out.u8(HAS_GENERATION);
+            out.u32(self.generation);
+        } else {
+            out.u8(u8::from(self.has_quorum));
+        }
         out.bytes(self.cluster.as_bytes());
         out.0
     }
@@ -90,7 +100,10 @@ impl Hello {
         let (from, to, shard) = (bytes.u16()?, bytes.u16()?, bytes.u16()?);
         let process = bytes.u64()?;
         let number = u128::from(bytes.u64()?) | u128::from(bytes.u64()?) << 64;
-        let has_quorum = bytes.u8()? != 0;
+        let (has_quorum, generation) = match bytes.u8()? {
+            HAS_GENERATION => (true, bytes.u32()?),
+            other => (other != 0, 0),
+        };
         let cluster = bytes.bytes()?;
         let cluster = std::str::from_utf8(cluster).ok()?.to_owned();
         let hello = Self {
@@ -101,6 +114,7 @@ impl Hello {
             number,
             has_quorum,
             cluster,
+            generation,
         };
         (hello.cluster.len() <= NAME_BYTES_MAX).then_some((hello, bytes.0))
     }
@@ -268,6 +282,7 @@ mod tests {
             number,
             has_quorum: true,
             cluster: "c".to_owned(),
+            generation: u32::from(from) - 1,
         }
     }
 

@@ -24,12 +24,11 @@ pub mod discovery;
 pub mod downgrades;
 mod encryption;
 pub mod events;
-pub mod fenced;
 pub(crate) mod fragments;
 mod greeting;
 pub mod handshake;
 mod heartbeat;
-mod majority;
+pub mod majority;
 mod migration;
 pub mod probe;
 mod round_trips;
@@ -75,6 +74,8 @@ pub enum LinkEvent {
     Frame(NodeId, Bytes),
     /// An empty node requests an id. `Peers::answer_join` responds.
     Join(Box<discovery::PendingJoin>),
+    /// An empty node with the id of a removed one has announced itself at this address.
+    RemovedIdRequested(NodeId, String),
 }
 
 /// The links of one shard.

@@ -42,6 +42,7 @@ impl HandshakeProbe {
             number,
             has_quorum: false,
             cluster: String::new(),
+            generation: 0,
         };
         Self { hello }
     }

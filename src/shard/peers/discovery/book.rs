@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::removals::Removals;
 use crate::config::cluster::{Peer, PeerUpdate};
 use thalweg_base::NodeId;
 use thalweg_cluster::Metadata;
@@ -45,7 +46,7 @@ pub struct AddressBook {
     registered: BTreeSet<NodeId>,
     /// The separate controllers.
     controllers: BTreeSet<NodeId>,
-    removed: BTreeSet<NodeId>,
+    removals: Removals,
     rounds: usize,
     /// Whether the metadata was behind in the previous round, and has not changed since.
     was_behind: bool,
@@ -58,7 +59,7 @@ impl AddressBook {
             entries: BTreeMap::new(),
             registered: BTreeSet::new(),
             controllers: BTreeSet::new(),
-            removed: BTreeSet::new(),
+            removals: Removals::default(),
             rounds: 0,
             was_behind: false,
         };
@@ -70,7 +71,7 @@ impl AddressBook {
 
     /// Adds a candidate, and its node if that is unknown.
     pub fn add(&mut self, source: Source, peer: Peer) {
-        if peer.node == self.local || self.removed.contains(&peer.node) {
+        if peer.node == self.local || self.removals.is_removed(peer.node) {
             return;
         }
         let entry = self.entries.entry(peer.node).or_insert_with(|| Entry {
@@ -86,17 +87,26 @@ impl AddressBook {
         }
     }
 
-    /// Removes a node for good. It may be this one.
-    pub fn remove(&mut self, node: NodeId) {
-        self.entries.remove(&node);
-        self.removed.insert(node);
+    pub fn removals(&self) -> &Removals {
+        &self.removals
+    }
+
+    /// Takes the removed ids and the generations that the metadata or another node knows.
+    pub fn merge_removals(&mut self, removed: &[NodeId], generations: &[(NodeId, u32)]) {
+        self.removals.merge(removed, generations);
+        (self.entries).retain(|node, _| !self.removals.is_removed(*node));
     }
 
     /// Takes the registered, joining and removed nodes from the metadata.
     pub fn follow(&mut self, known: &Metadata) {
         self.was_behind = false;
         let roster = known.roster();
-        roster.removed.iter().for_each(|node| self.remove(*node));
+        let generations = Vec::from_iter(roster.generations.clone());
+        self.merge_removals(&Vec::from_iter(roster.removed.clone()), &generations);
+        if known.version() > 0 {
+            let generation = roster.generations.get(&self.local).copied();
+            self.removals.set_local_generation(generation.unwrap_or(0));
+        }
         self.registered = known.nodes().map(|(node, _)| node).collect();
         self.controllers.clone_from(&roster.controllers);
         let mut addresses: BTreeMap<NodeId, &String> = BTreeMap::new();
@@ -180,19 +190,19 @@ impl AddressBook {
     pub fn update(&self, configured: &[Peer], are_expected: bool) -> PeerUpdate {
         let current = self.entries.values().map(|entry| &entry.current);
         let is_listed = |node: &NodeId| configured.iter().any(|peer| peer.node == *node);
-        let registered = self.registered.difference(&self.removed);
+        let removed = self.removals.excluded(self.local);
+        let registered = self.registered.difference(&removed);
         let brokers = registered.filter(|node| !self.controllers.contains(node));
         let is_uncounted = |peer: &&Peer| {
             let is_counted = are_expected || self.registered.contains(&peer.node);
-            !self.removed.contains(&peer.node)
-                && (!is_counted || self.controllers.contains(&peer.node))
+            !removed.contains(&peer.node) && (!is_counted || self.controllers.contains(&peer.node))
         };
         PeerUpdate {
             addresses: current
                 .filter(|it| !configured.contains(it))
                 .cloned()
                 .collect(),
-            removed: self.removed.iter().copied().collect(),
+            removed: removed.iter().copied().collect(),
             unlisted: brokers.filter(|node| !is_listed(node)).count(),
             uncounted: configured.iter().filter(is_uncounted).count(),
         }
@@ -248,7 +258,7 @@ mod tests {
     fn no_source_brings_a_removed_node_back() {
         let mut book = book();
 
-        book.remove(NodeId(3));
+        book.merge_removals(&[NodeId(3)], &[]);
         book.add(Source::Reported, peer(3, "c"));
 
         assert_eq!(book.round(false, |_| false), [peer(2, "b")]);

@@ -8,6 +8,7 @@
 mod book;
 pub mod join;
 pub mod query;
+mod removals;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use bytes::Bytes;
 
 use super::connection::{PeerConnection, Stage};
 use super::contact::Contact;
-use super::handshake::{HandshakeError, Proof, Purpose};
+use super::handshake::{HandshakeError, Hello, Proof, Purpose};
 use super::{LinkEvent, Peers};
 use crate::config::cluster::{Peer, PeerUpdate};
 use crate::turn::Turn;
@@ -40,6 +41,8 @@ pub(super) struct Discovery {
     book: AddressBook,
     /// The version of the metadata that `book` has followed.
     version: u64,
+    /// `Metadata::may_reuse_ids` at that version.
+    may_reuse_ids: bool,
     /// The time of the first tick.
     started_at: Option<Ticks>,
     /// The start of the last round of queries, or of the wait for the first.
@@ -68,6 +71,7 @@ impl Discovery {
             update: PeerUpdate::default(),
             book: AddressBook::new(local, configured),
             version: 0,
+            may_reuse_ids: false,
             started_at: None,
             round_at: None,
             dials: BTreeMap::new(),
@@ -91,6 +95,17 @@ impl Peers {
         self.update().removed.contains(&node)
     }
 
+    /// Returns true if a hello is that of a removed node, even if a new one has taken its id.
+    pub(super) fn is_former_node(&self, hello: &Hello) -> bool {
+        let generation = self.discovery.book.removals().generation(hello.from);
+        let is_older = hello.has_quorum && hello.generation < generation;
+        self.is_removed(hello.from) || is_older && !is_planted("a removed disk returns")
+    }
+
+    pub(super) fn local_generation(&self) -> u32 {
+        self.discovery.book.removals().local_generation()
+    }
+
     /// Returns the number of brokers that are registered or expected, and not removed.
     pub fn node_count(&self) -> usize {
         let configured = self.config.peers.iter();
@@ -110,7 +125,11 @@ impl Peers {
             self.disconnect(*node);
             self.contacts.remove(node);
         }
-        for peer in &update.addresses {
+        // A configured node that was removed may have returned.
+        let configured = self.config.peers.iter();
+        let configured = configured.filter(|it| it.node != self.local_node);
+        let configured = configured.filter(|it| !update.removed.contains(&it.node));
+        for peer in update.addresses.iter().chain(configured) {
             self.contacts.entry(peer.node).or_insert_with(|| {
                 let mut contact = Contact::new();
                 contact.last_received = now;
@@ -126,6 +145,7 @@ impl Peers {
         let (state, contacts) = (&mut self.discovery, &self.contacts);
         if let Some(known) = known.filter(|known| known.version() != state.version) {
             state.version = known.version();
+            state.may_reuse_ids = known.may_reuse_ids();
             state.book.follow(known);
         }
         state.started_at.get_or_insert(now);
@@ -218,13 +238,19 @@ impl Peers {
         if let Some(peer) = Peer::at(it.from, &it.address).filter(|_| is_member && !is_duplicate) {
             self.discovery.book.add(Source::Announced, peer);
         }
-        if self.is_removed(it.from) {
-            self.log_removed(it.from, now);
-        }
-        let response = Response {
+        let mut response = Response {
             is_duplicate,
             ..self.response()
         };
+        if self.is_removed(it.from) && it.cluster.is_empty() && self.discovery.may_reuse_ids {
+            // An empty node that starts from a list sends no join request, and waits to be
+            // admitted.
+            response.removed.retain(|node| *node != it.from);
+            let event = LinkEvent::RemovedIdRequested(it.from, it.address.clone());
+            self.events.push(event);
+        } else if self.is_removed(it.from) {
+            self.log_removed(it.from, now);
+        }
         self.respond(id, &response, proof, now);
     }
 
@@ -243,7 +269,8 @@ impl Peers {
             process: self.config.process,
             cluster: self.cluster.clone(),
             members: members.map(|peer| (peer.node, peer.address())).collect(),
-            removed: self.update().removed.clone(),
+            removed: self.discovery.book.removals().removed().collect(),
+            generations: self.discovery.book.removals().generations().collect(),
             is_duplicate: false,
             admission: None,
         }
@@ -279,14 +306,14 @@ impl Peers {
         // the cluster. So take its addresses only for nodes that this one already knows, and ignore
         // its list of removed nodes.
         let knows_members = !response.cluster.is_empty();
+        if knows_members {
+            (self.discovery.book).merge_removals(&response.removed, &response.generations);
+        }
         for peer in response.peers() {
             let is_member = knows_members || self.contacts.contains_key(&peer.node);
             if is_member && !self.is_linked(peer.node) {
                 self.discovery.book.add(Source::Reported, peer);
             }
-        }
-        for node in response.removed.into_iter().filter(|_| knows_members) {
-            self.discovery.book.remove(node);
         }
     }
 

@@ -47,6 +47,9 @@ pub struct Response {
     /// The ids and addresses of the members, including the responder.
     pub members: Vec<(NodeId, String)>,
     pub removed: Vec<NodeId>,
+    /// As in `Roster::generations`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generations: Vec<(NodeId, u32)>,
     /// Whether another live process has the announced node id.
     pub is_duplicate: bool,
     /// The decision on a join.
