@@ -54,6 +54,7 @@ pub struct PartsMut<'a> {
     pub owner: &'a mut Owner,
     pub metadata: &'a mut MetadataCopy,
     pub controller: Option<&'a mut Controller>,
+    pub nodes: Option<&'a mut ClusterState>,
 }
 
 impl Shard {
@@ -80,6 +81,7 @@ impl Shard {
             owner: &mut self.owner,
             metadata: &mut self.metadata,
             controller: self.controller.as_mut(),
+            nodes: self.nodes.as_deref_mut(),
         }
     }
 

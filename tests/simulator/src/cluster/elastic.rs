@@ -23,6 +23,8 @@ pub struct Deployment {
     pub older_version: Option<u16>,
     /// The number of separate controllers: see `Cluster::separate_first`.
     pub controllers: usize,
+    /// Whether `CLUSTER_ID` is set on nodes with both roles.
+    pub has_fixed_id: bool,
     /// The machines that have got more shards.
     pub enlarged: BTreeSet<usize>,
     /// How often each node has changed its address.

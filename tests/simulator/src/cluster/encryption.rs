@@ -73,6 +73,7 @@ fn hello() -> Hello {
         number: 5,
         has_quorum: false,
         cluster: String::new(),
+        generation: 0,
     };
     hello.offer_tls();
     hello

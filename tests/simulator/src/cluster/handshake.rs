@@ -53,6 +53,7 @@ fn a_reflected_proof_is_rejected() {
         number,
         has_quorum: false,
         cluster: String::new(),
+        generation: 0,
     };
 
     let [first, second] = [0; 2].map(|_| cluster.connect_as_peer(node));
@@ -124,6 +125,7 @@ fn legacy_hello(shard: u16) -> Hello {
         number: 5,
         has_quorum: true,
         cluster: String::new(),
+        generation: 0,
     }
 }
 

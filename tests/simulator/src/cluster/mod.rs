@@ -258,9 +258,10 @@ impl Cluster {
     ) -> Result<(), ShardError> {
         self.processes += 1;
         // Kafka's configurations for separate controllers name the cluster's id.
-        let cluster_id = match self.deployment.controllers {
-            0 => format!("cluster-{}", self.processes),
-            _ => separate::CLUSTER_ID.to_owned(),
+        let has_fixed_id = self.deployment.has_fixed_id || self.deployment.controllers > 0;
+        let cluster_id = match has_fixed_id {
+            false => format!("cluster-{}", self.processes),
+            true => separate::CLUSTER_ID.to_owned(),
         };
         let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
@@ -271,6 +272,7 @@ impl Cluster {
             let mut config = config(cores as u16);
             config.node = NodeId(node as u16);
             config.cluster_id = cluster_id.clone();
+            config.is_cluster_id_fixed = has_fixed_id;
             config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
             config.journal = journal;
             config.has_added_shards = has_added_shards;
