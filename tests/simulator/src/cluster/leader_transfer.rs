@@ -1,11 +1,14 @@
 //! Planned leader changes under an `acks=1` producer, on links that are slower than the client.
 
-use super::scripted::{TOPIC, with_topic};
-use super::{Cluster, NODES};
+use super::Cluster;
+use super::elections::{with_configs, write};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::Span;
 use thalweg_base::plant::plant;
 use thalweg_runtime::sim::LinkSpeed;
+
+const TOPIC: &str = "t";
+const REPLICAS: [usize; 3] = [2, 3, 4];
 
 /// Writes to whichever node believes that it leads, until `is_done`. Returns the acknowledged
 /// values.
@@ -16,7 +19,7 @@ fn write_until(
 ) -> Vec<Vec<u8>> {
     let (mut acked, mut sent) = (Vec::new(), 0);
     cluster.until(prefix, |cluster| {
-        for node in 0..NODES {
+        for node in REPLICAS {
             if cluster.serves(node) && cluster.leader(node, TOPIC, 0) == Some(node) {
                 sent += 1;
                 let value = format!("{prefix} {sent}").into_bytes();
@@ -34,24 +37,29 @@ fn write_until(
 /// Restarts the preferred leader. Returns how many acknowledged records its shutdown has lost, and
 /// how many its return.
 fn lost_in_a_restart(seed: u64) -> [usize; 2] {
-    let (mut cluster, leader) = with_topic(seed);
+    let (mut cluster, leader) = (with_configs(seed, 1, &[&[2, 3, 4]], &[]), REPLICAS[0]);
+    // A leader that is the controller would learn of the change before its followers.
+    assert!(!REPLICAS.contains(&cluster.controller_node()));
     let speed = LinkSpeed {
         delay: Span::millis(20),
         connection_delay_max: Span(0),
         bytes_per_second: None,
     };
-    for (from, to) in (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to))) {
-        cluster.net.set_link(from, to, speed);
+    for from in REPLICAS {
+        (REPLICAS.iter()).for_each(|to| cluster.net.set_link(from, *to, speed));
     }
 
     cluster.stop(leader);
     let leaving = write_until(&mut cluster, "it stops", |it| !it.is_up(leader));
     cluster.boot(leader);
     let returning = write_until(&mut cluster, "it leads again", |it| {
-        it.serves(leader) && (0..NODES).all(|node| it.leader(node, TOPIC, 0) == Some(leader))
+        it.serves(leader)
+            && REPLICAS
+                .iter()
+                .all(|node| it.leader(*node, TOPIC, 0) == Some(leader))
     });
     cluster.until_healthy();
-    cluster.produce("last");
+    write(&mut cluster, 0, "last");
 
     let stream = cluster.place(TOPIC, 0).stream;
     let stored = cluster.values_on_disk(leader, stream);
