@@ -53,12 +53,21 @@ impl Metadata {
             Replicas::Factor(factor) => self.current_layout(*factor)?,
             Replicas::Listed(lists) => self.listed(lists)?,
         };
-        let existing = self.sets_of_kind(kind, is_relaxed);
-        let mut existing: BTreeSet<_> = existing.map(|set| assignment_of(set)).collect();
+        // A replication factor has other sets to choose from while one waits for its election.
+        let is_open = |set: &ReplicaSet| match replicas {
+            Replicas::Factor(_) => !set.is_lost(),
+            Replicas::Listed(_) => set.leader.is_some(),
+        };
+        let mut existing = BTreeMap::<Assignment, bool>::new();
+        for set in self.sets_of_kind(kind, is_relaxed) {
+            *existing.entry(assignment_of(set)).or_default() |= is_open(set);
+        }
         let epoch = self.next_epoch();
         let mut sets: Vec<ReplicaSet> = Vec::new();
         for replicas in &wanted {
-            if !existing.insert(replicas.clone()) {
+            let can_lead = replicas.iter().any(|it| self.is_live(it.node));
+            let found = existing.insert(replicas.clone(), true);
+            if found.is_some_and(|is_open| is_open || !can_lead) {
                 continue;
             }
             let id = SetId(self.next_set + sets.len() as u32);
@@ -89,8 +98,9 @@ impl Metadata {
         for (factor, kind) in usual {
             let mut layout = BTreeSet::from_iter(self.layout(&nodes, usize::from(*factor)));
             let mut sets: Vec<&Arc<ReplicaSet>> = self.sets_of_kind(kind, false).collect();
-            // Of several sets with one assignment, a set in use makes the others needless.
-            sets.sort_by_key(|set| self.set_load(set.id) == 0);
+            // Of several sets with one assignment, a set in use makes the others needless, unless
+            // it is lost.
+            sets.sort_by_key(|set| (set.is_lost(), self.set_load(set.id) == 0));
             for set in sets {
                 if layout.remove(&assignment_of(set)) {
                     unused.remove(&set.id);
@@ -143,10 +153,10 @@ impl Metadata {
             Replicas::Listed(lists) => {
                 let mut taken = BTreeMap::<SetId, u32>::new();
                 let choose = |nodes: &Vec<NodeId>| {
-                    let fit = sets.iter().filter(|set| set.nodes == *nodes);
-                    let best = fit.min_by_key(|set| {
-                        (set.leader.is_none(), taken.get(&set.id).copied(), led(set))
-                    })?;
+                    let fit = sets
+                        .iter()
+                        .filter(|it| it.nodes == *nodes && it.leader.is_some());
+                    let best = fit.min_by_key(|set| (taken.get(&set.id).copied(), led(set)))?;
                     *taken.entry(best.id).or_default() += 1;
                     Some(Arc::clone(best))
                 };
@@ -155,7 +165,9 @@ impl Metadata {
         };
         let chosen = chosen.filter(|chosen| !chosen.is_empty());
         chosen.ok_or_else(|| match self.prepare(replicas, kind, is_relaxed) {
-            Err(refusal @ Refusal::TooFewNodes { .. }) => refusal,
+            Err(refusal @ (Refusal::TooFewNodes { .. } | Refusal::InvalidReplicas { .. })) => {
+                refusal
+            }
             Err(Refusal::Unchanged) if matches!(replicas, Replicas::Factor(_)) => {
                 let why = "no node can lead new partitions now: see `thalweg cluster status`";
                 Refusal::NotPossible { why: why.into() }
@@ -287,6 +299,11 @@ impl Metadata {
             let is_invalid = |node: &&NodeId| !is_host(**node) || !seen.insert(**node);
             if let Some(node) = nodes.iter().find(is_invalid).copied() {
                 return Err(Refusal::NotAReplica { node });
+            }
+            // Kafka also refuses a list of fenced brokers.
+            if !nodes.iter().any(|node| self.is_live(*node)) {
+                let why = "no broker of a partition's assignment is running".into();
+                return Err(Refusal::InvalidReplicas { why });
             }
             let counts = nodes.iter().map(|node| self.shard_count(*node));
             let count = match self.may_mix_shards() {

@@ -130,3 +130,105 @@ fn a_cluster_of_350_nodes_has_one_set_per_shard_and_spreads_a_dead_nodes_load() 
     let held = counts(&world, "t", |set| set.nodes.clone());
     assert!(held.iter().all(|it| (23..=25).contains(it)), "{held:?}");
 }
+
+/// Replaces the disk of a node, which loses the partitions that only it had.
+fn replace_disk(world: &mut World, node: NodeId) {
+    world.fence(&[node]);
+    world.start_with(node, |facts| facts.journals = vec![facts.process << 8]);
+}
+
+#[test]
+fn a_new_topic_gets_a_leader_although_the_set_of_its_replicas_is_lost() {
+    for replicas in [Replicas::Listed(vec![vec![NodeId(1)]]), Replicas::Factor(1)] {
+        let mut world = World::new(1, 1);
+        world.create("old", 1, replicas.clone(), 1);
+        replace_disk(&mut world, NodeId(1));
+
+        world.create("new", 1, replicas, 1);
+
+        assert!(world.set("old", 0).is_lost());
+        assert_eq!(world.set("new", 0).leader, Some(NodeId(1)));
+    }
+}
+
+#[test]
+fn new_partitions_and_moves_enter_no_set_that_waits_for_its_election() {
+    let [a, b] = [NodeId(1), NodeId(2)];
+    let (mut world, replicas) = (World::new(2, 1), Replicas::Listed(vec![vec![a, b]]));
+    world.create("old", 1, replicas.clone(), 1);
+    world.create("moved", 1, Replicas::Listed(vec![vec![b]]), 1);
+    [b, a].into_iter().for_each(|node| world.fence(&[node]));
+    let grow = Command::CreatePartitions {
+        id: world.id("old"),
+        total: 2,
+        placement: Placement::Replicated {
+            replicas,
+            kind: kind(1),
+        },
+    };
+    let while_all_are_down = world.metadata.decide(&grow);
+    world.start(b);
+
+    world.apply(
+        &world
+            .metadata
+            .missing_sets(&grow)
+            .expect("the set has no leader"),
+    );
+    world.apply(&grow);
+    world.apply(&Command::Reassign {
+        id: world.id("moved"),
+        first: 0,
+        replicas: vec![Some(vec![a, b])],
+        kind: kind(1),
+    });
+
+    assert!(matches!(
+        while_all_are_down,
+        Err(Refusal::InvalidReplicas { .. })
+    ));
+    let sets = [("old", 0), ("old", 1), ("moved", 0)].map(|it| world.set(it.0, it.1).leader);
+    assert_eq!(sets, [None, Some(b), Some(b)]);
+}
+
+#[test]
+fn the_set_that_replaces_a_lost_one_of_the_layout_is_prepared_once_and_kept() {
+    let mut world = World::new(1, 1);
+    world.create("old", 1, Replicas::Factor(1), 1);
+    replace_disk(&mut world, NodeId(1));
+    let prepare = Command::PrepareSets {
+        replicas: Replicas::Factor(1),
+        kind: kind(1),
+    };
+
+    world.apply(&prepare);
+
+    assert_eq!(world.metadata.decide(&prepare), Err(Refusal::Unchanged));
+    assert!(world.metadata.unused_sets(&[(1, kind(1))]).is_empty());
+}
+
+#[test]
+fn an_unreplicated_topic_gets_no_new_partition_on_a_lost_shard() {
+    let (mut world, id) = (World::new(2, 2), crate::Uuid::from_u128(7));
+    world.apply(&Command::CreateTopic {
+        name: "t".to_owned(),
+        id,
+        partitions: 2,
+        placement: Placement::Spread,
+        configs: Default::default(),
+    });
+    world.fence(&[NodeId(1)]);
+    world.start_with(NodeId(1), |facts| facts.journals[0] += 1);
+
+    world.apply(&Command::CreatePartitions {
+        id,
+        total: 4,
+        placement: Placement::Spread,
+    });
+
+    let topic = world.metadata.topic("t").expect("it exists");
+    let lost = topic
+        .partitions()
+        .map(|place| world.metadata.is_lost(place));
+    assert!(lost.eq([true, false, false, false]));
+}
