@@ -153,6 +153,18 @@ impl Journal {
         reader.read_all(stream, from)
     }
 
+    /// Prepares the next segment, blocking, so that up to a segment of entries can be staged before
+    /// the first turn. For use during startup only.
+    ///
+    /// # Errors
+    /// The file cannot be created. Entries that fit into the open segment can still be staged.
+    pub fn prepare_at_boot(&mut self, directory: &mut dyn Directory) -> Result<(), DiskError> {
+        if self.writer.files.has_prepared(Need::Data) {
+            return Ok(());
+        }
+        self.writer.files.prepare_at_boot(directory)
+    }
+
     /// Registers a new stream. While recovery would still find a loss of unknown rows, the stream's
     /// state is staged immediately, or recovery would assume that it lost its entries. Without
     /// space, the next checkpoint saves it.

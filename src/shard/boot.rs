@@ -125,8 +125,9 @@ fn open_controller(
     if let Some(cluster) = &config.cluster {
         let log = open_quorum(boot, journal, partitions, config);
         let recovery = cluster.recovery.as_ref();
-        let log =
-            log.and_then(|log| apply_recovery(log, recovery, (&*boot, &mut *journal), config.node));
+        let log = log.and_then(|log| {
+            apply_recovery(log, recovery, (&mut *boot, &mut *journal), config.node)
+        });
         let log = log.map_err(ShardError::Metadata)?;
         let metadata = match &log {
             Ok(quorum) => quorum.metadata().clone(),
@@ -226,7 +227,7 @@ fn open_quorum(
 fn apply_recovery(
     log: Result<QuorumLog, MetadataLog>,
     recovery: Option<&Recovery>,
-    (boot, journal): (&Boot<'_>, &mut Journal),
+    (boot, journal): (&mut Boot<'_>, &mut Journal),
     node: NodeId,
 ) -> Result<Result<QuorumLog, MetadataLog>, MetadataError> {
     let known = match &log {
@@ -244,6 +245,12 @@ fn apply_recovery(
         return Ok(Err(MetadataLog::lost(journal)));
     }
     thalweg_base::warn!(?recovery, "this node re-creates the cluster, as ordered");
+    // The open segment may be full, and no turn has prepared the next one yet.
+    if !is_planted("a recovery meets a busy journal")
+        && let Err(error) = journal.prepare_at_boot(boot.directory)
+    {
+        thalweg_base::warn!(?error, "cannot create a journal segment for the recovery");
+    }
     let archive = match log {
         Ok(quorum) => quorum.into_archive(journal)?,
         Err(archive) => archive,
