@@ -265,8 +265,13 @@ pub const CONVERTED_BYTES_MAX: ByteCount = ByteCount::mib(64);
 /// Maximum partitions created, configured or deleted per turn: about 0.3 ms.
 pub const PARTITIONS_CHANGED_PER_TURN_MAX: usize = 1_000;
 
-/// Maximum partitions that one metadata change reassigns. It is applied in a single turn.
-pub const REASSIGNED_AT_ONCE_MAX: usize = PARTITIONS_CHANGED_PER_TURN_MAX;
+/// Maximum partitions that one metadata change reassigns or elects at a client's request. It is
+/// applied in a single turn. Each change also holds the whole topic, so they must not be too many.
+pub const REASSIGNED_AT_ONCE_MAX: usize = 2 * PARTITIONS_CHANGED_PER_TURN_MAX;
+
+/// Maximum pairs of a replica set and a new replica list in such a change. Each pair may begin a
+/// leader epoch, for which a shard visits all its partitions.
+pub const REASSIGNED_GROUPS_MAX: usize = 16;
 
 /// Maximum partition queries answered per turn. 140,000 at once took 20 ms or more.
 pub const QUERIES_PER_TURN_MAX: usize = 2_000;

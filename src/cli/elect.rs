@@ -1,7 +1,8 @@
 //! `thalweg cluster elect`: an unclean election for partitions that have no leader.
 //!
-//! Without `--execute` it only shows which replica would lead each partition, and from which offset
-//! on records would be lost. The election itself is Kafka's ElectLeaders of type UNCLEAN.
+//! Without `--execute` it only shows which replica would lead each partition, from which offset on
+//! records would be lost, and which running replicas have more.
+//! The election itself is Kafka's ElectLeaders of type UNCLEAN.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,10 +52,10 @@ pub struct Elect {
 struct Offline {
     topic: String,
     partition: i32,
-    /// The broker that would become leader, or `None` if no replica is available.
+    /// The broker that would become leader, or `None` if that is not known yet or none runs.
     candidate: Option<i32>,
-    /// The candidate's log end offset.
-    log_end: Option<i64>,
+    /// The log end offset of each running replica, or `None` if it is unknown.
+    log_ends: BTreeMap<i32, Option<i64>>,
     /// The brokers in the ISR or ELR, which have all acknowledged records.
     eligible: Vec<i32>,
     /// The election result, or `None` before the election.
@@ -66,9 +67,10 @@ struct Offline {
 pub fn run(options: &Elect) -> Result<u8, Failure> {
     let mut client = Client::connect(&options.broker.bootstrap_server)?;
     let mut offline = find_offline(&mut client, options)?;
-    let candidates: BTreeSet<i32> = offline.iter().filter_map(|it| it.candidate).collect();
-    for candidate in candidates {
-        read_log_ends(&mut client, candidate, &mut offline)?;
+    let running = BTreeSet::from_iter(offline.iter().flat_map(|it| it.log_ends.keys()).copied());
+    for broker in running {
+        // The log ends of a broker that does not answer are shown as unknown.
+        let _ = read_log_ends(&mut client, broker, &mut offline);
     }
     if options.execute && !offline.is_empty() {
         elect(&options.broker, &mut offline)?;
@@ -118,9 +120,13 @@ fn find_offline(client: &mut Client, options: &Elect) -> Result<Vec<Offline>, Fa
     }
 }
 
-/// Fetches from `broker` the log end offsets of the partitions that it would lead.
+/// Fetches from `broker` the log end offsets of its replicas.
 fn read_log_ends(client: &mut Client, broker: i32, offline: &mut [Offline]) -> Result<(), Failure> {
-    let topics = by_topic(offline.iter().filter(|it| it.candidate == Some(broker)));
+    let topics = by_topic(
+        offline
+            .iter()
+            .filter(|it| it.log_ends.contains_key(&broker)),
+    );
     let topics = topics.map(|(name, partitions)| {
         DescribableLogDirTopic::default()
             .with_topic(name)
@@ -138,8 +144,10 @@ fn read_log_ends(client: &mut Client, broker: i32, offline: &mut [Offline]) -> R
             }
         }
     }
-    for one in offline.iter_mut().filter(|it| it.candidate == Some(broker)) {
-        one.log_end = ends.remove(&(one.topic.clone(), one.partition));
+    for one in offline {
+        if let Some(end) = one.log_ends.get_mut(&broker) {
+            *end = ends.remove(&(one.topic.clone(), one.partition));
+        }
     }
     Ok(())
 }
@@ -202,7 +210,7 @@ fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> Strin
             } else {
                 numbers.join(one.eligible.iter().copied(), ", ")
             },
-            one.effect(),
+            one.effect() + &one.other_replicas(numbers),
         ]);
     }
     let next = if is_executed {
@@ -211,7 +219,15 @@ fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> Strin
         "Nothing was changed. A node under 'complete on' brings its partitions back without a \
              loss. If none will return, run this again with --execute."
     };
-    format!("{table}\n{next}")
+    let has_longer = offline.iter().any(|it| it.longer().next().is_some());
+    let advice = match has_longer && !is_executed {
+        true => {
+            "\nA running replica with a higher offset would truncate its log. To elect it instead, \
+             stop the node under 'new leader' until the election is over."
+        }
+        false => "",
+    };
+    format!("{table}\n{next}{advice}")
 }
 
 impl Offline {
@@ -220,26 +236,67 @@ impl Offline {
         let candidate = tag.and_then(|bytes| bytes.first_chunk());
         let eligible = partition.eligible_leader_replicas.iter().flatten();
         let eligible = partition.isr_nodes.iter().chain(eligible);
+        let running = partition.replica_nodes.iter();
+        let running = running.filter(|id| !partition.offline_replicas.contains(id));
         Self {
             topic: topic.to_owned(),
             partition: partition.partition_index,
             candidate: candidate.copied().map(i32::from_be_bytes),
             eligible: eligible.map(|id: &BrokerId| id.0).collect(),
-            ..Self::default()
+            log_ends: running.map(|id| (id.0, None)).collect(),
+            outcome: None,
         }
     }
 
-    /// True if the candidate may lack acknowledged records.
+    /// True if the candidate may lack acknowledged records. While the replicas compare their logs
+    /// any running one may become the candidate.
     fn may_lose_records(&self) -> bool {
-        self.candidate
-            .is_some_and(|candidate| !self.eligible.contains(&candidate))
+        let is_incomplete = |broker: &i32| !self.eligible.contains(broker);
+        match &self.candidate {
+            Some(candidate) => is_incomplete(candidate),
+            None => self.log_ends.keys().any(is_incomplete),
+        }
+    }
+
+    /// Returns the candidate's log end offset.
+    fn log_end(&self) -> Option<i64> {
+        *self.log_ends.get(&self.candidate?)?
+    }
+
+    /// Returns the running replicas whose logs end at a higher offset than the candidate's.
+    fn longer(&self) -> impl Iterator<Item = (i32, i64)> {
+        let is_longer = |end: &i64| self.log_end().is_some_and(|elected| *end > elected);
+        let ends = self.log_ends.iter();
+        ends.filter_map(move |(broker, end)| Some((*broker, end.filter(is_longer)?)))
+    }
+
+    /// Returns the other running replicas that cannot be compared with the candidate.
+    fn unknown(&self) -> impl Iterator<Item = i32> {
+        let others =
+            (self.log_ends.iter()).filter(|it| self.candidate.is_some_and(|id| id != *it.0));
+        let unknown = others.filter(|(_, end)| end.is_none() || self.log_end().is_none());
+        unknown.map(|(broker, _)| *broker)
+    }
+
+    /// Names the running replicas that have more than the candidate, or may have.
+    fn other_replicas(&self, numbers: NodeNumbers) -> String {
+        let longer = self.longer().map(|(broker, end)| {
+            format!(
+                "; node {} is running and ends at offset {end}",
+                numbers.of(broker)
+            )
+        });
+        let unknown = (self.unknown())
+            .map(|broker| format!("; node {} is running and may have more", numbers.of(broker)));
+        longer.chain(unknown).collect()
     }
 
     fn effect(&self) -> String {
-        match (&self.outcome, self.candidate, self.log_end) {
+        match (&self.outcome, self.candidate, self.log_end()) {
             (Some(Err(why)), ..) => format!("not elected: {why}"),
-            (Some(Ok(())), None, _) => "elected".to_owned(),
-            (None, None, _) => "no replica can lead now".to_owned(),
+            (Some(Ok(())), None, _) => "elected; the loss is unknown".to_owned(),
+            (None, None, _) if self.log_ends.is_empty() => "no replica can lead now".to_owned(),
+            (None, None, _) => "unknown: no running replica is chosen yet".to_owned(),
             _ if !self.may_lose_records() => "loses no acknowledged record".to_owned(),
             (.., Some(end)) => format!("loses any records from offset {end} on"),
             (.., None) => "loses the records that the new leader lacks".to_owned(),
@@ -251,7 +308,9 @@ impl Offline {
             "topic": self.topic,
             "partition": self.partition,
             "new_leader": self.candidate,
-            "log_end_offset": self.log_end,
+            "log_end_offset": self.log_end(),
+            "longer_on": self.longer().map(|(broker, _)| broker).collect::<Vec<_>>(),
+            "unknown_on": self.unknown().collect::<Vec<_>>(),
             "complete_on": self.eligible,
             "may_lose_records": self.may_lose_records(),
             "elected": self.outcome.as_ref().map(Result::is_ok),
@@ -270,7 +329,9 @@ mod tests {
             topic: "t".to_owned(),
             partition,
             candidate,
-            log_end: Some(12),
+            log_ends: Option::into_iter(candidate)
+                .map(|it| (it, Some(12)))
+                .collect(),
             eligible: eligible.to_vec(),
             outcome: None,
         };
@@ -291,5 +352,38 @@ mod tests {
         assert!(lines[2].ends_with("no acknowledged record"), "{text}");
         assert!(lines[3].ends_with("no replica can lead now"), "{text}");
         assert!(text.contains("Nothing was changed"), "{text}");
+    }
+
+    #[test]
+    fn a_dry_run_names_the_running_replicas_that_have_more_or_are_unknown() {
+        let offline = |candidate, ends: [Option<i64>; 3]| Offline {
+            candidate,
+            log_ends: [1000, 2000, 3000].into_iter().zip(ends).collect(),
+            ..Offline::default()
+        };
+        let all = [
+            offline(Some(1000), [Some(5), Some(200), Some(5)]),
+            offline(Some(1000), [Some(5), Some(4), None]),
+            offline(Some(1000), [None, Some(4), Some(4)]),
+            offline(None, [Some(5); 3]),
+        ];
+
+        let text = report(&all, false, NodeNumbers::OfThalweg);
+
+        let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
+        assert!(
+            lines[1].ends_with("5 on; node 2 is running and ends at offset 200"),
+            "{text}"
+        );
+        assert!(
+            lines[2].ends_with("5 on; node 3 is running and may have more"),
+            "{text}"
+        );
+        assert_eq!(lines[3].matches("may have more").count(), 2, "{text}");
+        assert!(lines[4].contains("unknown"), "{text}");
+        assert!(text.contains("To elect it instead"), "{text}");
+        assert_eq!(all[0].to_json()["longer_on"], json!([2000]));
+        assert_eq!(all[1].to_json()["unknown_on"], json!([3000]));
+        assert_eq!(all[3].to_json()["may_lose_records"], json!(true));
     }
 }

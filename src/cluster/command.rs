@@ -9,6 +9,7 @@ use super::balance::BalanceCommand;
 use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
 use super::members::{Findings, Registration, Replicas};
+use super::reassignment::ReassignedPartitions;
 use super::replicas::{SetId, SetKind};
 use super::roster::RosterCommand;
 use super::shard_moves::ShardSwitch;
@@ -196,6 +197,13 @@ pub enum Command {
         id: Uuid,
         partitions: Vec<u32>,
     },
+    /// Elects the replica with the longest log for each partition that a topic has in this set.
+    /// `is_overdue` is true if the set no longer waits for log reports from the ELR.
+    ElectByPartition {
+        id: Uuid,
+        set: SetId,
+        is_overdue: bool,
+    },
     /// Applies the brokers' `min.insync.replicas` to a topic without an override. `configured` is
     /// the static value, which a dynamic config overrides.
     ApplyMinimum {
@@ -228,6 +236,12 @@ pub enum Command {
         replicas: Vec<Option<Vec<NodeId>>>,
         kind: SetKind,
     },
+    /// Like `Reassign`, for partitions that need not be consecutive. Needs `LAST_COPY_VERSION`.
+    ReassignListed {
+        id: Uuid,
+        groups: Vec<ReassignedPartitions>,
+        kind: SetKind,
+    },
     /// Removes the replicas that a topic's partitions in this set are moving away from. The set's
     /// leader has seen the ISR of this `version` confirm its log.
     CompleteMove {
@@ -253,7 +267,10 @@ impl Command {
                 let is_listed = |replicas: &Replicas| matches!(replicas, Replicas::Listed(_));
                 matches!(placement, Placement::Replicated { replicas, .. } if is_listed(replicas))
             }
-            _ => matches!(self, Self::AddReplicas { .. } | Self::Reassign { .. }),
+            _ => matches!(
+                self,
+                Self::AddReplicas { .. } | Self::Reassign { .. } | Self::ReassignListed { .. }
+            ),
         }
     }
 }

@@ -86,7 +86,14 @@ impl From<BadTopicName<'_>> for Refusal {
 impl Metadata {
     /// Validates `command` and returns the resulting change, without applying it.
     pub fn decide(&self, command: &Command) -> Result<Change, Refusal> {
-        let kind = match command {
+        let kind = self.with_storage_failover(self.decide_kind(command)?);
+        self.assert_invariants(&kind);
+        let version = self.version() + 1;
+        Ok(Change { version, kind })
+    }
+
+    fn decide_kind(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+        match command {
             Command::FirstStart { cluster_id } => self.first_start(cluster_id),
             Command::RegisterNode { node, shards } => self.register(*node, shards),
             Command::Roster(node, command) => self.decide_roster(*node, command),
@@ -126,6 +133,7 @@ impl Metadata {
             | Command::PreferLeaders { .. } => self.decide_membership(command),
             Command::ReportLogs { .. }
             | Command::ElectReported { .. }
+            | Command::ElectByPartition { .. }
             | Command::ElectUnclean { .. } => self.decide_election(command),
             Command::ApplyMinimum { id, configured } => self.apply_min_isr(*id, *configured),
             Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
@@ -135,14 +143,11 @@ impl Metadata {
             Command::Balance(command) => self.decide_balance(*command),
             Command::AddReplicas { .. }
             | Command::Reassign { .. }
+            | Command::ReassignListed { .. }
             | Command::ReplaceMissingShards { .. }
             | Command::Delayed { .. }
             | Command::CompleteMove { .. } => self.decide_reassignment(command),
-        };
-        let kind = self.with_storage_failover(kind?);
-        self.assert_invariants(&kind);
-        let version = self.version() + 1;
-        Ok(Change { version, kind })
+        }
     }
 
     /// Handles the commands that change users, ACLs or client quotas.
@@ -164,6 +169,11 @@ impl Metadata {
                 reports,
             } => self.report_logs(mark, *started, reports),
             Command::ElectReported { overdue } => self.elect_reported(overdue),
+            Command::ElectByPartition {
+                id,
+                set,
+                is_overdue,
+            } => self.elect_by_partition(*id, *set, *is_overdue),
             Command::ElectUnclean { id, partitions } => self.elect_unclean(*id, partitions),
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
@@ -475,6 +485,12 @@ impl Metadata {
                 }
                 shards.clone_from(listed);
             }
+        }
+        // Every partition without a replica set on such a shard counts as lost.
+        let is_lost = |shard: &mut ShardId| self.members.lost.contains(shard);
+        if shards.extract_if(.., is_lost).count() > 0 && shards.is_empty() {
+            let why = "the only disk of the topic was lost: delete it, and create it again";
+            return Err(Refusal::NotPossible { why: why.into() });
         }
         shards.truncate(count as usize);
         if shards.is_empty() {

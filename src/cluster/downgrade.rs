@@ -48,7 +48,7 @@ impl Metadata {
             })
         };
         let before = self.topic_by_id(topic.id);
-        before.is_some_and(|it| it.partitions().zip(topic.partitions()).any(loses_replica))
+        before.is_some_and(|it| topic.moved_since(it).any(loses_replica))
     }
 }
 

@@ -15,7 +15,8 @@
 //! In a relaxed set a power cut alone can lose committed records. The remaining log is a prefix, so
 //! the comparison finds the complete log. It waits for the whole ELR without a timeout.
 //!
-//! An unclean election, which only an operator starts, uses the same reports.
+//! An unclean election, which only an operator starts, uses the same reports. Wherever a candidate
+//! may lack committed records, `election_by_partition` compares each partition.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -25,12 +26,12 @@ use uuid::Uuid;
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
+use super::election_by_partition::LogPositions;
 use super::members::{Membership, NodeState};
 use super::metadata::Metadata;
-use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::REPAIR_VERSION;
-use super::topic::{PartitionLocation, Topic};
+use super::topic::PartitionLocation;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_log::{History, LeaderEpoch};
 
@@ -47,12 +48,18 @@ pub struct Candidates {
     /// The log ends that live replicas have reported. Empty while the set has a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logs: Vec<(NodeId, LogEnd)>,
+    /// The position of each partition, for those of `logs` that an election has needed it from.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub positions: Vec<(NodeId, LogPositions)>,
+    /// Whether `cluster recover` has filled the ELR, with replicas that may lack committed records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_survivors: bool,
 }
 
 /// One replica's log end, aggregated over all partitions of a replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
-    /// How many partitions were counted: a report is stale once the set has another number.
+    /// How many partitions were counted: see `LogEnd::applies_to`.
     pub partitions: u32,
     /// The highest leader epoch that has records.
     pub epoch: LeaderEpoch,
@@ -61,14 +68,20 @@ pub struct LogEnd {
     /// The sum of the log start offsets. A rollback may have undone only a deletion of records.
     #[serde(default)]
     pub starts: u64,
+    /// `LogPositions::digest`, from `LAST_COPY_VERSION` on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<u64>,
 }
 
 /// A replica's report of its log end, for a set that has no leader in this epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
     pub set: SetId,
     pub epoch: LeaderEpoch,
     pub end: LogEnd,
+    /// Sent only while `Metadata::awaits_positions`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub positions: Option<LogPositions>,
 }
 
 /// The last reported flushed position of one shard's journal.
@@ -96,13 +109,20 @@ pub enum NoCandidate {
 
 impl Candidates {
     pub fn is_empty(&self) -> bool {
-        self.restarted.is_empty() && self.suspect.is_empty() && self.logs.is_empty()
+        *self == Self::default()
     }
 
     /// Returns the log end that `node` has reported.
     pub fn log_of(&self, node: NodeId) -> Option<LogEnd> {
         let found = self.logs.iter().find(|(reporter, _)| *reporter == node);
         found.map(|(_, end)| *end)
+    }
+
+    /// Keeps only the reports that pass the test.
+    pub(super) fn retain_reports(&mut self, is_kept: impl Fn(NodeId, &LogEnd) -> bool) {
+        self.logs.retain(|(node, end)| is_kept(*node, end));
+        let has_log = |node: NodeId| self.logs.iter().any(|it| it.0 == node);
+        self.positions.retain(|(node, _)| has_log(*node));
     }
 }
 
@@ -117,7 +137,14 @@ impl LogEnd {
             epoch: epochs.map(|(epoch, _)| *epoch).max().unwrap_or_default(),
             offsets: ends.fold(0, u64::saturating_add),
             starts: starts.fold(0, u64::saturating_add),
+            digest: None,
         }
+    }
+
+    /// Returns true if the report can be used for a set that has `partitions` partitions now. With
+    /// a digest it stays valid when partitions leave, so an election can proceed in steps.
+    pub fn applies_to(self, partitions: u32) -> bool {
+        self.partitions == partitions || self.digest.is_some() && self.partitions > partitions
     }
 
     fn length(self) -> (LeaderEpoch, u64) {
@@ -128,16 +155,25 @@ impl LogEnd {
 impl ReplicaSet {
     /// Chooses among restarted or suspect replicas, once all that could be better have reported.
     pub(super) fn compared_leader(&self, is_live: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let pool = match self.eligible.is_empty() {
-            false => &self.eligible,
-            // A replica that left the ISR earlier may have more than a rolled-back one.
-            true if self.in_sync.is_empty() && !self.candidates.suspect.is_empty() => &self.nodes,
-            true => return None,
-        };
-        let leader = self.longest_log(pool).filter(|node| is_live(*node))?;
+        let leader = self.longest_of_all(self.compared_pool()?);
+        let leader = leader.filter(|node| is_live(*node))?;
         // Only with its report does a replica show whether its disk was rolled back.
         let is_checked = self.candidates.log_of(leader).is_some();
         (is_checked || self.nodes.len() == 1).then_some(leader)
+    }
+
+    /// Returns the replicas among which an automatic election compares logs.
+    pub(super) fn compared_pool(&self) -> Option<&[NodeId]> {
+        if !self.eligible.is_empty() {
+            return Some(&self.eligible);
+        }
+        // A replica that left the ISR earlier may have more than a rolled-back one.
+        (self.in_sync.is_empty() && !self.candidates.suspect.is_empty()).then_some(&self.nodes)
+    }
+
+    /// Ranks replicas whose logs are equally long: eligible, then suspect, then all others.
+    pub(super) fn standing(&self, node: NodeId) -> (bool, bool) {
+        (self.may_lead(node), self.candidates.suspect.contains(&node))
     }
 
     /// Returns the ELR members that have reported their log ends.
@@ -148,20 +184,19 @@ impl ReplicaSet {
             .collect()
     }
 
-    /// Returns the replica in `pool` with the longest log, or `None` while a report is missing.
+    /// Returns the replica in `pool` with the highest sums, or `None` while a report is missing.
     /// Ties go to a replica that was in the ISR last, then to one that has deleted more records,
     /// then to the preferred one.
-    fn longest_log(&self, pool: &[NodeId]) -> Option<NodeId> {
+    pub(super) fn longest_sum(&self, pool: &[NodeId]) -> Option<NodeId> {
         if let [only] = pool {
             return Some(*only);
         }
         let rank = |node: &NodeId| {
             let log = self.candidates.log_of(*node)?;
             let preference = self.nodes.iter().position(|replica| replica == node);
-            let was_in_sync = self.candidates.suspect.contains(node);
             Some((
                 log.length(),
-                was_in_sync,
+                self.standing(*node),
                 log.starts,
                 Reverse(preference),
                 *node,
@@ -186,9 +221,31 @@ impl ReplicaSet {
                 self.add_to_isr(node);
             }
         }
-        self.candidates.logs.clear();
+        // A survivor that has lost the comparison must truncate. While it is eligible, it would
+        // have the leader replaced instead.
+        for node in self.reported_eligible() {
+            let digest = self.candidates.log_of(node).and_then(|end| end.digest);
+            if self.candidates.are_survivors && digest.is_some() {
+                self.mark_suspect(node);
+            }
+        }
+        self.candidates.retain_reports(|_, _| false);
         self.leader = Some(leader);
         self.epoch = epoch;
+    }
+
+    /// Stores the first report of a replica, and the first with positions.
+    fn add_report(&mut self, node: NodeId, report: &LogReport) {
+        let candidates = &mut self.candidates;
+        if let Some(positions) = &report.positions
+            && candidates.positions_of(node).is_none()
+        {
+            candidates.retain_reports(|reporter, _| reporter != node);
+            candidates.positions.push((node, positions.clone()));
+        }
+        if candidates.log_of(node).is_none() {
+            candidates.logs.push((node, report.end));
+        }
     }
 
     /// Notes that a replica runs in a new process, whose disk may hold less than the last one's.
@@ -197,16 +254,15 @@ impl ReplicaSet {
             self.leader = None;
         }
         let candidates = &mut self.candidates;
-        candidates.logs.retain(|(reporter, _)| *reporter != node);
+        candidates.retain_reports(|reporter, _| reporter != node);
         if has_data && self.eligible.contains(&node) && !candidates.restarted.contains(&node) {
             candidates.restarted.push(node);
         }
     }
 
-    /// Drops the reports of stopped replicas, and those about another number of partitions.
+    /// Drops the reports of stopped replicas, and those that no longer apply.
     pub(super) fn drop_stale_reports(&mut self, partitions: u32, is_live: impl Fn(NodeId) -> bool) {
-        let logs = &mut self.candidates.logs;
-        logs.retain(|(node, end)| is_live(*node) && end.partitions == partitions);
+        (self.candidates).retain_reports(|node, end| is_live(node) && end.applies_to(partitions));
     }
 
     /// Falls back to the rules of a version that cannot report its logs.
@@ -260,9 +316,8 @@ impl Metadata {
             let is_current = |it: &&LogReport| it.set == set.id && it.epoch == set.epoch;
             if let Some(report) = reports.iter().find(is_current)
                 && set.leader.is_none()
-                && set.candidates.log_of(node).is_none()
             {
-                set.candidates.logs.push((node, report.end));
+                set.add_report(node, report);
             }
         };
         let sets = self.changed_sets(|node| self.is_live(node), change);
@@ -284,7 +339,7 @@ impl Metadata {
         self.change_sets(|set| {
             if set.leader.is_none()
                 && overdue.contains(&set.id)
-                && let Some(leader) = set.longest_log(&set.reported_eligible())
+                && let Some(leader) = set.longest_of_all(&set.reported_eligible())
             {
                 set.install_leader(leader, self.next_epoch());
             }
@@ -292,26 +347,44 @@ impl Metadata {
     }
 
     /// Returns the replica that an unclean election would make the partition's leader: the running
-    /// one with the longest log, an eligible one if there is any.
+    /// one with the longest log of it, among those that have all committed records if there is any.
     ///
     /// # Errors
     /// Why there is none.
     pub fn unclean_candidate(&self, place: PartitionLocation) -> Result<NodeId, NoCandidate> {
-        let set = self.effective_set(place).ok_or(NoCandidate::AllOffline)?;
+        let founders;
+        let set = match place.set {
+            Some(id) => self.set(id).map(Arc::as_ref),
+            None => {
+                founders = self.effective_set(place);
+                founders.as_ref()
+            }
+        };
+        let set = set.ok_or(NoCandidate::AllOffline)?;
         if set.leader.is_some() {
             return Err(NoCandidate::HasLeader);
         }
+        let pool = self.unclean_pool(set);
+        if pool.is_empty() {
+            return Err(NoCandidate::AllOffline);
+        }
+        (set.longest_of(&pool, place.stream)).ok_or(NoCandidate::ReportMissing)
+    }
+
+    /// Returns the replicas among which an unclean election chooses.
+    pub(super) fn unclean_pool(&self, set: &ReplicaSet) -> Vec<NodeId> {
         let mut pool = set.nodes.clone();
         // A machine that has replaced another may lack the shard.
         let has_shard = |node| usize::from(set.shard_on(node).0) < self.shard_count(node);
         pool.retain(|node| self.is_live(*node) && has_shard(*node));
-        if pool.is_empty() {
-            return Err(NoCandidate::AllOffline);
-        }
-        if pool.iter().any(|node| set.may_lead(*node)) {
+        // In a relaxed set a replica that has restarted may have lost its page cache.
+        let is_complete = |node: &NodeId| {
+            set.may_lead(*node) && !(set.is_relaxed && set.candidates.restarted.contains(node))
+        };
+        if pool.iter().any(is_complete) {
             pool.retain(|node| set.may_lead(*node));
         }
-        set.longest_log(&pool).ok_or(NoCandidate::ReportMissing)
+        pool
     }
 
     /// Elects a leader for those of these partitions that have a candidate, even if committed
@@ -319,16 +392,11 @@ impl Metadata {
     /// must go on waiting for a complete replica.
     pub(super) fn elect_unclean(&self, id: Uuid, chosen: &[u32]) -> Result<ChangeKind, Refusal> {
         self.require_metadata_version(REPAIR_VERSION)?;
-        let mut topic = Topic::clone(self.require_topic(id)?);
-        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
-        let mut sets = Vec::new();
-        for partition in chosen {
-            let place = topic.partition(*partition).ok_or(Refusal::UnknownTopic)?;
-            let (Ok(leader), Some(mut set)) =
-                (self.unclean_candidate(place), self.effective_set(place))
-            else {
-                continue;
-            };
+        let topic = self.require_topic(id)?;
+        let places: Option<Vec<_>> = chosen.iter().map(|it| topic.partition(*it)).collect();
+        let places = places.ok_or(Refusal::UnknownTopic)?.into_iter();
+        let leaders = places.filter_map(|it| Some((it, self.unclean_candidate(it).ok()?)));
+        self.move_to_leaders(topic, leaders, |set, leader| {
             if !set.may_lead(leader) {
                 // The leader's log defines what is committed now. A replica that stayed eligible
                 // would refuse to truncate to it.
@@ -336,11 +404,7 @@ impl Metadata {
                 set.eligible.clear();
                 set.candidates = Candidates::default();
             }
-            set.install_leader(leader, self.next_epoch());
-            places[*partition as usize].set = Some(self.target_set(set, &mut sets));
-        }
-        topic.reassign(&places);
-        moved(topic, sets)
+        })
     }
 }
 

@@ -87,7 +87,7 @@ impl ReplicaSet {
         let added = without(target, &former);
         // A cancellation could not restore the order from `Joining`.
         let is_reordered = may_move && !added.is_empty() && without(target, &added) != former;
-        let min_in_sync = self.min_isr().min(kind.min_in_sync);
+        let min_in_sync = self.min_isr_while_joining(kind);
         self.joining = (!added.is_empty()).then_some(Joining {
             nodes: added,
             min_in_sync,
@@ -103,6 +103,13 @@ impl ReplicaSet {
         }
         self.maybe_clear_elr();
         self
+    }
+
+    /// Returns the min ISR until added replicas have joined: that of `kind`, but no more than the
+    /// partitions could reach without them.
+    pub(super) fn min_isr_while_joining(&self, kind: &SetKind) -> u16 {
+        let reachable = self.former().len().max(self.min_isr().into());
+        kind.at_most(reachable).min_in_sync
     }
 
     /// Returns true if an added replica may have committed records that the others lack.

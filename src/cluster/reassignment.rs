@@ -1,12 +1,14 @@
 //! Partition reassignment: moves existing partitions to other replica sets.
 //!
 //! The new set starts with the old ISR. Added replicas catch up as after a disk loss, and then join
-//! the ISR. The old min ISR applies until all have joined, so producers are not affected.
+//! the ISR. Until all have joined, the min ISR is clamped to the former number of replicas, so
+//! producers are not affected.
 //! `moves` removes replicas after that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::change::ChangeKind;
@@ -16,9 +18,22 @@ use super::members::NodeState;
 use super::metadata::Metadata;
 use super::mixed_shards::ShardChooser;
 use super::replicas::{ReplicaSet, SetId, SetKind};
-use super::replicate::{ELASTIC_VERSION, REASSIGNMENT_VERSION};
+use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION, REASSIGNMENT_VERSION};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::NodeId;
+use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
+
+/// The number of runs above which a reassignment gives all partitions of the topic a replica set.
+/// A run cannot mix partitions with and without one, so alternating ones would take a run each.
+const RUNS_MAX: usize = 2_048;
+
+/// Partitions of one topic that get the same replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReassignedPartitions {
+    /// The replicas, with the preferred leader first. `None` cancels the reassignments.
+    pub replicas: Option<Vec<NodeId>>,
+    pub partitions: Vec<u32>,
+}
 
 impl Metadata {
     /// Handles the commands that start, cancel and complete reassignments.
@@ -29,13 +44,24 @@ impl Metadata {
                 first,
                 replicas,
                 kind,
-            } => self.reassign(*id, *first, replicas.iter().map(Some), kind),
+            } => self.reassign(*id, (*first..).zip(replicas.iter().map(Some)), kind),
             Command::Reassign {
                 id,
                 first,
                 replicas,
                 kind,
-            } => self.reassign(*id, *first, replicas.iter().map(Option::as_ref), kind),
+            } => self.reassign(
+                *id,
+                (*first..).zip(replicas.iter().map(Option::as_ref)),
+                kind,
+            ),
+            Command::ReassignListed { id, groups, kind } => {
+                self.require_metadata_version(LAST_COPY_VERSION)?;
+                let lists = groups.iter().flat_map(|group| {
+                    (group.partitions.iter()).map(|it| (*it, group.replicas.as_ref()))
+                });
+                self.reassign(*id, lists, kind)
+            }
             Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
             Command::ReplaceMissingShards { id } => self.replace_missing_shards(*id),
             Command::Delayed { epoch, command } => self.decide_delayed(command, *epoch),
@@ -44,13 +70,12 @@ impl Metadata {
         }
     }
 
-    /// Assigns the replica lists, preferred leader first, to the partitions from `first` on.
+    /// Assigns the replica lists, preferred leader first, to their partitions.
     /// `None` cancels a partition's reassignment, if it still has one.
     fn reassign<'a>(
         &self,
         id: Uuid,
-        first: u32,
-        lists: impl Iterator<Item = Option<&'a Vec<NodeId>>>,
+        lists: impl Iterator<Item = (u32, Option<&'a Vec<NodeId>>)>,
         kind: &SetKind,
     ) -> Result<ChangeKind, Refusal> {
         let topic = self.require_topic(id)?;
@@ -59,7 +84,7 @@ impl Metadata {
         let kind = topic.with_min_isr(kind, usize::from(u16::MAX));
         let may_move = self.metadata_version() >= ELASTIC_VERSION;
         let mut shards = ShardChooser::new(self);
-        for (partition, nodes) in (first..).zip(lists) {
+        for (partition, nodes) in lists {
             let mut place = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
             let before = self.effective_set(place).ok_or(Refusal::Outdated)?;
             let nodes = nodes.cloned().unwrap_or_else(|| before.former());
@@ -69,12 +94,26 @@ impl Metadata {
                 wanted.set_shards(&shards.choose(&before, &wanted.nodes));
                 place.shard = wanted.shard;
                 place.set = Some(self.target_set(wanted, &mut sets));
+                places.push(place);
             }
-            places.push(place);
         }
         let mut topic = Topic::clone(topic);
         topic.reassign(&places);
+        if topic.runs.len() > RUNS_MAX && !sets.is_empty() {
+            self.give_sets_to_all(&mut topic, &mut sets);
+        }
         moved(topic, sets)
+    }
+
+    /// Moves the partitions without a replica set to sets of the founding node alone.
+    fn give_sets_to_all(&self, topic: &mut Topic, sets: &mut Vec<ReplicaSet>) {
+        let mut targets = BTreeMap::new();
+        let mut places = Vec::from_iter(topic.partitions().filter(|it| it.set.is_none()));
+        for place in &mut places {
+            let target = || Some(self.target_set(self.effective_set(*place)?, sets));
+            place.set = *targets.entry(place.shard).or_insert_with(target);
+        }
+        topic.reassign(&places);
     }
 
     /// Moves the partitions of a topic to sets with another `min.insync.replicas`, which `minimum`
@@ -105,14 +144,22 @@ impl Metadata {
         wanted: impl Fn(&ReplicaSet) -> Option<ReplicaSet>,
     ) -> Vec<ReplicaSet> {
         let mut sets = Vec::new();
-        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
-        for place in &mut places {
-            if let Some(wanted) = place.set.and_then(|set| wanted(self.set(set)?)) {
-                place.shard = wanted.shard;
-                place.set = Some(self.target_set(wanted, &mut sets));
+        let (mut seen, mut targets) = (BTreeSet::new(), BTreeMap::new());
+        for (id, count) in topic.runs.iter().flat_map(|run| run.set_counts()) {
+            if count > 0
+                && seen.insert(id)
+                && let Some(wanted) = self.set(id).and_then(|set| wanted(set))
+            {
+                targets.insert(id, (wanted.shard, self.target_set(wanted, &mut sets)));
             }
         }
-        if !sets.is_empty() {
+        let mut places = Vec::from_iter(topic.partitions_in(|set| targets.contains_key(&set)));
+        for place in &mut places {
+            if let Some((shard, set)) = place.set.and_then(|set| targets.get(&set)) {
+                (place.shard, place.set) = (*shard, Some(*set));
+            }
+        }
+        if !places.is_empty() {
             topic.reassign(&places);
         }
         sets
@@ -188,9 +235,10 @@ impl Metadata {
 
     /// Returns a set in the state `wanted` for partitions to move to: a matching set, an unused
     /// one, or a new one. It gets a new leader epoch, so all its partitions are reconciled again.
+    /// That takes one turn, as does the completion of its move, so a large set takes no more.
     pub(super) fn target_set(&self, mut wanted: ReplicaSet, sets: &mut Vec<ReplicaSet>) -> SetId {
         // The reports are about the partitions of the former set.
-        wanted.candidates.logs.clear();
+        wanted.candidates.retain_reports(|_, _| false);
         let is_compatible = |set: &ReplicaSet| {
             set.shard == wanted.shard
                 && set.other_shards == wanted.other_shards
@@ -198,16 +246,19 @@ impl Metadata {
                 && set.kind == wanted.kind
                 && set.is_relaxed == wanted.is_relaxed
         };
-        let sorted = |nodes: &[NodeId]| BTreeSet::from_iter(nodes.iter().copied());
+        let are_same = |one: &[NodeId], other: &[NodeId]| {
+            one.len() == other.len() && one.iter().all(|node| other.contains(node))
+        };
         let is_match = |set: &ReplicaSet| {
             is_compatible(set)
                 && set.leader == wanted.leader
                 && set.joining == wanted.joining
                 && set.moving == wanted.moving
-                && sorted(&set.in_sync) == sorted(&wanted.in_sync)
-                && sorted(&set.eligible) == sorted(&wanted.eligible)
-                && sorted(&set.candidates.restarted) == sorted(&wanted.candidates.restarted)
-                && sorted(&set.candidates.suspect) == sorted(&wanted.candidates.suspect)
+                && are_same(&set.in_sync, &wanted.in_sync)
+                && are_same(&set.eligible, &wanted.eligible)
+                && are_same(&set.candidates.restarted, &wanted.candidates.restarted)
+                && are_same(&set.candidates.suspect, &wanted.candidates.suspect)
+                && set.candidates.are_survivors == wanted.candidates.are_survivors
         };
         if let Some(set) = sets.iter_mut().find(|set| is_match(set)) {
             set.unclean_epoch = set.unclean_epoch.max(wanted.unclean_epoch);
@@ -215,7 +266,11 @@ impl Metadata {
         }
         let is_free = |set: &ReplicaSet| is_compatible(set) && self.set_load(set.id) == 0;
         let usable = |set: &&Arc<ReplicaSet>| sets.iter().all(|taken| taken.id != set.id);
-        let like = self.sets().filter(usable).find(|set| is_match(set));
+        let is_small = |set: &ReplicaSet| (self.set_load(set.id) as usize) < REASSIGNED_AT_ONCE_MAX;
+        let like = self
+            .sets()
+            .filter(usable)
+            .find(|set| is_match(set) && is_small(set));
         let found = like.or_else(|| self.sets().filter(usable).find(|set| is_free(set)));
         let new = sets.iter().map(|set| set.id.0 + 1).max().unwrap_or(0);
         let (id, version) = match found {
@@ -248,8 +303,9 @@ pub(super) fn moved(topic: Topic, sets: Vec<ReplicaSet>) -> Result<ChangeKind, R
 
 /// Returns `set` with another kind.
 fn with_kind(mut set: ReplicaSet, kind: SetKind) -> ReplicaSet {
+    let min_in_sync = set.min_isr_while_joining(&kind);
     if let Some(joining) = &mut set.joining {
-        joining.min_in_sync = joining.min_in_sync.min(kind.min_in_sync);
+        joining.min_in_sync = min_in_sync;
     }
     set.kind = kind;
     set.maybe_clear_elr();

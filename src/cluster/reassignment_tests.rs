@@ -1,4 +1,5 @@
 use super::*;
+use crate::test_world::{World, kind};
 use crate::{Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
 use thalweg_base::ShardId;
 use thalweg_log::Overrides;
@@ -206,5 +207,84 @@ fn a_stale_command_does_not_restore_the_old_min_isr() {
     assert_eq!(
         set_of(&known, "t", 0).map(|it| it.kind.min_in_sync),
         Some(3)
+    );
+}
+
+#[test]
+fn a_min_isr_that_is_raised_while_replicas_are_added_applies_at_once() {
+    for (raised_to, expected) in [("2", 2), ("3", 2)] {
+        let mut world = World::new(4, 1);
+        world.create("t", 1, Replicas::Listed(vec![vec![A, B]]), 1);
+        let id = world.id("t");
+        let replicas = vec![Some(vec![A, B, C, NodeId(4)])];
+        world.apply(&Command::Reassign {
+            id,
+            first: 0,
+            replicas,
+            kind: kind(1),
+        });
+
+        world.apply(&Command::AlterConfig {
+            id,
+            configs: Overrides::from([(MIN_ISR_KEY.to_owned(), raised_to.to_owned())]),
+            minimum: None,
+        });
+
+        let set = world.set("t", 0);
+        assert!(set.joining.is_some());
+        assert_eq!(set.min_isr(), expected, "as without the move");
+    }
+}
+
+/// Reassigns every second partition in steps, and returns the bytes of the largest change.
+fn reassign_every_second(known: &mut Metadata, id: Uuid, replicas: Option<Vec<NodeId>>) -> usize {
+    let count = known.topic_by_id(id).expect("it exists").partition_count();
+    let all = Vec::from_iter((0..count).step_by(2));
+    let changes = all.chunks(REASSIGNED_AT_ONCE_MAX).map(|partitions| {
+        let (replicas, partitions) = (replicas.clone(), partitions.to_vec());
+        let groups = vec![ReassignedPartitions {
+            replicas,
+            partitions,
+        }];
+        let change = known.apply(&Command::ReassignListed {
+            id,
+            groups,
+            kind: KIND,
+        });
+        crate::encode::encode_change(&change.expect("it is possible")).len()
+    });
+    changes.max().unwrap_or(0)
+}
+
+#[test]
+fn scattered_moves_of_a_huge_topic_and_their_cancellation_take_small_changes_and_small_sets() {
+    let mut world = World::new(3, 1);
+    world.create("t", 140_000, Replicas::Listed(vec![vec![A, B]]), 2);
+    let id = world.id("t");
+
+    for (replicas, nodes) in [(Some(vec![A, C]), &[A, C, B][..]), (None, &[A, B])] {
+        let bytes = reassign_every_second(&mut world.metadata, id, replicas);
+
+        assert!(bytes < 32 << 10, "{bytes}");
+        for partition in (0..140_000).step_by(2) {
+            let set = world.set("t", partition);
+            assert_eq!(set.nodes, nodes);
+            assert!(world.metadata.set_load(set.id) as usize <= 2 * REASSIGNED_AT_ONCE_MAX);
+        }
+    }
+}
+
+#[test]
+fn scattered_moves_of_an_unreplicated_topic_leave_it_few_runs() {
+    let mut known = metadata(LAST_COPY_VERSION);
+    let id = create(&mut known, "large", 20_000);
+
+    let bytes = reassign_every_second(&mut known, id, Some(vec![A, B]));
+
+    assert!(bytes < 32 << 10, "{bytes}");
+    let sets = [0, 1].map(|it| set_of(&known, "large", 19_998 + it).expect("it has one"));
+    assert_eq!(
+        sets.map(|set| (set.leader, set.nodes)),
+        [(Some(A), vec![A, B]), (Some(A), vec![A])]
     );
 }

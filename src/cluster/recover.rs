@@ -15,6 +15,7 @@ use super::election::{Candidates, FlushMark};
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
+use super::replicate::LAST_COPY_VERSION;
 use super::topic::{PartitionLocation, Run, Topic};
 use thalweg_base::{NodeId, ShardId, WallMs, is_planted};
 use thalweg_journal::StreamId;
@@ -82,12 +83,13 @@ impl Metadata {
             (*node, facts)
         });
         let epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(EPOCHS_SKIPPED));
+        let compares_partitions = self.metadata_version() >= LAST_COPY_VERSION;
         let sets = self.sets().map(|set| {
             let mut set = (**set).clone();
             set.leader = None;
             set.version += 1;
             (set.epoch, set.unclean_epoch) = (epoch, Some(epoch));
-            set.restrict_to(&survivors);
+            set.restrict_to(&survivors, compares_partitions);
             set
         });
         let mut sets = Some(sets.collect());
@@ -143,8 +145,9 @@ impl Metadata {
 
 impl ReplicaSet {
     /// Lets only survivors lead, if any has a replica: those that were complete, or else all. If
-    /// that leaves several, they compare their logs.
-    fn restrict_to(&mut self, survivors: &[NodeId]) {
+    /// that leaves several, they compare their logs. The metadata may be too old to tell which
+    /// were complete, so they compare each partition.
+    fn restrict_to(&mut self, survivors: &[NodeId], compares_partitions: bool) {
         let mut best = self.nodes.clone();
         best.retain(|node| survivors.contains(node));
         if best.iter().any(|node| self.may_lead(*node)) {
@@ -159,6 +162,7 @@ impl ReplicaSet {
             _ => (Vec::new(), best),
         };
         self.candidates.restarted.clone_from(&self.eligible);
+        self.candidates.are_survivors = compares_partitions && !self.eligible.is_empty();
     }
 }
 

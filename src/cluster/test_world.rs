@@ -130,7 +130,18 @@ impl World {
             epoch: LeaderEpoch(epoch),
             offsets,
             starts: 0,
+            digest: None,
         };
+        self.report_with(node, set, end, None);
+    }
+
+    pub fn report_with(
+        &mut self,
+        node: NodeId,
+        set: &ReplicaSet,
+        end: LogEnd,
+        positions: Option<LogPositions>,
+    ) {
         let (shard, set, epoch) = (set.shard_on(node), set.id, set.epoch);
         let group = self.flushed.get(&(node, shard)).copied().unwrap_or(0);
         let facts = self.metadata.member(node).expect("it is known");
@@ -144,7 +155,12 @@ impl World {
         let reported = self.metadata.apply(&Command::ReportLogs {
             mark,
             started: group,
-            reports: vec![LogReport { set, epoch, end }],
+            reports: vec![LogReport {
+                set,
+                epoch,
+                end,
+                positions,
+            }],
         });
         assert!(matches!(reported, Ok(_) | Err(Refusal::Unchanged)));
     }

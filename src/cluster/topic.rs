@@ -16,6 +16,10 @@ pub const INTERNAL_TOPICS: [&str; 3] = [
     "__transaction_state",
 ];
 
+/// Reassignments split runs only at multiples of this, which bounds the runs of a topic however
+/// scattered its moves are. A single partition that moves adds at most this many entries.
+const BLOCK_PARTITIONS: u32 = 128;
+
 /// The metadata of one topic. Immutable, and shared between the copies of `Metadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
@@ -73,10 +77,6 @@ impl Run {
         }
     }
 
-    fn has(&self, partition: u32) -> bool {
-        (self.first..self.end()).contains(&partition)
-    }
-
     /// Returns the intersection with the partitions `from .. until`, or `None` if it is empty.
     fn part(&self, from: u32, until: u32) -> Option<Self> {
         let (from, until) = (from.max(self.first), until.min(self.end()));
@@ -109,8 +109,7 @@ impl Run {
         let slot = |location: &PartitionLocation| (location.shard, location.set);
         let all: Vec<_> = locations.iter().map(slot).collect();
         // A repeating assignment is stored only once.
-        let repeats = |period: &usize| all[*period..].iter().eq(&all[..all.len() - period]);
-        let period = (1..all.len()).find(repeats).unwrap_or(all.len());
+        let period = shortest_period(&all);
         Self {
             first: locations[0].partition,
             count: locations.len() as u32,
@@ -118,6 +117,15 @@ impl Run {
             shards: all[..period].iter().map(|(shard, _)| *shard).collect(),
             sets: all[..period].iter().filter_map(|(_, set)| *set).collect(),
         }
+    }
+
+    fn locations(&self) -> impl Iterator<Item = PartitionLocation> + '_ {
+        (self.first..self.end()).map(|partition| self.location(partition))
+    }
+
+    /// Returns true if this run would give the partitions of `next` their locations.
+    fn continues_with(&self, next: &Self) -> bool {
+        next.locations().all(|it| self.location(it.partition) == it)
     }
 
     /// Returns the partition count for each entry of `shards`. A shard may occur more than once.
@@ -136,6 +144,47 @@ impl Run {
         let period = self.shards.len() as u32;
         let (each, rest) = (self.count / period, self.count % period);
         each + u32::from((slot as u32) < rest)
+    }
+}
+
+/// Returns the length of the shortest prefix that `items` repeats, in linear time. It is the length
+/// less the longest proper prefix that is also a suffix, as in Knuth-Morris-Pratt.
+fn shortest_period<T: PartialEq>(items: &[T]) -> usize {
+    let mut borders = vec![0; items.len()];
+    let mut border = 0;
+    for (index, item) in items.iter().enumerate().skip(1) {
+        while border > 0 && *item != items[border] {
+            border = borders[border - 1];
+        }
+        border += usize::from(*item == items[border]);
+        borders[index] = border;
+    }
+    items.len() - border
+}
+
+/// Appends a run, or extends the last one if that has the same effect.
+fn push_run(runs: &mut Vec<Run>, run: Run) {
+    match runs.last_mut().filter(|last| last.continues_with(&run)) {
+        Some(last) => last.count += run.count,
+        None => runs.push(run),
+    }
+}
+
+/// Appends the runs for consecutive partitions.
+fn push_locations(runs: &mut Vec<Run>, locations: &[PartitionLocation]) {
+    let are_alike = |one: &PartitionLocation, next: &PartitionLocation| {
+        one.set.is_some() == next.set.is_some() && one.stream.0 + 1 == next.stream.0
+    };
+    let block = |it: &PartitionLocation| it.partition / BLOCK_PARTITIONS;
+    for alike in locations.chunk_by(are_alike) {
+        let whole = Run::of(alike);
+        if whole.shards.len() <= alike.len() / 2 {
+            push_run(runs, whole);
+        } else {
+            // Parts of an irregular assignment may still repeat.
+            let blocks = alike.chunk_by(|one, next| block(one) == block(next));
+            blocks.for_each(|block| push_run(runs, Run::of(block)));
+        }
     }
 }
 
@@ -163,6 +212,30 @@ impl Topic {
         })
     }
 
+    /// Returns the partitions in the replica sets that pass the test, in order.
+    pub(super) fn partitions_in<'a>(
+        &'a self,
+        is_meant: impl Fn(SetId) -> bool + Copy + 'a,
+    ) -> impl Iterator<Item = PartitionLocation> + 'a {
+        let runs = self.runs.iter();
+        let runs = runs.filter(move |run| run.sets.iter().copied().any(is_meant));
+        (runs.flat_map(Run::locations)).filter(move |place| place.set.is_some_and(is_meant))
+    }
+
+    /// Returns the former and the present location of each partition that has moved since `before`.
+    pub fn moved_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (PartitionLocation, PartitionLocation)> + 'a {
+        let has_changed = |run: &&Run| {
+            let found = before.runs.binary_search_by_key(&run.first, |it| it.first);
+            !found.is_ok_and(|index| before.runs[index] == **run)
+        };
+        let changed = self.runs.iter().filter(has_changed);
+        let pairs = changed.flat_map(|run| before.partitions_from(run.first).zip(run.locations()));
+        pairs.filter(|(former, present)| former != present)
+    }
+
     /// Returns the streams of all partitions, as ranges of consecutive ids.
     pub fn stream_ranges(&self) -> impl Iterator<Item = std::ops::Range<StreamId>> + '_ {
         let end = |run: &Run| StreamId(run.first_stream.0 + u64::from(run.count));
@@ -182,24 +255,31 @@ impl Topic {
         }
     }
 
-    /// Replaces the locations of consecutive partitions, to move them to other replica sets.
+    /// Replaces the locations of any partitions, to move them to other replica sets.
     pub(super) fn reassign(&mut self, locations: &[PartitionLocation]) {
-        let (Some(first), Some(last)) = (locations.first(), locations.last()) else {
-            return;
-        };
-        let (from, until) = (first.partition, last.partition + 1);
-        let mut runs: Vec<Run> = Vec::new();
-        for run in &self.runs {
-            runs.extend(run.part(run.first, from));
-            let in_run = locations
-                .iter()
-                .filter(|location| run.has(location.partition));
-            let in_run: Vec<PartitionLocation> = in_run.copied().collect();
-            let alike = in_run.chunk_by(|one, next| one.set.is_some() == next.set.is_some());
-            runs.extend(alike.map(Run::of));
-            runs.extend(run.part(until, run.end()));
+        let mut locations = locations.to_vec();
+        locations.sort_by_key(|it| it.partition);
+        let block = |it: &PartitionLocation| it.partition / BLOCK_PARTITIONS;
+        let (mut runs, mut done) = (Vec::new(), 0);
+        for near in locations.chunk_by(|one, next| block(next) <= block(one) + 1) {
+            let from = block(&near[0]) * BLOCK_PARTITIONS;
+            let until = (block(&near[near.len() - 1]) + 1) * BLOCK_PARTITIONS;
+            let span = self.partitions_from(from).take((until - from) as usize);
+            let mut span = Vec::from_iter(span);
+            for location in near {
+                span[(location.partition - from) as usize] = *location;
+            }
+            self.push_unchanged(&mut runs, done, from);
+            push_locations(&mut runs, &span);
+            done = until;
         }
+        self.push_unchanged(&mut runs, done, u32::MAX);
         self.runs = runs;
+    }
+
+    fn push_unchanged(&self, runs: &mut Vec<Run>, from: u32, until: u32) {
+        let parts = self.runs.iter().filter_map(|run| run.part(from, until));
+        parts.for_each(|part| push_run(runs, part));
     }
 
     /// Returns true if any partition is in a replica set that passes the test.
@@ -223,73 +303,5 @@ impl Topic {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn run(first: u32, count: u32, stream: u64, shards: &[u16]) -> Run {
-        Run {
-            first,
-            count,
-            first_stream: StreamId(stream),
-            shards: shards.iter().copied().map(ShardId).collect(),
-            sets: Vec::new(),
-        }
-    }
-
-    fn topic() -> Topic {
-        Topic {
-            name: "t".into(),
-            id: Uuid::nil(),
-            overrides: Overrides::new(),
-            config: Arc::new(TopicConfig::default()),
-            runs: vec![run(0, 5, 16, &[0, 1]), run(5, 2, 40, &[3])],
-        }
-    }
-
-    #[test]
-    fn partitions_get_shards_round_robin_and_consecutive_streams() {
-        let topic = topic();
-
-        let found: Vec<_> = topic
-            .partitions()
-            .map(|location| (location.stream.0, location.shard.0))
-            .collect();
-
-        let expected = [
-            (16, 0),
-            (17, 1),
-            (18, 0),
-            (19, 1),
-            (20, 0),
-            (40, 3),
-            (41, 3),
-        ];
-        assert_eq!(found, expected);
-        assert!((0..7).all(|n| {
-            topic
-                .partition(n)
-                .is_some_and(|location| location.partition == n)
-        }));
-        assert_eq!(topic.partition(7), None);
-        assert_eq!(topic.partitions_from(6).count(), 1);
-        assert_eq!(topic.streams_end(), 42);
-    }
-
-    #[test]
-    fn a_part_of_a_run_names_only_the_sets_of_its_partitions() {
-        let mut whole = run(0, 4, 16, &[0, 1, 2]);
-        whole.sets = [7, 8, 9].map(SetId).into();
-
-        let part = whole.part(2, 4).expect("it has partitions");
-
-        assert_eq!(part.sets, [9, 7].map(SetId));
-        assert!((2..4).all(|it| part.location(it) == whole.location(it)));
-    }
-
-    #[test]
-    fn a_runs_counts_per_shard_add_up() {
-        let counts: Vec<_> = run(0, 5, 16, &[0, 1]).counts().collect();
-
-        assert_eq!(counts, [(ShardId(0), 3), (ShardId(1), 2)]);
-    }
-}
+#[path = "topic_tests.rs"]
+mod tests;

@@ -258,6 +258,7 @@ impl Shard {
         } else {
             commands.clear();
         }
+        commands.extend(known.partition_elections(election.as_ref()));
         for command in election.iter().chain(&deletion).chain(&commands) {
             quorum.propose_as_controller(command);
         }

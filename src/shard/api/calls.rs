@@ -274,10 +274,8 @@ impl Shard {
                 self.respond(call.context, &call.finish(&outcomes))
             }
             Some(Call::AlterConfigs(call)) => self.send_reply(call.context, call.finish(&outcomes)),
-            Some(Call::ElectLeaders(call)) => {
-                self.respond(call.context, &call.finish(&self.view(), &outcomes))
-            }
-            Some(Call::Reassign(call)) => self.respond(call.context, &call.finish(&outcomes)),
+            Some(Call::ElectLeaders(call)) => self.continue_election(call, &outcomes),
+            Some(Call::Reassign(call)) => self.continue_reassignment(call, &outcomes),
             Some(Call::Features(context)) => {
                 self.respond(*context, &update_features::decided(&outcomes))
             }

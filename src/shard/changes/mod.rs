@@ -79,6 +79,10 @@ impl Shard {
         let change = &self.metadata.localized(change);
         let ChangeKind::Topic { topic, what } = &change.kind else {
             self.apply_whole(change);
+            if let ChangeKind::Moved { topic, .. } = &change.kind {
+                // Its cost can grow with the size of the topic, however few partitions move.
+                *partitions = partitions.saturating_sub(topic.partition_count() as usize);
+            }
             return Progress::Complete;
         };
         // A topic is visible only while all of its partitions exist.
@@ -127,6 +131,12 @@ impl Shard {
         if let ChangeKind::Membership(membership) = &change.kind {
             return self.apply_membership(change, membership);
         }
+        if let ChangeKind::Moved { topic, sets } = &change.kind {
+            let known = self.metadata.known();
+            let before = known.and_then(|it| it.topic_by_id(topic.id)).cloned();
+            self.metadata.copy_change(change);
+            return self.move_partitions(before.as_deref(), topic, sets);
+        }
         self.metadata.copy_change(change);
         match &change.kind {
             ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
@@ -136,8 +146,8 @@ impl Shard {
             }
             ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
             ChangeKind::Access(change) => self.access_changed(Some(change)),
-            ChangeKind::Moved { topic, sets } => self.move_partitions(topic, sets),
             ChangeKind::Topic { .. }
+            | ChangeKind::Moved { .. }
             | ChangeKind::ClusterNamed { .. }
             | ChangeKind::NodeRegistered { .. }
             | ChangeKind::QuorumMoved

@@ -8,7 +8,12 @@ use thalweg_journal::StreamId;
 impl Shard {
     /// Moves a topic's partitions to new replica sets or shards. This is not sliced, because
     /// between slices the leader would accept records for a set that it does not know yet.
-    pub(super) fn move_partitions(&mut self, topic: &Topic, sets: &[ReplicaSet]) {
+    pub(super) fn move_partitions(
+        &mut self,
+        before: Option<&Topic>,
+        topic: &Topic,
+        sets: &[ReplicaSet],
+    ) {
         self.before_sets_change();
         // If the journal is busy, `empty_former_replicas` tries again on the next tick.
         let _ = self.store_switch_count();
@@ -18,7 +23,11 @@ impl Shard {
         let config = self.metadata.topic_configs.of(topic);
         let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
         let mut removed = Vec::new();
-        for place in topic.partitions() {
+        let places: Vec<_> = match before.filter(|it| it.overrides == topic.overrides) {
+            Some(before) => topic.moved_since(before).map(|(_, place)| place).collect(),
+            None => topic.partitions().collect(),
+        };
+        for place in places {
             let stream = place.stream;
             let is_here = place.shard == self.id && self.metadata.holds(place);
             if !is_here && (!partitions.contains(stream) || partitions.is_future(stream)) {

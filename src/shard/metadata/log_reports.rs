@@ -8,9 +8,10 @@ use super::MetadataCopy;
 use super::start_position::StartPosition;
 use crate::config::ShardConfig;
 use crate::turn::Turn;
-use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::{
-    Command, FlushMark, LogEnd, LogReport, Metadata, REPAIR_VERSION, ReplicaSet, SetId,
+    Command, FlushMark, LAST_COPY_VERSION, LogEnd, LogPositions, LogReport, Metadata,
+    REPAIR_VERSION, ReplicaSet, SetId,
 };
 use thalweg_journal::{Journal, Sequence};
 use thalweg_log::Partitions;
@@ -133,9 +134,19 @@ impl LogReports {
         let sets: Vec<&ReplicaSet> = sets.filter(|set| set.is_on(node, shard)).collect();
         let report = |set: &ReplicaSet| {
             let logs = partitions.stored_histories(set.id);
-            let (epoch, end) = (set.epoch, LogEnd::of(known.set_load(set.id), &logs));
-            let set = set.id;
-            LogReport { set, epoch, end }
+            let positions = LogPositions::of(&logs);
+            let has_digest = known.metadata_version() >= LAST_COPY_VERSION
+                && !is_planted("elections compare only sums");
+            let is_awaited = known.awaits_positions(set, node);
+            LogReport {
+                set: set.id,
+                epoch: set.epoch,
+                end: LogEnd {
+                    digest: (has_digest || is_awaited).then(|| positions.digest()),
+                    ..LogEnd::of(known.set_load(set.id), &logs)
+                },
+                positions: is_awaited.then_some(positions),
+            }
         };
         let unreported = self.unreported(&sets, (known, node), now).into_iter();
         let reports: Vec<LogReport> = unreported.map(report).collect();
@@ -170,7 +181,8 @@ impl LogReports {
         for set in sets.iter().filter(|set| set.leader.is_none()) {
             let count = known.set_load(set.id);
             let stored = set.candidates.log_of(node);
-            if stored.is_some_and(|end| end.partitions == count) {
+            if stored.is_some_and(|end| end.applies_to(count)) && !known.awaits_positions(set, node)
+            {
                 continue;
             }
             let state = (set.version, count);

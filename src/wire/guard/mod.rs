@@ -10,6 +10,7 @@ mod layouts;
 mod sample;
 mod shape;
 
+use super::ApiKey;
 use super::cursor::{Cursor, ReadError};
 use super::versions::Api;
 pub use sample::sample;
@@ -18,6 +19,10 @@ use thalweg_base::limits;
 
 /// The maximum total number of array elements and tagged fields in one request.
 pub const ELEMENTS_MAX: u32 = limits::DECODED_ELEMENTS_MAX;
+
+/// This many replicas of a reassigned partition count as one element, and fewer as none. So one
+/// request can reassign all partitions of the largest topic.
+const REPLICAS_PER_ELEMENT: usize = 8;
 /// The maximum decoded memory per byte received.
 pub const MEMORY_PER_BYTE_MAX: usize = 64;
 /// The decoded memory allowed for even the shortest request: one map node plus a margin.
@@ -110,6 +115,7 @@ pub fn check(api: &Api, version: i16, body: &[u8], elements_max: u32) -> Result<
         version,
         flexible: api.is_flexible(version),
         elements_left: elements_max,
+        has_replica_lists: api.key == ApiKey::AlterPartitionReassignments,
         memory_left: budget,
     };
     walk.shape(shape)?;
@@ -134,6 +140,7 @@ pub(super) fn skip_tags(at: &mut Cursor<'_>) -> Result<(), GuardError> {
         version: 0,
         flexible: true,
         elements_left: ELEMENTS_MAX,
+        has_replica_lists: false,
         memory_left: at
             .remaining()
             .saturating_mul(MEMORY_PER_BYTE_MAX)
@@ -149,6 +156,8 @@ struct Walk<'a> {
     version: i16,
     flexible: bool,
     elements_left: u32,
+    /// Whether the arrays of integers are the replicas of a partition each.
+    has_replica_lists: bool,
     memory_left: usize,
 }
 
@@ -236,7 +245,12 @@ impl Walk<'_> {
         if count.saturating_mul(element.wire_min(self.flexible)) > self.at.remaining() {
             return Err(GuardError::ArrayTooLong);
         }
-        self.count_elements(count)?;
+        let is_replica_list = self.has_replica_lists && matches!(element, Element::Fixed(_));
+        self.count_elements(if is_replica_list {
+            count / REPLICAS_PER_ELEMENT
+        } else {
+            count
+        })?;
         self.charge(count.saturating_mul(element.memory()))?;
         match element {
             Element::Fixed(size) => {

@@ -108,6 +108,20 @@ fn more_elements_than_allowed_are_refused() {
 }
 
 #[test]
+fn the_replicas_of_reassigned_partitions_count_only_if_they_are_many() {
+    let api = versions::find(ApiKey::AlterPartitionReassignments as i16).unwrap();
+    let check_with = |replicas: u8| {
+        let list = vec![0; 4 * usize::from(replicas)];
+        let partition = [&[0, 0, 0, 0, replicas + 1][..], &list, &[0]].concat();
+        let body = [&b"\0\0\0\0\x02\x02t\x02"[..], &partition, &[0, 0]].concat();
+        check(api, 0, &body, 2)
+    };
+
+    assert_eq!(check_with(7), Ok(0));
+    assert_eq!(check_with(8), Err(GuardError::TooManyElements));
+}
+
+#[test]
 fn structs_that_each_carry_an_unknown_tag_cost_too_much_memory() {
     // Seven bytes each on the wire, over 500 once decoded.
     let topic = b"\x02a\x01\x05\x00";

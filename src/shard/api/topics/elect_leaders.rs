@@ -2,17 +2,18 @@
 //! replica is in the ISR; a request only makes it happen sooner. Unclean elections happen only on
 //! request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::steps::{ResultIndex, Steps, is_undecided, split_by_groups};
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_cluster::{
-    Command, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION, Refusal, ReplicaSet, Topic,
-    Uuid,
+    Command, LAST_COPY_VERSION, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION,
+    ReplicaSet, Topic, Uuid,
 };
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -24,6 +25,9 @@ const UNCLEAN: i8 = 1;
 /// The first version whose response has a top-level error code.
 const ERROR_SINCE: i16 = 1;
 
+/// The partitions that need an election, by topic id.
+type Wanted = BTreeMap<Uuid, Vec<(PartitionLocation, ResultIndex)>>;
+
 /// An ElectLeaders that waits for the controller.
 #[derive(Debug)]
 pub struct ElectLeadersCall {
@@ -31,6 +35,7 @@ pub struct ElectLeadersCall {
     kind: i8,
     /// The response so far. Partitions with a pending election have no error yet.
     response: ElectLeadersResponse,
+    steps: Steps,
 }
 
 impl Shard {
@@ -47,26 +52,32 @@ impl Shard {
                 .collect(),
             None => all_to_elect(&self.view(), kind),
         };
-        let mut wanted = BTreeMap::<Uuid, Vec<PartitionLocation>>::new();
-        let results = topics.into_iter().map(|(topic, partitions)| {
-            let found = self.metadata.topic_named(&topic);
-            let results = partitions.into_iter().map(|index| {
-                let checked = check_election(&self.view(), &found, index, kind);
-                if let (Ok(topic), Ok(place)) = (&found, &checked) {
-                    wanted.entry(topic.id).or_default().push(*place);
-                }
-                let error = checked.err();
-                let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
-                PartitionResult::default()
-                    .with_partition_id(index)
-                    .with_error_code(error.code.code())
-                    .with_error_message(error.message)
+        let mut wanted = Wanted::new();
+        let results = topics
+            .into_iter()
+            .enumerate()
+            .map(|(at, (topic, partitions))| {
+                let found = self.metadata.topic_named(&topic);
+                let results = partitions.into_iter().enumerate().map(|(result, index)| {
+                    let checked = check_election(&self.view(), &found, index, kind);
+                    if let (Ok(topic), Ok(place)) = (&found, &checked) {
+                        wanted
+                            .entry(topic.id)
+                            .or_default()
+                            .push((*place, (at, result)));
+                    }
+                    let error = checked.err();
+                    let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
+                    PartitionResult::default()
+                        .with_partition_id(index)
+                        .with_error_code(error.code.code())
+                        .with_error_message(error.message)
+                });
+                let results = results.collect();
+                ReplicaElectionResult::default()
+                    .with_topic(topic)
+                    .with_partition_result(results)
             });
-            let results = results.collect();
-            ReplicaElectionResult::default()
-                .with_topic(topic)
-                .with_partition_result(results)
-        });
         let mut response =
             ElectLeadersResponse::default().with_replica_election_results(results.collect());
         if context.to.version >= ERROR_SINCE && !matches!(kind, PREFERRED | UNCLEAN) {
@@ -76,11 +87,24 @@ impl Shard {
             context,
             kind,
             response,
+            steps: steps(&self.view(), kind, wanted),
         };
-        if wanted.is_empty() {
-            return self.respond(context, &call.finish(&self.view(), &[]));
+        self.continue_election(Box::new(call), &[]);
+    }
+
+    /// Takes the outcomes of a step. Then proposes the next one, or responds after the last.
+    pub(in crate::api) fn continue_election(
+        &mut self,
+        mut call: Box<ElectLeadersCall>,
+        outcomes: &[Outcome],
+    ) {
+        call.on_step_decided(&self.view(), outcomes);
+        let (context, commands) = (call.context, call.steps.advance());
+        if commands.is_empty() {
+            self.respond(context, &call.response)
+        } else {
+            self.propose_step(context, commands, Call::ElectLeaders(call))
         }
-        self.propose(commands(kind, wanted), Call::ElectLeaders(Box::new(call)));
     }
 }
 
@@ -167,45 +191,64 @@ fn check_election(
 }
 
 impl ElectLeadersCall {
-    /// Builds the response, given the outcomes of the proposed commands.
-    pub fn finish(mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> ElectLeadersResponse {
+    fn on_step_decided(&mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) {
         // A preferred election is rejected if those replicas already lead or have left the ISR.
         let is_refused = outcomes.iter().any(Result::is_err);
-        let undecided = outcomes.iter().find_map(|outcome| match outcome {
-            Err(it @ (Refusal::NoController | Refusal::Superseded | Refusal::TimedOut)) => Some(it),
-            _ => None,
-        });
-        let undecided = undecided.map(ApiError::from);
-        for topic in &mut self.response.replica_election_results {
-            let found = view.metadata.topic_named(&topic.topic);
-            let results = topic.partition_result.iter_mut();
-            for result in results.filter(|result| result.error_code == 0) {
-                let error = match self.kind {
-                    UNCLEAN => unclean_failure(view, &found, result.partition_id),
-                    _ => is_refused.then(|| ApiError::code_only(ErrorCode::ElectionNotNeeded)),
-                };
-                if let Some(error) = error.map(|it| undecided.clone().unwrap_or(it)) {
-                    result.error_code = error.code.code();
-                    result.error_message = error.message;
+        let mut refusals = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        let undecided = refusals.find(|it| is_undecided(it)).map(ApiError::from);
+        let mut decided = self.steps.proposed().concat();
+        if undecided.is_some() {
+            decided.extend(self.steps.abandon());
+        }
+        for (topic, partition) in decided {
+            let topic = &mut self.response.replica_election_results[topic];
+            let result = &mut topic.partition_result[partition];
+            let error = match self.kind {
+                UNCLEAN => {
+                    let found = view.metadata.topic_named(&topic.topic);
+                    unclean_failure(view, &found, result.partition_id)
                 }
+                _ => is_refused.then(|| ApiError::code_only(ErrorCode::ElectionNotNeeded)),
+            };
+            if let Some(error) = error.map(|it| undecided.clone().unwrap_or(it)) {
+                result.error_code = error.code.code();
+                result.error_message = error.message;
             }
         }
-        self.response
     }
 }
 
-/// Builds the election commands for the given partitions, which are keyed by topic id.
-fn commands(kind: i8, wanted: BTreeMap<Uuid, Vec<PartitionLocation>>) -> Vec<Command> {
-    if kind == PREFERRED {
-        let sets = wanted.values().flatten().filter_map(|place| place.set);
-        let of = Some(sets.collect());
-        return vec![Command::PreferLeaders { of }];
+/// Builds the commands of the elections.
+fn steps(view: &BrokerView<'_>, kind: i8, wanted: Wanted) -> Steps {
+    let mut steps = Steps::default();
+    if kind == PREFERRED && !wanted.is_empty() {
+        let all = || wanted.values().flatten();
+        let sets = BTreeSet::from_iter(all().filter_map(|(place, _)| place.set));
+        let of = Some(sets.into_iter().collect());
+        steps.push(
+            Command::PreferLeaders { of },
+            1,
+            all().map(|it| it.1).collect(),
+        );
+        return steps;
     }
-    let command = |(id, places): (Uuid, Vec<PartitionLocation>)| Command::ElectUnclean {
-        id,
-        partitions: places.iter().map(|place| place.partition).collect(),
-    };
-    wanted.into_iter().map(command).collect()
+    // Below this version the log reports of a set are dropped when one partition leaves it.
+    let may_split = view
+        .cluster()
+        .is_some_and(|it| it.metadata_version() >= LAST_COPY_VERSION);
+    for (id, mut all) in wanted {
+        all.sort_by_key(|(place, _)| place.set);
+        let parts = match may_split {
+            true => split_by_groups(&all, |(place, _)| place.set),
+            false => vec![&all[..]],
+        };
+        for part in parts {
+            let groups = part.chunk_by(|one, next| one.0.set == next.0.set).count();
+            let (partitions, results) = part.iter().map(|(it, at)| (it.partition, *at)).unzip();
+            steps.push(Command::ElectUnclean { id, partitions }, groups, results);
+        }
+    }
+    steps
 }
 
 fn check_preferred(metadata: &Metadata, set: &ReplicaSet) -> Result<(), ApiError> {

@@ -7,6 +7,7 @@ pub mod create_topics;
 pub mod delete_topics;
 pub mod elect_leaders;
 pub mod reassignments;
+mod steps;
 
 pub use balance::has_balance_request;
 pub use reassignments::list_partition_reassignments;

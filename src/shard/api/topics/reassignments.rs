@@ -1,17 +1,21 @@
 //! AlterPartitionReassignments 0-1 and ListPartitionReassignments 0 (KIP-455).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::steps::{ResultIndex, Steps, is_undecided, split_by_groups};
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
+use thalweg_admin::replicas::PlacementContext;
 use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{
-    Command, Metadata, PartitionLocation, Placement, Refusal, ReplicaSet, Replicas, Topic, Uuid,
+    Command, LAST_COPY_VERSION, Metadata, PartitionLocation, Placement, ReassignedPartitions,
+    Refusal, ReplicaSet, Replicas, Topic,
 };
 use thalweg_wire::messages::alter_partition_reassignments_request::ReassignablePartition;
 use thalweg_wire::messages::alter_partition_reassignments_response::{
@@ -34,8 +38,7 @@ const FACTOR_SINCE: i16 = 1;
 pub struct ReassignCall {
     pub context: RequestContext,
     response: AlterPartitionReassignmentsResponse,
-    /// For each proposed command, the (topic, partition) indexes of its results in the response.
-    proposed: Vec<Vec<(usize, usize)>>,
+    steps: Steps,
 }
 
 /// What a request asks for one partition.
@@ -46,23 +49,19 @@ struct Target {
     added_to: Option<u16>,
 }
 
-/// Consecutive partitions with the same `Target::added_to`, proposed as one command.
-struct PartitionRange {
-    topic: Arc<Topic>,
-    first: i32,
-    added_to: Option<u16>,
-    replicas: Vec<Option<Vec<NodeId>>>,
-    results: Vec<(usize, usize)>,
+/// The valid reassignments of one topic in a request. Partitions with the same replica set and the
+/// same new replicas form a group, which is validated once.
+#[derive(Default)]
+struct TopicPlan {
+    /// The target of each group.
+    targets: Vec<Target>,
+    moves: Vec<PartitionMove>,
 }
 
-impl PartitionRange {
-    fn can_extend(&self, id: Uuid, index: i32, target: &Target) -> bool {
-        let count = self.replicas.len();
-        self.topic.id == id
-            && self.first + count as i32 == index
-            && self.added_to == target.added_to
-            && count < REASSIGNED_AT_ONCE_MAX
-    }
+struct PartitionMove {
+    group: usize,
+    partition: u32,
+    result: ResultIndex,
 }
 
 impl Shard {
@@ -71,29 +70,36 @@ impl Shard {
         context: RequestContext,
         request: AlterPartitionReassignmentsRequest,
     ) {
-        let may_grow = request.allow_replication_factor_change;
-        let mut ranges: Vec<PartitionRange> = Vec::new();
+        let (view, may_grow) = (self.view(), request.allow_replication_factor_change);
+        let mut steps = Steps::default();
         let mut responses = Vec::with_capacity(request.topics.len());
         for (at, topic) in request.topics.into_iter().enumerate() {
             let found = self.metadata.topic_named(&topic.name);
+            let (mut plan, mut groups) = (TopicPlan::default(), BTreeMap::new());
             let mut results = Vec::with_capacity(topic.partitions.len());
-            for partition in &topic.partitions {
-                let index = partition.partition_index;
+            for wanted in &topic.partitions {
+                let index = wanted.partition_index;
+                let checked = found.clone().and_then(|topic| {
+                    let place = view.metadata.find_partition(topic, index)?;
+                    let group = groups.entry((place.set, place.shard, wanted.replicas.as_deref()));
+                    let check = || Ok(plan.add_group(reassign(&view, place, wanted, may_grow)?));
+                    group.or_insert_with(check).clone()
+                });
                 let mut result = ReassignablePartitionResponse::default()
                     .with_partition_index(index)
                     .with_error_message(None);
-                let place = (at, results.len());
-                let target = found.clone();
-                let target =
-                    target.and_then(|topic| reassign(&self.view(), topic, partition, may_grow));
-                match (target, &found) {
-                    (Ok(Some(target)), Ok(topic)) => {
-                        extend(&mut ranges, topic, (index, target), place);
-                    }
-                    (Ok(_), _) => {}
-                    (Err(error), _) => set_error(&mut result, error),
+                match checked {
+                    Ok(group) => plan.moves.extend(group.map(|group| PartitionMove {
+                        group,
+                        partition: index as u32,
+                        result: (at, results.len()),
+                    })),
+                    Err(error) => set_error(&mut result, error),
                 }
                 results.push(result);
+            }
+            if let (Ok(topic), Some(cluster)) = (found, view.placement_context()) {
+                plan.into_commands(cluster, topic, &mut steps);
             }
             responses.push(
                 ReassignableTopicResponse::default()
@@ -107,58 +113,95 @@ impl Shard {
         if context.to.version >= FACTOR_SINCE {
             response.allow_replication_factor_change = may_grow;
         }
-        self.propose_replicas(context, response, ranges);
-    }
-
-    fn propose_replicas(
-        &mut self,
-        context: RequestContext,
-        response: AlterPartitionReassignmentsResponse,
-        ranges: Vec<PartitionRange>,
-    ) {
-        let mut call = ReassignCall {
+        let call = ReassignCall {
             context,
             response,
-            proposed: Vec::with_capacity(ranges.len()),
+            steps,
         };
-        let mut commands = Vec::with_capacity(ranges.len());
-        for range in ranges {
-            let topic = &range.topic;
-            let factor = Replicas::Factor(range.added_to.unwrap_or(u16::MAX));
-            let placement = self
-                .view()
-                .placement_context()
-                .map(|cluster| cluster.placement(factor, &topic.overrides, topic.is_internal()));
-            if let Some(Placement::Replicated { kind, .. }) = placement {
-                call.proposed.push(range.results);
-                let (id, first, replicas) = (topic.id, range.first as u32, range.replicas);
-                commands.push(match range.added_to {
-                    Some(_) => Command::AddReplicas {
-                        id,
-                        first,
-                        replicas: replicas.into_iter().flatten().collect(),
-                        kind,
-                    },
-                    None => Command::Reassign {
-                        id,
-                        first,
-                        replicas,
-                        kind,
-                    },
-                });
-            }
-        }
+        self.continue_reassignment(Box::new(call), &[]);
+    }
+
+    /// Takes the outcomes of a step. Then proposes the next one, or responds after the last.
+    pub(in crate::api) fn continue_reassignment(
+        &mut self,
+        mut call: Box<ReassignCall>,
+        outcomes: &[Outcome],
+    ) {
+        call.on_step_decided(outcomes);
+        let (context, commands) = (call.context, call.steps.advance());
         if commands.is_empty() {
-            self.respond(context, &call.finish(&[]))
+            self.respond(context, &call.response)
         } else {
-            self.propose(commands, Call::Reassign(Box::new(call)))
+            self.propose_step(context, commands, Call::Reassign(call))
+        }
+    }
+}
+
+impl TopicPlan {
+    fn add_group(&mut self, target: Option<Target>) -> Option<usize> {
+        self.targets.push(target?);
+        Some(self.targets.len() - 1)
+    }
+
+    fn into_commands(mut self, cluster: PlacementContext<'_>, topic: &Topic, steps: &mut Steps) {
+        let kind_of = |factor: Option<u16>| {
+            let factor = Replicas::Factor(factor.unwrap_or(u16::MAX));
+            match cluster.placement(factor, &topic.overrides, topic.is_internal()) {
+                Placement::Replicated { kind, .. } => kind,
+                other => unreachable!("a replication factor is placed as {other:?}"),
+            }
+        };
+        let results = |moves: &[PartitionMove]| moves.iter().map(|it| it.result).collect();
+        let (id, targets) = (topic.id, &self.targets);
+        if cluster.known.metadata_version() >= LAST_COPY_VERSION {
+            self.moves.sort_by_key(|it| it.group);
+            for moves in split_by_groups(&self.moves, |it| it.group) {
+                let groups = moves.chunk_by(|one, next| one.group == next.group);
+                let groups = Vec::from_iter(groups.map(|moves| ReassignedPartitions {
+                    replicas: targets[moves[0].group].nodes.clone(),
+                    partitions: moves.iter().map(|it| it.partition).collect(),
+                }));
+                let (count, kind) = (groups.len(), kind_of(None));
+                steps.push(
+                    Command::ReassignListed { id, groups, kind },
+                    count,
+                    results(moves),
+                );
+            }
+            return;
+        }
+        // Older releases know only commands for consecutive partitions.
+        let added_to = |it: &PartitionMove| targets[it.group].added_to;
+        let ranges = (self.moves).chunk_by(|one, next| {
+            one.partition + 1 == next.partition && added_to(one) == added_to(next)
+        });
+        for moves in ranges.flat_map(|range| range.chunks(REASSIGNED_AT_ONCE_MAX)) {
+            let lists = moves.iter().map(|it| targets[it.group].nodes.clone());
+            let (first, kind) = (moves[0].partition, kind_of(added_to(&moves[0])));
+            let command = if added_to(&moves[0]).is_some() {
+                let replicas = lists.flatten().collect();
+                Command::AddReplicas {
+                    id,
+                    first,
+                    replicas,
+                    kind,
+                }
+            } else {
+                let replicas = lists.collect();
+                Command::Reassign {
+                    id,
+                    first,
+                    replicas,
+                    kind,
+                }
+            };
+            steps.push(command, 1, results(moves));
         }
     }
 }
 
 pub fn list_partition_reassignments(
     view: &BrokerView<'_>,
-
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let metadata = view.cluster();
@@ -188,13 +231,10 @@ pub fn list_partition_reassignments(
 /// Validates a reassignment and returns its target, or `None` if nothing changes.
 fn reassign(
     view: &BrokerView<'_>,
-    topic: &Topic,
+    place: PartitionLocation,
     wanted: &ReassignablePartition,
     may_grow: bool,
 ) -> Result<Option<Target>, ApiError> {
-    let place = view
-        .metadata
-        .find_partition(topic, wanted.partition_index)?;
     let cluster = view.placement_context();
     let set = cluster.and_then(|cluster| cluster.known.set(place.set?));
     let Some(replicas) = &wanted.replicas else {
@@ -259,63 +299,56 @@ fn reassign_shard(
 }
 
 impl ReassignCall {
-    /// Builds the response, given the outcomes of the proposed commands.
-    pub fn finish(mut self, outcomes: &[Outcome]) -> AlterPartitionReassignmentsResponse {
-        for (places, outcome) in self.proposed.iter().zip(outcomes) {
-            let Err(refusal) = outcome else { continue };
-            if *refusal == Refusal::Unchanged {
-                continue;
+    fn on_step_decided(&mut self, outcomes: &[Outcome]) {
+        let mut fail = |(topic, partition): ResultIndex, error: ApiError| {
+            set_error(
+                &mut self.response.responses[topic].partitions[partition],
+                error,
+            );
+        };
+        let refusals = || outcomes.iter().map(|outcome| outcome.as_ref().err());
+        for (results, refusal) in self.steps.proposed().iter().zip(refusals()) {
+            if let Some(error) = refusal
+                .filter(|it| **it != Refusal::Unchanged)
+                .map(ApiError::from)
+            {
+                results.iter().for_each(|it| fail(*it, error.clone()));
             }
-            if matches!(
+        }
+        if let Some(error) = refusals()
+            .flatten()
+            .find(|it| is_undecided(it))
+            .map(ApiError::from)
+        {
+            self.steps.abandon().for_each(|it| fail(it, error.clone()));
+        }
+        let is_delayed = |refusal: &Refusal| {
+            matches!(
                 refusal,
                 Refusal::Outdated | Refusal::NoController | Refusal::Superseded
-            ) {
-                // The command was delayed. Clients repeat the request after this error.
-                self.response.error_code = ErrorCode::NotController.code();
-            }
-            for (topic, partition) in places {
-                let results = &mut self.response.responses[*topic].partitions;
-                set_error(&mut results[*partition], refusal.into());
-            }
+            )
+        };
+        if refusals().flatten().any(is_delayed) {
+            // Clients repeat the request after this error.
+            self.response.error_code = ErrorCode::NotController.code();
         }
-        self.response
-    }
-}
-
-/// Adds a partition to the last range, or starts a new one. `result` is its index in the response.
-fn extend(
-    ranges: &mut Vec<PartitionRange>,
-    topic: &Arc<Topic>,
-    (index, target): (i32, Target),
-    result: (usize, usize),
-) {
-    let last = ranges.last_mut();
-    match last.filter(|it| it.can_extend(topic.id, index, &target)) {
-        Some(range) => {
-            range.replicas.push(target.nodes);
-            range.results.push(result);
-        }
-        None => ranges.push(PartitionRange {
-            topic: topic.clone(),
-            first: index,
-            added_to: target.added_to,
-            replicas: vec![target.nodes],
-            results: vec![result],
-        }),
     }
 }
 
 /// Returns a topic's ongoing reassignments, limited to the partitions in `among` if given.
 fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> OngoingTopicReassignment {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|it| it.broker_id().into()).collect();
-    let ongoing = |place: PartitionLocation| {
-        let set = metadata.set(place.set?).filter(|it| it.is_reassigning())?;
-        let partition = OngoingPartitionReassignment::default()
-            .with_partition_index(place.partition as i32)
+    let of_set = |set: &Arc<ReplicaSet>| {
+        OngoingPartitionReassignment::default()
             .with_replicas(ids(&set.nodes))
             .with_adding_replicas(ids(&set.adding()))
-            .with_removing_replicas(ids(&set.removing()));
-        Some(partition)
+            .with_removing_replicas(ids(&set.removing()))
+    };
+    let mut of_sets = BTreeMap::new();
+    let ongoing = |place: PartitionLocation| {
+        let set = metadata.set(place.set?).filter(|it| it.is_reassigning())?;
+        let entry = of_sets.entry(set.id).or_insert_with(|| of_set(set));
+        Some(entry.clone().with_partition_index(place.partition as i32))
     };
     let partitions: Vec<_> = match among {
         None => topic.partitions().filter_map(ongoing).collect(),
