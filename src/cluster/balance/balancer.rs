@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::loads::Host;
-use super::moves::{Moves, is_advancing};
+use super::moves::{Moves, cancellations, is_advancing};
 use super::planner::{Plan, Planner};
 use super::protocol::{
     BalanceRequest, BalanceResponse, Hold, NodeLoad, PlannedMove, Report, SizePage,
@@ -121,6 +121,10 @@ impl Balancer {
         let slice = self.moves.start_slice(metadata, now);
         let mut commands = Vec::from_iter(self.throttle(context));
         commands.extend(slice);
+        // The rate is set while the moves in progress are the balancer's, under any controller.
+        if metadata.roster().move_rate.is_some() {
+            commands.extend(cancellations(metadata));
+        }
         commands
     }
 

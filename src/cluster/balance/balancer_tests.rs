@@ -321,6 +321,35 @@ fn moves_are_bounded_also_under_a_new_controller_which_goes_on_at_once() {
 }
 
 #[test]
+fn moves_to_a_node_whose_disk_fills_up_are_cancelled_unless_they_are_an_operators() {
+    for (is_operators, has_new_controller) in [(false, false), (false, true), (true, false)] {
+        let mut it = Controller::even();
+        it.copies = false;
+        it.world.join(1, None);
+        it.run(3);
+        it.placements += u64::from(is_operators);
+        it.run(1);
+        let (moving, incoming) = (it.moving(), it.replicas()[3]);
+        assert!(incoming > 0 && moving >= incoming, "{moving}, {incoming}");
+
+        let (full, process) = (NodeId(4), it.world.process(NodeId(4)));
+        it.world.start_with(full, |facts| {
+            (facts.process, facts.troubled) = (process, vec![thalweg_base::ShardId::ZERO]);
+        });
+        if has_new_controller {
+            it.balancer = Balancer::default();
+        }
+        it.run(3);
+
+        let left = if is_operators { incoming } else { 0 };
+        assert_eq!(
+            (it.moving(), it.replicas()[3]),
+            (moving - incoming + left, left)
+        );
+    }
+}
+
+#[test]
 fn the_rate_doubles_while_no_move_ends() {
     let mut it = Controller::even();
     it.copies = false;

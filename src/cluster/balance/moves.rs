@@ -1,6 +1,7 @@
 //! Starts the moves of a plan a few at a time, and follows them to their end.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use uuid::Uuid;
 
@@ -158,6 +159,30 @@ pub(super) fn is_advancing(metadata: &Metadata, set: &ReplicaSet) -> bool {
         && set.target().iter().all(|node| metadata.is_working(*node))
 }
 
+/// Returns the commands that cancel moves to a shard whose disk is full, has failed or hangs. Such
+/// a move cannot end, and its partial copy takes space that the shard's other partitions need.
+pub(super) fn cancellations(metadata: &Metadata) -> Vec<Command> {
+    let is_stuck = |set: &&Arc<ReplicaSet>| {
+        let is_offline = |node: NodeId| {
+            metadata.is_storage_offline(node, set.shard_on(node)) && !set.is_in_sync(node)
+        };
+        set.is_reassigning() && set.leader.is_some() && set.adding().into_iter().any(is_offline)
+    };
+    let stuck = metadata.sets_with_partitions().filter(is_stuck);
+    let commands = stuck.flat_map(|set| {
+        metadata.topics().flat_map(move |topic| {
+            let places = topic.partitions_in(move |id| id == set.id);
+            places.map(move |place| Command::Reassign {
+                id: topic.id,
+                first: place.partition,
+                replicas: vec![None],
+                kind: set.kind.clone(),
+            })
+        })
+    });
+    commands.take(SLICE_MOVES_MAX).collect()
+}
+
 fn find<'a>(metadata: &'a Metadata, it: &PlannedMove) -> Option<(&'a Topic, PartitionLocation)> {
     let topic = metadata.topic_by_id(it.id)?;
     Some((topic, topic.partition(it.partition)?))
@@ -170,8 +195,8 @@ fn is_current(metadata: &Metadata, it: &PlannedMove) -> bool {
     })
 }
 
-/// Returns the topic and the first partition of the command that has this move. A command splits
-/// the topic's runs at both its ends, so commands of single partitions would bloat the metadata.
+/// Returns the topic and the first partition of the command that has this move. Each change
+/// holds the whole topic, so moves of nearby partitions share one.
 fn window(it: &PlannedMove) -> (Uuid, u32) {
     let offset = it.partition % REASSIGNED_AT_ONCE_MAX as u32;
     (it.id, it.partition - offset)
