@@ -13,6 +13,7 @@ use super::future::CopyState;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
+use super::refill::Refill;
 use super::replicated::SetId;
 use super::retention_clock::RetentionTime;
 use thalweg_base::WallMs;
@@ -37,6 +38,7 @@ pub(super) struct Compacted {
     pub is_mixed: bool,
     /// The offset below which tombstones may have been removed (`Partitions::forgotten`).
     pub forgotten: Offset,
+    pub refill: Refill,
 }
 
 /// A partition's clean and dirty bytes.
@@ -86,6 +88,9 @@ impl Partitions {
     /// Records a finished round and checkpoints its progress, so that a restart does not repeat it.
     pub fn end_round(&mut self, journal: &mut Journal, round: &Round) {
         let stream = round.task.stream;
+        if let Some(compacted) = self.compacted.get_mut(&stream) {
+            compacted.refill.on_round(false);
+        }
         if let Some(compacted) = self.compacted.get_mut(&stream).filter(|it| !it.is_changed) {
             compacted.until = round.learned;
             let partition = self.find_mut(stream);
@@ -216,6 +221,7 @@ impl Partitions {
         };
         let compacted = self.compacted.get_mut(&stream)?;
         compacted.is_changed = false;
+        compacted.refill.on_round(task.may_forget);
         if task.may_forget {
             compacted.forgotten = compacted.forgotten.max(task.until);
         }
@@ -224,7 +230,7 @@ impl Partitions {
 
     /// Returns the offset below which tombstones may have been removed. A replica that is behind it
     /// must copy the whole partition again, or it could keep a deleted key forever. For rounds
-    /// before startup, only an upper bound is known.
+    /// before startup and copies that a stop has interrupted, only an upper bound is known.
     pub fn forgotten(&self, journal: &Journal, stream: StreamId) -> Offset {
         let (Some(compacted), Some(partition)) = (self.compacted.get(&stream), self.find(stream))
         else {
@@ -244,6 +250,7 @@ impl Partitions {
                 && let Some(compacted) = self.compacted.get_mut(&partition.stream)
             {
                 compacted.forgotten = partition.end;
+                compacted.refill.is_copying = false;
             }
         }
     }

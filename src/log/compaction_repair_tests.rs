@@ -1,9 +1,10 @@
 //! Compaction of a log into which a repair or recovery puts earlier versions of batches.
 
 use super::*;
-use crate::{CompactionState, DamagedRange, RepairStatus};
+use crate::{CompactionState, DamagedRange, Followed, RefillStart, RepairStatus};
 use thalweg_base::NodeId;
 use thalweg_base::plant::plant;
+use thalweg_journal::{Entry, Sequence};
 
 const KEY: i64 = 77;
 
@@ -97,4 +98,64 @@ fn a_resync_that_a_restart_has_interrupted_is_repeated_even_for_an_identical_cop
 
     assert!(forgotten(&log.world) >= before);
     assert!(needs_resync(&mut log.world, true));
+}
+
+/// Copies a compacted log to an empty replica, which crashes after `batches` of them. Returns that
+/// replica's log end offset, and the offset below which it may lack tombstones.
+fn forgotten_after_a_copy(batches: usize) -> (Offset, Offset) {
+    let (mut log, _) = with_deleted_key();
+    log.fill(300);
+    log.compact(30);
+    assert_eq!(offsets_of_key(&mut log), [0; 0]);
+    let compact = [("cleanup.policy", "compact")];
+    let mut copy = World::with(&compact);
+    let all = log.world.read(0).expect("it can be read");
+    for slice in all.iter().take(batches) {
+        let (entry, group) = (Entry::copy_of(slice), Sequence(1));
+        let followed = (copy.partitions).follow(&mut copy.journal, &entry, group, copy.now);
+        assert_eq!(followed, Ok(Followed::Taken));
+        copy.flush();
+    }
+
+    copy.crash();
+    copy.create(P, &compact);
+    copy.partitions.enter_set(P, SetId(1));
+
+    (
+        copy.facts(P).end,
+        copy.partitions.forgotten(&copy.journal, P),
+    )
+}
+
+#[test]
+fn a_refilled_replica_knows_after_a_restart_that_it_may_lack_tombstones() {
+    for batches in [1, usize::MAX] {
+        let (end, forgotten) = forgotten_after_a_copy(batches);
+        assert!(
+            Offset(2) <= forgotten && forgotten <= end,
+            "{forgotten:?} {end:?}"
+        );
+    }
+
+    let _planted = plant("dropped tombstones are not stored");
+    assert_eq!(forgotten_after_a_copy(usize::MAX).1, Offset(0));
+}
+
+#[test]
+fn a_refill_may_resume_only_until_its_source_drops_tombstones_again() {
+    let (mut log, _) = with_deleted_key();
+    let (version, group) = (7, Sequence(1));
+    let (start, later) = (
+        RefillStart { version, group },
+        RefillStart { version: 8, group },
+    );
+    log.world.partitions.offer_refill(P, start);
+    assert!(log.world.partitions.may_resume_refill(P, start));
+
+    log.fill(300);
+    log.compact(30);
+    log.world.partitions.offer_refill(P, later);
+
+    let may_resume = [start, later].map(|it| log.world.partitions.may_resume_refill(P, it));
+    assert_eq!(may_resume, [false, true]);
 }

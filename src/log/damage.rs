@@ -11,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::admit::NO_PRODUCER;
+use super::epoch_scan::EpochScan;
 use super::error::LogError;
 use super::future::CopyState;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
-use super::replicated::{History, SetId};
+use super::replicated::SetId;
 use super::resync::{CompactionState, Resync};
 use super::set_aside::CopyId;
 use thalweg_base::{NodeId, Position, Ticks, is_planted};
@@ -73,6 +74,8 @@ pub(super) struct Damage {
     ends_at_start: BTreeMap<StreamId, Offset>,
     /// Partitions whose producer and transaction state is being rebuilt (see `rebuild`).
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
+    /// Partitions whose oldest leader epochs are being restored, or could not be.
+    pub epoch_scans: BTreeMap<StreamId, EpochScan>,
 }
 
 impl DamagedRange {
@@ -111,6 +114,7 @@ impl Damage {
         self.rewritten_at_start.remove(&stream);
         self.ends_at_start.remove(&stream);
         self.rebuilds.remove(&stream);
+        self.epoch_scans.remove(&stream);
     }
 
     pub fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = &DamagedRange> {
@@ -404,6 +408,7 @@ impl Partitions {
             partition.on_records_changed();
         }
         self.damage.remove(stream, from, last.head.end().into());
+        self.damage.epoch_scans.remove(&stream);
         for copy in copies.iter().filter(|it| it.head.is_gap_marker()) {
             self.note_gap_marker(&copy.head);
         }
@@ -501,33 +506,6 @@ impl Partitions {
     pub fn lost_tail(&self, stream: StreamId) -> Option<Offset> {
         let from = *self.damage.lost_tails.get(&stream)?;
         Some(from.max(self.find(stream)?.log_start))
-    }
-
-    /// Returns the history of the partition without its lost tail.
-    pub fn stored_history(&self, stream: StreamId) -> Option<History> {
-        let partition = self.find(stream)?;
-        let epochs = partition.epochs.iter().map(|it| (it.epoch, it.start));
-        let history = History {
-            stream,
-            start: partition.log_start,
-            end: partition.end,
-            epochs: epochs.collect(),
-        };
-        Some(self.without_lost_tail(history))
-    }
-
-    /// Returns the histories of a replica set's partitions, excluding lost tails.
-    pub fn stored_histories(&self, set: SetId) -> Vec<History> {
-        let all = self.histories(set).into_iter();
-        all.map(|history| self.without_lost_tail(history)).collect()
-    }
-
-    fn without_lost_tail(&self, mut history: History) -> History {
-        if let Some(from) = self.lost_tail(history.stream) {
-            history.end = from;
-            history.epochs.retain(|(_, start)| *start < from);
-        }
-        history
     }
 
     /// Truncates the lost tails of a replica set that another node leads; catch-up restores them.

@@ -1,10 +1,10 @@
 //! The leader epoch cache: the start offset of each epoch in a partition (KIP-101, KIP-320).
 
 use super::offset::{LeaderEpoch, Offset};
+use thalweg_base::is_planted;
 
-/// The number of most recent epochs kept. Each restart adds one to every active partition, and
-/// 140,000 partitions must stay cheap. A consumer that was away longer cannot detect truncation.
-const EPOCHS_MAX: usize = 32;
+/// The number of epochs that releases before metadata version 13 keep of a partition.
+pub const RELEASED_EPOCHS_MAX: usize = 32;
 
 /// An epoch and the first offset written in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +13,8 @@ pub(super) struct EpochStart {
     pub start: Offset,
 }
 
-/// The leader epochs that have records, in ascending order of epoch and start offset.
+/// The leader epochs that have records, in ascending order of epoch and start offset. The oldest
+/// are missing if the checkpoint lacked them: see `epoch_scan`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Epochs {
     starts: Vec<EpochStart>,
@@ -24,6 +25,22 @@ impl Epochs {
         self.starts.iter()
     }
 
+    /// Returns the newest `count` epochs that start below `end`.
+    pub fn newest_below(&self, end: Offset, count: usize) -> &[EpochStart] {
+        let after = self.starts.partition_point(|entry| entry.start < end);
+        &self.starts[after.saturating_sub(count)..after]
+    }
+
+    /// Returns the entry of `epoch`, and the start of the next epoch if there is one.
+    pub fn find(&self, epoch: LeaderEpoch) -> Option<(EpochStart, Option<Offset>)> {
+        let index = self
+            .starts
+            .binary_search_by_key(&epoch, |it| it.epoch)
+            .ok()?;
+        let next = self.starts.get(index + 1).map(|next| next.start);
+        Some((self.starts[index], next))
+    }
+
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.starts.last().map(|last| last.epoch)
     }
@@ -31,10 +48,14 @@ impl Epochs {
     /// Records a batch of `epoch` at `start`, adding an entry if the epoch is new.
     pub fn note(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.latest().is_none_or(|latest| latest < epoch) {
-            if self.starts.len() >= EPOCHS_MAX {
-                self.starts.remove(0);
+            if is_planted("only 32 epochs are kept") && self.starts.len() >= RELEASED_EPOCHS_MAX {
+                self.starts
+                    .drain(..=self.starts.len() - RELEASED_EPOCHS_MAX);
             }
-            self.starts.reserve_exact(1);
+            // Most partitions have few epochs, and 140,000 of them must stay cheap.
+            if self.starts.len() == self.starts.capacity() {
+                self.starts.reserve_exact(1 + self.starts.len() / 8);
+            }
             self.starts.push(EpochStart { epoch, start });
         }
     }
@@ -51,6 +72,12 @@ impl Epochs {
         let after = self.starts.partition_point(|entry| entry.epoch < epoch);
         let next = self.starts.get(after).map_or(end, |next| next.start);
         (after > 0).then_some(next)
+    }
+
+    /// Drops the epochs that start at or above the new log end offset.
+    pub fn truncate(&mut self, end: Offset) {
+        let kept = self.starts.partition_point(|entry| entry.start < end);
+        self.starts.truncate(kept);
     }
 
     /// Drops the epochs that have no records at or above the new log start offset.
@@ -136,15 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_epochs_are_kept() {
-        let all: Vec<(i32, i64)> = (0..40).map(|n| (n, i64::from(n))).collect();
+    fn every_epoch_with_records_is_kept() {
+        let all: Vec<(i32, i64)> = (0..90).map(|n| (n, i64::from(n))).collect();
 
         let epochs = epochs(&all);
 
-        assert_eq!(epochs.iter().len(), EPOCHS_MAX);
-        assert_eq!(end_of(&epochs, 39), Some((39, 100)));
-        assert_eq!(end_of(&epochs, 8), Some((8, 9)));
-        assert_eq!(end_of(&epochs, 3), Some((3, 8)));
+        assert_eq!(epochs.iter().len(), 90);
+        assert_eq!(end_of(&epochs, 89), Some((89, 100)));
+        assert_eq!(end_of(&epochs, 3), Some((3, 4)));
     }
 
     #[test]

@@ -24,9 +24,11 @@ mod conversion;
 mod producers;
 mod transactions;
 
+mod epoch_scan;
 mod epochs;
 mod former;
 mod future;
+mod history;
 mod pending;
 mod removal;
 pub mod replicated;
@@ -53,6 +55,7 @@ mod cleanable;
 pub mod compaction;
 pub mod compactor;
 mod key_reads;
+mod refill;
 mod replaced;
 
 pub mod config;
@@ -80,8 +83,10 @@ pub use config_table::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
 pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
 pub use describe::ProducerFacts;
+pub use epochs::RELEASED_EPOCHS_MAX;
 pub use error::LogError;
 pub use future::{CopyState, ReplicaState};
+pub use history::{History, Overlap};
 pub use key_reads::COMPACTION_READ;
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 pub use offset_search::OffsetSearch;
@@ -91,7 +96,8 @@ pub use read::{
     FetchParams, Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadPlan, RecordSearch, SearchPlan,
 };
 pub use removal::OtherReplicas;
-pub use replicated::{Followed, History, SetId};
+pub use refill::RefillStart;
+pub use replicated::{Followed, SetId};
 pub use resync::CompactionState;
 pub use retention_clock::{
     ClockEvent, ClockEvidence, ProducerEvidence, RetentionClock, RetentionTime, TimestampSampler,

@@ -103,9 +103,8 @@ impl Partition {
 
     /// Returns the start offset of the current leader epoch, or the log end if it has no records.
     pub fn epoch_start(&self) -> Offset {
-        let mut known = self.epochs.iter();
-        let current = known.find(|known| known.epoch == self.epoch);
-        current.map_or(self.end, |current| current.start)
+        let current = self.epochs.find(self.epoch);
+        current.map_or(self.end, |(current, _)| current.start)
     }
 
     /// Returns whether the high watermark has reached the start of the current leader epoch.

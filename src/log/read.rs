@@ -407,10 +407,16 @@ impl Partitions {
         // clients have seen. Include all earlier epochs, because a new leader's high watermark may
         // lag, and consumers would mistake a lower end for truncation.
         let end = partition.high_watermark.max(partition.epoch_start());
-        let mut epochs = partition.epochs.clone();
+        let epochs = &partition.epochs;
         // The current epoch counts even if it has no records yet.
-        epochs.note(partition.epoch, end);
-        let found = epochs.end_of(epoch, end);
+        let is_empty = epochs.latest().is_none_or(|it| it < partition.epoch);
+        let found = match epochs.end_of(epoch, end) {
+            None if is_empty && epoch == partition.epoch => Some((epoch, end)),
+            None if is_empty && epoch < partition.epoch => {
+                Some((epochs.latest().unwrap_or(epoch), end))
+            }
+            found => found,
+        };
         Ok(found.unwrap_or((LeaderEpoch(-1), Offset(-1))))
     }
 }

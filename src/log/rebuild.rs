@@ -7,7 +7,6 @@
 //! partition's state once it reaches the log's end. Until then the partition serves no client.
 
 use super::damage::RepairStatus;
-use super::epochs::Epochs;
 use super::error::LogError;
 use super::offset::Offset;
 use super::partitions::{Partitions, partition_at};
@@ -49,10 +48,7 @@ impl Partitions {
         };
         let mut state = Box::new(partition.clone());
         (state.end, state.log_start) = (from, partition.log_start.min(from));
-        state.epochs = Epochs::default();
-        for known in partition.epochs.iter().filter(|known| known.start < from) {
-            state.epochs.note(known.epoch, known.start);
-        }
+        state.epochs.truncate(from);
         self.damage.rebuilds.insert(stream, state);
     }
 

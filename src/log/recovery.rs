@@ -1,7 +1,6 @@
 //! Rebuilding partitions from a journal replay, and snapshotting them for its checkpoints.
 
 use super::cleanable::Compacted;
-use super::epochs::Epochs;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
@@ -55,6 +54,9 @@ impl Replay for Partitions {
                 self.compacted.insert(stream, compacted);
             }
             None => {}
+        }
+        if let Some(forgotten) = state.forgotten {
+            self.compacted.entry(stream).or_default().forgotten = forgotten;
         }
     }
 
@@ -152,9 +154,11 @@ impl Partitions {
             compacted.until = compacted.until.min(end);
             compacted.forgotten = compacted.forgotten.min(end);
             compacted.is_changed = true;
+            compacted.refill.on_records_replaced();
         }
         self.set_aside.end_job(stream);
         self.damage.remove(stream, end, Offset(i64::MAX));
+        self.damage.epoch_scans.remove(&stream);
         let rebuild = self.damage.rebuilds.get_mut(&stream);
         if let Some(state) = rebuild.filter(|state| state.end >= end) {
             // The missing rows are among the truncated ones.
@@ -175,11 +179,7 @@ impl Partition {
         self.log_start = self.log_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.recovered_end = self.recovered_end.min(end);
-        let mut epochs = Epochs::default();
-        for known in self.epochs.iter().filter(|known| known.start < end) {
-            epochs.note(known.epoch, known.start);
-        }
-        self.epochs = epochs;
+        self.epochs.truncate(end);
         let mut producers = Producers::default();
         for known in self.producers.iter() {
             let batches = known.batches();
@@ -211,17 +211,19 @@ impl Snapshots for Partitions {
         let Some(partition) = self.find(stream) else {
             return;
         };
+        let compacted = self.compacted.get(&stream);
+        let forgotten = compacted.and_then(Compacted::forgotten_to_store);
         if let Some(state) = self.damage.rebuilds.get(&stream) {
             // Save the known-good state, with the epochs of the whole log. Its end is stored
             // bit-inverted in place of the compaction offset: older versions can read that, and
             // merely compact the partition from its start.
             let mut saved = state.clone();
             saved.epochs = partition.epochs.clone();
-            snapshot::encode(&saved, out);
+            snapshot::encode(&saved, forgotten, out);
             return snapshot::encode_compacted(Offset(!state.end.0), out);
         }
-        snapshot::encode(partition, out);
-        match self.compacted.get(&stream) {
+        snapshot::encode(partition, forgotten, out);
+        match compacted {
             // Older versions write no 0, and read it as a partition that was never compacted.
             Some(it) if it.is_mixed => snapshot::encode_compacted(Offset(0), out),
             Some(it) if it.until > Offset(0) => snapshot::encode_compacted(it.until, out),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::LogError;
 use super::future::{CopyState, FUTURE};
+pub use super::history::History;
 use super::offset::{AckToken, LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
@@ -21,16 +22,6 @@ use thalweg_journal::{Entry, EntryHead, Journal, JournalError, Sequence, StreamI
 #[serde(transparent)]
 pub struct SetId(pub u32);
 
-/// A replica's offset range and leader epochs for one partition, used in log reconciliation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct History {
-    pub stream: StreamId,
-    pub start: Offset,
-    pub end: Offset,
-    /// The leader epochs that have records, each with its start offset.
-    pub epochs: Vec<(LeaderEpoch, Offset)>,
-}
-
 /// The outcome of appending a leader's entry on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
@@ -39,49 +30,6 @@ pub enum Followed {
     Known,
     /// The entry does not continue the follower's log.
     Gap,
-}
-
-impl History {
-    /// Returns the offset up to which a follower's log is known to equal this one, the leader's. An
-    /// epoch has one leader, so two logs that share an epoch are equal up to where it ends in
-    /// either.
-    ///
-    /// Returns `None` if none of the follower's log can be trusted. That includes its records below
-    /// the leader's log start, from which it has derived producer and transaction state.
-    pub fn agreed_end(&self, follower: &Self) -> Option<Offset> {
-        // Everything below a log start was committed, so the follower's state up to its own start
-        // is right.
-        let has_start = (self.start..=self.end).contains(&follower.start);
-        self.common_end(follower)
-            .or(has_start.then_some(follower.start))
-    }
-
-    /// Like `agreed_end`, for a follower that may have missed an unclean election. The records that
-    /// it has deleted may then differ from the leader's at those offsets.
-    pub fn proven_end(&self, follower: &Self) -> Option<Offset> {
-        let has_start = follower.start == self.start;
-        self.common_end(follower)
-            .or(has_start.then_some(follower.start))
-    }
-
-    /// Returns the lower end offset of the last epoch that both logs share, unless it is below a
-    /// log start.
-    fn common_end(&self, follower: &Self) -> Option<Offset> {
-        let start = self.start.max(follower.start);
-        let theirs = follower.epoch_ends();
-        let mut ours = self.epoch_ends().into_iter().rev();
-        ours.find_map(|(epoch, end)| {
-            let (_, their_end) = theirs.iter().find(|(other, _)| *other == epoch)?;
-            Some(end.min(*their_end)).filter(|agreed| *agreed >= start)
-        })
-    }
-
-    /// Returns each epoch with its end offset.
-    fn epoch_ends(&self) -> Vec<(LeaderEpoch, Offset)> {
-        let ends = self.epochs.iter().skip(1).map(|(_, start)| *start);
-        let epochs = self.epochs.iter().map(|(epoch, _)| *epoch);
-        epochs.zip(ends.chain([self.end])).collect()
-    }
 }
 
 impl Partitions {
@@ -110,6 +58,10 @@ impl Partitions {
             // A placeholder group until the set has a leader.
             let pending = pending(Sequence(u64::MAX), stream, end, 0);
             self.pending.push_to_set(set, pending);
+        }
+        if let Some(compacted) = self.compacted.get_mut(&stream) {
+            // A checkpoint during a copy has no bound (`Compacted::forgotten_to_store`).
+            compacted.forgotten = compacted.forgotten.min(end);
         }
     }
 
@@ -266,21 +218,6 @@ impl Partitions {
         }
     }
 
-    /// Returns the offset range and leader epochs of each partition in the set.
-    pub fn histories(&self, set: SetId) -> Vec<History> {
-        let all = self.slots.iter().flatten();
-        let members = all.filter(|partition| partition.set() == Some(set));
-        let history = |partition: &super::partition::Partition| History {
-            stream: partition.stream,
-            start: partition.log_start,
-            end: partition.end,
-            epochs: (partition.epochs.iter())
-                .map(|known| (known.epoch, known.start))
-                .collect(),
-        };
-        members.map(history).collect()
-    }
-
     /// Appends a leader's entry on a follower. It commits with `group` of the leader's journal. A
     /// journal error leaves the log unchanged.
     pub fn follow(
@@ -293,15 +230,7 @@ impl Partitions {
         let slot = self.followed_slot(entry.stream)?;
         let partition = partition_at(&mut self.slots, slot);
         let first = Offset::from(entry.first);
-        let head = EntryHead {
-            stream: entry.stream,
-            first: entry.first,
-            term: entry.term,
-            count: entry.count,
-            time_max: entry.time_max,
-            note: entry.note,
-            length: (entry.head.len() + entry.body.len()) as u32,
-        };
+        let head = head_of(entry);
         if Offset::from(head.end()) <= partition.end {
             // Divergent records at these offsets are truncated by the next log reconciliation.
             let diverges = !head.is_hole() && partition.diverges_from(&head);
@@ -321,10 +250,14 @@ impl Partitions {
             return Ok(Followed::Gap);
         }
         let flush_within = partition.flush_within(0, &self.relaxed);
+        if partition.config.cleanup.compact {
+            self.before_copy(journal, entry)?;
+        }
         journal.stage(&Entry {
             flush_within,
             ..*entry
         })?;
+        let partition = partition_at(&mut self.slots, slot);
         let producers = partition.producers.len();
         partition.apply_entry(&head, now.ticks);
         self.producer_count
@@ -394,6 +327,18 @@ impl Partition {
     fn diverges_from(&self, head: &EntryHead) -> bool {
         let epoch = self.epochs.at(Offset::from(head.first));
         epoch.is_some_and(|epoch| epoch.0 != head.term.0)
+    }
+}
+
+fn head_of(entry: &Entry<'_>) -> EntryHead {
+    EntryHead {
+        stream: entry.stream,
+        first: entry.first,
+        term: entry.term,
+        count: entry.count,
+        time_max: entry.time_max,
+        note: entry.note,
+        length: (entry.head.len() + entry.body.len()) as u32,
     }
 }
 

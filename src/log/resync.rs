@@ -152,6 +152,7 @@ impl Partitions {
         };
         // The copies may hold records that compaction had removed here.
         compacted.until = compacted.until.min(from);
+        compacted.refill.on_records_replaced();
         compacted.is_changed |= !is_planted("a round ignores a repair");
         compacted.forgotten = compacted.forgotten.max(theirs.forgotten.min(until));
         let (Some(aborted), Ok(slot)) = (&theirs.aborted, self.slot(stream)) else {

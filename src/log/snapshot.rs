@@ -10,9 +10,11 @@
 //! (producer i64, first and last offset i64).
 //!
 //! A compacted partition may add 8 bytes: the first dirty offset, or 0 while a resync is
-//! unfinished.
+//! unfinished. Its epochs may end with the epoch `FORGOTTEN`, whose start is the offset below which
+//! tombstones may have been removed. Earlier releases skip an epoch that is not above the previous
+//! one. So that they do, an empty list first gets a `FORGOTTEN` that starts at the log end offset.
 
-use super::epochs::Epochs;
+use super::epochs::{EpochStart, Epochs};
 use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::producers::{CachedBatch, Producers, Restored};
@@ -21,6 +23,9 @@ use thalweg_base::Ticks;
 
 const PLAIN: u8 = 1;
 const TRANSACTIONAL: u8 = 2;
+const FORGOTTEN: LeaderEpoch = LeaderEpoch(i32::MIN);
+/// The number of epochs that the format holds. Older ones are read from the rows (`epoch_scan`).
+const EPOCHS_MAX: usize = u16::MAX as usize - 1;
 
 /// The partition state stored in a snapshot.
 #[derive(Debug, Default)]
@@ -29,20 +34,30 @@ pub(super) struct State {
     pub producers: Producers,
     pub transactions: Option<Box<Transactions>>,
     pub compacted: Option<Offset>,
+    pub forgotten: Option<Offset>,
 }
 
 pub(super) fn encode_compacted(until: Offset, out: &mut Vec<u8>) {
     put(out, [until.0]);
 }
 
-/// Appends `partition`'s state.
-pub(super) fn encode(partition: &Partition, out: &mut Vec<u8>) {
+/// Appends `partition`'s state, and the offset below which tombstones may have been removed.
+pub(super) fn encode(partition: &Partition, forgotten: Option<Offset>, out: &mut Vec<u8>) {
     let mut producers = partition.producers.iter();
     let is_plain = partition.transactions.is_none() && producers.all(|it| it.coordinator_epoch < 0);
     out.push(if is_plain { PLAIN } else { TRANSACTIONAL });
-    let epochs = partition.epochs.iter();
-    out.extend_from_slice(&(epochs.len() as u16).to_le_bytes());
-    for entry in epochs {
+    let epochs = partition.epochs.newest_below(Offset(i64::MAX), EPOCHS_MAX);
+    let first = forgotten
+        .filter(|_| epochs.is_empty())
+        .map(|_| partition.end);
+    let extra = [first, forgotten].into_iter().flatten();
+    let extra = extra.map(|start| EpochStart {
+        epoch: FORGOTTEN,
+        start,
+    });
+    let count = epochs.len() + extra.clone().count();
+    out.extend_from_slice(&(count as u16).to_le_bytes());
+    for entry in epochs.iter().copied().chain(extra) {
         out.extend_from_slice(&entry.epoch.0.to_le_bytes());
         put(out, [entry.start.0]);
     }
@@ -99,8 +114,10 @@ pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
     };
     let mut state = State::default();
     for _ in 0..u16::from_le_bytes(take(at)?) {
-        let epoch = LeaderEpoch(i32::from_le_bytes(take(at)?));
-        state.epochs.note(epoch, offset(at)?);
+        match (LeaderEpoch(i32::from_le_bytes(take(at)?)), offset(at)?) {
+            (FORGOTTEN, forgotten) => state.forgotten = Some(forgotten),
+            (epoch, start) => state.epochs.note(epoch, start),
+        }
     }
     for _ in 0..u32::from_le_bytes(take(at)?) {
         let id = i64::from_le_bytes(take(at)?);

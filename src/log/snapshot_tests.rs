@@ -122,7 +122,7 @@ impl World {
 
     fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        encode(&self.live, &mut bytes);
+        encode(&self.live, None, &mut bytes);
         bytes
     }
 
@@ -172,7 +172,7 @@ fn the_log_alone_rebuilds_the_live_state() {
         (0..150).for_each(|_| world.step());
         let empty = Partition::new(StreamId(16), LeaderEpoch(0), world.live.config.clone());
         let mut nothing = Vec::new();
-        encode(&empty, &mut nothing);
+        encode(&empty, None, &mut nothing);
 
         let recovered = world.recovered(&nothing, Offset(0));
 

@@ -196,6 +196,7 @@ impl Partitions {
         self.unclean.reconciled.remove(&stream);
         self.set_aside.copies.remove(&stream);
         self.set_aside.end_job(stream);
+        self.damage.epoch_scans.remove(&stream);
         true
     }
 

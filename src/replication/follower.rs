@@ -95,6 +95,19 @@ impl Replicator {
         })
     }
 
+    /// Handles the leader's high watermark for a set.
+    pub(super) fn on_committed(
+        &self,
+        from: NodeShard,
+        (set, epoch): SetEpoch,
+        group: Sequence,
+        storage: &mut ShardStorage<'_>,
+    ) {
+        if self.follows(from, set) == Some(epoch) {
+            storage.partitions.commit_set(set, group);
+        }
+    }
+
     /// Appends the entries of a frame, which is acknowledged after the next flush. Any set with a
     /// skipped entry is refused first, so that the acknowledgement covers only stored entries.
     pub(super) fn on_entries(

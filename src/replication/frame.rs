@@ -5,7 +5,7 @@ use bytes::Bytes;
 use thalweg_cluster::SetId;
 use thalweg_cluster::quorum::{In, Out};
 use thalweg_journal::{Entry, Sequence, StreamId};
-use thalweg_log::{History, LeaderEpoch, Offset};
+use thalweg_log::{History, LeaderEpoch, Offset, RefillStart};
 
 /// Maximum partition histories (offsets and leader epochs) per frame.
 pub const HISTORIES_MAX: usize = 2_000;
@@ -22,6 +22,9 @@ const ENTRIES: [u8; 2] = [4, 8];
 /// The kind bytes of the frames of metadata version 9. The first is followed by an `Entries` frame.
 const RELAXED_ENTRIES: u8 = 11;
 const BUFFERED: u8 = 12;
+/// The kind bytes of the frames of metadata version 13.
+const EARLIER: u8 = 20;
+const REFILLS: u8 = 21;
 
 /// A replication message. In each direction of a link, frames arrive in order and exactly once.
 ///
@@ -37,8 +40,24 @@ pub enum Frame {
         round: u64,
         version: Option<u64>,
     },
-    /// The response to `Begin`: offsets and leader epochs per partition, in chunks. `is_last` marks
-    /// the final chunk.
+    /// From the leader, which has none of the epochs that the follower has listed for these
+    /// partitions: a request for those below the given offsets (KIP-279).
+    Earlier {
+        set: SetId,
+        epoch: LeaderEpoch,
+        round: u64,
+        ends: Vec<(StreamId, Offset)>,
+    },
+    /// From a follower, before its response to `Begin`: the compacted partitions whose records have
+    /// all come from this leader, each with the `version` and `group` of the `Align` that began it.
+    Refills {
+        set: SetId,
+        epoch: LeaderEpoch,
+        round: u64,
+        starts: Vec<(StreamId, RefillStart)>,
+    },
+    /// The response to `Begin` or `Earlier`: offsets and the newest leader epochs per partition, in
+    /// chunks. `is_last` marks the final chunk.
     Holds {
         set: SetId,
         epoch: LeaderEpoch,
@@ -167,44 +186,11 @@ impl Frame {
     pub fn encode(&self) -> Vec<Bytes> {
         let mut out = Out::default();
         match self {
-            Self::Begin {
-                set,
-                epoch,
-                round,
-                version,
-            } => {
-                round_head(&mut out, BEGIN, (*set, *epoch, *round), *version);
-            }
-            Self::Holds {
-                set,
-                epoch,
-                round,
-                version,
-                histories,
-                is_last,
-            } => {
-                round_head(&mut out, HOLDS, (*set, *epoch, *round), *version);
-                out.u8(u8::from(*is_last));
-                out.u32(histories.len() as u32);
-                let all = histories.iter();
-                all.for_each(|one| write_history(one, &mut out));
-            }
-            Self::Align {
-                set,
-                epoch,
-                version,
-                group,
-                ends,
-            } => {
-                head(&mut out, TRUNCATE, *set, *epoch);
-                out.u64(*version);
-                out.u64(group.0);
-                out.u32(ends.len() as u32);
-                for (stream, start, end) in ends {
-                    write_offset(*stream, *start, &mut out);
-                    out.u64(end.0 as u64);
-                }
-            }
+            Self::Begin { .. }
+            | Self::Earlier { .. }
+            | Self::Refills { .. }
+            | Self::Holds { .. }
+            | Self::Align { .. } => self.encode_reconciliation(&mut out),
             Self::Entries(entries) => return entries.encode(out),
             Self::RelaxedEntries(entries) => {
                 out.u8(RELAXED_ENTRIES);
@@ -219,6 +205,67 @@ impl Frame {
             }
         }
         vec![out.0.into()]
+    }
+
+    fn encode_reconciliation(&self, out: &mut Out) {
+        match self {
+            Self::Begin {
+                set,
+                epoch,
+                round,
+                version,
+            } => {
+                round_head(out, BEGIN, (*set, *epoch, *round), *version);
+            }
+            Self::Earlier {
+                set,
+                epoch,
+                round,
+                ends,
+            } => {
+                round_head(out, [EARLIER; 2], (*set, *epoch, *round), None);
+                write_list(ends, out, |(stream, end), out| {
+                    write_offset(*stream, *end, out)
+                });
+            }
+            Self::Refills {
+                set,
+                epoch,
+                round,
+                starts,
+            } => {
+                round_head(out, [REFILLS; 2], (*set, *epoch, *round), None);
+                write_list(starts, out, write_refill);
+            }
+            Self::Holds {
+                set,
+                epoch,
+                round,
+                version,
+                histories,
+                is_last,
+            } => {
+                round_head(out, HOLDS, (*set, *epoch, *round), *version);
+                out.u8(u8::from(*is_last));
+                write_list(histories, out, write_history);
+            }
+            Self::Align {
+                set,
+                epoch,
+                version,
+                group,
+                ends,
+            } => {
+                head(out, TRUNCATE, *set, *epoch);
+                out.u64(*version);
+                out.u64(group.0);
+                write_list(ends, out, |(stream, start, end), out| {
+                    write_offset(*stream, *start, out);
+                    out.u64(end.0 as u64);
+                });
+            }
+            _ => unreachable!("not a frame of log reconciliation: {self:?}"),
+        }
     }
 
     /// Decodes a frame. Returns `None` if it is malformed.
@@ -252,50 +299,46 @@ fn decode_set_frame(
     (set, epoch): (SetId, LeaderEpoch),
     bytes: &mut In<'_>,
 ) -> Option<Frame> {
-    let version_if = |is_sent: bool, bytes: &mut In<'_>| {
-        if is_sent {
-            bytes.u64().map(Some)
-        } else {
-            Some(None)
-        }
-    };
     Some(match kind {
         _ if BEGIN.contains(&kind) => Frame::Begin {
             set,
             epoch,
             round: bytes.u64()?,
-            version: version_if(kind == BEGIN[1], bytes)?,
+            version: read_version(kind == BEGIN[1], bytes)?,
         },
         _ if HOLDS.contains(&kind) => {
             let round = bytes.u64()?;
-            let version = version_if(kind == HOLDS[1], bytes)?;
+            let version = read_version(kind == HOLDS[1], bytes)?;
             let is_last = bytes.u8()? != 0;
-            let count = bytes.u32()?;
-            let histories = (0..count).map(|_| read_history(bytes));
+            let histories = read_list(bytes, read_history)?;
             Frame::Holds {
                 set,
                 epoch,
                 round,
                 version,
-                histories: histories.collect::<Option<_>>()?,
+                histories,
                 is_last,
             }
         }
-        TRUNCATE => {
-            let (version, group) = (bytes.u64()?, Sequence(bytes.u64()?));
-            let count = bytes.u32()?;
-            let ends = (0..count).map(|_| {
-                let stream = StreamId(bytes.u64()?);
-                Some((stream, offset(bytes)?, offset(bytes)?))
-            });
-            Frame::Align {
-                set,
-                epoch,
-                version,
-                group,
-                ends: ends.collect::<Option<_>>()?,
-            }
-        }
+        EARLIER => Frame::Earlier {
+            set,
+            epoch,
+            round: bytes.u64()?,
+            ends: read_list(bytes, |it| Some((StreamId(it.u64()?), offset(it)?)))?,
+        },
+        REFILLS => Frame::Refills {
+            set,
+            epoch,
+            round: bytes.u64()?,
+            starts: read_list(bytes, read_refill)?,
+        },
+        TRUNCATE => Frame::Align {
+            set,
+            epoch,
+            version: bytes.u64()?,
+            group: Sequence(bytes.u64()?),
+            ends: read_list(bytes, read_range)?,
+        },
         REFUSED => Frame::Refused { set, epoch },
         COMMITTED => Frame::Committed {
             set,
@@ -304,6 +347,39 @@ fn decode_set_frame(
         },
         _ => return None,
     })
+}
+
+/// Reads the `version` field, which only the newer form of a frame has.
+fn read_version(is_sent: bool, bytes: &mut In<'_>) -> Option<Option<u64>> {
+    match is_sent {
+        true => bytes.u64().map(Some),
+        false => Some(None),
+    }
+}
+
+fn write_list<T>(items: &[T], out: &mut Out, write: impl Fn(&T, &mut Out)) {
+    out.u32(items.len() as u32);
+    items.iter().for_each(|item| write(item, out));
+}
+
+fn read_list<T>(bytes: &mut In<'_>, read: impl Fn(&mut In<'_>) -> Option<T>) -> Option<Vec<T>> {
+    (0..bytes.u32()?).map(|_| read(bytes)).collect()
+}
+
+fn read_range(bytes: &mut In<'_>) -> Option<(StreamId, Offset, Offset)> {
+    Some((StreamId(bytes.u64()?), offset(bytes)?, offset(bytes)?))
+}
+
+fn write_refill((stream, start): &(StreamId, RefillStart), out: &mut Out) {
+    out.u64(stream.0);
+    out.u64(start.version);
+    out.u64(start.group.0);
+}
+
+fn read_refill(bytes: &mut In<'_>) -> Option<(StreamId, RefillStart)> {
+    let (stream, version) = (StreamId(bytes.u64()?), bytes.u64()?);
+    let group = Sequence(bytes.u64()?);
+    Some((stream, RefillStart { version, group }))
 }
 
 fn frame_count(out: &mut Out, kind: u8, frames: u64) {
@@ -340,7 +416,7 @@ pub(super) fn offset(bytes: &mut In<'_>) -> Option<Offset> {
 fn write_history(history: &History, out: &mut Out) {
     write_offset(history.stream, history.start, out);
     out.u64(history.end.0 as u64);
-    out.u8(history.epochs.len() as u8);
+    out.u8(u8::try_from(history.epochs.len()).expect("a follower lists only its newest epochs"));
     write_epochs(&history.epochs, out);
 }
 
@@ -431,10 +507,31 @@ mod tests {
         ]
     }
 
+    fn of_version_13() -> Vec<Frame> {
+        let (set, epoch, round) = (SetId(3), LeaderEpoch(9), 4);
+        let (version, group) = (5, Sequence(8));
+        let ends = vec![(StreamId(20), Offset(7))];
+        let starts = vec![(StreamId(20), RefillStart { version, group })];
+        vec![
+            Frame::Earlier {
+                set,
+                epoch,
+                round,
+                ends,
+            },
+            Frame::Refills {
+                set,
+                epoch,
+                round,
+                starts,
+            },
+        ]
+    }
+
     #[test]
     fn frames_round_trip_and_corrupt_ones_never_panic() {
         let mut random = Random::with_seed(3);
-        for frame in [all(None), all(Some(5))].concat() {
+        for frame in [all(None), all(Some(5)), of_version_13()].concat() {
             let bytes = frame.encode().concat();
             assert_eq!(Frame::decode(&bytes.clone().into()), Some(frame));
             for _ in 0..2_000 {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::divergence::Reported;
 use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
@@ -12,7 +13,7 @@ use thalweg_base::liveness::FOLLOWER_TIMEOUT;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 use thalweg_cluster::{ReplicaSet, SetId};
 use thalweg_journal::{CopyNumber, Sequence, StreamId};
-use thalweg_log::{History, Offset};
+use thalweg_log::Offset;
 
 /// The state of a replica set that this shard leads.
 #[derive(Debug)]
@@ -214,8 +215,8 @@ pub enum CatchUpPriority {
 /// A follower's replication phase in one replica set, as seen by the leader.
 #[derive(Debug)]
 pub enum Phase {
-    /// Log reconciliation: the round of the request, and the histories received so far.
-    Asked(u64, Vec<History>),
+    /// Log reconciliation: the round of the request, and the responses so far.
+    Asked(u64, Reported),
     /// Catch-up: the next offset to send for each lagging partition.
     Filling(BTreeMap<StreamId, Offset>),
     /// The follower is sent every new entry. It has caught up once it acknowledges this write

@@ -16,9 +16,9 @@
 //! - The controller decides these in `Metadata::shrink_isr` and `Metadata::expand_isr`.
 //! - A follower truncates in `Replicator::truncate_to_leader`.
 //!
-//! Start reading at `replicator`, then `reconciliation`, `sending`, `follower` and `isr`. `frame`
-//! has the messages, `links` the start and end of links, `throttle` the limits on catch-up, and
-//! `repair` the replacement of damaged records.
+//! Start reading at `replicator`, then `reconciliation`, `divergence`, `sending`, `follower` and
+//! `isr`. `frame` has the messages, `links` the start and end of links, `throttle` the limits on
+//! catch-up, and `repair` the replacement of damaged records.
 //! `relaxed` commits the records of relaxed topics before they are flushed, and
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go.
@@ -26,6 +26,7 @@
 pub mod frame;
 pub mod replicator;
 
+mod divergence;
 mod follower;
 mod health;
 mod isr;

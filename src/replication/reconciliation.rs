@@ -1,8 +1,7 @@
 //! Log reconciliation and follower truncation. On each new link or leader epoch, the leader finds
 //! where a follower's logs diverge by comparing leader epochs (as in KIP-101).
 
-use std::collections::BTreeMap;
-
+use super::divergence::{Divergence, Reported};
 use super::follower::FrameError;
 use super::frame::{Frame, HISTORIES_MAX};
 use super::leader::Phase;
@@ -11,7 +10,10 @@ use thalweg_base::scale::scaled;
 use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::{Metadata, NodeShard, SetId};
 use thalweg_journal::{Sequence, StreamId};
-use thalweg_log::{History, LeaderEpoch, LogError, Offset};
+use thalweg_log::{History, LeaderEpoch, LogError, Offset, RELEASED_EPOCHS_MAX, RefillStart};
+
+/// A replica set, its leader epoch, and the number of a log reconciliation.
+type Request = (SetId, LeaderEpoch, u64);
 
 impl Replicator {
     /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
@@ -46,6 +48,40 @@ impl Replicator {
         }
     }
 
+    /// Requests a follower's offsets and leader epochs for a set that this shard leads.
+    pub(super) fn start_reconciliation(&mut self, set: SetId, peer: NodeShard) {
+        let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
+            return;
+        };
+        let node = peer.node;
+        if state.set.shard_on(node) != peer.shard {
+            return;
+        }
+        state.reset_follower(node);
+        let (epoch, version) = (state.set.epoch, self.has_new_frames.then_some(self.version));
+        let is_replica = node != self.local_node && state.set.nodes.contains(&node);
+        if let Some(link) = self
+            .links
+            .get_mut(&peer)
+            .filter(|link| link.is_up && is_replica)
+        {
+            self.rounds += 1;
+            self.idle_at = None;
+            let round = self.rounds;
+            let phase = Phase::Asked(round, Reported::default());
+            link.sending.sets.insert(set, phase);
+            self.out.push((
+                peer,
+                Frame::Begin {
+                    set,
+                    epoch,
+                    round,
+                    version,
+                },
+            ));
+        }
+    }
+
     /// Handles a follower's `Frame::Refused`, and has its logs reconciled again.
     pub(super) fn on_refused(&mut self, from: NodeShard, set: SetId, epoch: LeaderEpoch) {
         let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
@@ -77,7 +113,7 @@ impl Replicator {
     pub(super) fn on_epochs_request(
         &mut self,
         from: NodeShard,
-        (set, epoch, round): (SetId, LeaderEpoch, u64),
+        (set, epoch, round): Request,
         storage: &mut ShardStorage<'_>,
     ) -> Result<(), FrameError> {
         let known = self.epoch_of(set);
@@ -103,6 +139,43 @@ impl Replicator {
         }
         (*is_aligned, *is_compared) = (false, true);
         let all = storage.partitions.stored_histories(set);
+        let refill = |stream| Some((stream, storage.partitions.refill_from(stream, from.node)?));
+        let copied = all
+            .iter()
+            .filter(|it| self.has_long_histories && it.start < it.end);
+        let refills = Vec::from_iter(copied.filter_map(|it| refill(it.stream)));
+        for starts in refills.chunks(HISTORIES_MAX).map(<[_]>::to_vec) {
+            self.out.push((
+                from,
+                Frame::Refills {
+                    set,
+                    epoch,
+                    round,
+                    starts,
+                },
+            ));
+        }
+        self.send_histories(from, (set, epoch, round), &all);
+        Ok(())
+    }
+
+    /// Answers `Frame::Earlier`. The logs have not changed since `Frame::Begin`, because only a
+    /// reconciled follower appends.
+    pub(super) fn on_earlier_request(
+        &mut self,
+        from: NodeShard,
+        (set, epoch, round): Request,
+        ends: &[(StreamId, Offset)],
+        storage: &ShardStorage<'_>,
+    ) {
+        if self.epoch_of(set) == Some(epoch) {
+            let history = |(stream, end): &(_, _)| storage.partitions.history_below(*stream, *end);
+            let histories = Vec::from_iter(ends.iter().filter_map(history));
+            self.send_histories(from, (set, epoch, round), &histories);
+        }
+    }
+
+    fn send_histories(&mut self, to: NodeShard, (set, epoch, round): Request, all: &[History]) {
         let mut parts: Vec<Vec<History>> = all
             .chunks(scaled(HISTORIES_MAX, 2))
             .map(<[_]>::to_vec)
@@ -118,9 +191,28 @@ impl Replicator {
                 histories,
                 is_last,
             };
-            self.out.push((from, frame));
+            self.out.push((to, frame));
         }
-        Ok(())
+    }
+
+    /// Returns what a follower has reported in this round, unless a newer one has begun.
+    fn reported(&mut self, from: NodeShard, (set, epoch, round): Request) -> Option<&mut Reported> {
+        let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
+        match self.links.get_mut(&from)?.sending.sets.get_mut(&set)? {
+            Phase::Asked(expected, reported) if leads && *expected == round => Some(reported),
+            Phase::Asked(..) | Phase::Filling(_) | Phase::Live(_) => None,
+        }
+    }
+
+    pub(super) fn on_refills(
+        &mut self,
+        from: NodeShard,
+        request: Request,
+        starts: &[(StreamId, RefillStart)],
+    ) {
+        if let Some(reported) = self.reported(from, request) {
+            reported.refills.extend(starts.iter().copied());
+        }
     }
 
     /// Collects a follower's offsets and leader epochs, and compares the logs after the last chunk.
@@ -129,44 +221,50 @@ impl Replicator {
     pub(super) fn on_epochs_response(
         &mut self,
         from: NodeShard,
-        (set, epoch, round): (SetId, LeaderEpoch, u64),
+        (set, epoch, round): Request,
         (histories, is_last): (&[History], bool),
         version: Option<u64>,
         storage: &mut ShardStorage<'_>,
     ) {
-        let leads =
-            matches!(self.roles.get(&set), Some(Role::Leads(state)) if state.set.epoch == epoch);
-        let Some(link) = self.links.get_mut(&from).filter(|_| leads) else {
+        let (may_lead, may_ask) = (self.may_lead(set, from.node), self.has_long_histories);
+        let is_newer = version > Some(self.version);
+        let Some(reported) = self.reported(from, (set, epoch, round)) else {
             return;
         };
-        let Some(Phase::Asked(expected, received)) = link.sending.sets.get_mut(&set) else {
-            return;
-        };
-        if *expected != round {
-            return;
-        }
-        received.extend_from_slice(histories);
+        reported.add(histories);
         if !is_last {
             return;
         }
-        if storage.partitions.has_incomplete(set) {
-            // The follower may have records that this log has lost. Reconcile again after the
-            // repair.
-            link.sending.sets.remove(&set);
-            return;
-        }
-        let remote: BTreeMap<_, _> = received.drain(..).map(|one| (one.stream, one)).collect();
         let local = storage.partitions.histories(set);
-        if version > Some(self.version) && local.iter().any(|it| !remote.contains_key(&it.stream)) {
-            // The follower knows that a partition was deleted or has left the set. It has lost
-            // nothing, so reconcile again later.
-            link.sending.sets.remove(&set);
-            return;
+        // A follower with newer metadata may know that a partition was deleted or has left the set.
+        // It has lost nothing then.
+        let is_outdated = is_newer && !local.iter().all(|it| reported.has(it.stream));
+        // The follower may have records that an incomplete log has lost, until that is repaired.
+        if is_outdated
+            || storage.partitions.has_incomplete(set)
+            || reported.awaits_local_epochs(storage.partitions)
+        {
+            return self.reconcile_later(set, from);
         }
-        let forgotten = |stream| storage.partitions.forgotten(storage.journal, stream);
-        let differences =
-            find_divergence(&local, &remote, self.may_lead(set, from.node), forgotten);
+        let ends = reported.earlier_epochs_to_request(storage.partitions);
+        if may_ask && !ends.is_empty() {
+            let request = Frame::Earlier {
+                set,
+                epoch,
+                round,
+                ends,
+            };
+            return self.out.push((from, request));
+        }
+        let differences = reported.find_divergence(&local, may_lead, storage);
         self.start_catch_up(from, (set, epoch), differences, storage);
+    }
+
+    /// Abandons a log reconciliation. The next `tick` starts another.
+    fn reconcile_later(&mut self, set: SetId, peer: NodeShard) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.sending.sets.remove(&set);
+        }
     }
 
     /// Returns true if this shard leads the set, and the follower is in its ISR or ELR.
@@ -183,6 +281,7 @@ impl Replicator {
             ends,
             behind,
             discarded,
+            refilled,
         }: Divergence,
         storage: &mut ShardStorage<'_>,
     ) {
@@ -204,11 +303,15 @@ impl Replicator {
         } else {
             link.sending.sets.insert(set, Phase::Filling(behind))
         };
+        let (version, group) = (self.version, storage.journal.newest_staged());
+        for stream in refilled {
+            (storage.partitions).offer_refill(stream, RefillStart { version, group });
+        }
         let truncate = Frame::Align {
             set,
             epoch,
-            version: self.version,
-            group: storage.journal.newest_staged(),
+            version,
+            group,
             ends,
         };
         self.out.push((from, truncate));
@@ -255,7 +358,10 @@ impl Replicator {
             self.refuse(from, (set, epoch));
             return Ok(());
         }
-        if is_electable && let Err(distrust) = check_truncation((set, epoch), ends, storage) {
+        let has_all_epochs = self.has_long_histories;
+        if is_electable
+            && let Err(distrust) = check_truncation((set, epoch), has_all_epochs, ends, storage)
+        {
             // The leader retries until it is replaced, or until this node learns that it has left
             // the ISR.
             self.proposals.push(distrust);
@@ -271,6 +377,7 @@ impl Replicator {
             *is_aligned = true;
         }
         storage.partitions.note_reconciled(set, epoch);
+        (storage.partitions).start_refills(set, from.node, RefillStart { version, group });
         let waited = storage.partitions.begin_set_epoch(set, epoch, group);
         assert!(waited.is_empty(), "producers wait for a follower");
         Ok(())
@@ -279,8 +386,10 @@ impl Replicator {
 
 /// Checks that a truncation removes no committed records, and none that were recovered at startup
 /// and so may be committed. The error is the proposal to replace the leader, which lacks them.
+/// `has_all_epochs` is false if the leader may run a release that keeps only its newest epochs.
 fn check_truncation(
     (set, epoch): (SetId, LeaderEpoch),
+    has_all_epochs: bool,
     ends: &[(StreamId, Offset, Offset)],
     storage: &ShardStorage<'_>,
 ) -> Result<(), IsrChange> {
@@ -289,8 +398,15 @@ fn check_truncation(
     let is_in_set = |stream| storage.partitions.set_of(stream) == Some(set);
     let is_checked = |stream| is_in_set(stream) || is_planted("a moved partition is compared");
     for (stream, start, end) in ends.iter().filter(|it| is_checked(it.0)) {
-        is_committed |= storage.partitions.has_shown(*stream, *start.max(end));
-        is_recovered |= storage.partitions.has_found(*stream, *start.max(end));
+        let is_shown = storage.partitions.has_shown(*stream, *start.max(end));
+        // Such a leader truncates the whole log if it has forgotten all its epochs. That does not
+        // show that it has lost records.
+        let is_unproven = is_shown && !has_all_epochs && {
+            let history = storage.partitions.history_below(*stream, Offset(i64::MAX));
+            history.is_some_and(|it| *end <= it.start && may_be_forgotten(&it, epoch))
+        };
+        is_committed |= is_shown && !is_unproven;
+        is_recovered |= is_unproven || storage.partitions.has_found(*stream, *start.max(end));
     }
     is_recovered &= !is_planted("recovered records truncated");
     if (is_committed || is_recovered) && !is_planted("committed records truncated") {
@@ -301,6 +417,13 @@ fn check_truncation(
         });
     }
     Ok(())
+}
+
+/// Returns true if a leader in `epoch` can have written so many epochs after this history's last
+/// that an earlier release would have forgotten it.
+fn may_be_forgotten(history: &History, epoch: LeaderEpoch) -> bool {
+    let last = history.epochs.last();
+    last.is_some_and(|(last, _)| epoch.0.abs_diff(last.0) as usize >= RELEASED_EPOCHS_MAX)
 }
 
 /// Truncates a set's logs to these start and end offsets. It is idempotent, so it can be retried.
@@ -323,71 +446,9 @@ fn truncate_logs(
     result
 }
 
-/// The differences between a leader's logs and a follower's.
-#[derive(Default)]
-struct Divergence {
-    /// The partitions that the follower must truncate, with their new log start and end offsets.
-    ends: Vec<(StreamId, Offset, Offset)>,
-    /// The partitions in which the follower lags, with the first missing offset.
-    behind: BTreeMap<StreamId, Offset>,
-    /// Partitions in which the follower may have keys whose tombstones the leader has dropped. The
-    /// follower truncates these logs completely.
-    discarded: Vec<StreamId>,
-}
-
 /// Returns true if the follower may discard these logs. It may have the only good copy of a record,
 /// so the leader first scrubs its own logs and repairs any damage from the follower.
 fn may_discard(streams: &[StreamId], follower: NodeId, storage: &mut ShardStorage<'_>) -> bool {
     let is_needed = |stream: &StreamId| storage.partitions.may_repair_from(*stream, follower);
     !streams.iter().any(is_needed) && storage.journal.scrub_now(streams)
-}
-
-/// Computes where a follower must truncate and catch up. `may_lead` is true if it is in the ISR or
-/// the ELR. `forgotten` returns the offset below which the leader may have dropped tombstones.
-fn find_divergence(
-    local: &[History],
-    remote: &BTreeMap<StreamId, History>,
-    may_lead: bool,
-    forgotten: impl Fn(StreamId) -> Offset,
-) -> Divergence {
-    let mut found = Divergence::default();
-    let Divergence {
-        ends,
-        behind,
-        discarded,
-    } = &mut found;
-    for local in local {
-        let (stream, start) = (local.stream, local.start);
-        let Some(follower) = remote.get(&stream) else {
-            if local.end > Offset(0) {
-                ends.push((stream, start, start));
-            }
-            if local.end > start {
-                behind.insert(stream, start);
-            }
-            continue;
-        };
-        // Without a common offset the follower truncates the whole log, and fetches it again.
-        let agreed = if may_lead {
-            local.agreed_end(follower)
-        } else {
-            local.proven_end(follower)
-        };
-        let is_old = |agreed: &Offset| follower.start < *agreed && *agreed < forgotten(stream);
-        discarded.extend(agreed.filter(is_old).map(|_| stream));
-        let agreed = agreed.filter(|agreed| !is_old(agreed));
-        let end = agreed.unwrap_or(follower.start.min(start));
-        assert!(
-            end <= local.end,
-            "a follower keeps more than {local:?}: {end:?}"
-        );
-        if follower.end > end || follower.start < start {
-            ends.push((stream, start, end));
-        }
-        let next = end.max(start);
-        if next < local.end {
-            behind.insert(stream, next);
-        }
-    }
-    found
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::follower::{FrameError, Receiving};
 use super::frame::Frame;
-use super::leader::{LeaderState, Phase, Sending};
+use super::leader::{LeaderState, Sending};
 use super::links::Outgoing;
 use super::offline::OfflineReplicas;
 use super::set_index::SetIndex;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::{
-    MIXED_SHARDS_VERSION, Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION, ReplicaSet, SetId,
-    Uuid,
+    LAST_COPY_VERSION, MIXED_SHARDS_VERSION, Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION,
+    ReplicaSet, SetId, Uuid,
 };
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions};
@@ -151,6 +151,8 @@ pub struct Replicator {
     pub(super) version_without_moves: u64,
     /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
+    /// Whether all nodes keep every leader epoch, and support `Frame::Earlier` and `Frame::Refills`.
+    pub(super) has_long_histories: bool,
     /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
     /// tick. It is on from metadata version 12, with which replicas move all the time.
     pub(super) hides_set_changes: bool,
@@ -169,9 +171,9 @@ pub struct Replicator {
     pub(super) next_read: u64,
     /// The last led copy, if no link had work in the last turn. None has any until it or `progress`
     /// changes, a frame must wait, or a log reconciliation starts.
-    idle_at: Option<CopyNumber>,
+    pub(super) idle_at: Option<CopyNumber>,
     /// The number of log reconciliations started, which numbers each `Frame::Begin`.
-    rounds: u64,
+    pub(super) rounds: u64,
     /// Counts the frames, ticks and metadata changes that have been handled.
     pub(super) inputs: u64,
     /// The flushed and the sealed write group, the stored copy and `inputs`, when high watermarks
@@ -197,6 +199,7 @@ impl Replicator {
             version: 0,
             version_without_moves: 0,
             has_new_frames: false,
+            has_long_histories: false,
             hides_set_changes: false,
             index: SetIndex::default(),
             roles: BTreeMap::new(),
@@ -287,6 +290,7 @@ impl Replicator {
         self.version = metadata.version();
         let metadata_version = metadata.metadata_version();
         self.has_new_frames = metadata_version >= REPAIR_VERSION;
+        self.has_long_histories = metadata_version >= LAST_COPY_VERSION;
         self.hides_set_changes = metadata_version >= MIXED_SHARDS_VERSION
             && !is_planted("a change of the set fails appends");
         let nodes = metadata.nodes().map(|(node, _)| node);
@@ -391,40 +395,6 @@ impl Replicator {
         }
     }
 
-    /// Requests a follower's offsets and leader epochs for a set that this shard leads.
-    pub(super) fn start_reconciliation(&mut self, set: SetId, peer: NodeShard) {
-        let Some(Role::Leads(state)) = self.roles.get_mut(&set) else {
-            return;
-        };
-        let node = peer.node;
-        if state.set.shard_on(node) != peer.shard {
-            return;
-        }
-        state.reset_follower(node);
-        let (epoch, version) = (state.set.epoch, self.has_new_frames.then_some(self.version));
-        let is_replica = node != self.local_node && state.set.nodes.contains(&node);
-        if let Some(link) = self
-            .links
-            .get_mut(&peer)
-            .filter(|link| link.is_up && is_replica)
-        {
-            self.rounds += 1;
-            self.idle_at = None;
-            let round = self.rounds;
-            let phase = Phase::Asked(round, Vec::new());
-            link.sending.sets.insert(set, phase);
-            self.out.push((
-                peer,
-                Frame::Begin {
-                    set,
-                    epoch,
-                    round,
-                    version,
-                },
-            ));
-        }
-    }
-
     /// Handles queued frames until one must wait. Returns false if one is malformed.
     pub(super) fn read_inbox(
         &mut self,
@@ -459,17 +429,26 @@ impl Replicator {
     ) -> Result<(), FrameError> {
         match frame {
             Frame::Begin { version, .. } if *version > Some(self.version) => {
-                Err(FrameError::RetryLater)
+                return Err(FrameError::RetryLater);
             }
             // The set was deleted since.
             Frame::Begin { set, version, .. }
-                if version.is_some() && !self.roles.contains_key(set) =>
-            {
-                Ok(())
-            }
+                if version.is_some() && !self.roles.contains_key(set) => {}
             Frame::Begin {
                 set, epoch, round, ..
-            } => self.on_epochs_request(from, (*set, *epoch, *round), storage),
+            } => self.on_epochs_request(from, (*set, *epoch, *round), storage)?,
+            Frame::Earlier {
+                set,
+                epoch,
+                round,
+                ends,
+            } => self.on_earlier_request(from, (*set, *epoch, *round), ends, storage),
+            Frame::Refills {
+                set,
+                epoch,
+                round,
+                starts,
+            } => self.on_refills(from, (*set, *epoch, *round), starts),
             Frame::Holds {
                 set,
                 epoch,
@@ -480,7 +459,6 @@ impl Replicator {
             } => {
                 let request = (*set, *epoch, *round);
                 self.on_epochs_response(from, request, (histories, *is_last), *version, storage);
-                Ok(())
             }
             Frame::Align {
                 set,
@@ -488,22 +466,17 @@ impl Replicator {
                 version,
                 group,
                 ends,
-            } => self.truncate_to_leader(from, (*set, *epoch, *version), *group, ends, storage),
-            Frame::Entries(entries) => self.on_entries(from, entries, false, storage, now),
-            Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now),
-            Frame::Buffered { frames } => self.on_buffered(from, *frames),
-            Frame::Confirmed { frames } => self.on_ack(from, *frames, now),
-            Frame::Refused { set, epoch } => {
-                self.on_refused(from, *set, *epoch);
-                Ok(())
-            }
+            } => self.truncate_to_leader(from, (*set, *epoch, *version), *group, ends, storage)?,
+            Frame::Entries(entries) => self.on_entries(from, entries, false, storage, now)?,
+            Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now)?,
+            Frame::Buffered { frames } => self.on_buffered(from, *frames)?,
+            Frame::Confirmed { frames } => self.on_ack(from, *frames, now)?,
+            Frame::Refused { set, epoch } => self.on_refused(from, *set, *epoch),
             Frame::Committed { set, epoch, group } => {
-                if self.follows(from, *set) == Some(*epoch) {
-                    storage.partitions.commit_set(*set, *group);
-                }
-                Ok(())
+                self.on_committed(from, (*set, *epoch), *group, storage)
             }
         }
+        Ok(())
     }
 
     fn on_ack(&mut self, from: NodeShard, frames: u64, now: Now) -> Result<(), FrameError> {

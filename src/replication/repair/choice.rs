@@ -77,12 +77,16 @@ impl RepairTarget<'_> {
         };
         let fits = anchor.is_none_or(|it| epoch == it || !is_certain && epoch < it);
         let shares_epoch = |(shared, _): &(LeaderEpoch, Offset)| {
-            let ends = epoch_end(self.local, *shared).zip(epoch_end(&offer.history, *shared));
-            let is_late_enough = Some(*shared) >= anchor && *shared >= epoch;
-            is_late_enough && ends.is_some_and(|(local, other)| end <= local.min(other))
+            let ends = self
+                .local
+                .epoch_end(*shared)
+                .zip(offer.history.epoch_end(*shared));
+            ends.is_some_and(|(local, other)| end <= local.min(other))
         };
+        let is_early = |(it, _): &(LeaderEpoch, Offset)| Some(*it) < anchor || *it < epoch;
+        let late_enough = &self.local.epochs[self.local.epochs.partition_point(is_early)..];
         let is_committed = end <= offer.high_watermark && end <= self.local.end;
-        is_committed && fits || self.local.epochs.iter().any(shares_epoch)
+        is_committed && fits || late_enough.iter().any(shares_epoch)
     }
 }
 
@@ -103,17 +107,10 @@ pub fn tail_step(local: &History, other: &History, is_witness: bool) -> TailStep
 }
 
 fn epoch_at(history: &History, offset: Offset) -> Option<LeaderEpoch> {
-    let known = history.epochs.iter().rfind(|(_, start)| *start <= offset);
-    known.map(|(epoch, _)| *epoch)
-}
-
-fn epoch_end(history: &History, epoch: LeaderEpoch) -> Option<Offset> {
-    let index = history
+    let after = history
         .epochs
-        .iter()
-        .position(|(local, _)| *local == epoch)?;
-    let next = history.epochs.get(index + 1);
-    Some(next.map_or(history.end, |(_, start)| *start))
+        .partition_point(|(_, start)| *start <= offset);
+    Some(history.epochs[after.checked_sub(1)?].0)
 }
 
 #[cfg(test)]

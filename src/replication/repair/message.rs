@@ -101,8 +101,9 @@ fn write_offer(offer: &Offer, out: &mut Out) {
         out.u64(offset.0 as u64);
     }
     out.u8(offer.is_complete.into());
-    out.u16(history.epochs.len() as u16);
-    write_epochs(&history.epochs, out);
+    let newest = &history.epochs[history.epochs.len().saturating_sub(u16::MAX.into())..];
+    out.u16(newest.len() as u16);
+    write_epochs(newest, out);
     write_compaction(&offer.compaction, out);
     let rows: Vec<u8> = offer.batches.iter().flat_map(Entry::row_of).collect();
     out.bytes(&rows);

@@ -57,6 +57,8 @@ pub(super) enum Step {
     FetchTail(Round),
     /// A read of entry headers from the local journal, to rebuild the partition's state.
     Replay,
+    /// A read of entry headers from the local journal, to restore the partition's oldest epochs.
+    ScanEpochs,
 }
 
 #[derive(Debug)]
@@ -225,7 +227,8 @@ impl Repairer {
         }
     }
 
-    /// Starts the next step of the first partition in the queue that has one due.
+    /// Starts the next step of the first partition in the queue that has one due. Without
+    /// one, it continues the restoration of leader epochs.
     fn start_job(&mut self, context: &mut Context<'_>) {
         while let Some(stream) = self.queue.front().copied() {
             let role = context.role_in(stream);
@@ -240,6 +243,15 @@ impl Repairer {
                 return;
             }
             self.queue.pop_front();
+        }
+        if let Some((stream, from, until)) = context.partitions.rows_to_scan(context.journal) {
+            self.read = context.journal.read_rows(stream, from.into(), until.into());
+            self.job = Some(Job {
+                stream,
+                role: context.role_in(stream),
+                truncations: context.partitions.truncated,
+                step: Step::ScanEpochs,
+            });
         }
     }
 
@@ -321,7 +333,15 @@ impl Repairer {
             Step::FetchRange(_) | Step::FetchTail(_) if !is_valid => JobState::Finished,
             Step::FetchRange(round) => self.on_range_offers(round, context),
             Step::FetchTail(round) => self.on_tail_offers(round, context),
-            Step::Verify(_) | Step::Replay if self.read.is_none() => JobState::Waiting,
+            Step::Verify(_) | Step::Replay | Step::ScanEpochs if self.read.is_none() => {
+                JobState::Waiting
+            }
+            Step::ScanEpochs => {
+                if let Some(done) = self.read.take().filter(|_| is_valid) {
+                    context.partitions.scan_rows(stream, done.result);
+                }
+                JobState::Finished
+            }
             Step::Verify(from) => {
                 let result = self.read.take().filter(|_| is_valid).map(|it| it.result);
                 let round = result.and_then(|it| self.on_verified(stream, *from, it, context));

@@ -35,8 +35,12 @@ impl Source {
     /// Starts the read for a request, or answers at once.
     pub fn on_request(&mut self, peer: NodeShard, mut request: Request, context: &mut Context<'_>) {
         let stream = request.stream;
+        // A leader that requests a lost tail truncates its log to the epochs that it shares.
+        let awaits_epochs =
+            request.until == Offset(i64::MAX) && context.partitions.restore_epochs(stream);
         let history = context.partitions.stored_history(stream);
-        let Some(history) = history.filter(|_| self.reads.len() < READS_MAX) else {
+        let Some(history) = history.filter(|_| self.reads.len() < READS_MAX && !awaits_epochs)
+        else {
             return self.respond(peer, request, None, context);
         };
         request.from = request.from.max(history.start);

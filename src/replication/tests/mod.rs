@@ -3,10 +3,12 @@
 //!
 //! `scenarios` has one scenario per test, with the planted bugs that it must detect. `sets` covers
 //! partitions that change their set and sets that share a leader, `catch_up` the order of catch-up,
-//! and `randomized` seeded random runs.
+//! `long_histories` partitions with many leader epochs, and `randomized` seeded random runs.
 
 mod catch_up;
 mod elections;
+mod long_histories;
+mod node;
 mod planted;
 mod randomized;
 mod scenarios;
@@ -15,6 +17,7 @@ mod sets;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use self::node::Node;
 use self::planted::{plant_leader_state, plant_unmasked};
 use super::*;
 use thalweg_base::random::Random;
@@ -33,29 +36,6 @@ const KIND: SetKind = SetKind {
     is_internal: false,
 };
 
-struct Node {
-    id: NodeId,
-    world: World,
-    replicator: Option<Replicator>,
-    /// The `Metadata::version` that the node has applied.
-    known: usize,
-    /// An upper limit on the stream ids of all partitions that the node has seen.
-    streams_end: u64,
-    process: u64,
-    /// The number of times that the node's disk was wiped.
-    wiped: u64,
-    /// Whether the node's disk is hung.
-    is_disk_hung: bool,
-    /// Whether the node receives no metadata updates.
-    drops_metadata: bool,
-    /// Whether the node's ISR changes are dropped on the way to the controller.
-    drops_proposals: bool,
-    /// The stream, offset and id of each unacknowledged record, by token.
-    waiting: BTreeMap<u64, (StreamId, i64, i64)>,
-    /// The last high watermark that the node exposed for each partition.
-    visible: BTreeMap<StreamId, i64>,
-}
-
 struct Cluster {
     random: Random,
     /// Every version of the metadata so far.
@@ -73,6 +53,10 @@ struct Cluster {
     held: Option<NodeId>,
     /// Whether restarted nodes keep their stale metadata.
     start_old: bool,
+    /// Whether it is a failure if a follower truncates an acknowledged record.
+    checks_truncations: bool,
+    /// How often a follower has concluded that its leader has lost committed records.
+    losses_reported: usize,
     processes: u64,
     next_record: i64,
     /// The id of the acknowledged record at each stream and offset.
@@ -91,30 +75,18 @@ struct Transaction {
 impl Cluster {
     fn new(seed: u64) -> Self {
         thalweg_base::scale::mark_test_thread();
-        let node = |id: &NodeId| Node {
-            id: *id,
-            world: World::empty(),
-            replicator: None,
-            known: 0,
-            streams_end: 0,
-            process: 0,
-            wiped: 0,
-            is_disk_hung: false,
-            drops_metadata: false,
-            drops_proposals: false,
-            waiting: BTreeMap::new(),
-            visible: BTreeMap::new(),
-        };
         let mut cluster = Self {
             random: Random::with_seed(seed),
             versions: vec![Metadata::default()],
-            nodes: NODES.iter().map(node).collect(),
+            nodes: NODES.map(Node::new).into(),
             wires: BTreeMap::new(),
             cut: Vec::new(),
             handshakes: BTreeMap::new(),
             trickles: false,
             held: None,
             start_old: false,
+            checks_truncations: false,
+            losses_reported: 0,
             processes: 0,
             next_record: 1_000_000,
             acked: BTreeMap::new(),
@@ -174,6 +146,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let version = if self.start_old { node.known } else { latest };
         node.known = 0;
+        node.repairer = Repairer::default();
         node.replicator = Some(Replicator::new(id, ShardId(0)));
         node.apply_metadata(version, &self.versions[version]);
         for other in NODES.into_iter().filter(|other| *other != id) {
@@ -304,16 +277,12 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let id = node.id;
         let now = node.world.now;
+        let reads = node.repair(&self.versions[node.known]);
         let replicator = node.replicator.as_mut().expect("it is up");
         let mut storage = ShardStorage {
             journal: &mut node.world.journal,
             partitions: &mut node.world.partitions,
         };
-        let mut reads = storage.journal.take_finished();
-        let copied = reads
-            .extract_if(.., |it| it.token == thalweg_log::SET_ASIDE_READ)
-            .next();
-        (storage.partitions).continue_set_aside(storage.journal, copied, now);
         for done in reads {
             replicator.read_ended(done, &mut storage, now);
         }
@@ -363,7 +332,12 @@ impl Cluster {
                 node,
                 has_lost,
             },
-            IsrChange::Distrust { set, epoch, .. } => {
+            IsrChange::Distrust {
+                set,
+                epoch,
+                is_committed,
+            } => {
+                self.losses_reported += usize::from(is_committed);
                 let by = self.nodes[index].id;
                 Command::DistrustLeader { set, epoch, by }
             }
@@ -394,6 +368,7 @@ impl Cluster {
                 let mut frame = Frame::decode(&bytes.into()).expect("it was whole");
                 self.plant_group_ack(index, from, &mut frame);
                 self.plant_late_truncation(index, &frame);
+                let at_risk = self.acknowledged_beyond(index, &frame);
                 let node = &mut self.nodes[index];
                 let mut storage = ShardStorage {
                     journal: &mut node.world.journal,
@@ -401,6 +376,10 @@ impl Cluster {
                 };
                 let replicator = node.replicator.as_mut().expect("it is up");
                 assert!(replicator.on_frame(from, frame, &mut storage, node.world.now));
+                for (stream, offset) in at_risk {
+                    let is_kept = offset < node.world.end(stream);
+                    assert!(is_kept, "{to:?} has truncated {offset} of {stream:?}");
+                }
             }
         }
     }
@@ -549,48 +528,5 @@ impl Cluster {
                 assert_eq!(records.get(offset), Some(record), "{stream:?} {offset}");
             }
         }
-    }
-}
-
-impl Node {
-    /// Applies the metadata as it was in this version.
-    fn apply_metadata(&mut self, version: usize, metadata: &Metadata) {
-        let begins = std::mem::replace(&mut self.known, version) == 0;
-        let mut listed = BTreeSet::new();
-        for topic in metadata.topics() {
-            for location in topic.partitions() {
-                listed.insert(location.stream);
-                if !metadata.holds(self.id, location) {
-                    continue;
-                }
-                let epoch = metadata
-                    .leader_of(location)
-                    .map_or_else(Default::default, |it| it.1);
-                let partitions = &mut self.world.partitions;
-                partitions.create(location.stream, epoch, config(&[]));
-                match location.set {
-                    Some(set) if begins => partitions.enter_set(location.stream, set),
-                    Some(set) => partitions.change_set(location.stream, set),
-                    None => {}
-                }
-            }
-        }
-        let mut storage = ShardStorage {
-            journal: &mut self.world.journal,
-            partitions: &mut self.world.partitions,
-        };
-        self.streams_end = self.streams_end.max(metadata.next_stream().0);
-        let all = (StreamId::FIRST_FREE..self.streams_end).map(StreamId);
-        for stream in all.filter(|stream| !listed.contains(stream)) {
-            if storage.partitions.contains(stream) {
-                let deleted = storage.partitions.delete(storage.journal, stream);
-                deleted.expect("it is there");
-            }
-        }
-        let replicator = self.replicator.as_mut().expect("it is up");
-        for token in replicator.metadata_changed(metadata, &mut storage) {
-            self.waiting.remove(&token.0);
-        }
-        plant_leader_state(replicator);
     }
 }

@@ -1,6 +1,9 @@
 //! Seeded random fault scenarios. THALWEG_SIM_SEEDS sets their number.
 
+use super::long_histories::RELEASED;
 use super::*;
+use thalweg_base::plant::plant;
+use thalweg_base::scale::scale_down;
 use thalweg_log::test_world::{marker, transactional};
 
 #[test]
@@ -15,9 +18,18 @@ fn acknowledged_records_reach_all_replicas_despite_random_faults() {
     assert!(failed.is_empty(), "seeds {failed:?}");
 }
 
+#[test]
+fn random_runs_notice_a_leader_that_has_forgotten_epochs() {
+    let _planted = plant("only 32 epochs are kept + epochs are not restored");
+
+    assert!((0..24).any(|seed| std::panic::catch_unwind(|| run(seed)).is_err()));
+}
+
 /// Runs three nodes under random faults for a few seconds, then heals and checks them.
 fn run(seed: u64) {
     let mut cluster = Cluster::new(seed);
+    scale_down(cluster.random.one_in(2).then_some(true));
+    cluster.checks_truncations = true;
     let mut down = None;
     for round in 0..2_500 {
         cluster.pass();
@@ -63,6 +75,7 @@ fn run(seed: u64) {
             (35..=44, _) => cluster.unfence(any),
             (45, None) | (45..=60, Some(_)) => cluster.delete_records(),
             (61, _) => cluster.delete_topic(),
+            (62, None) | (62..=70, Some(_)) => cluster.age_a_partition(),
             (30, _) => cluster.create(&format!("topic-{round}"), 2),
             _ => {}
         }
@@ -157,6 +170,15 @@ impl Cluster {
                 let _ = node.world.trim_of(stream, Some(before));
             }
         }
+    }
+
+    /// Gives a random partition many leader epochs, at times as an earlier release stores them.
+    fn age_a_partition(&mut self) {
+        let streams = self.streams();
+        let stream = streams[self.random.below(streams.len() as u64) as usize];
+        let is_released = self.random.one_in(3) && !is_planted(RELEASED);
+        let _planted = is_released.then(|| plant(RELEASED));
+        self.write_many_epochs(stream);
     }
 
     fn delete_topic(&mut self) {

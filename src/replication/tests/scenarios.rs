@@ -36,7 +36,7 @@ fn run_once(scenario: Scenario, seed: u64) {
 }
 
 impl Cluster {
-    fn set_of(&self, stream: StreamId) -> Option<&ReplicaSet> {
+    pub fn set_of(&self, stream: StreamId) -> Option<&ReplicaSet> {
         let mut all = self.latest().topics().flat_map(|topic| topic.partitions());
         let location = all.find(|location| location.stream == stream)?;
         self.latest().set(location.set?).map(Arc::as_ref)

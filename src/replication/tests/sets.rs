@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// Commits this state of a set without validation.
-    fn force_set(&mut self, set: ReplicaSet) {
+    pub(super) fn force_set(&mut self, set: ReplicaSet) {
         let mut next = self.latest().clone();
         let version = next.version() + 1;
         let kind = ChangeKind::Membership(Arc::new(Membership {
