@@ -121,7 +121,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "follower.replication.throttled.rate",
         Long,
-        "Bytes a second that a node receives for replicas that are not in the ISR.",
+        "Bytes a second that a node receives for throttled replicas that are not in the ISR.",
     )
     .default("9223372036854775807")
     .bounds(Between(0, i64::MAX))
@@ -284,7 +284,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "leader.replication.throttled.rate",
         Long,
-        "Bytes a second that a node sends to replicas that are not in the ISR.",
+        "Bytes a second that a node sends to throttled replicas that are not in the ISR.",
     )
     .default("9223372036854775807")
     .bounds(Between(0, i64::MAX))

@@ -268,8 +268,9 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         bounds: Replicas,
         default: "",
         broker_name: "",
-        acts: false,
-        doc: "Kafka throttles these replicas. Here the rate holds for all outside the ISR.",
+        acts: true,
+        doc: "The replicas that receive catch-up at follower.replication.throttled.rate. Without \
+              either list, that rate applies to the replicas that a reassignment adds.",
     },
     ConfigKey {
         name: "index.interval.bytes",
@@ -286,8 +287,9 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         bounds: Replicas,
         default: "",
         broker_name: "",
-        acts: false,
-        doc: "Kafka throttles these replicas. Here the rate holds for all outside the ISR.",
+        acts: true,
+        doc: "The replicas that send catch-up at leader.replication.throttled.rate. Without \
+              either list, that rate applies to the replicas that a reassignment adds.",
     },
     ConfigKey {
         name: "local.retention.bytes",

@@ -7,7 +7,7 @@ use super::divergence::Reported;
 use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
-use super::throttle::Window;
+use super::throttle::{Window, is_move};
 use super::topic_move::TopicMove;
 use thalweg_base::liveness::FOLLOWER_TIMEOUT;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
@@ -158,13 +158,18 @@ impl LeaderState {
     /// Returns the priority of a follower's catch-up on this set.
     pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
         if is_planted("catch-up has no priority") {
-            CatchUpPriority::Other
+            CatchUpPriority::Move
         } else if self.is_in_maximal_isr(node) {
             CatchUpPriority::Awaited
-        } else if self.set.kind.is_internal {
-            CatchUpPriority::Internal
+        } else if !self.set.has_min_isr() {
+            CatchUpPriority::BelowMinIsr
         } else {
-            CatchUpPriority::Other
+            match (is_move(&self.set), self.set.kind.is_internal) {
+                (false, true) => CatchUpPriority::InternalRepair,
+                (false, false) => CatchUpPriority::Repair,
+                (true, true) => CatchUpPriority::InternalMove,
+                (true, false) => CatchUpPriority::Move,
+            }
         }
     }
 
@@ -207,9 +212,15 @@ fn assert_leader_is_in_sync(set: &ReplicaSet) {
 pub enum CatchUpPriority {
     /// The high watermark waits for the follower, so producers are blocked.
     Awaited,
-    /// The set holds internal topics, which are small and which coordinators depend on.
-    Internal,
-    Other,
+    /// The set is below its min ISR, so it refuses writes with acks=all.
+    BelowMinIsr,
+    /// Like `Repair`, for internal topics, which are small and which coordinators depend on.
+    InternalRepair,
+    /// The set has lost redundancy.
+    Repair,
+    InternalMove,
+    /// The set has all replicas that it had before its reassignment.
+    Move,
 }
 
 /// A follower's replication phase in one replica set, as seen by the leader.

@@ -45,6 +45,7 @@ mod sending;
 mod set_changes;
 mod set_index;
 mod throttle;
+mod throttled_replicas;
 mod topic_move;
 
 #[doc(hidden)]
@@ -59,3 +60,4 @@ pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{IsrChange, Replicator, ShardStorage};
 pub use set_changes::ChangedSets;
 pub use throttle::{FOLLOWER_RATE, LEADER_RATE};
+pub use throttled_replicas::{FOLLOWER_REPLICAS, LEADER_REPLICAS};

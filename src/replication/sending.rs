@@ -136,26 +136,17 @@ impl Replicator {
     ) {
         loop {
             let is_reading = self.reads.values().any(|(reader, _, _)| *reader == peer);
-            let link = self.links.get_mut(&peer).filter(|it| it.is_up);
-            let Some(link) = link.filter(|it| it.sending.needs_catch_up && !is_reading) else {
-                return;
-            };
-            let sending = &mut link.sending;
-            if !has_capacity(sending) {
+            let is_due = |it: &mut Sending| it.needs_catch_up && has_capacity(it) && !is_reading;
+            if !self.sending_to(peer).is_some_and(is_due) {
                 return;
             }
-            let priority = |set| match self.roles.get(&set) {
-                Some(Role::Leads(state)) => state.priority_of(peer.node),
-                _ => CatchUpPriority::Other,
+            let found = self.next_catch_up(peer, storage, now);
+            let Some(Link { sending, .. }) = self.links.get_mut(&peer) else {
+                return;
             };
-            let partitions = &storage.partitions;
-            let waits = |(stream, from)| partitions.catch_up_waits_at(stream, from, peer.node);
-            let ready = sending
-                .catch_up_positions()
-                .filter(|(_, next)| !next.is_some_and(waits));
-            let Some((set, next)) = ready.min_by_key(|(set, _)| priority(*set)) else {
-                let waits_for_repair = sending.catch_up_positions().next().is_some();
-                sending.needs_catch_up = waits_for_repair;
+            let Some((set, next)) = found else {
+                let is_waiting = sending.catch_up_positions().next().is_some();
+                sending.needs_catch_up = is_waiting;
                 return;
             };
             let Some((stream, from)) = next else {
@@ -170,10 +161,6 @@ impl Replicator {
                 send(&mut self.out, peer, sending, entries, now);
                 continue;
             };
-            let may_send = sending.catch_up.is_open() && self.throttle.allows(peer.node, now.ticks);
-            if !may_send && priority(set) != CatchUpPriority::Awaited {
-                return;
-            }
             self.next_read += 1;
             let token = ReadToken(self.next_read);
             match read_for_catch_up(token, stream, from, storage) {
@@ -184,6 +171,37 @@ impl Replicator {
                 }
             }
         }
+    }
+
+    /// Returns a set with nothing left to copy, or else the most urgent set that waits neither for a
+    /// repair nor for a limit, with its next partition and offset.
+    fn next_catch_up(
+        &self,
+        peer: NodeShard,
+        storage: &ShardStorage<'_>,
+        now: Now,
+    ) -> Option<(SetId, Option<(StreamId, Offset)>)> {
+        let sending = &self.links.get(&peer)?.sending;
+        let is_open = sending.catch_up.is_open();
+        let ready = sending.catch_up_positions().filter_map(|(set, next)| {
+            let Some((stream, from)) = next else {
+                return Some((None, set, None));
+            };
+            let Role::Leads(state) = self.roles.get(&set)? else {
+                return None;
+            };
+            let priority = state.priority_of(peer.node);
+            let is_allowed = priority == CatchUpPriority::Awaited
+                || is_open && {
+                    let transfer = self.throttle.transfer(&state.set, stream, peer.node);
+                    self.throttle.allows(transfer, now.ticks)
+                };
+            let waits = storage
+                .partitions
+                .catch_up_waits_at(stream, from, peer.node);
+            (is_allowed && !waits).then_some((Some(priority), set, next))
+        });
+        ready.min().map(|(_, set, next)| (set, next))
     }
 
     /// Sends the result of a catch-up read, and advances the catch-up position.
@@ -237,9 +255,10 @@ impl Replicator {
                 if state.priority_of(peer.node) != CatchUpPriority::Awaited {
                     let bytes = entries.payloads.iter().map(Bytes::len).sum();
                     let frame = sending.frames_sent() + 1;
-                    sending.catch_up.is_for_moves = self.throttle.is_for_moves(peer.node);
+                    let transfer = self.throttle.transfer(&state.set, stream, peer.node);
+                    sending.catch_up.is_for_moves = transfer.is_for_moves();
                     sending.catch_up.on_sent(frame, bytes, now.ticks);
-                    self.throttle.record(peer.node, bytes, now.ticks);
+                    self.throttle.record(transfer, bytes, now.ticks);
                 }
             }
             send(&mut self.out, peer, sending, entries, now);

@@ -96,8 +96,8 @@ impl Replicator {
         }
         self.inputs += 1;
         self.version = metadata.version();
-        if self.throttle.has_rates() || metadata.roster().move_rate.is_some() {
-            (self.throttle).on_metadata(metadata, &self.index, self.local_node);
+        if self.throttle.has_rates() {
+            (self.throttle).on_sets_changed(metadata, &self.index, self.local_node);
         }
         let mut refused = Vec::new();
         for set in changed.sets.iter().filter_map(|id| metadata.set(*id)) {

@@ -2,16 +2,18 @@
 //!
 //! Two limits apply. A window keeps so few catch-up bytes in flight that live writes on the same
 //! link wait about `QUEUE_DELAY_MAX` behind them, whatever the link's bandwidth. Kafka's throttle
-//! keys (KIP-73) limit the rate besides. A replica in the ISR is not throttled, as in Kafka:
-//! producers wait for it. Without a follower rate, the controller's own moves have the rate that it
-//! has stored in the metadata.
+//! keys (KIP-73) limit the rate besides, for the replicas that `throttled_replicas` names. A replica
+//! in the ISR is not throttled, as in Kafka: producers wait for it. Where no follower rate applies,
+//! the controller's own moves have the rate that it has stored in the metadata.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::set_index::SetIndex;
+use super::throttled_replicas::{Side, ThrottledReplicas};
 use thalweg_base::scale::scaled_in_tests;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
-use thalweg_cluster::{BrokerScope, Metadata};
+use thalweg_cluster::{BrokerScope, Metadata, ReplicaSet};
+use thalweg_journal::StreamId;
 
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -79,7 +81,7 @@ impl Window {
 
 /// A rate, and the bytes that have used it.
 #[derive(Clone, Copy, Debug, Default)]
-struct Quota {
+pub struct Quota {
     bytes_per_second: Option<u64>,
     /// The bytes that the rate had not covered at the time `since`. The rate changes with the
     /// number of senders, and they then count at the new rate.
@@ -91,7 +93,7 @@ impl Quota {
     /// Unused time of this length is credited, as the caller is not woken at an exact time.
     const CREDIT: Span = Span::millis(100);
 
-    fn set_rate(&mut self, bytes_per_second: Option<u64>) {
+    pub fn set_rate(&mut self, bytes_per_second: Option<u64>) {
         self.bytes_per_second = bytes_per_second;
     }
 
@@ -101,11 +103,11 @@ impl Quota {
         u128::from(self.bytes).saturating_sub(covered) as u64
     }
 
-    fn allows(&self, now: Ticks) -> bool {
+    pub fn allows(&self, now: Ticks) -> bool {
         (self.bytes_per_second).is_none_or(|rate| rate > 0 && self.excess(rate, now) == 0)
     }
 
-    fn record(&mut self, bytes: usize, now: Ticks) {
+    pub fn record(&mut self, bytes: usize, now: Ticks) {
         if let Some(rate) = self.bytes_per_second {
             let credited = Ticks(now.0.saturating_sub(Self::CREDIT.0));
             self.bytes = self.excess(rate, credited) + bytes as u64;
@@ -114,78 +116,151 @@ impl Quota {
     }
 }
 
+/// Returns true if the replicas outside the set's ISR are all added by a reassignment, so that their
+/// catch-up restores no lost redundancy.
+pub fn is_move(set: &ReplicaSet) -> bool {
+    set.is_reassigning() && set.has_former_in_sync()
+}
+
+/// The rates that limit the catch-up of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    follower: NodeId,
+    has_leader_rate: bool,
+    follower_rate: Option<FollowerRate>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum FollowerRate {
+    /// `FOLLOWER_RATE`.
+    Configured,
+    /// The rate of the controller's moves.
+    OfMoves,
+}
+
+impl Transfer {
+    pub fn is_for_moves(self) -> bool {
+        self.follower_rate == Some(FollowerRate::OfMoves)
+    }
+}
+
 /// This shard's share of the configured rates.
 #[derive(Debug, Default)]
 pub struct Throttle {
     /// `LEADER_RATE` and `FOLLOWER_RATE` of this node's static configuration.
     pub static_rates: [Option<i64>; 2],
+    replicas: ThrottledReplicas,
     leader: Quota,
-    followers: BTreeMap<NodeId, Quota>,
-    /// The followers whose rate is that of the controller's moves.
-    moving: BTreeSet<NodeId>,
+    /// The rates that are set for each follower.
+    followers: BTreeMap<(NodeId, FollowerRate), Quota>,
 }
 
 impl Throttle {
-    /// Divides each node's rate evenly among the shards that have catch-up to send.
+    /// Like `on_sets_changed`, after a change that may concern topics or configs.
     pub fn on_metadata(&mut self, metadata: &Metadata, index: &SetIndex, local_node: NodeId) {
-        let mut transfers = BTreeSet::<(NodeId, NodeId, ShardId)>::new();
-        // The rate of moves must not slow a node that restores lost redundancy.
-        let mut repairing = BTreeSet::new();
+        let has_rate = |(node, _)| {
+            let mut sides = [Side::Leader, Side::Follower].into_iter();
+            sides.any(|side| self.rate(metadata, node, side).is_some())
+        };
+        self.replicas = match metadata.nodes().any(has_rate) {
+            true => ThrottledReplicas::of(metadata),
+            false => ThrottledReplicas::default(),
+        };
+        self.on_sets_changed(metadata, index, local_node);
+    }
+
+    /// Divides each node's rates evenly among the shards that have throttled catch-up to send.
+    pub fn on_sets_changed(&mut self, metadata: &Metadata, index: &SetIndex, local_node: NodeId) {
+        let mut local_shards = BTreeSet::<ShardId>::new();
+        let mut senders = BTreeMap::<_, BTreeSet<_>>::new();
         let sets = (index.under_replicated.iter()).filter(|id| metadata.set_load(**id) > 0);
         for set in sets.filter_map(|id| metadata.set(*id)) {
+            let Some(leader) = set.leader.map(|leader| set.replica(leader)) else {
+                continue;
+            };
             let is_behind = |node: &&NodeId| !set.is_in_sync(**node) && metadata.is_live(**node);
-            for follower in set.nodes.iter().filter(is_behind) {
-                let leader = set.leader.map(|leader| set.replica(leader));
-                transfers.extend(leader.map(|it| (*follower, it.node, it.shard)));
-                repairing.extend((!set.has_former_in_sync()).then_some(*follower));
+            for follower in set.nodes.iter().filter(is_behind).copied() {
+                let may_apply = self.replicas.may_apply_in(set, follower);
+                local_shards
+                    .extend((may_apply && leader.node == local_node).then_some(leader.shard));
+                let rates = [
+                    (FollowerRate::Configured, may_apply),
+                    (FollowerRate::OfMoves, is_move(set)),
+                ];
+                for (rate, _) in rates.into_iter().filter(|(_, applies)| *applies) {
+                    senders.entry((follower, rate)).or_default().insert(leader);
+                }
             }
         }
-        let share = |node, key: &str, fallback: Option<i64>, senders: usize| {
-            let scopes = [BrokerScope::Node(node), BrokerScope::Cluster].into_iter();
-            let mut values = scopes.filter_map(|it| metadata.broker_overrides(it).get(key));
-            let rate = values.find_map(|it| it.trim().parse().ok()).or(fallback);
-            let rate = rate.filter(|rate| *rate < i64::MAX)?.unsigned_abs();
-            Some(rate.div_ceil(senders.max(1) as u64))
-        };
-        let led = transfers.iter().filter(|it| it.1 == local_node);
-        let shards: BTreeSet<ShardId> = led.map(|it| it.2).collect();
-        let [leader_rate, follower_rate] = self.static_rates;
-        self.leader
-            .set_rate(share(local_node, LEADER_RATE, leader_rate, shards.len()));
-        self.moving.clear();
+        let share = |rate: u64, senders: usize| rate.div_ceil(senders.max(1) as u64);
+        let rate = self.rate(metadata, local_node, Side::Leader);
+        (self.leader).set_rate(rate.map(|rate| share(rate, local_shards.len())));
+        let mut before = std::mem::take(&mut self.followers);
         for (node, _) in metadata.nodes() {
-            let senders = transfers.iter().filter(|it| it.0 == node).count();
-            let quota = self.followers.entry(node).or_default();
-            let of_moves = metadata.roster().move_rate;
-            let of_moves = of_moves.filter(|_| !repairing.contains(&node));
-            let of_moves = of_moves.map(|rate| rate.div_ceil(senders.max(1) as u64));
-            let configured = share(node, FOLLOWER_RATE, follower_rate, senders);
-            quota.set_rate(configured.or(of_moves));
-            if configured.is_none() && of_moves.is_some() && senders > 0 {
-                self.moving.insert(node);
+            for (kind, rate) in [
+                (
+                    FollowerRate::Configured,
+                    self.rate(metadata, node, Side::Follower),
+                ),
+                (FollowerRate::OfMoves, metadata.roster().move_rate),
+            ] {
+                let Some(rate) = rate else { continue };
+                let mut quota = before.remove(&(node, kind)).unwrap_or_default();
+                let senders = senders.get(&(node, kind)).map_or(0, BTreeSet::len);
+                quota.set_rate(Some(share(rate, senders)));
+                self.followers.insert((node, kind), quota);
             }
         }
     }
 
-    /// Returns true if a rate is configured for this node as a leader, or for any follower.
+    /// Returns the rate that is configured for a node.
+    fn rate(&self, metadata: &Metadata, node: NodeId, side: Side) -> Option<u64> {
+        let (key, fallback) = match side {
+            Side::Leader => (LEADER_RATE, self.static_rates[0]),
+            Side::Follower => (FOLLOWER_RATE, self.static_rates[1]),
+        };
+        let scopes = [BrokerScope::Node(node), BrokerScope::Cluster].into_iter();
+        let mut values = scopes.filter_map(|it| metadata.broker_overrides(it).get(key));
+        let rate = values.find_map(|it| it.trim().parse().ok()).or(fallback);
+        rate.filter(|rate| *rate < i64::MAX).map(i64::unsigned_abs)
+    }
+
+    /// Returns true if a rate is set for this node as a leader, or for any follower.
     pub fn has_rates(&self) -> bool {
-        let mut quotas = self.followers.values().chain([&self.leader]);
-        quotas.any(|quota| quota.bytes_per_second.is_some())
+        self.leader.bytes_per_second.is_some() || !self.followers.is_empty()
     }
 
-    pub fn is_for_moves(&self, follower: NodeId) -> bool {
-        self.moving.contains(&follower)
+    /// Returns the rates for the catch-up of a partition of a set that this shard leads.
+    pub fn transfer(&self, set: &ReplicaSet, stream: StreamId, follower: NodeId) -> Transfer {
+        let applies = |side| self.replicas.applies(side, set, stream, follower);
+        let is_set = |rate| self.followers.contains_key(&(follower, rate));
+        let follower_rate = if is_set(FollowerRate::Configured) && applies(Side::Follower) {
+            Some(FollowerRate::Configured)
+        } else {
+            Some(FollowerRate::OfMoves).filter(|rate| is_set(*rate) && is_move(set))
+        };
+        Transfer {
+            follower,
+            has_leader_rate: self.leader.bytes_per_second.is_some() && applies(Side::Leader),
+            follower_rate,
+        }
     }
 
-    pub fn allows(&self, follower: NodeId, now: Ticks) -> bool {
-        let quota = self.followers.get(&follower);
-        self.leader.allows(now) && quota.is_none_or(|quota| quota.allows(now))
+    pub fn allows(&self, transfer: Transfer, now: Ticks) -> bool {
+        let key = transfer.follower_rate.map(|it| (transfer.follower, it));
+        let quota = key.and_then(|key| self.followers.get(&key));
+        (!transfer.has_leader_rate || self.leader.allows(now))
+            && quota.is_none_or(|quota| quota.allows(now))
     }
 
-    pub fn record(&mut self, follower: NodeId, bytes: usize, now: Ticks) {
-        self.leader.record(bytes, now);
-        let quota = self.followers.entry(follower).or_default();
-        quota.record(bytes, now);
+    pub fn record(&mut self, transfer: Transfer, bytes: usize, now: Ticks) {
+        if transfer.has_leader_rate {
+            self.leader.record(bytes, now);
+        }
+        let key = transfer.follower_rate.map(|it| (transfer.follower, it));
+        if let Some(quota) = key.and_then(|key| self.followers.get_mut(&key)) {
+            quota.record(bytes, now);
+        }
     }
 }
 

@@ -173,7 +173,7 @@ def form(cluster):
 def restart_with_slow_catch_up(cluster, workload, ordinal):
     """Shows that /readyz alone would let an update go on while replicas are out of sync."""
     other = next(pod for number, pod in cluster.pods.items() if number != ordinal)
-    other.thalweg("topic create backlog")
+    other.thalweg("topic create backlog --config leader.replication.throttled.replicas=*")
     other.thalweg(f"config set {THROTTLE}=1 --all-brokers")
     cluster.delete(ordinal)
     other.thalweg("produce backlog", text=("x" * 10_000 + "\n") * 1000)

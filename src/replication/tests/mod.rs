@@ -3,7 +3,8 @@
 //!
 //! `scenarios` has one scenario per test, with the planted bugs that it must detect. `sets` covers
 //! partitions that change their set and sets that share a leader, `catch_up` the order of catch-up,
-//! `long_histories` partitions with many leader epochs, and `randomized` seeded random runs.
+//! `throttles` its rates, `long_histories` partitions with many leader epochs, and
+//! `randomized` seeded random runs.
 
 mod catch_up;
 mod elections;
@@ -13,6 +14,7 @@ mod planted;
 mod randomized;
 mod scenarios;
 mod sets;
+mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -16,7 +16,7 @@ impl Cluster {
         self.create_at(name, Placement::Replicated { replicas, kind });
     }
 
-    fn create_at(&mut self, name: &str, placement: Placement) {
+    pub(super) fn create_at(&mut self, name: &str, placement: Placement) {
         let created = self.decide(&Command::CreateTopic {
             name: name.to_owned(),
             id: Uuid::from_u128(100 + self.versions.len() as u128),
@@ -27,7 +27,7 @@ impl Cluster {
         created.expect("it is new");
     }
 
-    fn topic(&self, name: &str) -> &Topic {
+    pub(super) fn topic(&self, name: &str) -> &Topic {
         self.latest().topic(name).expect("it is there")
     }
 
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// Reassigns all partitions of a topic to all nodes, with the first as preferred leader.
-    fn add_replicas(&mut self, name: &str) {
+    pub(super) fn add_replicas(&mut self, name: &str) {
         let topic = self.topic(name);
         let (id, partitions) = (topic.id, topic.partition_count() as usize);
         let widened = self.decide(&Command::AddReplicas {
