@@ -64,6 +64,7 @@ pub use requests::{
     Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
 };
 pub use rewritable::Reach;
+pub use scrub::{ScrubRange, Scrubbed};
 pub use tailing::{TailEntry, TailGroup};
 pub use write::buffer::CopyNumber;
 

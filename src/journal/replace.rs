@@ -16,6 +16,7 @@ use super::entry::{Index, Placed, Slice, StreamId};
 use super::error::JournalError;
 use super::journal::Journal;
 use super::requests::{ROWS_ONLY, ReadDone, ReadRequest, Snapshots, VERIFY};
+use super::scrub::{ScrubRange, Scrubbed};
 
 /// The maximum number of rows that one `read_rows` returns.
 const ROWS_MAX: usize = 4_096;
@@ -48,6 +49,20 @@ impl Journal {
             first_whole: true,
             entries_max: 1,
         })
+    }
+
+    /// Starts to scrub `ranges` in order, until the device has read about `bytes_max`.
+    ///
+    /// # Panics
+    /// If `take_scrubbed` has not returned the previous portion yet.
+    pub fn scrub_portion(&mut self, ranges: Vec<ScrubRange>, bytes_max: ByteCount) {
+        self.scrub.start_portion(ranges, bytes_max);
+    }
+
+    /// Returns the result of `scrub_portion` once, after `take_lost` has reported its damage.
+    pub fn take_scrubbed(&mut self) -> Option<Scrubbed> {
+        let is_reported = self.reads.lost.is_empty();
+        is_reported.then(|| self.scrub.take_portion()).flatten()
     }
 
     /// Reads the heads of entries without their payloads, staged ones included. The read has the

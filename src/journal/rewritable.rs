@@ -3,6 +3,7 @@
 use thalweg_base::Ticks;
 
 use super::entry::{Index, StreamId};
+use super::error::JournalError;
 use super::format::group::Kind;
 use super::index::catalog::Segment;
 use super::index::parts::Part;
@@ -109,8 +110,22 @@ impl Journal {
         &mut self,
         stream: StreamId,
         snapshots: &dyn Snapshots,
-    ) -> Result<(), crate::JournalError> {
+    ) -> Result<(), JournalError> {
         self.writer.stage_state(snapshots, stream)
+    }
+
+    /// Like `try_save_state`, but also for a stream whose first entry is yet to be staged.
+    ///
+    /// # Errors
+    /// As `try_save_state`.
+    pub fn create_and_save_state(
+        &mut self,
+        stream: StreamId,
+        snapshots: &dyn Snapshots,
+    ) -> Result<(), JournalError> {
+        let open = self.writer.open_segment();
+        self.writer.catalog.get_or_create(open, stream);
+        self.try_save_state(stream, snapshots)
     }
 
     /// Returns whether recovery no longer replays the segment, so its entries can be rewritten.

@@ -5,7 +5,8 @@
 //! start it begins where the wall clock says a pass would be by now, so a process that restarts
 //! more often than once per interval still covers everything.
 //!
-//! A stream can also be scrubbed on request. That goes first, and is not bound by the rate.
+//! A stream can also be scrubbed on request. That goes first, and is not bound by the rate. A
+//! caller that keeps its own position and rate requests one *portion* at a time instead.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -31,16 +32,59 @@ const STEPS_PER_TURN: usize = 256;
 /// A pause of the process gives no more I/O budget than this time would.
 const BURST_MAX: Span = Span::seconds(10);
 
-/// The range of one stream that is left to scrub. Entries appended meanwhile wait for the next
-/// pass.
+/// A range of one stream to scrub. Entries appended meanwhile wait for the next pass.
 #[derive(Clone, Copy, Debug)]
-struct Visit {
-    stream: StreamId,
-    from: Index,
-    until: Index,
+pub struct ScrubRange {
+    pub stream: StreamId,
+    pub from: Index,
+    pub until: Index,
 }
 
-impl Visit {
+/// The result of `Journal::scrub_portion`.
+#[derive(Debug, Default)]
+pub struct Scrubbed {
+    /// The ranges that were read, in order. Damaged entries count as read.
+    pub ranges: Vec<ScrubRange>,
+    /// The bytes that the device has read for them.
+    pub bytes: ByteCount,
+}
+
+/// Ranges that are scrubbed in order, until a budget is used.
+#[derive(Debug)]
+struct Portion {
+    left: VecDeque<ScrubRange>,
+    bytes_max: ByteCount,
+    done: Scrubbed,
+}
+
+impl Portion {
+    fn next(&self) -> Option<ScrubRange> {
+        self.left
+            .front()
+            .copied()
+            .filter(|_| self.done.bytes < self.bytes_max)
+    }
+
+    /// Advances the first range to `next`, or to its end.
+    fn advance(&mut self, next: Option<Index>) {
+        let Some(range) = self.left.pop_front() else {
+            return;
+        };
+        let next = next.unwrap_or(range.until);
+        self.done.ranges.push(ScrubRange {
+            until: next,
+            ..range
+        });
+        if next < range.until {
+            self.left.push_front(ScrubRange {
+                from: next,
+                ..range
+            });
+        }
+    }
+}
+
+impl ScrubRange {
     fn next_read(self, catalog: &Catalog, bytes_max: u64) -> Option<ReadRequest> {
         let stream = catalog.streams.get(self.stream)?;
         let (from, until) = (self.from.max(stream.first), self.until.min(stream.end));
@@ -60,6 +104,7 @@ impl Visit {
 enum Purpose {
     Pass,
     Request,
+    Portion,
 }
 
 /// Position and budgets of the scrub.
@@ -67,13 +112,14 @@ enum Purpose {
 pub struct Scrub {
     /// The slot of the next stream to visit. None before the first read.
     next_slot: Option<u32>,
-    visit: Option<Visit>,
+    visit: Option<ScrubRange>,
     /// The streams that are scrubbed on request, in order.
-    requested: VecDeque<Visit>,
+    requested: VecDeque<ScrubRange>,
     /// Requested streams that are fully scrubbed, kept until the result is taken or expires.
     finished: BTreeSet<StreamId>,
     /// Whether no request was in progress at the last tick and none has arrived since.
     was_idle: bool,
+    portion: Option<Portion>,
     /// Whether budget is left, so that `step` must be called in every turn.
     pub is_active: bool,
     /// The purpose of the read in flight, if any.
@@ -101,7 +147,7 @@ impl Scrub {
             if !is_requested && !self.finished.contains(&stream) {
                 let known = catalog.streams.get(stream);
                 let (from, until) = known.map_or((Index(0), Index(0)), |it| (it.first, it.end));
-                self.requested.push_back(Visit {
+                self.requested.push_back(ScrubRange {
                     stream,
                     from,
                     until,
@@ -110,6 +156,22 @@ impl Scrub {
         }
         (self.is_active, self.was_idle) = (true, false);
         false
+    }
+
+    pub fn start_portion(&mut self, ranges: Vec<ScrubRange>, bytes_max: ByteCount) {
+        assert!(self.portion.is_none(), "the last portion was not taken");
+        let (left, done) = (ranges.into(), Scrubbed::default());
+        self.portion = Some(Portion {
+            left,
+            bytes_max,
+            done,
+        });
+        self.is_active = true;
+    }
+
+    pub fn take_portion(&mut self) -> Option<Scrubbed> {
+        let portion = self.portion.take_if(|portion| portion.next().is_none());
+        portion.map(|portion| portion.done)
     }
 
     /// Grants the budgets for the time since the last tick.
@@ -158,6 +220,15 @@ impl Scrub {
                     continue;
                 };
                 (Purpose::Request, request)
+            } else if let Some(portion) = &mut self.portion
+                && let Some(range) = portion.next()
+            {
+                let bytes_max = portion.bytes_max.0 - portion.done.bytes.0;
+                let Some(request) = range.next_read(&writer.catalog, bytes_max) else {
+                    portion.advance(None);
+                    continue;
+                };
+                (Purpose::Portion, request)
             } else if self.due_bytes > 0.0 && self.io_bytes > 0.0 {
                 let bytes_max = self.due_bytes.min(self.io_bytes) as u64;
                 let request = (self.visit).and_then(|it| it.next_read(&writer.catalog, bytes_max));
@@ -191,7 +262,7 @@ impl Scrub {
                 let share = skipped as f64 / part.live_bytes() as f64;
                 let inside = (part.end.0 - part.first.0) as f64 * share;
                 self.next_slot = Some(slot + 1);
-                self.visit = Some(Visit {
+                self.visit = Some(ScrubRange {
                     stream: stream.id,
                     from: Index(part.first.0 + inside as i64),
                     until: stream.end,
@@ -210,7 +281,7 @@ impl Scrub {
             return;
         }
         self.next_slot = Some(slot + 1);
-        self.visit = catalog.streams.at(slot).map(|stream| Visit {
+        self.visit = catalog.streams.at(slot).map(|stream| ScrubRange {
             stream: stream.id,
             from: stream.first,
             until: stream.end,
@@ -224,18 +295,32 @@ impl Scrub {
             Err(JournalError::Lost { end, .. }) => Some(*end),
             Err(_) => None,
         };
+        let has_failed = result.is_err() && next.is_none();
         let slices = result.unwrap_or_default();
         let bytes: u64 = slices.iter().map(weight).sum();
         self.read_bytes += bytes;
-        if let (Some(Purpose::Request), Some(visit)) =
-            (self.reading.take(), self.requested.front_mut())
-        {
-            visit.from = next.unwrap_or(visit.until);
-            return;
-        }
-        self.due_bytes -= bytes as f64;
         // Direct I/O reads whole pages around each payload.
-        self.io_bytes -= (bytes + ALIGN_BYTES.0 * slices.len().max(1) as u64) as f64;
-        self.visit = (self.visit.zip(next)).map(|(visit, from)| Visit { from, ..visit });
+        let io_bytes = bytes + ALIGN_BYTES.0 * slices.len().max(1) as u64;
+        match (
+            self.reading.take(),
+            self.requested.front_mut(),
+            &mut self.portion,
+        ) {
+            (Some(Purpose::Request), Some(visit), _) => visit.from = next.unwrap_or(visit.until),
+            (Some(Purpose::Portion), _, Some(portion)) => {
+                portion.done.bytes.0 += io_bytes;
+                match has_failed {
+                    // Nothing is known about the range, so a later portion has to read it.
+                    true => drop(portion.left.pop_front()),
+                    false => portion.advance(next),
+                }
+            }
+            _ => {
+                self.due_bytes -= bytes as f64;
+                self.io_bytes -= io_bytes as f64;
+                self.visit =
+                    (self.visit.zip(next)).map(|(visit, from)| ScrubRange { from, ..visit });
+            }
+        }
     }
 }

@@ -76,6 +76,8 @@ pub(super) struct Damage {
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
     /// Partitions whose oldest leader epochs are being restored, or could not be.
     pub epoch_scans: BTreeMap<StreamId, EpochScan>,
+    /// The offset below which each moving partition was read from the device (see `scrubbed`).
+    pub scrubbed: BTreeMap<StreamId, Offset>,
 }
 
 impl DamagedRange {
@@ -114,7 +116,15 @@ impl Damage {
         self.rewritten_at_start.remove(&stream);
         self.ends_at_start.remove(&stream);
         self.rebuilds.remove(&stream);
+        self.on_replaced(stream, Offset(0));
+    }
+
+    /// Forgets what was read of a stream whose records from `from` on are truncated or replaced.
+    pub fn on_replaced(&mut self, stream: StreamId, from: Offset) {
         self.epoch_scans.remove(&stream);
+        if let Some(until) = self.scrubbed.get_mut(&stream) {
+            *until = from.min(*until);
+        }
     }
 
     pub fn ranges_of(&self, stream: StreamId) -> impl Iterator<Item = &DamagedRange> {
@@ -408,7 +418,7 @@ impl Partitions {
             partition.on_records_changed();
         }
         self.damage.remove(stream, from, last.head.end().into());
-        self.damage.epoch_scans.remove(&stream);
+        self.damage.on_replaced(stream, from);
         for copy in copies.iter().filter(|it| it.head.is_gap_marker()) {
             self.note_gap_marker(&copy.head);
         }

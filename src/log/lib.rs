@@ -49,6 +49,7 @@ mod rebuild;
 mod recovery;
 mod relaxed_sets;
 mod resync;
+mod scrubbed;
 mod snapshot;
 
 mod cleanable;

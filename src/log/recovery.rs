@@ -158,7 +158,7 @@ impl Partitions {
         }
         self.set_aside.end_job(stream);
         self.damage.remove(stream, end, Offset(i64::MAX));
-        self.damage.epoch_scans.remove(&stream);
+        self.damage.on_replaced(stream, end);
         let rebuild = self.damage.rebuilds.get_mut(&stream);
         if let Some(state) = rebuild.filter(|state| state.end >= end) {
             // The missing rows are among the truncated ones.

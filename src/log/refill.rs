@@ -86,7 +86,7 @@ impl Partitions {
         if std::mem::replace(&mut compacted.refill.is_copying, true) {
             return Ok(());
         }
-        let saved = journal.try_save_state(stream, self);
+        let saved = journal.create_and_save_state(stream, self);
         if let Some(compacted) = self.compacted.get_mut(&stream) {
             compacted.refill.is_copying = saved.is_ok();
         }

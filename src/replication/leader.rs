@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::divergence::Reported;
+use super::move_scrub::Pass;
 use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
 use super::replicator::IsrChange;
@@ -52,8 +53,8 @@ pub struct LeaderState {
     pub is_refused: bool,
     /// The time at which the completion of the set's move was last requested, for this version.
     pub completion_requested: Option<Ticks>,
-    /// The partitions whose logs were scrubbed for the completion of the set's move.
-    pub scrubbed: BTreeSet<StreamId>,
+    /// The scrub that precedes the next request to complete the set's move.
+    pub scrub: Option<Pass>,
 }
 
 impl LeaderState {
@@ -77,7 +78,7 @@ impl LeaderState {
             proposed_version: None,
             is_refused: false,
             completion_requested: None,
-            scrubbed: BTreeSet::new(),
+            scrub: None,
         }
     }
 

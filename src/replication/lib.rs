@@ -21,7 +21,8 @@
 //! catch-up, and `repair` the replacement of damaged records.
 //! `relaxed` commits the records of relaxed topics before they are flushed, and
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
-//! replicas that a partition moves away from may go.
+//! replicas that a partition moves away from may go, and `move_scrub` checks the leader's log
+//! first.
 
 pub mod frame;
 pub mod replicator;
@@ -34,6 +35,7 @@ mod leader;
 mod leader_transfer;
 mod link_delay;
 mod links;
+mod move_scrub;
 mod offline;
 mod readings;
 mod reassignment;

@@ -14,8 +14,6 @@ use thalweg_log::Partitions;
 
 /// The time after which the completion is requested again, for further topics or after a failure.
 const COMPLETION_RETRY: Span = Span::millis(500);
-/// The maximum number of a set's partitions in one request to the scrub.
-const SCRUBBED_AT_ONCE_MAX: usize = 64;
 
 impl Replicator {
     /// Returns the commands that complete the moves of sets that this shard leads. Called with
@@ -26,6 +24,7 @@ impl Replicator {
         storage: &mut ShardStorage<'_>,
         now: Ticks,
     ) -> Vec<Command> {
+        self.collect_scrubbed(storage, now);
         let is_due = |state: &LeaderState| {
             let requested = state.completion_requested;
             requested.is_none_or(|at| now.since(at) >= COMPLETION_RETRY)
@@ -43,18 +42,24 @@ impl Replicator {
         let partitions = &mut *storage.partitions;
         for stream in partitions.damaged_streams() {
             if partitions.has_repairable_damage(stream) && !is_planted("a move ignores damage") {
-                ready.retain(|set| partitions.set_of(stream) != Some(*set));
+                let set = partitions.set_of(stream);
+                ready.retain(|ready| Some(*ready) != set);
+                // The next pass includes the repaired records.
+                if let Some(Role::Leads(state)) = set.and_then(|set| self.roles.get_mut(&set)) {
+                    state.scrub = None;
+                }
             }
         }
         let mut commands = Vec::new();
-        for set in ready {
-            if let Some(Role::Leads(state)) = self.roles.get_mut(&set)
-                && (is_planted("a move does not scrub") || poll_scrub(state, storage))
+        for set in &ready {
+            if let Some(Role::Leads(state)) = self.roles.get_mut(set)
+                && (is_planted("a move does not scrub") || self.move_scrub.poll(state, storage))
             {
                 state.completion_requested = Some(now);
                 commands.extend(metadata.move_completions(&state.set));
             }
         }
+        self.continue_scrub(&ready, metadata, storage, now);
         commands
     }
 
@@ -81,24 +86,4 @@ impl Replicator {
             }
         }
     }
-}
-
-/// Scrubs the leader's logs that may have unknown damage. Returns true once none is left.
-///
-/// Copying a log to an added replica reads all of it, and both sides note its damage. So a scrub is
-/// needed only if the move adds no replica, or if the leader may have restarted since the copy.
-fn poll_scrub(state: &mut LeaderState, storage: &mut ShardStorage<'_>) -> bool {
-    let (partitions, was_copied) = (&*storage.partitions, !state.set.adding().is_empty());
-    let streams = (partitions.histories(state.set.id).into_iter())
-        .map(|history| history.stream)
-        .filter(|stream| !was_copied || partitions.may_have_forgotten_damage(*stream))
-        .filter(|stream| !state.scrubbed.contains(stream));
-    let streams = Vec::from_iter(streams.take(SCRUBBED_AT_ONCE_MAX));
-    if streams.is_empty() {
-        return true;
-    }
-    if storage.journal.scrub_now(&streams) {
-        state.scrubbed.extend(streams);
-    }
-    false
 }

@@ -226,7 +226,7 @@ impl Replicator {
         version: Option<u64>,
         storage: &mut ShardStorage<'_>,
     ) {
-        let (may_lead, may_ask) = (self.may_lead(set, from.node), self.has_long_histories);
+        let (may_lead, may_request) = (self.may_lead(set, from.node), self.has_long_histories);
         let is_newer = version > Some(self.version);
         let Some(reported) = self.reported(from, (set, epoch, round)) else {
             return;
@@ -247,7 +247,7 @@ impl Replicator {
             return self.reconcile_later(set, from);
         }
         let ends = reported.earlier_epochs_to_request(storage.partitions);
-        if may_ask && !ends.is_empty() {
+        if may_request && !ends.is_empty() {
             let request = Frame::Earlier {
                 set,
                 epoch,

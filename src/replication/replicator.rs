@@ -7,6 +7,7 @@ use super::follower::{FrameError, Receiving};
 use super::frame::Frame;
 use super::leader::{LeaderState, Sending};
 use super::links::Outgoing;
+use super::move_scrub::MoveScrub;
 use super::offline::OfflineReplicas;
 use super::set_index::SetIndex;
 use super::throttle::Throttle;
@@ -151,7 +152,8 @@ pub struct Replicator {
     pub(super) version_without_moves: u64,
     /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
-    /// Whether all nodes keep every leader epoch, and support `Frame::Earlier` and `Frame::Refills`.
+    /// Whether all nodes keep every leader epoch, and support `Frame::Earlier` and
+    /// `Frame::Refills`.
     pub(super) has_long_histories: bool,
     /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
     /// tick. It is on from metadata version 12, with which replicas move all the time.
@@ -185,6 +187,7 @@ pub struct Replicator {
     pub(super) leader_changes: u64,
     pub(super) offline: OfflineReplicas,
     pub(super) throttle: Throttle,
+    pub(super) move_scrub: MoveScrub,
     /// Nodes that are registered and not fenced.
     pub(super) live: BTreeSet<NodeId>,
     /// Errors of the local log that made this follower refuse a set, until they are logged.
@@ -219,6 +222,7 @@ impl Replicator {
             leader_changes: 0,
             offline: OfflineReplicas::default(),
             throttle: Throttle::default(),
+            move_scrub: MoveScrub::default(),
             live: BTreeSet::new(),
             errors: Vec::new(),
         }

@@ -173,8 +173,8 @@ impl Replicator {
         }
     }
 
-    /// Returns a set with nothing left to copy, or else the most urgent set that waits neither for a
-    /// repair nor for a limit, with its next partition and offset.
+    /// Returns a set with nothing left to copy, or else the most urgent set that waits neither for
+    /// a repair nor for a limit, with its next partition and offset.
     fn next_catch_up(
         &self,
         peer: NodeShard,

@@ -2,9 +2,9 @@
 //!
 //! Two limits apply. A window keeps so few catch-up bytes in flight that live writes on the same
 //! link wait about `QUEUE_DELAY_MAX` behind them, whatever the link's bandwidth. Kafka's throttle
-//! keys (KIP-73) limit the rate besides, for the replicas that `throttled_replicas` names. A replica
-//! in the ISR is not throttled, as in Kafka: producers wait for it. Where no follower rate applies,
-//! the controller's own moves have the rate that it has stored in the metadata.
+//! keys (KIP-73) limit the rate besides, for the replicas that `throttled_replicas` names. A
+//! replica in the ISR is not throttled, as in Kafka: producers wait for it. Where no follower rate
+//! applies, the controller's own moves have the rate that it has stored in the metadata.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -116,8 +116,8 @@ impl Quota {
     }
 }
 
-/// Returns true if the replicas outside the set's ISR are all added by a reassignment, so that their
-/// catch-up restores no lost redundancy.
+/// Returns true if the replicas outside the set's ISR are all added by a reassignment, so that
+/// their catch-up restores no lost redundancy.
 pub fn is_move(set: &ReplicaSet) -> bool {
     set.is_reassigning() && set.has_former_in_sync()
 }

@@ -42,8 +42,10 @@ impl Shard {
 
         self.announce_full_disk();
         self.empty_former_replicas();
-        self.owner
-            .scrub(&self.metadata, &self.config, self.turn.now);
+        let rate = (self.owner).scrub(&self.metadata, &self.config, self.turn.now);
+        if let Some(nodes) = &mut self.nodes {
+            nodes.replicator.set_scrub_rate(rate);
+        }
         let Some(ClockReading { time, event, saves }) = self.owner.retention.tick(&self.turn)
         else {
             return;
@@ -97,19 +99,21 @@ impl Owner {
     }
 
     /// Gives the scrub its budget, and logs the damage that it has found and no repair deals with.
-    fn scrub(&mut self, metadata: &MetadataCopy, config: &ShardConfig, now: Now) {
+    /// Returns the scrub rate of the whole node, in bytes a second.
+    fn scrub(&mut self, metadata: &MetadataCopy, config: &ShardConfig, now: Now) -> u64 {
         let broker = metadata.broker_config(config);
         let number = |key| broker.number(key).map_or(0, i64::unsigned_abs);
+        let rate = number("log.scrub.max.bytes.per.second");
         let settings = ScrubSettings {
             interval: Span::millis(number("log.scrub.interval.ms")),
-            bytes_per_second_max: number("log.scrub.max.bytes.per.second")
-                .div_ceil(config.shards.len().max(1) as u64),
+            bytes_per_second_max: rate.div_ceil(config.shards.len().max(1) as u64),
         };
         let mut found = self.journal.scrub(settings, now);
         found.retain(|lost| config.cluster.is_none() || lost.stream.is_internal());
         if let Some(known) = metadata.known() {
             report_scrub(&found, known);
         }
+        rate
     }
 
     /// Starts compacting the next partition. Partitions are compacted one at a time.

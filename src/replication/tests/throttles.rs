@@ -185,6 +185,9 @@ fn repairs_go_before_moves_and_sets_below_their_minimum_first() {
         cluster.crash(FOLLOWER);
         cluster.wipe(FOLLOWER);
         cluster.configure_brokers(&[]);
+        cluster.until("the leader knows", |it| {
+            it.nodes[LEADER].known == it.versions.len() - 1
+        });
 
         cluster.start(FOLLOWER);
 

@@ -1,0 +1,54 @@
+//! How far the scrub for a move has read each partition. The position belongs to the partition, so
+//! it outlasts the leader epochs of its replica set.
+
+use super::offset::Offset;
+use super::partition::Partition;
+use super::partitions::Partitions;
+use super::replicated::SetId;
+use thalweg_journal::{ScrubRange, StreamId};
+
+impl Partitions {
+    /// Returns the log end offset of each partition in the set that has records left to scrub.
+    pub fn unscrubbed_ends(&self, set: SetId) -> impl Iterator<Item = (StreamId, Offset)> {
+        let unscrubbed = self
+            .members(set)
+            .filter(|it| self.scrubbed_until(it) < it.end);
+        unscrubbed.map(|it| (it.stream, it.end))
+    }
+
+    /// Returns what is left to scrub of the partition below `end`.
+    pub fn unscrubbed_below(&self, stream: StreamId, end: Offset) -> Option<ScrubRange> {
+        let partition = self.find(stream)?;
+        let (from, until) = (
+            self.scrubbed_until(partition).into(),
+            end.min(partition.end).into(),
+        );
+        (from < until).then_some(ScrubRange {
+            stream,
+            from,
+            until,
+        })
+    }
+
+    /// Advances the partition's position by a range that was read, if that continues it.
+    pub fn note_scrubbed(&mut self, range: ScrubRange) {
+        let known = self.find(range.stream).map(|it| self.scrubbed_until(it));
+        if known.is_some_and(|known| (range.from..range.until).contains(&known.into())) {
+            self.damage
+                .scrubbed
+                .insert(range.stream, range.until.into());
+        }
+    }
+
+    /// Forgets the positions of the partitions in all other sets, so a later move reads them again.
+    pub fn keep_scrubbed_in(&mut self, is_kept: impl Fn(SetId) -> bool) {
+        let mut scrubbed = std::mem::take(&mut self.damage.scrubbed);
+        scrubbed.retain(|stream, _| self.set_of(*stream).is_some_and(&is_kept));
+        self.damage.scrubbed = scrubbed;
+    }
+
+    fn scrubbed_until(&self, partition: &Partition) -> Offset {
+        let known = self.damage.scrubbed.get(&partition.stream).copied();
+        known.unwrap_or_default().max(partition.log_start)
+    }
+}
