@@ -120,6 +120,9 @@ fn catch_up_time(key: Option<&str>) -> Span {
     if let Some(key) = key {
         let edit = edit_of(configs::BROKER, "", &[(key, SET, Some("1000000"))]);
         assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+        let list = key.replace(".rate", ".replicas");
+        let edit = edit_of(configs::TOPIC, TOPIC, &[(&list, SET, Some("*"))]);
+        assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
     }
     let follower = (leader + 1) % NODES;
     cluster.kill(follower);
