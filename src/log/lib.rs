@@ -96,8 +96,8 @@ pub use producers::FirstSequence;
 pub use read::{
     FetchParams, Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadPlan, RecordSearch, SearchPlan,
 };
-pub use removal::OtherReplicas;
 pub use refill::RefillStart;
+pub use removal::OtherReplicas;
 pub use replicated::{Followed, SetId};
 pub use resync::CompactionState;
 pub use retention_clock::{

@@ -87,7 +87,7 @@ impl Shard {
         self.deadline_since(self.turn.now.ticks, RESPONSE_WAIT_MAX)
     }
 
-    fn deadline_since(&self, received: Ticks, timeout: Span) -> Deadline {
+    pub(super) fn deadline_since(&self, received: Ticks, timeout: Span) -> Deadline {
         let version = self.metadata.known().map_or(0, Metadata::version);
         Deadline::new(received, version, timeout)
     }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use crate::api::calls::Call;
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use thalweg_base::Span;
 use thalweg_base::limits::{REASSIGNED_AT_ONCE_MAX, REASSIGNED_GROUPS_MAX};
 use thalweg_cluster::{Command, Refusal};
 
@@ -69,9 +70,12 @@ impl Steps {
 }
 
 impl Shard {
-    /// Proposes the commands of one step.
-    pub(super) fn propose_step(&mut self, _: RequestContext, commands: Vec<Command>, call: Call) {
-        self.propose(commands, call);
+    /// Proposes the commands of one step. Its deadline counts from now, because the controller has
+    /// just decided the step before, and ends with the request's timeout.
+    pub(super) fn propose_step(&mut self, of: RequestContext, commands: Vec<Command>, call: Call) {
+        let now = self.turn.now.ticks;
+        let left = Span(of.timeout().0.saturating_sub(now.since(of.since).0));
+        self.propose_until(self.deadline_since(now, left), commands, call);
     }
 }
 
