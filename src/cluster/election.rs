@@ -366,7 +366,11 @@ impl Metadata {
         }
         let pool = self.unclean_pool(set);
         if pool.is_empty() {
-            return Err(NoCandidate::AllOffline);
+            // A running node that lacks its replica's shard starts an empty log on another.
+            let smaller = set.nodes.iter().copied().find(|node| self.is_live(*node));
+            return smaller
+                .filter(|_| self.may_mix_shards())
+                .ok_or(NoCandidate::AllOffline);
         }
         (set.longest_of(&pool, place.stream)).ok_or(NoCandidate::ReportMissing)
     }
@@ -404,6 +408,7 @@ impl Metadata {
                 set.eligible.clear();
                 set.candidates = Candidates::default();
             }
+            self.replace_shards(set, |replica| replica.node == leader);
         })
     }
 }

@@ -221,13 +221,17 @@ impl Metadata {
         let (mut sets, mut places, mut targets) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (place, leader) in leaders {
             let target = targets.entry((place.set, place.shard, leader));
-            let set = *target.or_insert_with(|| {
+            let target = *target.or_insert_with(|| {
                 let mut set = self.effective_set(place)?;
                 prepare(&mut set, leader);
                 set.install_leader(leader, self.next_epoch());
-                Some(self.target_set(set, &mut sets))
+                Some((set.shard, Some(self.target_set(set, &mut sets))))
             });
-            places.extend(set.map(|_| PartitionLocation { set, ..place }));
+            places.extend(target.map(|(shard, set)| PartitionLocation {
+                shard,
+                set,
+                ..place
+            }));
         }
         let mut topic = topic.clone();
         topic.reassign(&places);

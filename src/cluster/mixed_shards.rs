@@ -176,19 +176,28 @@ impl Metadata {
     pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
         self.require_metadata_version(MIXED_SHARDS_VERSION)?;
         let replaced = |before: &ReplicaSet| {
-            let replace = |mut replica: NodeShard| {
-                if self.has_lost_shard(before, replica) {
-                    replica.shard.0 %= self.shard_count(replica.node).max(1) as u16;
-                }
-                replica
-            };
             let mut after = before.clone();
-            after.set_shards(&Vec::from_iter(before.replicas().map(replace)));
+            self.replace_shards(&mut after, |replica| self.has_lost_shard(before, replica));
             (after != *before).then_some(after)
         };
         let mut topic = Topic::clone(self.require_topic(id)?);
         let sets = self.move_partitions(&mut topic, replaced);
         moved(topic, sets)
+    }
+
+    /// Gives the chosen replicas of a new set a shard that their node has, if it lacks theirs.
+    pub(super) fn replace_shards(
+        &self,
+        set: &mut ReplicaSet,
+        is_chosen: impl Fn(NodeShard) -> bool,
+    ) {
+        let replace = |mut replica: NodeShard| {
+            if is_chosen(replica) {
+                replica.shard.0 %= self.shard_count(replica.node).max(1) as u16;
+            }
+            replica
+        };
+        set.set_shards(&Vec::from_iter(set.replicas().map(replace)));
     }
 
     /// Returns true if a running node lacks its replica's shard, and nothing counts on its records.
