@@ -50,7 +50,7 @@ class OperatedCluster(Cluster):
 
     def partitions(self):
         described = self.attempt("topic", "describe", TOPIC, "--output", "json")
-        return json.loads(described.stdout)["partitions"] if described.returncode == 0 else []
+        return json.loads(described.stdout)[0]["partitions"] if described.returncode == 0 else []
 
     def await_partitions(self, what, condition):
         self.until(what, lambda: any(map(condition, self.partitions())))

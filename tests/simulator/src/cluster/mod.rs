@@ -426,7 +426,8 @@ impl Cluster {
         }
         let is_same = all.iter().all(|metadata| *metadata == all[0]);
         let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
-        let in_sync = all[0].sets().all(|set| set.has_full_isr());
+        // A planned leader change would make the next request fail.
+        let in_sync = (all[0].sets()).all(|set| set.has_full_isr() && !all[0].is_transfer_due(set));
         // A node that is cordoned as soon as it has joined is in no set.
         let uncordoned = nodes.saturating_sub(all[0].roster().cordoned.len());
         let factors = uncordoned.min(NODES)..=nodes.min(NODES);

@@ -94,7 +94,8 @@ impl Cluster {
 
 #[test]
 fn a_topic_creation_is_not_acknowledged_before_a_majority_has_it() {
-    check("speculative state shown", [false, true], || {
+    let bugs = "speculative state shown + a cut-off controller decides";
+    check(bugs, [false, true], || {
         let mut cluster = Cluster::formed(401);
         let leader = cluster.controller_node();
 
