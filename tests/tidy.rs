@@ -271,6 +271,29 @@ fn crates_log_only_through_the_macros_of_base() {
     check("a log target that is not a logger name", violations);
 }
 
+/// A further call would remove records without the proof that `src/log/removal.rs` requires.
+#[test]
+fn only_the_known_places_truncate_or_drop_a_stream() {
+    let mut found = Vec::new();
+    for source in rust_files("src") {
+        let is_checked = source.module().is_some_and(|it| it != "journal");
+        for call in ["journal.truncate(", "journal.drop_stream("] {
+            let calls = source.code.matches(call).filter(|_| is_checked);
+            found.extend(calls.map(|_| source.path.clone()));
+        }
+    }
+
+    found.sort();
+    let known = [
+        "src/log/damage.rs", // a lost tail, which has no records
+        "src/log/removal.rs",
+        "src/log/replicated.rs", // an empty log
+        "src/log/set_aside.rs",  // a copy that the operator deletes
+        "src/log/table.rs",      // a deleted topic
+    ];
+    assert_eq!(found, known);
+}
+
 #[test]
 fn no_unfinished_work_is_marked_in_the_tree() {
     let marks = [
