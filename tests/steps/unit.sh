@@ -6,7 +6,7 @@ step unit_tests    quick    180 alone  - 'the unit tests of the libraries'
 step cargo_tests   ci       360 alone  - 'the integration tests, and the benchmarks at their small sizes'
 step shard_tests   default  180 idle   - 'the scripted tests of one simulated broker'
 step cluster_tests ci       420 idle   - 'the scripted tests of simulated clusters'
-step simulator     ci       180 idle   - 'more seeds of simulated brokers, clusters and journal crashes'
+step simulator     ci       180 idle   - 'seeds of simulated brokers, clusters and journal crashes'
 step clusters      default  180 idle   - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
 step scale         rotating 180 idle   - 'the costs of a simulated cluster grow no faster than its size'
 step hours         rotating 120 idle   - 'memory and disk use stay bounded in a long simulated run'
@@ -33,9 +33,15 @@ cargo_test() { # the targets
     return "$status"
 }
 
-step_shard_tests() { THALWEG_FUZZ_SEED=$SEED tested simulator --skip cluster::; }
+# The random runs are in the steps `simulator` and `clusters`.
+step_shard_tests() {
+    THALWEG_FUZZ_SEED=$SEED tested simulator --skip cluster:: --skip broker::random
+}
 
-step_cluster_tests() { THALWEG_FUZZ_SEED=$SEED tested simulator cluster:: --skip random_clusters; }
+step_cluster_tests() {
+    THALWEG_FUZZ_SEED=$SEED tested simulator cluster:: --skip random_clusters \
+        --skip cluster::chance::a_cluster
+}
 
 # A failing seed is printed with the command that repeats it.
 # Each of the two keeps one core busy.
