@@ -123,9 +123,13 @@ fn a_leader_restores_the_epochs_that_an_earlier_release_has_forgotten() {
     let scenario = |bug| {
         let mut cluster = Cluster::new(1);
         let roles = cluster.roles(cluster.streams()[0]);
+        cluster.write(roles.leader, roles.stream, 30);
+        cluster.until("all have it", Cluster::has_converged);
+        cluster.crash(roles.one);
         let released = plant(RELEASED);
-        leave_behind(&mut cluster, &roles);
+        cluster.write_many_epochs(roles.stream);
         drop(released);
+        cluster.checks_truncations = true;
         let count = |it: &Cluster| it.epoch_count(roles.leader, roles.stream);
         assert_eq!(count(&cluster), RELEASED_EPOCHS_MAX);
 

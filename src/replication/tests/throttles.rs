@@ -82,7 +82,8 @@ impl Cluster {
 fn is_throttled(throttle: impl Fn(&mut Cluster), lists: &[(&str, &str)], is_added: bool) -> bool {
     let mut cluster = Cluster::new(1);
     let nodes = [LEADER, 1, FOLLOWER];
-    let stream = cluster.create_on("listed", &nodes[..3 - usize::from(is_added)], 2, lists);
+    // Another min ISR keeps the topic out of the sets of the first.
+    let stream = cluster.create_on("listed", &nodes[..3 - usize::from(is_added)], 1, lists);
     throttle(&mut cluster);
     cluster.crash(FOLLOWER);
     cluster.write(LEADER, stream, 3);

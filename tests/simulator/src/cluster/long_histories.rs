@@ -51,6 +51,12 @@ fn has_value(cluster: &mut Cluster, node: usize) -> bool {
     cluster.values_on_disk(node, stream).contains(&VALUE.into())
 }
 
+fn leader_epoch(cluster: &mut Cluster) -> i32 {
+    let known = cluster.metadata(0).expect("it is up");
+    let leader = known.partition(TOPIC, 0).and_then(|it| known.leader_of(it));
+    leader.expect("it has a leader").1.0
+}
+
 /// Node 2 has the only good copy of a record, and is down while 40 topics enter the record's set
 /// with the bug `while_down`. Returns true if it has the record after its return with `at_return`.
 fn follower_keeps_the_record(while_down: &'static str, at_return: &'static str) -> bool {
@@ -64,13 +70,13 @@ fn follower_keeps_the_record(while_down: &'static str, at_return: &'static str) 
     cluster.boot(1);
     cluster.until("it leads", |it| it.leader(0, TOPIC, 0) == Some(1));
     let planted = plant(while_down);
-    let before = cluster.set_of(TOPIC, 0).epoch;
+    let before = leader_epoch(&mut cluster);
     for name in &others {
         cluster.reassign_all(name, Some(&[1, 2]));
         cluster.advance(Span::millis(20));
         cluster.produce("new");
     }
-    assert!(cluster.set_of(TOPIC, 0).epoch.0 >= before.0 + 40);
+    assert!(leader_epoch(&mut cluster) >= before + 40);
     drop(planted);
 
     let _planted = plant(at_return);
