@@ -138,7 +138,8 @@ fn a_refilled_replica_knows_after_a_restart_that_it_may_lack_tombstones() {
     }
 
     let _planted = plant("dropped tombstones are not stored");
-    assert_eq!(forgotten_after_a_copy(usize::MAX).1, Offset(0));
+    // A restart assumes the worst of sealed segments, so only a short copy shows the bug.
+    assert_eq!(forgotten_after_a_copy(1).1, Offset(0));
 }
 
 #[test]
