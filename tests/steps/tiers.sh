@@ -53,9 +53,9 @@ divide_rotating_steps() {
         [ "${TIER[$name]}" = rotating ] || continue
         if needs_release "$name"; then kind=release; else kind=plain; fi
         for ((part = 0; part < ${#used[@]}; part++)); do
-            [ "${kinds[part]}" = "$kind" ] && ((used[part] + BUDGET[$name] <= PART_SECONDS)) && break
+            [ "${kinds[part]}" = "$kind" ] && ((used[part] + ${BUDGET[$name]} <= PART_SECONDS)) && break
         done
-        used[part]=$((${used[part]:-0} + BUDGET[$name])) kinds[part]=$kind PART[$name]=$((part + 1))
+        used[part]=$((${used[part]:-0} + ${BUDGET[$name]})) kinds[part]=$kind PART[$name]=$((part + 1))
     done
     PARTS=${#used[@]}
 }
