@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::metadata::Metadata;
 use super::topic::{PartitionLocation, Topic};
+use thalweg_base::NodeId;
 use thalweg_journal::StreamId;
 use thalweg_log::OtherReplicas;
 
@@ -25,12 +26,20 @@ impl Metadata {
     }
 
     /// Returns what is known of a partition's replicas, for a shard that has none of them.
-    pub fn other_replicas(&self, place: PartitionLocation) -> OtherReplicas {
+    ///
+    /// `is_running` tells whether this node is connected to a node's process. After a power cut the
+    /// metadata names a leader until it is fenced, although that leader's disk may be gone.
+    pub fn other_replicas(
+        &self,
+        place: PartitionLocation,
+        is_running: impl Fn(NodeId, u64) -> bool,
+    ) -> OtherReplicas {
+        let runs = |node| (self.member(node)).is_some_and(|it| is_running(node, it.process));
         if self.is_lost(place) {
             return OtherReplicas::Lost;
         }
         match place.set.and_then(|set| self.set(set)) {
-            Some(set) if set.leader.is_none() => OtherReplicas::Offline,
+            Some(set) if !set.leader.is_some_and(runs) => OtherReplicas::Offline,
             set => OtherReplicas::Led {
                 unclean_epoch: set.and_then(|set| set.unclean_epoch),
             },
@@ -43,7 +52,6 @@ mod tests {
     use super::*;
     use crate::test_world::{World, kind};
     use crate::{Command, Placement, Replicas};
-    use thalweg_base::NodeId;
 
     #[test]
     fn streams_are_found_in_topics_that_have_grown() {
@@ -74,10 +82,13 @@ mod tests {
         world.create("t", 1, Replicas::Listed(vec![vec![node]]), 1);
         let others = |world: &World| {
             let place = world.metadata.partition("t", 0).expect("it exists");
-            world.metadata.other_replicas(place)
+            world.metadata.other_replicas(place, |_, _| true)
         };
         let led = |unclean_epoch| OtherReplicas::Led { unclean_epoch };
         assert_eq!(others(&world), led(None));
+        let place = world.metadata.partition("t", 0).expect("it exists");
+        let if_silent = world.metadata.other_replicas(place, |it, _| it != node);
+        assert_eq!(if_silent, OtherReplicas::Offline);
 
         world.fence(&[node]);
         assert_eq!(others(&world), OtherReplicas::Offline);

@@ -138,6 +138,9 @@ impl Shard {
         }
         status.empty = peers.map(Peers::empty).unwrap_or_default();
         status.peers = peers.map(|it| it.update().clone()).unwrap_or_default();
+        let contacts = peers.into_iter().flat_map(Peers::contacts);
+        let linked = contacts.filter(|(_, contact)| contact.link.is_some());
+        status.linked = linked.map(|(node, it)| (node, it.process)).collect();
         let nodes = self.nodes.as_mut();
         let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&status.voters, now));
         // This check would mask the second planted bug.

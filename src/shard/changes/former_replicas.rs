@@ -34,7 +34,10 @@ impl Shard {
             return;
         };
         let located = known.locate(&streams);
-        let others = located.map(|(_, place)| (place.stream, known.other_replicas(place)));
+        let linked = &self.metadata.quorum.linked;
+        let is_running =
+            |node, process| node == self.config.node || linked.contains(&(node, process));
+        let others = located.map(|(_, it)| (it.stream, known.other_replicas(it, is_running)));
         let others = BTreeMap::from_iter(others);
         // The deletion of a topic, which is applied in slices, removes its former replicas.
         let others_of = |stream| {

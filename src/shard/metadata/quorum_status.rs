@@ -27,6 +27,8 @@ pub struct QuorumStatus {
     /// while a cluster forms, it cannot have missed an election.
     pub was_current: bool,
     pub peers: PeerUpdate,
+    /// The nodes that this one is connected to, each with its incarnation id.
+    pub linked: Vec<(NodeId, u64)>,
 }
 
 impl QuorumStatus {
@@ -45,6 +47,7 @@ impl QuorumStatus {
             is_unsure: false,
             was_current: false,
             peers: PeerUpdate::default(),
+            linked: Vec::new(),
         }
     }
 
