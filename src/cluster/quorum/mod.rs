@@ -38,6 +38,9 @@ use thalweg_base::{NodeId, is_planted};
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
 const FAST_ATTEMPTS: u8 = 4;
 const FAST_TICK: usize = 4;
+/// The limit of the terms that the only voter skips at a start. A recovered cluster's id has 30 bits
+/// for the term, which then suffice for half a million starts.
+const SKIPPED_TERMS_MAX: u64 = 4_096;
 /// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
@@ -136,6 +139,18 @@ impl Quorum {
     /// Restores the state from persisted records. `applied` is the index up to which the metadata
     /// log is applied. Returns `None` if the records are inconsistent or incomplete.
     pub fn restored(local_node: NodeId, records: &[&[u8]], applied: u64) -> Option<Self> {
+        Self::restored_with_seed(local_node, records, applied, 0)
+    }
+
+    /// As `restored`, but the only voter skips a number of terms that depends on the random `seed`.
+    /// On a rolled-back disk it would otherwise write other entries with the same term and index,
+    /// and its learners could not detect that their logs have diverged.
+    pub fn restored_with_seed(
+        local_node: NodeId,
+        records: &[&[u8]],
+        applied: u64,
+        seed: u64,
+    ) -> Option<Self> {
         let mut storage = RaftStorage::default();
         for record in records {
             storage.replay(record)?;
@@ -145,6 +160,11 @@ impl Quorum {
         }
         storage.replay_voters(applied);
         storage.hard.commit = storage.hard.commit.clamp(applied, storage.last());
+        let skipped = seed % SKIPPED_TERMS_MAX;
+        if skipped > 0 && storage.voters.voters == [local_node] {
+            storage.hard.term += skipped;
+            storage.hard.vote = raft::INVALID_ID;
+        }
         Some(Self::with(local_node, storage, applied))
     }
 

@@ -491,6 +491,23 @@ fn two_nodes_elect_a_leader_soon_after_a_power_cut_of_all_three() {
 }
 
 #[test]
+fn the_only_voter_does_not_repeat_a_term_when_it_starts_twice_on_the_same_disk() {
+    let (mut quorum, record) = Quorum::bootstrap(NodeId(0), 5);
+    let mut disk = vec![record];
+    run(&mut quorum, &mut disk);
+    let records: Vec<&[u8]> = disk.iter().map(Vec::as_slice).collect();
+
+    let [first, second] = [7, 8].map(|seed| {
+        let restored = Quorum::restored_with_seed(NodeId(0), &records, 6, seed);
+        let mut restored = restored.expect("the records are whole");
+        run(&mut restored, &mut Vec::new()).remove(0)
+    });
+
+    assert_eq!(first.index, second.index);
+    assert_ne!(first.term, second.term);
+}
+
+#[test]
 fn a_single_voter_commits_immediately_and_continues_after_a_restart() {
     let (mut quorum, record) = Quorum::bootstrap(NodeId(0), 5);
     let mut disk = vec![record];

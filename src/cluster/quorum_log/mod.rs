@@ -170,7 +170,7 @@ impl QuorumLog {
         };
         let records: Vec<&[u8]> = slices.iter().map(|slice| &slice.payload[..]).collect();
         let version = applied_log.metadata().version();
-        let Some(quorum) = Quorum::restored(local_node, &records, version) else {
+        let Some(quorum) = Quorum::restored_with_seed(local_node, &records, version, seed) else {
             let owner =
                 MetadataOwner::classify(local_node, &applied_log, RaftLogSummary::of(&records));
             applied_log.owner = Some(match owner {
