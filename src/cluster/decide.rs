@@ -489,7 +489,7 @@ impl Metadata {
         // Every partition without a replica set on such a shard counts as lost.
         let is_lost = |shard: &mut ShardId| self.members.lost.contains(shard);
         if shards.extract_if(.., is_lost).count() > 0 && shards.is_empty() {
-            let why = "the only disk of the topic was lost: delete it, and create it again";
+            let why = "the only disk of the topic was lost: see 'thalweg cluster elect'";
             return Err(Refusal::NotPossible { why: why.into() });
         }
         shards.truncate(count as usize);

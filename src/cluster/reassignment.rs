@@ -203,7 +203,7 @@ impl Metadata {
     fn check_target(&self, before: &ReplicaSet, nodes: &[NodeId]) -> Result<(), Refusal> {
         let refusal = |why: String| Err(Refusal::InvalidReplicas { why: why.into() });
         if before.is_lost() {
-            let why = "no disk has its records any more: delete the topic, and create it again";
+            let why = "no replica is known to have its records: see 'thalweg cluster elect'";
             return refusal(why.to_owned());
         }
         if nodes.is_empty() {

@@ -91,7 +91,7 @@ impl Metadata {
         // Lost internal topics restart empty, because groups and transactions cannot work without
         // them.
         if !topic.is_internal() && topic.partitions().any(|place| self.is_lost(place)) {
-            let why = "the only disk with its records was lost: delete it, and create it again";
+            let why = "the only disk with its records was lost: see 'thalweg cluster elect'";
             return Err(Refusal::NotPossible { why: why.into() });
         }
         self.require_metadata_version(REPLICATION_VERSION)?;

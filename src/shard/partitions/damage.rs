@@ -202,8 +202,8 @@ pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
         thalweg_base::error!(
             partitions,
             "no replica of these partitions is known to have all of their records, so they have no \
-             leader: 'thalweg cluster elect' shows what the other replicas have; if there are \
-             none, delete the topics and create them again"
+             leader: 'thalweg cluster elect' and 'thalweg cluster set-aside list' show which \
+             records are left"
         );
     }
 }
