@@ -476,7 +476,10 @@ pub enum QueryResult {
     /// The partition's state and, if known, the space on its file system.
     Facts(PartitionFacts, Option<DiskSpace>),
     LogStart(Offset),
-    SetAside(Vec<thalweg_log::CopyFacts>),
+    SetAside {
+        copies: Vec<thalweg_log::CopyFacts>,
+        has_former_replicas: bool,
+    },
 }
 
 /// A ListOffsets query about one partition.

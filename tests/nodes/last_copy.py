@@ -114,11 +114,14 @@ def unclean_election(cluster):
     assert (copy["topic"], copy["start_offset"], copy["end_offset"]) == (TOPIC, 1, 3001), copy
     name = copy["copy"]
 
-    cluster.run("topic", "create", "recovered", "--partitions", 1)
+    cluster.run("topic", "create", "recovered", "--partitions", 1, "--replication-factor", 2)
     cluster.run("cluster", "set-aside", "restore", name, "--to", "recovered")
     assert content(cluster.read("recovered")) == content(lost)
     assert cluster.json("cluster", "set-aside", "restore", name)["restored"] == 3000
     assert content(cluster.read()[2:]) == content(lost)
+
+    refused = cluster.attempt("cluster", "remove-node", name.split(".")[0])
+    assert refused.returncode == 1 and "set aside" in refused.stderr, refused
 
     cluster.run("cluster", "set-aside", "delete", name)
     assert cluster.attempt("cluster", "set-aside", "delete", name, "1.0.99", "--execute").returncode

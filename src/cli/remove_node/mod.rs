@@ -17,7 +17,7 @@ use super::balance;
 use super::client::{Client, check};
 use super::node_numbers::NodeNumbers;
 use super::retry::RetryPolicy;
-use super::{Failure, print_line};
+use super::{Failure, print_line, set_aside};
 use obstacles::{Layout, Obstacle};
 use thalweg_base::NodeId;
 use thalweg_cluster::balance::BalanceRequest;
@@ -154,9 +154,39 @@ impl Removal<'_> {
             self.report(left, &layout, client.node_numbers());
         }
         match (has_replicas, self.options.keep) {
-            (false, false) => self.unregister(id, client),
+            (false, false) => {
+                self.check_set_aside(client, layout.up.contains(&id))?;
+                self.unregister(id, client)
+            }
             (false, true) if !is_open => Ok(Progress::Done),
             _ => Ok(Progress::Moving),
+        }
+    }
+
+    /// Fails if the node may have a last copy that is not a replica. A removed node cannot start
+    /// again to serve it.
+    fn check_set_aside(&self, client: &mut Client, is_up: bool) -> Result<(), Failure> {
+        let node = self.options.node;
+        if client.node_numbers() != NodeNumbers::OfThalweg {
+            return Ok(());
+        }
+        let list =
+            || set_aside::listing_of(&mut client.connect_other(|_| NodeId(node).broker_id())?);
+        match is_up.then(list) {
+            Some(Ok(listing)) if !listing.copies.is_empty() => Err(Failure::failed(format!(
+                "node {node} is not removed, as it has set aside records that no other node is \
+                 known to have: restore or delete them with 'thalweg cluster set-aside'"
+            ))),
+            Some(Ok(listing)) if listing.has_former_replicas => Err(Failure::try_again(format!(
+                "node {node} is not removed, as it keeps replicas that have moved away until \
+                 their partitions have running leaders; see 'thalweg cluster status'"
+            ))),
+            Some(Ok(_)) => Ok(()),
+            // A node that is down for good must remain removable.
+            Some(Err(_)) | None => {
+                eprintln!("It is unknown whether node {node} has records that are set aside.");
+                Ok(())
+            }
         }
     }
 

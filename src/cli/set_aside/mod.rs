@@ -198,7 +198,12 @@ fn connect(broker: &Broker, node: NodeId) -> Result<Client, Failure> {
 
 /// Returns all copies of the client's node.
 fn copies_of(client: &mut Client) -> Result<Vec<ListedCopy>, Failure> {
-    let (mut copies, mut next) = (Vec::new(), Some(ListingCursor::default()));
+    listing_of(client).map(|all| all.copies)
+}
+
+/// Returns all pages of the listing of the client's node as one.
+pub fn listing_of(client: &mut Client) -> Result<Listing, Failure> {
+    let (mut all, mut next) = (Listing::default(), Some(ListingCursor::default()));
     while let Some(cursor) = next {
         let request = DescribeLogDirsRequest::default()
             .with_topics(Some(Vec::new()))
@@ -208,10 +213,11 @@ fn copies_of(client: &mut Client) -> Result<Vec<ListedCopy>, Failure> {
         let tag = reply.unknown_tagged_fields.get(&SET_ASIDE);
         let page: Option<Listing> = tag.and_then(|tag| serde_json::from_slice(tag).ok());
         let page = page.ok_or_else(|| Failure::failed("its version sets no records aside"))?;
-        copies.extend(page.copies);
+        all.copies.extend(page.copies);
+        all.has_former_replicas |= page.has_former_replicas;
         next = page.next;
     }
-    Ok(copies)
+    Ok(all)
 }
 
 fn select(copies: &[ListedCopy], name: CopyName) -> Result<ListedCopy, Failure> {

@@ -29,6 +29,8 @@ pub struct ListingCursor {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
     pub copies: Vec<ListedCopy>,
+    /// Whether the shard has replicas that have moved away, and are neither deleted nor set aside.
+    pub has_former_replicas: bool,
     pub next: Option<ListingCursor>,
 }
 

@@ -116,7 +116,10 @@ impl Owner {
                 .ok_or_else(|| self.partitions.missing(stream)),
             PartitionQuery::ListSetAside => {
                 let copies = partitions.set_aside_after(&self.journal, stream);
-                Ok(QueryResult::SetAside(copies.take(LISTED_MAX).collect()))
+                Ok(QueryResult::SetAside {
+                    copies: copies.take(LISTED_MAX).collect(),
+                    has_former_replicas: !partitions.next_former_replicas(1).is_empty(),
+                })
             }
             PartitionQuery::DeleteSetAside => {
                 let token = Some(self.acks.next_token());

@@ -87,8 +87,14 @@ fn invalid() -> ApiError {
 /// Builds the response to a listing. An empty page leads to the next shard.
 pub(super) fn response(view: &BrokerView<'_>, mut call: QueryCall) -> DescribeLogDirsResponse {
     let part = call.parts.pop().expect("a listing has one part");
-    let (shard, copies) = match (part.owner, part.into_outcome()) {
-        (Some(shard), Ok(QueryResult::SetAside(copies))) => (shard, copies),
+    let (shard, copies, has_former_replicas) = match (part.owner, part.into_outcome()) {
+        (
+            Some(shard),
+            Ok(QueryResult::SetAside {
+                copies,
+                has_former_replicas,
+            }),
+        ) => (shard, copies, has_former_replicas),
         (_, outcome) => {
             let code = outcome.err().unwrap_or_else(invalid).code.code();
             return DescribeLogDirsResponse::default().with_error_code(code);
@@ -101,6 +107,7 @@ pub(super) fn response(view: &BrokerView<'_>, mut call: QueryCall) -> DescribeLo
     let next = Some(next).filter(|it| view.metadata.runs_shard(ShardId(it.0)));
     let listing = Listing {
         copies: listed(view, shard, &copies),
+        has_former_replicas,
         next: next.map(|(shard, after)| ListingCursor { shard, after }),
     };
     let tags = BTreeMap::from([(SET_ASIDE, encode_tag(&listing))]);
