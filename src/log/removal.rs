@@ -7,7 +7,7 @@
 //! Retention, compaction, DeleteRecords and the deletion of a topic need no proof, because they are
 //! what the operator has asked for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::error::LogError;
@@ -35,6 +35,8 @@ pub enum OtherReplicas {
 enum Reason {
     /// The leader has other records at these offsets, or none.
     Divergence { is_committed: bool },
+    /// The leader lacks them, and may have lost them: see `Partitions::note_unproven`.
+    Unproven,
     /// The whole of a compacted log is fetched again. The leader has scrubbed its own.
     Refill,
     /// The metadata places the replica elsewhere.
@@ -79,7 +81,7 @@ impl Removal {
         }
         match (self.others, self.reason) {
             (OtherReplicas::Offline, _) => Verdict::Wait,
-            (OtherReplicas::Lost, _) => Verdict::SetAside,
+            (OtherReplicas::Lost, _) | (_, Reason::Unproven) => Verdict::SetAside,
             (OtherReplicas::Led { unclean_epoch }, _) if unclean_epoch > Some(self.epoch) => {
                 Verdict::SetAside
             }
@@ -105,6 +107,8 @@ pub(super) struct UncleanElections {
     /// The epoch in which a partition of such a set was last reconciled. An idle partition has no
     /// record that would show this.
     pub reconciled: StreamMap<LeaderEpoch>,
+    /// The partitions of each set whose leader cannot prove that their truncation is safe.
+    unproven: BTreeMap<SetId, BTreeSet<StreamId>>,
 }
 
 impl Partitions {
@@ -116,8 +120,19 @@ impl Partitions {
         };
     }
 
+    /// Records the partitions in which the set's leader lacks records from before its process
+    /// started. Its disk may have been rolled back unnoticed, so the next truncation sets them
+    /// aside. This replica cannot tell by itself, because a crash loses its high watermarks.
+    pub fn note_unproven(&mut self, set: SetId, streams: &[StreamId]) {
+        match streams {
+            [] => self.unclean.unproven.remove(&set),
+            _ => (self.unclean.unproven).insert(set, streams.iter().copied().collect()),
+        };
+    }
+
     /// Records that the set's logs are those of its leader in `epoch`, or prefixes of them.
     pub fn note_reconciled(&mut self, set: SetId, epoch: LeaderEpoch) {
+        self.note_unproven(set, &[]);
         if self.unclean.epochs.contains_key(&set) {
             let all = self.slots.iter().flatten();
             let members = all.filter(|partition| partition.set() == Some(set));
@@ -141,7 +156,9 @@ impl Partitions {
         let partition = partition_at(&mut self.slots, slot);
         // The leader has deleted the records below its log start offset by retention.
         let from = end.max(start).max(partition.log_start);
+        let unproven = (partition.set()).and_then(|set| self.unclean.unproven.get(&set));
         let reason = match end <= partition.log_start && partition.config.cleanup.compact {
+            _ if unproven.is_some_and(|streams| streams.contains(&stream)) => Reason::Unproven,
             true => Reason::Refill,
             false => Reason::Divergence {
                 is_committed: from < partition.high_watermark,

@@ -129,6 +129,18 @@ fn a_compacted_log_is_fetched_again_without_a_copy_unless_its_leader_may_lack_re
 }
 
 #[test]
+fn records_that_the_leader_may_have_lost_are_set_aside_whatever_the_cleanup_policy() {
+    for policy in ["delete", "compact"] {
+        let mut world = follower(&[("cleanup.policy", policy)], 5, 0);
+        world.partitions.note_unproven(SET, &[P]);
+
+        world.truncate_when_proven(0, 0);
+
+        assert_eq!(world.copied_offsets(), vec![0..10], "{policy}");
+    }
+}
+
+#[test]
 fn records_below_the_leaders_log_start_are_not_set_aside() {
     let mut world = follower(&[], 5, 5);
 

@@ -7,7 +7,7 @@ use super::replicator::ShardStorage;
 use thalweg_base::is_planted;
 use thalweg_base::scale::scaled;
 use thalweg_journal::StreamId;
-use thalweg_log::{History, Offset, Overlap, Partitions, RefillStart};
+use thalweg_log::{History, LeaderEpoch, Offset, Overlap, Partitions, RefillStart};
 
 /// A follower's responses in one log reconciliation.
 #[derive(Debug, Default)]
@@ -32,6 +32,9 @@ pub struct Divergence {
     pub discarded: Vec<StreamId>,
     /// The partitions that the follower copies from the leader's log start.
     pub refilled: Vec<StreamId>,
+    /// The partitions in which the leader lacks records that are older than its process. They were
+    /// either never committed, or a rollback of the leader's disk has removed them.
+    pub unproven: Vec<StreamId>,
 }
 
 impl Reported {
@@ -83,11 +86,12 @@ impl Reported {
     }
 
     /// Computes where the follower must truncate and catch up. `may_lead` is true if it is in the
-    /// ISR or the ELR.
+    /// ISR or the ELR. `followed_since` is the leader's entry in `Replicator::followed_since`.
     pub fn find_divergence(
         &self,
         local: &[History],
         may_lead: bool,
+        followed_since: Option<LeaderEpoch>,
         storage: &ShardStorage<'_>,
     ) -> Divergence {
         let mut found = Divergence::default();
@@ -95,9 +99,15 @@ impl Reported {
             let (stream, start) = (local.stream, local.start);
             let end = match self.histories.get(&stream) {
                 Some(follower) => {
-                    let (agreed, is_discarded) =
-                        self.agreed_end(local, follower, may_lead, storage);
-                    found.discarded.extend(is_discarded.then_some(stream));
+                    let (common, is_unknown) = common_end(local, follower, may_lead, storage);
+                    let is_stale = self.may_miss_tombstones(follower, common, storage);
+                    let agreed = common.filter(|_| !is_stale);
+                    found
+                        .discarded
+                        .extend((is_stale || is_unknown).then_some(stream));
+                    let lacked = common.unwrap_or(start).max(start).max(follower.start);
+                    let is_unproven = may_be_rolled_back(follower, lacked, followed_since);
+                    found.unproven.extend(is_unproven.then_some(stream));
                     // Without a common offset the follower truncates the whole log.
                     let end = agreed.unwrap_or(follower.start.min(start));
                     if follower.end > end || follower.start < start {
@@ -123,36 +133,53 @@ impl Reported {
         found
     }
 
-    /// Returns the offset up to which the follower keeps its log, and whether it belongs to
-    /// `Divergence::discarded`.
-    fn agreed_end(
+    /// Returns true if the follower may have keys whose tombstones the leader has dropped.
+    fn may_miss_tombstones(
         &self,
-        local: &History,
         follower: &History,
-        may_lead: bool,
+        common_end: Option<Offset>,
         storage: &ShardStorage<'_>,
-    ) -> (Option<Offset>, bool) {
-        let (stream, partitions) = (local.stream, &*storage.partitions);
-        let overlap = partitions.overlap(follower);
-        let agreed = match overlap {
-            Overlap::Until(end) => Some(end),
-            // These keep no record, but may let the follower keep its log start.
-            _ if may_lead => local.agreed_end(follower),
-            _ => local.proven_end(follower),
-        };
+    ) -> bool {
+        let (stream, partitions) = (follower.stream, &*storage.partitions);
         let refill = self.refills.get(&stream);
-        let may_miss_tombstones = agreed.is_some_and(|agreed| {
-            follower.start < agreed
-                && agreed < partitions.forgotten(storage.journal, stream)
+        common_end.is_some_and(|end| {
+            follower.start < end
+                && end < partitions.forgotten(storage.journal, stream)
                 && !refill.is_some_and(|start| partitions.may_resume_refill(stream, *start))
-        });
-        let is_unknown = matches!(
-            overlap,
-            Overlap::NeedsOtherEpochs(_) | Overlap::NeedsLocalEpochs
-        ) && !is_planted("unknown epochs count as different");
-        (
-            agreed.filter(|_| !may_miss_tombstones),
-            may_miss_tombstones || is_unknown,
-        )
+        })
     }
+}
+
+/// Returns the offset up to which the two logs are equal, and whether the epochs that would show it
+/// are unknown.
+fn common_end(
+    local: &History,
+    follower: &History,
+    may_lead: bool,
+    storage: &ShardStorage<'_>,
+) -> (Option<Offset>, bool) {
+    let overlap = storage.partitions.overlap(follower);
+    let end = match overlap {
+        Overlap::Until(end) => Some(end),
+        // These keep no record, but may let the follower keep its log start.
+        _ if may_lead => local.agreed_end(follower),
+        _ => local.proven_end(follower),
+    };
+    let is_unknown = matches!(
+        overlap,
+        Overlap::NeedsOtherEpochs(_) | Overlap::NeedsLocalEpochs
+    ) && !is_planted("unknown epochs count as different");
+    (end, is_unknown)
+}
+
+/// Returns true if the follower has a record at `lacked`, from an epoch that the leader's process
+/// has not followed.
+fn may_be_rolled_back(
+    follower: &History,
+    lacked: Offset,
+    followed_since: Option<LeaderEpoch>,
+) -> bool {
+    let written_in = follower.epochs.iter().rfind(|(_, start)| *start <= lacked);
+    let has_followed = (written_in.zip(followed_since)).is_some_and(|(it, since)| since <= it.0);
+    lacked < follower.end && !has_followed && !is_planted("a restarted leader has all records")
 }

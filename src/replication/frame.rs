@@ -25,6 +25,7 @@ const BUFFERED: u8 = 12;
 /// The kind bytes of the frames of metadata version 13.
 const EARLIER: u8 = 20;
 const REFILLS: u8 = 21;
+const UNPROVEN: u8 = 22;
 
 /// A replication message. In each direction of a link, frames arrive in order and exactly once.
 ///
@@ -55,6 +56,13 @@ pub enum Frame {
         epoch: LeaderEpoch,
         round: u64,
         starts: Vec<(StreamId, RefillStart)>,
+    },
+    /// From the leader, before `Align`: the partitions whose records the follower must set aside
+    /// before it truncates them.
+    Unproven {
+        set: SetId,
+        epoch: LeaderEpoch,
+        streams: Vec<StreamId>,
     },
     /// The response to `Begin` or `Earlier`: offsets and the newest leader epochs per partition, in
     /// chunks. `is_last` marks the final chunk.
@@ -191,6 +199,14 @@ impl Frame {
             | Self::Refills { .. }
             | Self::Holds { .. }
             | Self::Align { .. } => self.encode_reconciliation(&mut out),
+            Self::Unproven {
+                set,
+                epoch,
+                streams,
+            } => {
+                head(&mut out, UNPROVEN, *set, *epoch);
+                write_list(streams, &mut out, |stream, out| out.u64(stream.0));
+            }
             Self::Entries(entries) => return entries.encode(out),
             Self::RelaxedEntries(entries) => {
                 out.u8(RELAXED_ENTRIES);
@@ -331,6 +347,11 @@ fn decode_set_frame(
             epoch,
             round: bytes.u64()?,
             starts: read_list(bytes, read_refill)?,
+        },
+        UNPROVEN => Frame::Unproven {
+            set,
+            epoch,
+            streams: read_list(bytes, |it| it.u64().map(StreamId))?,
         },
         TRUNCATE => Frame::Align {
             set,
@@ -512,7 +533,13 @@ mod tests {
         let (version, group) = (5, Sequence(8));
         let ends = vec![(StreamId(20), Offset(7))];
         let starts = vec![(StreamId(20), RefillStart { version, group })];
+        let streams = vec![StreamId(20)];
         vec![
+            Frame::Unproven {
+                set,
+                epoch,
+                streams,
+            },
             Frame::Earlier {
                 set,
                 epoch,

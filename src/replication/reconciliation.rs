@@ -42,6 +42,7 @@ impl Replicator {
             .extract_if(.., |set, _| metadata.set(*set).is_none())
         {
             storage.partitions.forget_set(set);
+            self.followed_since.remove(&set);
             for link in self.links.values_mut() {
                 link.sending.sets.remove(&set);
             }
@@ -228,6 +229,7 @@ impl Replicator {
     ) {
         let (may_lead, may_request) = (self.may_lead(set, from.node), self.has_long_histories);
         let is_newer = version > Some(self.version);
+        let followed_since = self.followed_since.get(&set).copied();
         let Some(reported) = self.reported(from, (set, epoch, round)) else {
             return;
         };
@@ -256,7 +258,7 @@ impl Replicator {
             };
             return self.out.push((from, request));
         }
-        let differences = reported.find_divergence(&local, may_lead, storage);
+        let differences = reported.find_divergence(&local, may_lead, followed_since, storage);
         self.start_catch_up(from, (set, epoch), differences, storage);
     }
 
@@ -282,6 +284,7 @@ impl Replicator {
             behind,
             discarded,
             refilled,
+            unproven: streams,
         }: Divergence,
         storage: &mut ShardStorage<'_>,
     ) {
@@ -306,6 +309,16 @@ impl Replicator {
         let (version, group) = (self.version, storage.journal.newest_staged());
         for stream in refilled {
             (storage.partitions).offer_refill(stream, RefillStart { version, group });
+        }
+        if self.has_long_histories && !streams.is_empty() {
+            self.out.push((
+                from,
+                Frame::Unproven {
+                    set,
+                    epoch,
+                    streams,
+                },
+            ));
         }
         let truncate = Frame::Align {
             set,
@@ -376,6 +389,7 @@ impl Replicator {
         if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
             *is_aligned = true;
         }
+        self.followed_since.entry(set).or_insert(epoch);
         storage.partitions.note_reconciled(set, epoch);
         (storage.partitions).start_refills(set, from.node, RefillStart { version, group });
         let waited = storage.partitions.begin_set_epoch(set, epoch, group);

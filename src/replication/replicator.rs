@@ -152,12 +152,14 @@ pub struct Replicator {
     pub(super) version_without_moves: u64,
     /// Whether all nodes support the frames of metadata version 8.
     pub(super) has_new_frames: bool,
-    /// Whether all nodes keep every leader epoch, and support `Frame::Earlier` and
-    /// `Frame::Refills`.
+    /// Whether all nodes keep every leader epoch, and support the frames of metadata version 13.
     pub(super) has_long_histories: bool,
     /// Whether a change of a set neither fails its waiting appends, nor delays them until the next
     /// tick. It is on from metadata version 12, with which replicas move all the time.
     pub(super) hides_set_changes: bool,
+    /// The first epoch in which this process has followed a leader of each set. A rollback of the
+    /// disk cannot have removed records of that epoch or later ones.
+    pub(super) followed_since: BTreeMap<SetId, LeaderEpoch>,
     pub(super) index: SetIndex,
     pub(super) roles: BTreeMap<SetId, Role>,
     /// The sets whose high watermark or ISR may advance, in order. Most sets have no partitions.
@@ -211,6 +213,7 @@ impl Replicator {
             leaving: BTreeSet::new(),
             links: BTreeMap::new(),
             mixed_sets: BTreeMap::new(),
+            followed_since: BTreeMap::new(),
             reads: BTreeMap::new(),
             next_read: FIRST_READ,
             idle_at: None,
@@ -453,6 +456,14 @@ impl Replicator {
                 round,
                 starts,
             } => self.on_refills(from, (*set, *epoch, *round), starts),
+            Frame::Unproven {
+                set,
+                epoch,
+                streams,
+            } if self.epoch_of(*set) == Some(*epoch) => {
+                storage.partitions.note_unproven(*set, streams);
+            }
+            Frame::Unproven { .. } => {}
             Frame::Holds {
                 set,
                 epoch,

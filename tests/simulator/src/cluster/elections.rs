@@ -79,7 +79,7 @@ pub fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
     });
 }
 
-fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId, SimDisk)> {
+pub fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId, SimDisk)> {
     let copy = |shard: ShardId| {
         let mut disk = cluster.net.world(node).disk(shard).copy_with_crash_seed(3);
         disk.cut_power();
@@ -88,7 +88,7 @@ fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId,
     shards.iter().copied().map(ShardId).map(copy).collect()
 }
 
-fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>) {
+pub fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>) {
     for (shard, disk) in snapshot {
         *cluster.net.world(node).disk(shard) = disk;
     }

@@ -3,7 +3,7 @@
 //! Their records are set aside until an operator restores or deletes them.
 
 use super::Cluster;
-use super::elections::{check, kill_and_wait, leader, with_configs, write};
+use super::elections::{check, kill_and_wait, leader, restore, snapshot, with_configs, write};
 use super::placement::MIN_ISR;
 use crate::broker::{fetch_of, name, values_in};
 use thalweg_base::plant::plant;
@@ -233,4 +233,49 @@ fn a_smaller_machine_can_be_elected_and_the_old_disks_then_keep_their_records_as
     cluster.until("the replica is gone", |it| !it.has_former_replica());
 
     assert_eq!(cluster.values_set_aside_on(2), [["only copy"]]);
+}
+
+#[test]
+fn a_former_replica_outlasts_a_leader_that_has_lost_power_and_is_not_yet_fenced() {
+    let mut cluster = with_configs(6, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+    write(&mut cluster, 0, "one");
+    kill_and_wait(&mut cluster, 3);
+    cluster.move_all(TOPIC, &[2]);
+
+    [0, 1, 2, 4]
+        .into_iter()
+        .for_each(|node| cluster.cut_power(node));
+    cluster.net.heal();
+    cluster.isolate(2);
+    [0, 1, 3, 4].into_iter().for_each(|node| cluster.boot(node));
+    cluster.until_fenced(2);
+
+    cluster.advance(Span::seconds(2));
+    assert!(cluster.has_former_replica());
+}
+
+/// Returns what node 3 sets aside when it returns after a power cut, in which the disk of its
+/// leader was rolled back so little that the controller cannot notice it.
+fn kept_after_an_unnoticed_rollback() -> Vec<Vec<String>> {
+    let mut cluster = with_configs(7, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+    let backup = snapshot(&mut cluster, 2, &[0]);
+    write(&mut cluster, 0, "acknowledged");
+    cluster.cut_power(3);
+    cluster.until_fenced(3);
+    kill_and_wait(&mut cluster, 2);
+    cluster.net.heal();
+    restore(&mut cluster, 2, backup);
+    cluster.boot_and_serve(2);
+    cluster.until("node 2 leads", |it| leader(it, 0) == Some(2));
+    cluster.boot(3);
+    cluster.until_healthy();
+    cluster.values_set_aside_on(3)
+}
+
+#[test]
+fn a_follower_keeps_the_records_that_a_restarted_leader_lacks() {
+    assert_eq!(kept_after_an_unnoticed_rollback(), [["acknowledged"]]);
+
+    let _planted = plant("a restarted leader has all records");
+    assert!(kept_after_an_unnoticed_rollback().is_empty());
 }
