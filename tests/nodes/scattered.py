@@ -121,12 +121,13 @@ def peak_mib(process):
 def measure(cluster, partitions):
     """Runs all phases, and returns the longest wait in milliseconds."""
     admin, scattered = Connection(cluster.addresses[1]), range(0, partitions, 2)
-    create(admin, "small", 1, [1, 2])
+    create(admin, "small", 1, [1, 2, 3])
     create(admin, "large", partitions, [])
     cluster.await_healthy()
     longest_wait, waits = multiprocessing.Value("d", 0.0), []
-    multiprocessing.Process(
-        target=write_forever, args=(cluster.addresses[1], longest_wait), daemon=True).start()
+    writer = multiprocessing.Process(
+        target=write_forever, args=(cluster.addresses[1], longest_wait), daemon=True)
+    writer.start()
 
     def phase(name, action):
         longest_wait.value, began = 0.0, time.monotonic()
@@ -134,6 +135,7 @@ def measure(cluster, partitions):
         seconds = time.monotonic() - began
         time.sleep(OBSERVED_S)
         cluster.assert_alive()
+        assert writer.is_alive() and longest_wait.value > 0, "no record is answered"
         waits.append(round(longest_wait.value * 1000))
         print(json.dumps({"phase": name, "seconds": round(seconds, 1), "stall_ms": waits[-1],
                           "peak_mib": max(map(peak_mib, cluster.processes.values()))}), flush=True)
@@ -157,6 +159,7 @@ def measure(cluster, partitions):
     phase("start", lambda: reassign(admin, scattered, [1, 3]))
     phase("list", check_listed)
     phase("cancel", lambda: move(None))
+    writer.terminate()
     return max(waits)
 
 

@@ -3,7 +3,7 @@
 //! Each partition gets the replica with the longest log, and a large request takes few changes.
 
 use super::Cluster;
-use super::elections::{kill_and_wait, leader, write};
+use super::elections::{kill_and_wait, leader, set_of, write};
 use super::placement::MIN_ISR;
 use super::reassignment::reassignment_of;
 use crate::broker::{create_topic_request, name};
@@ -245,7 +245,7 @@ fn scattered_partitions_are_elected_in_steps_that_share_the_reports_of_their_rep
     kill_and_wait(&mut cluster, 2);
     cluster.boot(4);
     cluster.until("the replicas are compared", |it| {
-        it.set_of(TOPIC, 0).candidates.positions.len() == 2
+        set_of(it, 0).is_some_and(|set| set.candidates.positions.len() == 2)
     });
 
     check_few_changes(&mut cluster, |cluster| {
