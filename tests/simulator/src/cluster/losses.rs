@@ -355,6 +355,8 @@ fn partitions_whose_only_replica_was_lost_have_no_leader() {
     assert!(response.responses.iter().all(|it| it.error_code == 0));
     // Another node may not know of the deletion yet.
     cluster.create_topic(1, TOPIC, 1);
+    // The producer is not idempotent, so a retry after a change of the leader would be stored too.
+    cluster.until_healthy();
     cluster.produce("again");
     cluster.until_healthy();
     cluster.check_everywhere(&["again"]);
