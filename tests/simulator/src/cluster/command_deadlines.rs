@@ -139,7 +139,8 @@ fn a_request_during_the_election_of_a_controller_succeeds() {
     let response = cluster.call(other, &retention("1000"), 1);
 
     assert_eq!(response.responses[0].error_code, 0, "{response:?}");
-    assert_ne!(cluster.controller_node(), controller);
+    let leader = cluster.quorum_of(other).and_then(|it| it.leader());
+    assert!(leader.is_some_and(|it| usize::from(it.0) != controller));
 }
 
 #[test]

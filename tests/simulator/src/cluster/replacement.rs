@@ -7,8 +7,8 @@ use super::scripted::TOPIC;
 use crate::broker::create_topic_request;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
-use thalweg_cluster::Recovery;
 use thalweg_cluster::lineage::JoinRefusal;
+use thalweg_cluster::{LAST_COPY_VERSION, Recovery};
 
 fn formed(seed: u64, shards: &[u16], listed: usize) -> Cluster {
     let mut cluster = Cluster::elastic(seed, shards, listed);
@@ -168,8 +168,11 @@ fn a_survivor_with_a_partition_that_moved_to_it_does_not_join_one_that_missed_th
 
 /// Requests a move through node 3, which misses the result. The operator then reverses the move.
 /// Returns true if the partition is on its first nodes after node 3 has returned.
-fn reversal_stays(is_delivered: bool) -> bool {
-    let mut cluster = formed(708, &[1; 4], 4);
+fn reversal_stays((older_version, is_delivered): (Option<u16>, bool)) -> bool {
+    let mut cluster = Cluster::elastic(708, &[1; 4], 4);
+    cluster.deployment.older_version = older_version;
+    (0..4).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
     cluster.create_assigned(&[0, 1]);
     cluster.until_healthy();
     let target = [0, 2].map(|node| NodeId(node).broker_id());
@@ -197,10 +200,13 @@ fn reversal_stays(is_delivered: bool) -> bool {
 
 #[test]
 fn a_reassignment_that_is_sent_again_does_not_undo_a_later_one() {
-    assert_eq!([true, false].map(reversal_stays), [true; 2]);
+    // Only an older controller decides the command of a node that does not receive its messages.
+    let older = Some(LAST_COPY_VERSION - 1);
+    let cases = [(older, true), (older, false), (None, false)];
+    assert_eq!(cases.map(reversal_stays), [true; 3]);
 
     let _planted = plant("an old reassignment is resent");
-    assert_eq!([true, false].map(reversal_stays), [false; 2]);
+    assert_eq!(cases.map(reversal_stays), [false; 3]);
 }
 
 /// Returns the default replication of a node that has joined one other, after a third machine got

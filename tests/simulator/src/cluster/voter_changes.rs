@@ -88,6 +88,12 @@ fn an_empty_node_takes_a_removed_id_and_the_removed_disk_stays_refused() {
 
         cluster.kill(2);
         *cluster.net.world(2).disk(ShardId::ZERO) = removed_disk;
+        // The manifest of that disk names its own journal.
+        cluster.wiped[2] -= 1;
+        cluster.boot(2);
+        cluster.until("the removed node exits", |cluster| !cluster.is_up(2));
+        assert_eq!(cluster.exit_codes.remove(&2), Some(EXIT_REMOVED));
+        // With a link it would have got the new generation, and so pass for the new node now.
         cluster.boot(2);
         cluster.advance(Span::seconds(5));
         cluster.exit_codes.get(&2).copied()
