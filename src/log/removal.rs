@@ -108,7 +108,7 @@ pub(super) struct UncleanElections {
     /// record that would show this.
     pub reconciled: StreamMap<LeaderEpoch>,
     /// The partitions of each set whose leader cannot prove that their truncation is safe.
-    unproven: BTreeMap<SetId, BTreeSet<StreamId>>,
+    pub unproven: BTreeMap<SetId, BTreeSet<StreamId>>,
 }
 
 impl Partitions {
@@ -124,15 +124,16 @@ impl Partitions {
     /// started. Its disk may have been rolled back unnoticed, so the next truncation sets them
     /// aside. This replica cannot tell by itself, because a crash loses its high watermarks.
     pub fn note_unproven(&mut self, set: SetId, streams: &[StreamId]) {
-        match streams {
-            [] => self.unclean.unproven.remove(&set),
-            _ => (self.unclean.unproven).insert(set, streams.iter().copied().collect()),
-        };
+        self.unclean
+            .unproven
+            .entry(set)
+            .or_default()
+            .extend(streams);
     }
 
     /// Records that the set's logs are those of its leader in `epoch`, or prefixes of them.
     pub fn note_reconciled(&mut self, set: SetId, epoch: LeaderEpoch) {
-        self.note_unproven(set, &[]);
+        self.unclean.unproven.remove(&set);
         if self.unclean.epochs.contains_key(&set) {
             let all = self.slots.iter().flatten();
             let members = all.filter(|partition| partition.set() == Some(set));

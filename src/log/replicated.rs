@@ -140,7 +140,7 @@ impl Partitions {
         self.lead_set(set, false);
         self.note_replicas(set, false, false);
         self.note_unclean_epoch(set, None);
-        self.note_unproven(set, &[]);
+        self.unclean.unproven.remove(&set);
         self.pending.forget_set(set);
     }
 

@@ -59,11 +59,7 @@ pub enum Frame {
     },
     /// From the leader, before `Align`: the partitions whose records the follower must set aside
     /// before it truncates them.
-    Unproven {
-        set: SetId,
-        epoch: LeaderEpoch,
-        streams: Vec<StreamId>,
-    },
+    Unproven(SetId, LeaderEpoch, Vec<StreamId>),
     /// The response to `Begin` or `Earlier`: offsets and the newest leader epochs per partition, in
     /// chunks. `is_last` marks the final chunk.
     Holds {
@@ -199,11 +195,7 @@ impl Frame {
             | Self::Refills { .. }
             | Self::Holds { .. }
             | Self::Align { .. } => self.encode_reconciliation(&mut out),
-            Self::Unproven {
-                set,
-                epoch,
-                streams,
-            } => {
+            Self::Unproven(set, epoch, streams) => {
                 head(&mut out, UNPROVEN, *set, *epoch);
                 write_list(streams, &mut out, |stream, out| out.u64(stream.0));
             }
@@ -348,11 +340,7 @@ fn decode_set_frame(
             round: bytes.u64()?,
             starts: read_list(bytes, read_refill)?,
         },
-        UNPROVEN => Frame::Unproven {
-            set,
-            epoch,
-            streams: read_list(bytes, |it| it.u64().map(StreamId))?,
-        },
+        UNPROVEN => Frame::Unproven(set, epoch, read_list(bytes, |it| it.u64().map(StreamId))?),
         TRUNCATE => Frame::Align {
             set,
             epoch,
@@ -535,11 +523,7 @@ mod tests {
         let starts = vec![(StreamId(20), RefillStart { version, group })];
         let streams = vec![StreamId(20)];
         vec![
-            Frame::Unproven {
-                set,
-                epoch,
-                streams,
-            },
+            Frame::Unproven(set, epoch, streams),
             Frame::Earlier {
                 set,
                 epoch,

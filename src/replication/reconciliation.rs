@@ -311,14 +311,7 @@ impl Replicator {
             (storage.partitions).offer_refill(stream, RefillStart { version, group });
         }
         if self.has_long_histories && !streams.is_empty() {
-            self.out.push((
-                from,
-                Frame::Unproven {
-                    set,
-                    epoch,
-                    streams,
-                },
-            ));
+            self.out.push((from, Frame::Unproven(set, epoch, streams)));
         }
         let truncate = Frame::Align {
             set,

@@ -456,14 +456,6 @@ impl Replicator {
                 round,
                 starts,
             } => self.on_refills(from, (*set, *epoch, *round), starts),
-            Frame::Unproven {
-                set,
-                epoch,
-                streams,
-            } if self.epoch_of(*set) == Some(*epoch) => {
-                storage.partitions.note_unproven(*set, streams);
-            }
-            Frame::Unproven { .. } => {}
             Frame::Holds {
                 set,
                 epoch,
@@ -482,6 +474,7 @@ impl Replicator {
                 group,
                 ends,
             } => self.truncate_to_leader(from, (*set, *epoch, *version), *group, ends, storage)?,
+            Frame::Unproven(set, _, streams) => storage.partitions.note_unproven(*set, streams),
             Frame::Entries(entries) => self.on_entries(from, entries, false, storage, now)?,
             Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now)?,
             Frame::Buffered { frames } => self.on_buffered(from, *frames)?,

@@ -38,8 +38,8 @@ use thalweg_base::{NodeId, is_planted};
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
 const FAST_ATTEMPTS: u8 = 4;
 const FAST_TICK: usize = 4;
-/// The limit of the terms that the only voter skips at a start. A recovered cluster's id has 30 bits
-/// for the term, which then suffice for half a million starts.
+/// The limit of the terms that the only voter skips at a start. A recovered cluster's id has 30
+/// bits for the term, which then suffice for half a million starts.
 const SKIPPED_TERMS_MAX: u64 = 4_096;
 /// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
