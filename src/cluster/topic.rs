@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::replicas::SetId;
-use thalweg_base::{ShardId, is_planted};
+use thalweg_base::ShardId;
 use thalweg_journal::StreamId;
 use thalweg_log::{Overrides, TopicConfig};
 
@@ -91,10 +91,8 @@ impl Run {
             sets.rotate_left(slot);
         }
         // An entry without a partition would outlive its replica set.
-        if !is_planted("runs keep unused entries") {
-            shards.truncate((until - from) as usize);
-            sets.truncate(shards.len());
-        }
+        shards.truncate((until - from) as usize);
+        sets.truncate(shards.len());
         Some(Self {
             first: from,
             count: until - from,

@@ -298,8 +298,7 @@ impl Replicator {
         let metadata_version = metadata.metadata_version();
         self.has_new_frames = metadata_version >= REPAIR_VERSION;
         self.has_long_histories = metadata_version >= LAST_COPY_VERSION;
-        self.hides_set_changes = metadata_version >= MIXED_SHARDS_VERSION
-            && !is_planted("a change of the set fails appends");
+        self.hides_set_changes = metadata_version >= MIXED_SHARDS_VERSION;
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         (self.throttle).on_metadata(metadata, &self.index, self.local_node);

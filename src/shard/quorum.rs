@@ -425,10 +425,10 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
     let mut candidates = seen.clone();
     candidates.retain(|it| view.roster.may_vote(it.node));
     let growth = nodes.growth.next(view.voters, &candidates, now, wait);
-    let step = match nodes.peers.config().is_elastic() {
-        true if quorum.is_changing_voters() => None,
-        true => nodes.voting.next(view, growth, now),
-        false => growth.map(Step::Change),
+    let step = if quorum.is_changing_voters() {
+        None
+    } else {
+        nodes.voting.next(view, growth, now)
     };
     match step {
         Some(Step::Change(change)) => drop(quorum.change_voters(change)),

@@ -67,15 +67,6 @@ impl ClusterConfig {
     /// The UTF-8 byte order mark that some editors add. Secrets that differ only by it are equal.
     pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-    /// Returns true, except in simulations with `is_static`.
-    pub(crate) fn is_elastic(&self) -> bool {
-        #[cfg(feature = "testing")]
-        if super::overrides::Overrides::get().is_static {
-            return false;
-        }
-        true
-    }
-
     /// Returns the highest metadata version that this node supports.
     pub(crate) fn metadata_version(&self) -> u16 {
         #[cfg(feature = "testing")]

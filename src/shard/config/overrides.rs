@@ -7,8 +7,6 @@ use thalweg_base::ByteCount;
 /// How the simulated nodes of one thread differ from real ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Overrides {
-    /// Keeps nodes from querying addresses and from limiting or replacing voters.
-    pub is_static: bool,
     pub older_release: Option<OlderRelease>,
     /// The size above which a frame travels in fragments, in place of `LINK_FRAME_BYTES_MAX`.
     pub link_frame_bytes_max: Option<ByteCount>,

@@ -116,7 +116,7 @@ impl Peers {
     /// Returns true while members that are not configured may have yet to query this node.
     pub fn awaits_discovery(&self, now: Ticks) -> bool {
         let started_at = self.discovery.started_at.unwrap_or(now);
-        self.config.is_elastic() && now.since(started_at) < DISCOVERY_WAIT
+        now.since(started_at) < DISCOVERY_WAIT
     }
 
     /// Adds, readdresses and removes peers.
@@ -150,7 +150,7 @@ impl Peers {
         }
         state.started_at.get_or_insert(now);
         let is_due = now.since(*state.round_at.get_or_insert(now)) >= QUERY_INTERVAL;
-        if is_due && self.config.is_elastic() {
+        if is_due {
             state.round_at = Some(now);
             let is_linked = |node| contacts.get(&node).is_some_and(|it| it.link.is_some());
             let is_ahead = |it: &Contact| it.link.is_some() && it.version > state.version;

@@ -3,13 +3,16 @@
 
 use bytes::Bytes;
 
+use super::planted::check;
 use super::{Cluster, NODES, create_topic_request};
 use crate::broker::configs::edit_of;
 use crate::broker::{fetch_of, produce_of};
 use thalweg_base::plant::plant;
 use thalweg_base::{ShardId, Span};
-use thalweg_runtime::sim::logged;
+use thalweg_log::Offset;
+use thalweg_runtime::sim::{LinkSpeed, logged};
 use thalweg_wire::batch::{BatchBuilder, BatchHeader, NewRecord, records};
+use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 use thalweg_wire::messages::{MetadataRequest, ProduceResponse};
 
@@ -316,6 +319,81 @@ fn is_key_back_after_repair(compacts_value: bool) -> bool {
     let found = cluster.values_on_disk(victim, stream);
     assert!(!found.is_empty());
     found.contains(&b"deleted".to_vec())
+}
+
+/// Compaction can rewrite a damaged batch from the cache while its repair copies the records before
+/// it. Here the flipped bit is restored instead.
+#[test]
+fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
+    check("a resync ends with its damage", [false, true], || {
+        let (mut cluster, victim) = with_tombstone_dropped_by_one_replica();
+        let place = cluster.place(TOPIC, 0);
+        let batches = cluster.stored_batches(victim, place.stream);
+        let batch = batches.iter().find(|it| it.ends_with(b"permanent\0"));
+        let mut batch = batch.expect("compaction keeps it").to_vec();
+        // The restart empties the cache, and must not find the damage itself.
+        cluster.kill(victim);
+        cluster.boot(victim);
+        cluster.until_healthy();
+        let flip = |cluster: &mut Cluster, batch: &mut Vec<u8>| {
+            assert!((cluster.net.world(victim).disk(ShardId::ZERO)).rot_bytes(batch));
+            *batch.last_mut().expect("it has bytes") ^= 1 << 3;
+        };
+        flip(&mut cluster, &mut batch);
+        let delay = Span::millis(20);
+        for source in (0..NODES).filter(|it| *it != victim) {
+            (cluster.net).set_link(
+                source,
+                victim,
+                LinkSpeed {
+                    delay,
+                    ..LinkSpeed::default()
+                },
+            );
+        }
+
+        let read = fetch_of(&[(TOPIC, 0, 0)], 0, 0).with_replica_id(DEBUGGING_REPLICA_ID.into());
+        cluster.until("the resync begins", |cluster| {
+            cluster.send_request(victim, &read, 12);
+            let partitions = cluster
+                .owner_of(victim, place)
+                .map(|it| &it.parts().owner.partitions);
+            let mut ranges =
+                (1..3).filter_map(|it| partitions?.damaged_at(place.stream, Offset(it)));
+            ranges.any(|range| range.resync.is_some())
+        });
+        flip(&mut cluster, &mut batch);
+        cluster.until_repaired();
+
+        let (keys, _) = cluster.keys_on_disk(victim, place).expect("it is repaired");
+        keys.contains_key(b"a key".as_slice())
+    });
+}
+
+/// Returns a cluster and the only replica that has compacted. It has dropped a key and its
+/// tombstone, and has kept another record of the tombstone's batch.
+fn with_tombstone_dropped_by_one_replica() -> (Cluster, usize) {
+    let mut cluster = Cluster::formed(98);
+    cluster.create_compacted("0");
+    let victim = (cluster.leads() + 1) % NODES;
+    for source in (0..NODES).filter(|it| *it != victim) {
+        let machine = cluster.net.world(source).machine_mut(ShardId::ZERO);
+        machine.expect("it is up").parts_mut().owner.retention.clock = None;
+    }
+    cluster.write_one("a key", Some("deleted"));
+    let record = |key: &'static str, value: Option<&'static str>| NewRecord {
+        timestamp: 1_000,
+        key: Some(key.as_bytes()),
+        value: value.map(str::as_bytes),
+        headers: &[],
+    };
+    let batch = BatchBuilder::new().record(record("a key", None));
+    cluster.send(&batch.record(record("other", Some("permanent"))).build());
+    for round in 0..3 {
+        cluster.write(20 * round..20 * (round + 1));
+        cluster.advance(Span::seconds(40));
+    }
+    (cluster, victim)
 }
 
 /// The follower has missed a tombstone that the restarted leader may have dropped, so it has to

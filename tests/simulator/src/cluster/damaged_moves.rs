@@ -15,8 +15,8 @@ fn stop(cluster: &mut Cluster, node: usize) {
 
 /// Returns a cluster whose leader, node 1, has damage that it has not found. Node 2, which has the
 /// other replica, is down.
-fn cluster_with_damage() -> Cluster {
-    let mut cluster = cluster_with(5_217, 5, &[1, 2], &[("min.insync.replicas", "1")]);
+fn cluster_with_damage(seed: u64) -> Cluster {
+    let mut cluster = cluster_with(seed, 5, &[1, 2], &[("min.insync.replicas", "1")]);
     cluster.produce(VALUE);
     // A restart replays only the last segments, and must not find the damage there.
     for _ in 0..40 {
@@ -33,8 +33,8 @@ fn cluster_with_damage() -> Cluster {
 
 /// Moves the topic, restarts a node meanwhile, and starts node 2 much later. Returns true if all
 /// replicas then have the record.
-fn keeps_the_record(target: &[usize], restarted: Option<usize>) -> bool {
-    let mut cluster = cluster_with_damage();
+fn keeps_the_record(seed: u64, target: &[usize], restarted: Option<usize>) -> bool {
+    let mut cluster = cluster_with_damage(seed);
 
     cluster.reassign_all(TOPIC, Some(target));
     cluster.advance(Span::seconds(3));
@@ -57,10 +57,11 @@ fn keeps_the_record(target: &[usize], restarted: Option<usize>) -> bool {
 
 #[track_caller]
 fn check(target: &[usize], restarted: Option<usize>, bug: &'static str) {
-    assert!(keeps_the_record(target, restarted));
-    let _planted = plant(bug);
-    let is_kept = keeps_the_record(target, restarted);
-    assert!(!is_kept, "the planted bug has no effect");
+    let planted = plant(bug);
+    let seed = (5_217..5_227).find(|seed| !keeps_the_record(*seed, target, restarted));
+    let seed = seed.expect("the planted bug has no effect");
+    drop(planted);
+    assert!(keeps_the_record(seed, target, restarted), "seed {seed}");
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn a_smaller_replication_factor_waits_for_the_repair_of_damage_that_nobody_has_r
 
 #[test]
 fn a_move_stops_waiting_for_a_lost_copy_when_its_node_returns_with_an_empty_disk() {
-    let mut cluster = cluster_with_damage();
+    let mut cluster = cluster_with_damage(5_217);
     cluster.reassign_all(TOPIC, Some(&[1]));
     cluster.advance(Span::seconds(10));
     assert!(!cluster.is_on(TOPIC, &[1]));

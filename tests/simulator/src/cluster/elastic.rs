@@ -16,8 +16,6 @@ pub const LINK_FRAME_BYTES_MAX: ByteCount = ByteCount::kib(2);
 /// What operators have done to the nodes. By default all have the same, unchanging list.
 #[derive(Default)]
 pub struct Deployment {
-    /// Whether nodes query addresses and choose voters, as they always do outside of tests.
-    pub is_elastic: bool,
     /// The metadata version that new processes claim, if they are of an earlier release. Running
     /// processes keep theirs when this is cleared, as in a rolling upgrade.
     pub older_version: Option<u16>,
@@ -53,7 +51,6 @@ impl Cluster {
     pub fn elastic(seed: u64, shards: &[u16], listed: usize) -> Self {
         let mut cluster = Self::down_of(seed, shards);
         (cluster.nodes, cluster.listed) = (listed, listed);
-        cluster.deployment.is_elastic = true;
         cluster
     }
 
@@ -113,7 +110,6 @@ impl Cluster {
                 last_process: self.processes,
             });
         let overrides = Overrides {
-            is_static: !self.deployment.is_elastic,
             older_release: older_release.or(Overrides::get().older_release),
             link_frame_bytes_max: Some(LINK_FRAME_BYTES_MAX),
         };

@@ -34,6 +34,10 @@ fn send(cluster: &mut Cluster, end: ClientSocket, number: i32) -> SentRequest {
     cluster.send_on(end, &request, 10)
 }
 
+fn has_response(cluster: &Cluster, end: ClientSocket) -> bool {
+    cluster.received.get(&end).is_some_and(|it| !it.is_empty())
+}
+
 /// Waits for a Produce response. Returns `None` if the connection closes first.
 fn await_response(cluster: &mut Cluster, sent: SentRequest) -> Option<PartitionProduceResponse> {
     loop {
@@ -74,10 +78,12 @@ fn a_busy_producer_follows_the_leader_hint_without_a_gap_or_a_duplicate() {
 
         cluster.stop(leader);
         let refusal = loop {
-            while in_flight.len() < 5 {
+            // A request that is sent after the refusal has left cannot be answered with it.
+            cluster.advance(Span::millis(1));
+            while in_flight.len() < 5 && !has_response(&cluster, end) {
                 in_flight.push_back(send(&mut cluster, end, acked + in_flight.len() as i32));
             }
-            let oldest = in_flight.pop_front().expect("five are in flight");
+            let oldest = in_flight.pop_front().expect("one is in flight");
             let produced = await_response(&mut cluster, oldest).expect("the node serves on");
             if produced.error_code != ErrorCode::None.code() {
                 break produced;

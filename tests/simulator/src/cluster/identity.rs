@@ -120,9 +120,7 @@ fn survives_its_copy(node: usize) -> bool {
             return false;
         }
     }
-    // The last node only accepts links, so its copy is never contacted.
-    let has_ended = cluster.exit_codes.contains_key(&SPARE_MACHINE);
-    assert_eq!(has_ended, node + 1 < NODES);
+    assert!(cluster.exit_codes.contains_key(&SPARE_MACHINE));
     cluster.until_healthy();
     cluster.produce("two");
     cluster.check_everywhere(&["one", "two"]);

@@ -42,6 +42,7 @@ mod moves;
 mod operator_elections;
 mod placement;
 mod planted;
+mod races;
 mod racks;
 mod random;
 mod reassignment;

@@ -9,6 +9,7 @@ use thalweg_base::liveness::REJECTED_MAX;
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::quorum::Change;
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_runtime::sim::logged;
 use thalweg_shard::JoinProgress;
@@ -437,10 +438,23 @@ fn five_of_seven_nodes_vote_and_a_learner_replaces_a_dead_voter() {
 fn seven_voters_of_an_earlier_release_stay_voters() {
     let mut cluster = Cluster::down_of(614, &[1; 7]);
     (0..7).for_each(|node| cluster.boot(node));
-    cluster.until_voters(0, &[0, 1, 2, 3, 4, 5, 6]);
     cluster.until_healthy();
+    // An earlier release gave a vote to every node.
+    for node in (0..7).map(NodeId) {
+        cluster.until("the node votes", |cluster| {
+            let controller = cluster.controller_node();
+            let shard = cluster.net.world(controller).machine_mut(ShardId::ZERO);
+            let quorum = shard.and_then(|it| it.parts_mut().controller?.quorum());
+            let quorum = quorum.expect("it is up");
+            let votes = quorum.voters().voters.contains(&node);
+            if !votes && !quorum.is_changing_voters() {
+                quorum.change_voters(Change::Voter(node));
+            }
+            votes && !quorum.is_changing_voters()
+        });
+    }
+    cluster.until_voters(0, &[0, 1, 2, 3, 4, 5, 6]);
 
-    cluster.deployment.is_elastic = true;
     for node in 0..7 {
         cluster.kill(node);
         cluster.boot(node);

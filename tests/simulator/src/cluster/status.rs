@@ -294,7 +294,8 @@ fn describe_quorum_shows_lag_only_for_the_voter_that_is_down() {
     cluster.kill(2);
     cluster.until_fenced(2);
     (0..10).for_each(|number| cluster.create_topic(0, &format!("t{number}"), 1));
-    assert_eq!(lagging_voters(&mut cluster, 0), [2000], "at once");
+    let controller = cluster.controller_node();
+    assert_eq!(lagging_voters(&mut cluster, controller), [2000], "at once");
     cluster.advance(Span::seconds(1));
 
     for node in 0..2 {

@@ -3,6 +3,7 @@
 
 use super::planted::code_of;
 use super::{Cluster, NODES, Reply};
+use crate::broker::admin_apis::deletion_of;
 use crate::broker::shares::heartbeat_of;
 use crate::broker::transactions::committed_values;
 use crate::broker::{create_topic_request, fetch_of, name, produce_of, text};
@@ -336,6 +337,37 @@ fn grown(seed: u64, before: impl FnOnce(&mut Cluster)) -> Cluster {
         knows(ShardId(0)) && knows(ShardId(1))
     });
     cluster
+}
+
+/// The new leader does not know the producer, and in protocol 2 accepts only sequence 0.
+#[test]
+fn a_transaction_whose_first_batch_was_deleted_aborts_under_a_new_leader() {
+    let mut cluster = Cluster::formed(4_617);
+    create_on(&mut cluster, &[0]);
+    let client = Client::init(&mut cluster, "tx");
+    client.write(&mut cluster, 0, &client.batch(0, "deleted"), IMPLICIT_ADD);
+    let deleted = cluster.call(0, &deletion_of(TOPIC, &[(0, 1)]), 2);
+    assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
+    cluster.move_all(TOPIC, &[1]);
+
+    // A sequence gap gets a fatal error only when the batch is retried on the same connection.
+    let end = (1, cluster.net.world(1).connect().expect("it listens"));
+    cluster.until("the next batch is refused", |cluster| {
+        let sent = cluster.send_on(end, &client.batch(1, "refused"), IMPLICIT_ADD);
+        let mut code = ErrorCode::None;
+        cluster.until("the leader responds", |cluster| {
+            let Reply::Received(response) = cluster.reply::<ProduceRequest>(sent) else {
+                return false;
+            };
+            code = code_of(&response);
+            true
+        });
+        assert_ne!(code, ErrorCode::None);
+        code == ErrorCode::OutOfOrderSequenceNumber
+    });
+    cluster.call_coordinator((1, "tx"), &client.end(false), 5, |it| it.error_code);
+
+    cluster.until("the transaction ends", |it| !it.has_open_transaction());
 }
 
 #[test]

@@ -13,7 +13,7 @@ impl Cluster {
     /// Returns true if a node knows as many voters as the roles and racks allow, and no rack of
     /// three or more has half of them.
     pub fn has_all_voters(&mut self, node: usize) -> bool {
-        let (controllers, is_elastic) = (self.deployment.controllers, self.deployment.is_elastic);
+        let controllers = self.deployment.controllers;
         let candidates = if controllers > 0 {
             controllers
         } else {
@@ -28,7 +28,7 @@ impl Cluster {
         let distinct = BTreeSet::from_iter(racks.iter().copied());
         // The number of voters is odd.
         let usual = [0, 1, 1, 3, 3][..].get(candidates).copied().unwrap_or(5);
-        if distinct.len() < 3 || !is_elastic {
+        if distinct.len() < 3 {
             return voters.len() >= usual;
         }
         let size = |of| racks.iter().filter(|it| *it == of).count();

@@ -12,7 +12,7 @@ use super::scenario::pick;
 use super::sim::Sim;
 use crate::broker::configs::{BROKER, DELETE, SET, TOPIC, edit_of};
 use crate::broker::{create_topic_request, name};
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
@@ -29,7 +29,7 @@ const PARTITIONS_MAX: usize = 12;
 /// The number of failures after which a request is abandoned.
 const ATTEMPTS_MAX: u32 = 20;
 
-pub const ASSIGNMENT_REFUSED: &str = "a request without an assignment is refused for it";
+const ASSIGNMENT_REFUSED: &str = "a request without an assignment is refused for it";
 
 const FLUSH_MESSAGES: &str = "flush.messages";
 
@@ -318,7 +318,6 @@ fn delete_records(sim: &mut Sim, id: PartitionId) -> Option<Operation> {
     let offset = (end - pick(&mut sim.random, &[0, 0, 3, 20])).max(0);
     // As in Kafka, a replica that starts above a batch cannot recognise it when it is resent.
     let kept = partition.unacknowledged.values().copied();
-    let kept = kept.filter(|_| !is_planted("unacknowledged batches are deleted"));
     let offset = kept.fold(offset, i64::min);
     partition.deletion_requested = partition.deletion_requested.max(offset);
     Some(Operation::DeleteRecords(id, offset))

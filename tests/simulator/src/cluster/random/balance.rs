@@ -1,10 +1,9 @@
 //! Runs in which the controller balances with a short delay, and an operator cordons nodes and
 //! starts the balancer. Before the checks it must come to rest, and is then turned off.
 
-use std::ops::Range;
-
 use super::super::balance::{request_of, response_in};
 use super::super::clients::{ClientChannel, RequestState};
+use super::features::Feature;
 use super::scenario::pick;
 use super::secured::OPERATOR;
 use super::sim::Sim;
@@ -15,9 +14,6 @@ use thalweg_cluster::balance::{
     BalanceRequest, BalanceResponse, DELAY_KEY, ENABLE_KEY, Hold, RATE_KEY,
 };
 use thalweg_cluster::{BrokerScope, Metadata};
-
-/// The seeds with balancing. The others keep their scenarios.
-pub const SEEDS: [Range<u64>; 2] = [8_000_000..9_000_000, super::scenario::MIXED_SEEDS];
 
 const MOVED: &str = "balance: the controller moves replicas";
 const RESUMED: &str = "balance: a node is fenced during the controller's moves";
@@ -39,18 +35,11 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub fn is_drawn(seed: u64) -> bool {
-        SEEDS.iter().any(|seeds| seeds.contains(&seed))
-    }
-
     /// Configures the nodes, none of which may have started.
-    pub fn of(seed: u64, sim: &mut Sim) -> Option<Self> {
-        if !Self::is_drawn(seed) || sim.cluster.nodes < 2 || sim.scenario.focus.is_some() {
-            return None;
-        }
-        let mut random = Random::with_seed(seed).fork(130);
+    pub fn of(sim: &mut Sim) -> Option<Self> {
+        let mut random = sim.scenario.stream_of(Feature::Balancing)?;
         // At the low rate, each move of the huge batch takes half of a check's timeout.
-        let rates = &["1000000", "64000000"][usize::from(sim.scenario.has_huge_batch)..];
+        let rates = &["1000000", "64000000"][usize::from(sim.scenario.has(Feature::HugeBatch))..];
         let configs = [
             (ENABLE_KEY, "true"),
             (DELAY_KEY, pick(&mut random, &["100", "100", "1000"])),

@@ -6,8 +6,9 @@ use super::super::clients::RequestState;
 use super::admin::{FIRST_TOPIC, TEMPORARY_TOPIC};
 use super::consumer::Consumer;
 use super::ledger::{PartitionId, RecordId, Transaction, key_of};
+use super::outline::DiskLoss;
 use super::run::Run;
-use super::scenario::{DiskLoss, SCRUB_INTERVAL};
+use super::scenario::SCRUB_INTERVAL;
 use super::sim::Sim;
 use super::tombstones::Tombstones;
 use crate::broker::configs::{TOPIC, describe_of};
@@ -59,8 +60,7 @@ impl Run {
             run.sim.cluster.nodes == 1 || !run.sim.cluster.has_open_transaction()
         })?;
         self.until("a former replica keeps its records", |run| {
-            let may_move = run.mover.is_some() || !run.sim.cluster.deployment.enlarged.is_empty();
-            !may_move || !run.sim.cluster.has_former_replica()
+            !run.sim.cluster.has_former_replica()
         })?;
         self.check_replicas();
         self.unclean.iter().for_each(|it| it.check(&mut self.sim));

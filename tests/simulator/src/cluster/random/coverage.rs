@@ -1,19 +1,13 @@
-//! The faults and events that a long range of seeds must reach. Some occur only with a focus or
-//! with relaxed topics, which not every range has.
+//! The faults and events that any long range of seeds must reach.
 
-use super::balance::{self, Operator};
-use super::focus::Focus;
-use super::members;
-use super::mixed_shards;
-use super::moves::{self, Mover};
-use super::racks::{self, RACK_SEEDS};
-use super::scenario::Relaxed;
-use super::{separate, shard_moves};
+use super::{balance, members, mixed_shards, moves, racks, restored_metadata};
+use super::{secured, separate, shard_moves, upgrade};
+use thalweg_runtime::sim::Tally;
 
 /// A run of fewer seeds need not reach any event.
-const SEEDS_MIN: usize = 500;
+pub const SEEDS_MIN: u64 = 500;
 
-/// The faults and events of runs without a focus.
+/// The faults and events that no feature's module lists.
 const EVENTS: &[&str] = &[
     "admin: cluster minimum changed",
     "admin: cluster retention changed",
@@ -92,77 +86,37 @@ const RELAXED_EVENTS: &[&str] = &[
 ];
 
 /// The faults that only one focus injects.
-const FOCUSED_EVENTS: [(Focus, &str); 2] = [
-    (Focus::DamagedCompaction, "fault: kill during compaction"),
-    (Focus::FewerShards, "fault: node returns with fewer shards"),
+const FOCUSED_EVENTS: &[&str] = &[
+    "fault: kill during compaction",
+    "fault: metadata delayed",
+    "fault: node returns with fewer shards",
 ];
 
-/// Returns the events for which `seeds` has enough runs of the right kind.
-pub fn expected_events(seeds: &[u64]) -> Vec<&'static str> {
-    let mut events = Vec::new();
-    if seeds.len() < SEEDS_MIN {
-        return events;
-    }
-    let with_focus = |focus| seeds.iter().filter(move |it| Focus::of(**it) == focus);
-    if with_focus(None).count() >= SEEDS_MIN * 3 / 4 {
-        events.extend(EVENTS);
-    }
-    let relaxed = with_focus(None).filter(|it| Relaxed::is_drawn(**it));
-    if relaxed.count() >= SEEDS_MIN / 5 {
-        events.extend(RELAXED_EVENTS);
-    }
-    if seeds.iter().filter(|it| Operator::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
-        events.extend(balance::EVENTS);
-    }
-    if seeds.iter().filter(|it| Mover::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
-        events.extend(moves::EVENTS);
-    }
-    if seeds.iter().filter(|it| members::is_drawn(**it)).count() >= SEEDS_MIN / 2 {
-        events.extend(members::EVENTS);
-    }
-    if seeds.iter().all(|it| mixed_shards::is_drawn(*it)) {
-        events.push(mixed_shards::MIXED);
-    }
-    if seeds.iter().filter(|it| separate::is_drawn(**it)).count() >= SEEDS_MIN / 5 {
-        events.extend(separate::EVENTS);
-    }
-    if seeds.iter().all(|it| shard_moves::SEEDS.contains(it)) {
-        events.extend(shard_moves::EVENTS);
-    }
-    if seeds.iter().all(|it| RACK_SEEDS.contains(it)) {
-        events.retain(|event| *event != "check: placement");
-        events.extend(racks::EVENTS);
-    }
-    for (focus, event) in FOCUSED_EVENTS {
-        if with_focus(Some(focus)).count() >= SEEDS_MIN / 100 {
-            events.push(event);
-        }
-    }
-    events
+/// Returns the events of all features that `tally` lacks.
+pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
+    let all = [
+        EVENTS,
+        RELAXED_EVENTS,
+        FOCUSED_EVENTS,
+        balance::EVENTS,
+        members::EVENTS,
+        &[mixed_shards::MIXED, upgrade::UPGRADED],
+        moves::EVENTS,
+        &racks::EVENTS,
+        restored_metadata::EVENTS,
+        secured::EVENTS,
+        separate::EVENTS,
+        shard_moves::EVENTS,
+    ];
+    let all = all.into_iter().flatten().copied();
+    all.filter(|event| tally.count(event) == 0).collect()
 }
 
 #[test]
-fn a_range_of_seeds_must_reach_only_the_events_of_its_kinds_of_runs() {
-    let expected = |first: u64| expected_events(&Vec::from_iter(first..first + 500));
-    let focused = FOCUSED_EVENTS.map(|(_, event)| event);
+fn runs_without_one_feature_miss_its_events() {
+    let mut tally = Tally::default();
+    let all = missed_events(&tally).into_iter();
+    (all.filter(|event| !racks::EVENTS.contains(event))).for_each(|event| tally.hit(event));
 
-    assert_eq!(expected(500), EVENTS);
-    assert_eq!(expected(1_500_000), focused[..1]);
-    assert_eq!(expected(1_700_000), [EVENTS, RELAXED_EVENTS].concat());
-    assert_eq!(
-        expected(20_000_000),
-        [
-            EVENTS,
-            RELAXED_EVENTS,
-            balance::EVENTS,
-            moves::EVENTS,
-            members::EVENTS,
-            &[mixed_shards::MIXED],
-            separate::EVENTS,
-            shard_moves::EVENTS,
-            &focused
-        ]
-        .concat()
-    );
-    assert!(expected_events(&[1, 2, 3]).is_empty());
+    assert_eq!(missed_events(&tally), racks::EVENTS);
 }

@@ -2,8 +2,9 @@
 //! rounds of compaction. A tombstone takes two rounds to go, which is longer than most runs.
 
 use super::faults::restart;
+use super::outline::DiskLoss;
 use super::run::Run;
-use super::scenario::{DiskLoss, pick};
+use super::scenario::pick;
 use super::tombstones::Tombstones;
 use thalweg_base::Span;
 use thalweg_base::limits::TICK_WAIT;

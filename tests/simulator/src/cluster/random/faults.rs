@@ -3,12 +3,48 @@
 use std::collections::BTreeSet;
 
 use super::super::chance::{FULL, HANGS};
+use super::features::Feature;
 use super::ledger::{RecordId, label_of};
-use super::scenario::{DiskLoss, pairs, pick};
+use super::outline::DiskLoss;
+use super::scenario::{pairs, pick};
 use super::sim::Sim;
 use thalweg_base::{ShardId, Span};
 use thalweg_groups::OFFSETS_TOPIC;
 use thalweg_runtime::sim::{LinkSpeed, SimDisk};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    Kill,
+    PowerCut,
+    Pause,
+    PlannedStop,
+    LinkCut,
+    LinkCutOneWay,
+    LinkReset,
+    /// Needs `Feature::SlowLinks`.
+    SlowLink,
+    /// Needs `Feature::DiskFaults`, as does the next.
+    DiskFull,
+    DiskHangs,
+}
+
+impl Fault {
+    /// All faults. Those that are listed twice occur twice as often.
+    pub const WEIGHTED: &[Self] = &[
+        Self::Kill,
+        Self::Kill,
+        Self::PowerCut,
+        Self::Pause,
+        Self::PlannedStop,
+        Self::LinkCut,
+        Self::LinkCutOneWay,
+        Self::LinkReset,
+        Self::SlowLink,
+        Self::SlowLink,
+        Self::DiskFull,
+        Self::DiskHangs,
+    ];
+}
 
 pub struct Faults {
     /// Records of which one replica is damaged.
@@ -30,9 +66,9 @@ impl Faults {
         let node = sim.random.below(nodes) as usize;
         let other = ((node as u64 + 1 + sim.random.below(nodes.max(2) - 1)) % nodes) as usize;
         if sim.random.one_in(sim.scenario.fault_steps) {
-            let kind = sim.random.below(12);
-            if sim.scenario.fault_kinds >> kind & 1 == 1 {
-                inject(sim, kind, node, other);
+            let fault = pick(&mut sim.random, Fault::WEIGHTED);
+            if sim.scenario.faults.contains(&fault) {
+                inject(sim, fault, node, other);
             }
         }
         if sim.random.one_in(150 / nodes) {
@@ -166,53 +202,53 @@ fn flip_any_bit(sim: &mut Sim, node: usize) {
     }
 }
 
-pub fn inject(sim: &mut Sim, kind: u64, node: usize, other: usize) {
+pub fn inject(sim: &mut Sim, fault: Fault, node: usize, other: usize) {
     let is_up = sim.cluster.is_up(node);
     let shard = sim.random.below(u64::from(sim.scenario.shards[node])) as u16;
     let span = Span::millis(sim.random.below(3_000));
     let (cluster, scenario) = (&mut sim.cluster, &sim.scenario);
-    let event = match kind {
-        0 | 1 if is_up => {
+    let event = match fault {
+        Fault::Kill if is_up => {
             cluster.kill(node);
             "fault: kill"
         }
-        2 if is_up => {
+        Fault::PowerCut if is_up => {
             sim.cut_power(node);
             "fault: power cut"
         }
-        3 if is_up => {
+        Fault::Pause if is_up => {
             cluster.net.world(node).pause(span);
             "fault: pause"
         }
-        4 if is_up => {
+        Fault::PlannedStop if is_up => {
             cluster.stop(node);
             "fault: planned stop"
         }
         _ if node == other => return,
-        5 => {
+        Fault::LinkCut => {
             cluster.net.cut(node, other);
             "fault: link cut"
         }
-        6 => {
+        Fault::LinkCutOneWay => {
             cluster.net.cut_one_way(node, other);
             "fault: link cut one way"
         }
-        7 => {
+        Fault::LinkReset => {
             cluster.net.reset(node, other);
             "fault: link reset"
         }
-        8 | 9 if scenario.has_slow_links => {
+        Fault::SlowLink if scenario.has(Feature::SlowLinks) => {
             cluster
                 .net
                 .set_link(node, other, slow_speed(&mut sim.random));
             "fault: link slow"
         }
         // A new disk needs space for its first files, so only that of a running node fills up.
-        10 if scenario.has_disk_faults && is_up => {
+        Fault::DiskFull if scenario.has(Feature::DiskFaults) && is_up => {
             cluster.set_faults(node, shard, FULL);
             "fault: disk full"
         }
-        11 if scenario.has_disk_faults => {
+        Fault::DiskHangs if scenario.has(Feature::DiskFaults) => {
             cluster.set_faults(node, shard, HANGS);
             "fault: disk hangs"
         }

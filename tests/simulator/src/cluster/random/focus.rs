@@ -1,19 +1,11 @@
 //! Runs that repeat one kind of fault, with the admin requests that it can race with. An even mix
 //! of all faults reaches these races too rarely.
 
-use std::ops::Range;
-
+use super::scenario::pick;
 use thalweg_base::random::Random;
 
-/// The inverse share of the seeds above `FOCUSED_SEEDS` that have a focus.
+/// The inverse share of the seeds that have a focus.
 const ONE_IN: u64 = 8;
-/// The seeds reserved for focused runs, to test a change against the races alone. Lower seeds have
-/// no focus, so that regression seeds keep their original scenarios.
-const FOCUSED_SEEDS: Range<u64> = 1_000_000..2_000_000;
-/// The size of a block of `FOCUSED_SEEDS`. The first block alternates between the first four kinds.
-/// Each further block has one kind, in the order of `Focus`: 1,100,000 to 1,199,999 have
-/// `LateMetadata`.
-const BLOCK: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
@@ -32,24 +24,17 @@ pub enum Focus {
 }
 
 impl Focus {
-    pub fn of(seed: u64) -> Option<Self> {
-        let all = [
-            Self::LateMetadata,
-            Self::UnevenConnections,
-            Self::DivergentLogs,
-            Self::LateReturns,
-            Self::DamagedCompaction,
-            Self::FewerShards,
-        ];
-        let is_drawn = seed >= FOCUSED_SEEDS.end && Random::with_seed(seed).fork(22).one_in(ONE_IN);
-        if is_drawn {
-            return Some(all[seed as usize % all.len()]);
-        }
-        let block = seed.checked_sub(FOCUSED_SEEDS.start)? / BLOCK;
-        match block {
-            0 => Some(all[seed as usize % 4]),
-            _ => all.get(block as usize - 1).copied(),
-        }
+    pub const ALL: [Self; 6] = [
+        Self::LateMetadata,
+        Self::UnevenConnections,
+        Self::DivergentLogs,
+        Self::LateReturns,
+        Self::DamagedCompaction,
+        Self::FewerShards,
+    ];
+
+    pub fn draw(random: &mut Random) -> Option<Self> {
+        random.one_in(ONE_IN).then(|| pick(random, &Self::ALL))
     }
 
     /// Returns the number of transactional producers. With more, one likely commits during the

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use super::super::group_lag::Observers;
 use super::super::summaries::{read_summary, share, summary_of};
-use super::scenario::keeps_its_run;
 use super::sim::Sim;
 use crate::broker::share_lag::offsets_request;
 use crate::broker::{Message, fetch_of, name, text};
@@ -47,14 +46,13 @@ struct Expected {
 }
 
 impl Metrics {
-    /// Returns readers for one seed in three. Their messages change a run's course.
-    pub fn of(seed: u64, nodes: usize) -> Option<Self> {
-        (seed.is_multiple_of(3) && !keeps_its_run(seed)).then(|| Self {
+    pub fn new(nodes: usize) -> Self {
+        Self {
             observers: Observers::new(nodes),
             next_read: Ticks(0),
             reads: 0,
             summaries: BTreeMap::new(),
-        })
+        }
     }
 
     pub fn step(&mut self, sim: &mut Sim) {

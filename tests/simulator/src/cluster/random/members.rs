@@ -7,9 +7,9 @@ use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState};
 use super::super::elastic::Joiner;
 use super::super::roster::unregistration;
-use super::REGRESSION_SEEDS;
-use super::focus::Focus;
-use super::scenario::{DiskLoss, Scenario, pick};
+use super::features::Feature;
+use super::outline::DiskLoss;
+use super::scenario::{Scenario, pick};
 use super::secured::OPERATOR;
 use super::sim::Sim;
 use thalweg_base::NodeId;
@@ -19,12 +19,6 @@ use thalweg_shard::JoinProgress;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
-/// The first seed whose members change.
-const FIRST_SEED: u64 = 5_000_000;
-/// The first of a few seeds that reach all `EVENTS`.
-pub const TEST_SEEDS_FROM: u64 = 5_000_104;
-/// A seed above `FIRST_SEED` whose run a test depends on.
-const PINNED_SEED: u64 = 51_000_565;
 /// The number of machines that can join.
 pub const SPARES: usize = 2;
 
@@ -63,32 +57,21 @@ pub struct Members {
     version: u64,
 }
 
-/// Returns whether a seed's members change, if its cluster has several nodes.
-pub fn is_drawn(seed: u64) -> bool {
-    let is_pinned = seed == PINNED_SEED || REGRESSION_SEEDS.contains(&seed);
-    seed >= FIRST_SEED && !is_pinned && Focus::of(seed).is_none()
-}
-
 /// Creates a scenario's machines, and spare ones if nodes may join.
-pub fn machines(seed: u64, scenario: &Scenario) -> Cluster {
-    if !is_drawn(seed) || scenario.nodes() < 2 {
-        return Cluster::down_of(seed, &scenario.shards);
+pub fn machines(scenario: &Scenario) -> Cluster {
+    let mut shards = scenario.shards.clone();
+    if let Some(mut random) = scenario.stream_of(Feature::Members) {
+        let mut random = random.fork(0);
+        shards.extend([(); SPARES].map(|()| pick(&mut random, &scenario.shards)));
     }
-    let mut random = Random::with_seed(seed).fork(71);
-    let spares = [(); SPARES].map(|()| pick(&mut random, &scenario.shards));
-    Cluster::elastic(
-        seed,
-        &[&scenario.shards[..], &spares].concat(),
-        scenario.nodes(),
-    )
+    Cluster::elastic(scenario.seed, &shards, scenario.nodes())
 }
 
 impl Members {
-    pub fn of(seed: u64, cluster: &Cluster) -> Option<Self> {
-        let mut random = Random::with_seed(seed).fork(72);
+    pub fn new(mut random: Random, cluster: &Cluster) -> Self {
         // An empty node can only find a node that is in its list.
         let anchors = cluster.listed as u64;
-        cluster.deployment.is_elastic.then(|| Self {
+        Self {
             client: ClientChannel::new(random.fork(1)).with_user(OPERATOR),
             operation: None,
             listed: cluster.nodes,
@@ -97,7 +80,7 @@ impl Members {
             removed: None,
             version: 0,
             random,
-        })
+        }
     }
 
     /// Sometimes moves a node, or starts an operation.

@@ -1,30 +1,16 @@
-//! Runs whose replica sets may have replicas on shards with different numbers. The nodes of other
-//! runs claim an older metadata version, so that pinned seeds keep their course.
+//! Runs whose replica sets have replicas on shards with different numbers.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
-use super::focus::Focus;
+use super::features::Feature;
 use super::scenario::{Scenario, pick};
 use super::sim::Sim;
-use thalweg_base::random::Random;
-
-/// The seeds in which all nodes draw their sizes independently.
-pub const UNEQUAL_SEEDS: Range<u64> = 10_000_000..11_000_000;
-/// The seeds that may mix shards, if their nodes are unequal.
-const SEEDS: Range<u64> = 10_000_000..50_000_000;
 
 pub const MIXED: &str = "event: replicas on shards with different numbers";
 
-pub fn is_drawn(seed: u64) -> bool {
-    SEEDS.contains(&seed)
-}
-
-/// Makes the nodes unequal in `UNEQUAL_SEEDS`, also in most runs that have a focus.
-pub fn resize(seed: u64, scenario: &mut Scenario) {
-    let is_fixed = scenario.has_huge_batch || scenario.focus == Some(Focus::FewerShards);
-    if UNEQUAL_SEEDS.contains(&seed) && !is_fixed {
-        let mut random = Random::with_seed(seed).fork(81);
+/// Draws the size of each node again, if the run has `Feature::UnequalNodes`.
+pub fn resize(scenario: &mut Scenario) {
+    if let Some(mut random) = scenario.stream_of(Feature::UnequalNodes) {
         let sizes = scenario.shards.iter_mut();
         sizes.for_each(|shards| *shards = pick(&mut random, &[1, 1, 2, 2, 3, 4]));
     }

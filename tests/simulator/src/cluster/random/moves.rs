@@ -1,22 +1,16 @@
 //! An operator who moves, shrinks and reorders the replicas of any topic, also of internal ones,
 //! and who cancels or redirects moves that are in progress.
 
-use std::ops::Range;
-
 use super::super::clients::{ClientChannel, RequestState};
 use super::super::reassignment::reassignment_of;
-use super::scenario::{DiskLoss, TOMBSTONES_TOPIC, pick};
+use super::outline::DiskLoss;
+use super::scenario::{TOMBSTONES_TOPIC, pick};
 use super::secured::OPERATOR;
 use super::sim::Sim;
 use thalweg_base::NodeId;
 use thalweg_base::random::Random;
 use thalweg_cluster::{Metadata, PartitionLocation, Topic};
 use thalweg_wire::messages::AlterPartitionReassignmentsRequest;
-
-/// The seeds with moves. The others keep their scenarios.
-const SEEDS: [Range<u64>; 2] = [4_000_000..5_000_000, 6_000_000..u64::MAX];
-/// A seed among them that a test depends on.
-const PINNED_SEED: u64 = 51_000_565;
 
 const MOVED: &str = "admin: replicas moved";
 const MOVED_INTERNAL: &str = "admin: replicas of an internal topic moved";
@@ -49,21 +43,16 @@ pub struct Mover {
 }
 
 impl Mover {
-    pub fn is_drawn(seed: u64) -> bool {
-        seed != PINNED_SEED && SEEDS.iter().any(|seeds| seeds.contains(&seed))
-    }
-
-    pub fn of(seed: u64, nodes: usize) -> Option<Self> {
-        let mut random = Random::with_seed(seed).fork(52);
-        let client = ClientChannel::new(Random::with_seed(random.next_u64()));
-        (Self::is_drawn(seed) && nodes > 1).then(|| Self {
+    pub fn new(mut random: Random) -> Self {
+        let client = ClientChannel::new(random.fork(1));
+        Self {
             steps: pick(&mut random, &[5, 20, 60]),
             random,
             client: client.with_user(OPERATOR),
             request: None,
             earlier: Metadata::default(),
             removed: Vec::new(),
-        })
+        }
     }
 
     pub fn is_idle(&self) -> bool {

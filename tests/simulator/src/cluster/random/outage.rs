@@ -3,8 +3,9 @@
 
 use super::faults::restart;
 use super::focus::Focus;
+use super::outline::DiskLoss;
 use super::run::Run;
-use super::scenario::{DiskLoss, pick};
+use super::scenario::pick;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Metadata;
 

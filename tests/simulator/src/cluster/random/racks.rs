@@ -1,19 +1,16 @@
 //! Runs in which nodes and consumers have racks, so that consumers read from followers (KIP-392).
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use super::super::clients::ClientChannel;
+use super::features::Feature;
 use super::ledger::{PartitionId, RecordId};
 use super::members::SPARES;
-use super::scenario::{MIXED_SEEDS, pick};
+use super::scenario::{Scenario, pick};
 use super::sim::Sim;
 use thalweg_base::NodeId;
-use thalweg_base::random::Random;
 use thalweg_wire::messages::fetch_response::PartitionData;
 
-/// The seeds that have racks, besides one in four of the clusters of `MIXED_SEEDS`.
-pub const RACK_SEEDS: Range<u64> = 7_000_000..8_000_000;
 const RACKS: [&str; 4] = ["east", "west", "north", "south"];
 
 const SENT_TO_FOLLOWER: &str = "racks: consumer sent to a follower";
@@ -37,22 +34,16 @@ pub const EVENTS: [&str; 8] = [
     PLACEMENT_CHECKED,
 ];
 
-/// Draws the rack of each node and spare machine. Returns none for a seed without racks.
-pub fn draw(seed: u64, nodes: usize) -> Vec<&'static str> {
-    let mut random = Random::with_seed(seed).fork(90);
+/// Draws the rack of each node and spare machine, if the run has racks.
+pub fn draw(scenario: &Scenario) -> Option<Vec<&'static str>> {
+    let mut random = scenario.stream_of(Feature::Racks)?;
     let racks = &RACKS[..pick(&mut random, &[2, 3, 3, 4])];
     let is_even = random.one_in(2);
     let rack = |node: usize| match is_even {
         true => racks[node % racks.len()],
         false => pick(&mut random, racks),
     };
-    let is_balanced = super::balance::SEEDS[0].contains(&seed) && seed % 3 == 2;
-    let is_mixed = MIXED_SEEDS.contains(&seed) && seed % 4 == 2 && nodes > 1;
-    let has_racks = RACK_SEEDS.contains(&seed) || is_balanced || is_mixed;
-    (0..nodes + SPARES)
-        .filter(|_| has_racks)
-        .map(rack)
-        .collect()
+    Some((0..scenario.nodes() + SPARES).map(rack).collect())
 }
 
 /// A consumer's rack, and its connection to the follower that it was sent to.

@@ -2,46 +2,27 @@
 //! leave every acknowledged record on an eligible replica: at most one node ever loses power, and
 //! then every record is committed on two.
 
-use std::ops::Range;
-
 use super::super::chance::HANGS;
+use super::features::Feature;
 use super::flushed::MOVED_UNFLUSHED;
 use super::outage::Stop;
+use super::outline::DiskLoss;
 use super::run::Run;
-use super::scenario::{DiskLoss, Relaxed, Scenario, pick};
+use super::scenario::{Relaxed, Scenario, pick};
 use super::sim::Sim;
-use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::Metadata;
 
-/// The seeds that always have relaxed topics. One in three of the higher seeds has them too.
-const RELAXED_SEEDS: Range<u64> = 1_700_000..2_000_000;
-/// The seeds that may have `Relaxed::has_cut_after_change`. The others keep their scenarios.
-const CUT_AFTER_CHANGE_SEEDS: [Range<u64>; 2] = [1_700_020..2_000_000, 6_000_000..u64::MAX];
-
 impl Relaxed {
-    /// Returns true if the seed has relaxed topics.
-    pub fn is_drawn(seed: u64) -> bool {
-        Self::stream_of(seed).is_some()
-    }
-
-    /// Returns the random stream for the parameters, or `None` if the seed has no relaxed topics.
-    fn stream_of(seed: u64) -> Option<Random> {
-        let mut random = Random::with_seed(seed).fork(23);
-        let is_drawn = seed >= RELAXED_SEEDS.end && random.one_in(3);
-        (is_drawn || RELAXED_SEEDS.contains(&seed)).then_some(random)
-    }
-
-    pub fn of(seed: u64, scenario: &Scenario) -> Option<Self> {
-        let mut random = Self::stream_of(seed)?;
+    pub fn of(scenario: &Scenario) -> Option<Self> {
+        let mut random = scenario.stream_of(Feature::RelaxedTopics)?;
         let has_second_copy = scenario.nodes() >= 3
             && scenario.disk_loss == DiskLoss::None
             && scenario.focus.is_none()
-            && !scenario.is_grown;
+            && !scenario.has(Feature::Growth);
         let node = random.below(scenario.nodes() as u64) as usize;
         Some(Self {
             loses_power: (has_second_copy && !random.one_in(4)).then_some(node),
-            has_cut_after_change: CUT_AFTER_CHANGE_SEEDS.iter().any(|it| it.contains(&seed)),
         })
     }
 }
@@ -105,7 +86,6 @@ impl Run {
     /// the power of all nodes.
     pub fn cut_power_after_change(&mut self) -> Option<()> {
         let relaxed = self.sim.scenario.relaxed;
-        let relaxed = relaxed.filter(|it| it.has_cut_after_change);
         let Some(node) = relaxed.and_then(|it| it.loses_power) else {
             return Some(());
         };

@@ -11,15 +11,17 @@ use super::balance::Operator;
 use super::consumer::Consumer;
 use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
+use super::features::{Feature, stream};
 use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::lag::Metrics;
 use super::ledger::PartitionId;
-use super::members::{Members, SPARES};
+use super::members::Members;
 use super::moves::Mover;
+use super::outline::DiskLoss;
 use super::producer::Producer;
-use super::scenario::{DiskLoss, Relaxed, Scenario};
-use super::secured::{Secured, Security};
+use super::scenario::{Scenario, restore_limits};
+use super::secured::Security;
 use super::sim::{Sim, is_logged};
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
@@ -27,7 +29,6 @@ use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
 use crate::broker::text;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
-use thalweg_base::scale::{scale_down, set_fragment_bytes, set_sweep_interval};
 use thalweg_runtime::sim::{Tally, logged};
 use thalweg_wire::messages::FindCoordinatorRequest;
 
@@ -83,8 +84,9 @@ pub struct Run {
     pub is_admin_active: bool,
 }
 
-pub fn run(seed: u64) -> Outcome {
-    let mut run = Run::new(seed);
+pub fn run(scenario: Scenario) -> Outcome {
+    scenario.apply_limits();
+    let mut run = Run::new(scenario);
     let mut act = || {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run())) {
             let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -98,9 +100,7 @@ pub fn run(seed: u64) -> Outcome {
     } else {
         log = logged(act);
     }
-    scale_down(None);
-    set_fragment_bytes(None);
-    set_sweep_interval(None);
+    restore_limits();
     let mut sim = run.sim;
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
         if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() {
@@ -117,27 +117,12 @@ pub fn run(seed: u64) -> Outcome {
 }
 
 impl Run {
-    pub fn new(seed: u64) -> Self {
-        let mut random = Random::with_seed(seed).fork(21);
-        let mut scenario = Scenario::draw(&mut random);
-        if let Some(focus) = Focus::of(seed) {
-            scenario.narrow(focus, &mut random);
-        }
-        super::mixed_shards::resize(seed, &mut scenario);
-        super::separate::add_controllers(seed, &mut scenario);
-        scenario.racks = super::racks::draw(seed, scenario.nodes());
-        scenario.enlargements = super::shard_moves::draw(seed, &scenario);
-        scenario.relaxed = Relaxed::of(seed, &scenario);
-        scenario.secured = Secured::of(seed);
-        scale_down(Some(scenario.has_small_limits));
-        set_fragment_bytes(super::scenario::fragment_bytes(seed));
-        set_sweep_interval(super::scenario::sweep_interval(seed));
-        let nodes = scenario.nodes();
+    fn new(scenario: Scenario) -> Self {
         let transactors = scenario.focus.map_or(2, Focus::transactors);
         let mut sim = Sim {
-            cluster: scenario.cluster(seed, &mut random),
+            cluster: scenario.cluster(),
+            random: stream(scenario.seed, "run"),
             scenario,
-            random,
             ledger: Default::default(),
             flushed: Default::default(),
             metadata: Default::default(),
@@ -151,14 +136,15 @@ impl Run {
             events: Vec::new(),
             violations: BTreeMap::new(),
         };
-        let members = Members::of(seed, &sim.cluster);
-        let nodes = nodes + members.as_ref().map_or(0, |_| SPARES);
+        let members = sim.scenario.stream_of(Feature::Members);
+        let members = members.map(|random| Members::new(random, &sim.cluster));
+        let nodes = sim.cluster.machines();
         Self {
             members,
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
-            balance: Operator::of(seed, &mut sim),
-            mover: Mover::of(seed, nodes),
+            balance: Operator::of(&mut sim),
+            mover: sim.scenario.stream_of(Feature::Moves).map(Mover::new),
             producers: (0..2).map(|it| Producer::new(&mut sim, it)).collect(),
             transactors: (2..2 + transactors)
                 .map(|it| Transactor::new(&mut sim, it, it >= 3))
@@ -168,7 +154,7 @@ impl Run {
             unclean: None,
             tombstones: None,
             security: None,
-            metrics: Metrics::of(seed, nodes),
+            metrics: (sim.scenario.has(Feature::Metrics)).then(|| Metrics::new(nodes)),
             assigned: BTreeSet::new(),
             versions: vec![0; nodes],
             may_connect: true,
@@ -191,7 +177,7 @@ impl Run {
         }
         let duration = self.sim.scenario.duration;
         self.inject_faults(Span(duration.0 / 2));
-        if self.sim.scenario.has_huge_batch {
+        if self.sim.scenario.has(Feature::HugeBatch) {
             self.producers[0].send_huge_batch(&mut self.sim);
         }
         if self.sim.random.one_in(2) {
@@ -201,6 +187,7 @@ impl Run {
             }
         }
         self.cut_power_after_change()?;
+        self.begin_upgrade();
         self.inject_faults(Span(duration.0 / 2));
         self.end_changes();
         // A rollback can go unnoticed if the only other eligible replica stays away for seconds.
@@ -211,6 +198,7 @@ impl Run {
             self.check_status();
         }
         self.heal()?;
+        self.finish_upgrade()?;
         self.check_shards_get_even()?;
         self.check_balancing_ends()?;
         self.until("a move between shards does not end", |run| {
@@ -252,12 +240,15 @@ impl Run {
                 shards.iter().any(|it| *it != shards[0]),
                 "cluster: unequal shards",
             ),
-            (scenario.is_grown, "cluster: grown from one node"),
             (
-                scenario.is_grown && shards.iter().any(|it| *it < shards[0]),
+                scenario.has(Feature::Growth),
+                "cluster: grown from one node",
+            ),
+            (
+                scenario.has(Feature::Growth) && shards.iter().any(|it| *it < shards[0]),
                 "cluster: joined with fewer shards",
             ),
-            (scenario.has_small_limits, "cluster: small limits"),
+            (scenario.has(Feature::SmallLimits), "cluster: small limits"),
         ] {
             self.sim.tally.add(kind, u64::from(condition));
         }
@@ -266,7 +257,7 @@ impl Run {
     /// Starts the nodes, creates the first topics, and starts the groups.
     fn form(&mut self) -> Option<()> {
         let sim = &mut self.sim;
-        if sim.scenario.is_grown {
+        if sim.scenario.has(Feature::Growth) {
             sim.cluster.boot_as(0, false);
             sim.cluster.advance(Span::millis(100));
             sim.cluster.create_topic(0, "older-than-the-cluster", 2);
@@ -298,8 +289,12 @@ impl Run {
             assert_eq!(response.topics[0].error_code, 0, "{response:?}");
         }
         let sim = &mut self.sim;
-        self.unclean = (sim.scenario.has_unclean_elections).then(|| UncleanPartition::create(sim));
-        self.tombstones = sim.scenario.has_tombstones.then(|| Tombstones::create(sim));
+        self.unclean =
+            (sim.scenario.has(Feature::UncleanElections)).then(|| UncleanPartition::create(sim));
+        self.tombstones = sim
+            .scenario
+            .has(Feature::Tombstones)
+            .then(|| Tombstones::create(sim));
         sim.follow_metadata();
         let topic = sim.metadata.topic(FIRST_TOPIC)?.id;
         let mut random = || Random::with_seed(sim.random.next_u64());
@@ -386,7 +381,8 @@ impl Run {
         check: &'static str,
         mut condition: impl FnMut(&mut Self) -> bool,
     ) -> Option<()> {
-        let backoff = Span(DISK_BACKOFF_MAX.0 * u64::from(self.sim.scenario.has_disk_faults));
+        let backoff =
+            Span(DISK_BACKOFF_MAX.0 * u64::from(self.sim.scenario.has(Feature::DiskFaults)));
         let end = self.sim.now() + TIMEOUT + backoff;
         while !condition(self) {
             if self.sim.now() > end {

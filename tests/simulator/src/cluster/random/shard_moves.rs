@@ -1,16 +1,12 @@
 //! Runs in which nodes restart with more shards, and spread their replicas beside all other faults.
 
-use std::ops::Range;
-
+use super::faults::Fault;
 use super::ledger::PartitionId;
 use super::run::Run;
-use super::scenario::{MIXED_SEEDS, Scenario, pick};
+use super::scenario::pick;
 use super::sim::Sim;
-use thalweg_base::random::Random;
 use thalweg_cluster::{Metadata, NodeShard};
 
-/// The seeds in which nodes may get more shards.
-pub const SEEDS: Range<u64> = MIXED_SEEDS;
 /// A node with this many shards gets no more, because the time of a run grows with them.
 const SHARDS_MAX: u16 = 4;
 
@@ -21,31 +17,6 @@ const SWITCHED: &str = "shards: replica switched";
 const DISTURBED: &str = "shards: fault during a move";
 const EVEN: &str = "check: the shards get even";
 pub const EVENTS: &[&str] = &[ENLARGED, SWITCHED, DISTURBED, EVEN];
-
-/// Draws how often a node gets more shards.
-pub fn draw(seed: u64, scenario: &Scenario) -> u32 {
-    let is_drawn = SEEDS.contains(&seed) && scenario.focus.is_none();
-    let count = pick(&mut Random::with_seed(seed).fork(140), &[0, 1, 3]);
-    if is_drawn { count } else { 0 }
-}
-
-/// Returns the seeds with few shards and several enlargements, which are quick and move much.
-pub fn small_seeds() -> impl Iterator<Item = u64> {
-    SEEDS.filter(|seed| {
-        let scenario = Run::new(*seed).sim.scenario;
-        scenario.enlargements > 1 && scenario.shards.iter().sum::<u16>() <= 3
-    })
-}
-
-/// Returns true if the seed has a standalone node that may get more shards.
-pub fn is_enlarged_standalone(seed: u64) -> bool {
-    let scenario = Run::new(seed).sim.scenario;
-    scenario.enlargements > 0 && scenario.nodes() == 1
-}
-
-pub fn standalone_seeds() -> impl Iterator<Item = u64> {
-    SEEDS.filter(|seed| is_enlarged_standalone(*seed))
-}
 
 /// Sometimes adds shards to a node that is about to start.
 pub fn maybe_enlarge(sim: &mut Sim, node: usize) {
@@ -68,9 +39,13 @@ pub fn inject(sim: &mut Sim) {
     let is_disturbed = !is_restart && sim.cluster.has_shard_move() && sim.random.one_in(20);
     if is_restart || is_disturbed {
         let [node, other] = [(); 2].map(|()| sim.random.below(nodes) as usize);
-        let kind = if is_restart { 0 } else { sim.random.below(12) };
+        let fault = if is_restart {
+            Fault::Kill
+        } else {
+            pick(&mut sim.random, Fault::WEIGHTED)
+        };
         sim.tally.add(DISTURBED, u64::from(is_disturbed));
-        super::faults::inject(sim, kind, node, other);
+        super::faults::inject(sim, fault, node, other);
     }
 }
 
@@ -114,7 +89,10 @@ impl Run {
     /// Checks that the enlarged nodes finish while clients write. A damaged replica may never move.
     pub fn check_shards_get_even(&mut self) -> Option<()> {
         let sim = &mut self.sim;
-        if sim.cluster.deployment.enlarged.is_empty() || !sim.scenario.has_healthy_disks() {
+        // In a cluster, `auto.balance.enable` also governs these moves.
+        let may_move = sim.cluster.nodes == 1 || self.balance.is_some();
+        let is_enlarged = !sim.cluster.deployment.enlarged.is_empty();
+        if !may_move || !is_enlarged || !sim.scenario.has_healthy_disks() {
             return Some(());
         }
         sim.tally.hit(EVEN);

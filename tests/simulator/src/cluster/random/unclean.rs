@@ -3,7 +3,8 @@
 //! acknowledged after the last election, and the other partitions of its set must lose nothing.
 
 use super::super::clients::{ClientChannel, RequestState};
-use super::scenario::{DiskLoss, UNCLEAN_TOPIC};
+use super::outline::DiskLoss;
+use super::scenario::UNCLEAN_TOPIC;
 use super::sim::Sim;
 use crate::broker::admin_apis::deletion_of;
 use crate::broker::{batch_of, create_topic_request, name, produce_of};

@@ -12,7 +12,7 @@ mod unauthorized;
 use std::collections::BTreeMap;
 
 use super::super::logins::{APPLICATION, LOGIN, Logins, REAUTHENTICATION};
-use super::scenario::{GUARDED_TOPIC, keeps_its_run, pick};
+use super::scenario::{GUARDED_TOPIC, pick};
 use super::sim::Sim;
 use crate::broker::create_topic_request;
 use crate::broker::security::take_audited;
@@ -54,14 +54,12 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// Draws the parameters for one seed in four, from a random stream of their own.
-    pub fn of(seed: u64) -> Option<Self> {
-        let mut random = Random::with_seed(seed).fork(51);
-        (random.one_in(4) && !keeps_its_run(seed)).then(|| Self {
+    pub fn draw(mut random: Random) -> Self {
+        Self {
             session_ms: pick(&mut random, &[0, 1_500, 1_500, 4_000]),
             bytes_per_second: pick(&mut random, &[None, None, Some(500), Some(3_000)]),
             seed: random.next_u64(),
-        })
+        }
     }
 
     pub fn logins(self) -> Logins {

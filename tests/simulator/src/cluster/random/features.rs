@@ -1,0 +1,124 @@
+//! The features of a run. Every seed can draw each of them.
+//!
+//! Each feature has a random stream of its own, which is derived from the seed and the feature's
+//! name. So a new feature does not change what a seed draws for the others.
+
+use super::focus::Focus;
+use super::outline::{DiskLoss, Outline};
+use thalweg_base::random::Random;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Feature {
+    /// Node 0 first runs standalone, and gets a topic before the others join.
+    Growth,
+    /// One producer sends a batch of `HUGE_BATCH_BYTES`.
+    HugeBatch,
+    /// Each node draws its number of shards independently: see `mixed_shards`.
+    UnequalNodes,
+    /// One or three nodes are separate controllers: see `separate`.
+    SeparateControllers,
+    /// The nodes claim the metadata version of the last release. Half of these runs upgrade them.
+    LastRelease,
+    /// The limits of `thalweg_base::scale` are small.
+    SmallLimits,
+    /// Metadata records are stored in small fragments. Otherwise only one run in hundreds has a
+    /// record that exceeds a segment.
+    Fragments,
+    /// The controller deletes unused replica sets promptly. With the default interval, a run has
+    /// ended before its first set is deleted.
+    Sweeps,
+    /// Disks become full or hang.
+    DiskFaults,
+    SlowLinks,
+    /// All or most nodes encrypt their links.
+    Encryption,
+    /// Clients are steered to the shards of their partitions.
+    Steering,
+    /// Clients log in, and have ACLs and quotas: see `secured`.
+    Security,
+    /// The metrics are read and checked: see `lag`.
+    Metrics,
+    /// Most topics are relaxed: see `relaxed`.
+    RelaxedTopics,
+    /// An extra compacted partition drops its tombstones at once: see `tombstones`.
+    Tombstones,
+    /// An extra partition gets an unclean election whenever it has no leader: see `unclean`.
+    UncleanElections,
+    /// Nodes and consumers have racks: see `racks`.
+    Racks,
+    /// Replicas are reassigned: see `moves`.
+    Moves,
+    /// Nodes join, change their addresses and are removed: see `members`.
+    Members,
+    /// The controller balances, and nodes are cordoned: see `balance`.
+    Balancing,
+    /// Nodes restart with more shards: see `shard_moves`.
+    AddedShards,
+}
+
+/// The features, each with the percentage of the runs that draw it, among those that allow it.
+/// Whether a run allows a feature depends only on earlier ones.
+pub const FEATURES: &[(Feature, u64)] = &[
+    (Feature::Growth, 7),
+    (Feature::HugeBatch, 4),
+    (Feature::UnequalNodes, 15),
+    (Feature::SeparateControllers, 25),
+    (Feature::LastRelease, 15),
+    (Feature::SmallLimits, 50),
+    (Feature::Fragments, 25),
+    (Feature::Sweeps, 80),
+    (Feature::DiskFaults, 25),
+    (Feature::SlowLinks, 66),
+    (Feature::Encryption, 66),
+    (Feature::Steering, 25),
+    (Feature::Security, 25),
+    (Feature::Metrics, 33),
+    (Feature::RelaxedTopics, 33),
+    (Feature::Tombstones, 33),
+    (Feature::UncleanElections, 50),
+    (Feature::Racks, 25),
+    (Feature::Moves, 80),
+    (Feature::Members, 75),
+    (Feature::Balancing, 60),
+    (Feature::AddedShards, 66),
+];
+
+/// Returns the random stream of a seed for one purpose.
+pub fn stream(seed: u64, purpose: &str) -> Random {
+    let mix = |mut random: Random, byte: u8| random.fork(byte.into());
+    purpose.bytes().fold(Random::with_seed(seed), mix)
+}
+
+impl Feature {
+    pub fn named(name: &str) -> Option<Self> {
+        let mut all = FEATURES.iter().map(|(feature, _)| *feature);
+        all.find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
+    }
+
+    /// Returns true if the guarantees that a run checks hold with this feature added to `outline`.
+    pub fn is_allowed_in(self, outline: &Outline) -> bool {
+        let (nodes, is_unfocused) = (outline.shards.len(), outline.focus.is_none());
+        let keeps_data = outline.disk_loss == DiskLoss::None;
+        let has_huge_batch = outline.has(Self::HugeBatch);
+        match self {
+            Self::Growth | Self::UncleanElections => nodes >= 3 && is_unfocused && keeps_data,
+            Self::HugeBatch => {
+                nodes <= 3 && is_unfocused && outline.shards.iter().all(|it| *it <= 2)
+            }
+            Self::UnequalNodes => !has_huge_batch && outline.focus != Some(Focus::FewerShards),
+            Self::SeparateControllers => nodes >= 3 && is_unfocused && !outline.has(Self::Growth),
+            Self::SmallLimits | Self::SlowLinks => !has_huge_batch,
+            Self::DiskFaults | Self::Members | Self::Balancing => nodes > 1 && is_unfocused,
+            Self::LastRelease | Self::Encryption | Self::Tombstones | Self::Racks | Self::Moves => {
+                nodes > 1
+            }
+            Self::AddedShards => is_unfocused,
+            Self::Fragments
+            | Self::Sweeps
+            | Self::Steering
+            | Self::Security
+            | Self::Metrics
+            | Self::RelaxedTopics => true,
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! What a run consists of: its nodes, features and faults. A seed draws an outline, and a stored
+//! scenario spells one out. `Scenario` adds the details.
+
+use std::collections::BTreeSet;
+
+use super::faults::Fault;
+use super::features::{FEATURES, Feature, stream};
+use super::focus::Focus;
+use super::scenario::pick;
+use thalweg_base::random::Random;
+
+/// How disks lose data in a run. Each kind leaves one good copy of every record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskLoss {
+    None,
+    /// Bits flip in committed records on any replica, but in each record on one replica only.
+    RecordBits,
+    /// Bits flip anywhere on the disks of one node.
+    AnyBits {
+        node: usize,
+    },
+    /// Disks are emptied, or rolled back to an earlier state.
+    Replaced,
+}
+
+#[derive(Clone, Debug)]
+pub struct Outline {
+    /// The number of shards of each broker.
+    pub shards: Vec<u16>,
+    pub disk_loss: DiskLoss,
+    pub focus: Option<Focus>,
+    /// The faults that come and go at random.
+    pub faults: BTreeSet<Fault>,
+    pub features: BTreeSet<Feature>,
+}
+
+impl Outline {
+    /// Creates an outline with these nodes and all faults, but without features or data loss.
+    pub fn of(shards: &[u16]) -> Self {
+        Self {
+            shards: shards.to_vec(),
+            disk_loss: DiskLoss::None,
+            focus: None,
+            faults: Fault::WEIGHTED.iter().copied().collect(),
+            features: BTreeSet::new(),
+        }
+    }
+
+    /// Creates the smallest cluster that has the race of `focus`.
+    pub fn focused(focus: Focus, random: &mut Random) -> Self {
+        let outline = match focus {
+            Focus::LateMetadata => Self::of(&[1; 5]),
+            Focus::UnevenConnections => Self::of(&[3; 3]),
+            Focus::DivergentLogs => Self::of(&[1; 3]),
+            Focus::LateReturns => Self::of(&[1; 5]).losing(DiskLoss::Replaced),
+            Focus::DamagedCompaction => {
+                let node = random.below(3) as usize;
+                let loss = pick(random, &[DiskLoss::RecordBits, DiskLoss::AnyBits { node }]);
+                Self::of(&[1; 3]).losing(loss).with(&[Feature::Tombstones])
+            }
+            Focus::FewerShards => {
+                Self::of(&vec![3; pick(random, &[3, 4])]).losing(DiskLoss::Replaced)
+            }
+        };
+        let focus = Some(focus);
+        Self { focus, ..outline }
+    }
+
+    /// Adds features, each of which the outline must allow.
+    #[track_caller]
+    pub fn with(mut self, features: &[Feature]) -> Self {
+        for feature in features {
+            assert!(feature.is_allowed_in(&self), "{feature:?} in {self:?}");
+            self.features.insert(*feature);
+        }
+        self
+    }
+
+    pub fn with_faults(self, faults: &[Fault]) -> Self {
+        let faults = faults.iter().copied().collect();
+        Self { faults, ..self }
+    }
+
+    pub fn losing(self, disk_loss: DiskLoss) -> Self {
+        Self { disk_loss, ..self }
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub fn draw(seed: u64) -> Self {
+        let mut random = stream(seed, "outline");
+        let mut outline = match Focus::draw(&mut random) {
+            Some(focus) => Self::focused(focus, &mut random),
+            None => Self::draw_nodes(&mut random),
+        };
+        // A fault that every run had would hide others.
+        let is_drawn = |fault: &Fault| !stream(seed, &format!("fault {fault:?}")).one_in(4);
+        outline.faults.retain(is_drawn);
+        for (feature, percent) in FEATURES {
+            let is_drawn = stream(seed, &format!("has {feature:?}")).below(100) < *percent;
+            if is_drawn && feature.is_allowed_in(&outline) {
+                outline.features.insert(*feature);
+            }
+        }
+        outline
+    }
+
+    fn draw_nodes(random: &mut Random) -> Self {
+        let nodes = pick(random, &[1, 2, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5, 6, 7]);
+        let max = pick(random, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 8]);
+        let is_unequal = random.one_in(3);
+        let shards = (0..nodes).map(|_| max - u64::from(is_unequal) * random.below(max));
+        let shards = Vec::from_iter(shards.map(|it| it as u16));
+        let node = random.below(nodes) as usize;
+        let losses = [
+            DiskLoss::None,
+            DiskLoss::None,
+            DiskLoss::None,
+            DiskLoss::RecordBits,
+            DiskLoss::AnyBits { node },
+            DiskLoss::Replaced,
+            DiskLoss::Replaced,
+        ];
+        let disk_loss = pick(random, &losses[..if nodes < 3 { 1 } else { losses.len() }]);
+        Self::of(&shards).losing(disk_loss)
+    }
+}
+
+#[test]
+fn seeds_of_any_size_draw_every_feature_and_every_focus() {
+    for first in [0, 1_800_000_000, u64::MAX - 2_000] {
+        let outlines = Vec::from_iter((first..first + 2_000).map(Outline::draw));
+
+        for (feature, _) in FEATURES {
+            let count = outlines.iter().filter(|it| it.has(*feature)).count();
+            assert!((10..1_900).contains(&count), "{first}: {count} {feature:?}");
+        }
+        for focus in Focus::ALL {
+            assert!(outlines.iter().any(|it| it.focus == Some(focus)));
+        }
+    }
+}
+
+#[test]
+fn any_two_features_that_allow_each_other_are_drawn_together() {
+    let outlines = Vec::from_iter((0..50_000).map(Outline::draw));
+
+    for (index, (first, _)) in FEATURES.iter().enumerate() {
+        let outline = Outline::of(&[1; 3]).with(&[*first]);
+        for (second, _) in &FEATURES[index + 1..] {
+            let is_drawn = outlines.iter().any(|it| it.has(*first) && it.has(*second));
+            let is_allowed = second.is_allowed_in(&outline);
+            assert_eq!(is_drawn, is_allowed, "{first:?} and {second:?}");
+        }
+    }
+}
