@@ -20,7 +20,7 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::min_isr::TOPICS_MOVED_MAX;
+use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::RELAXED_VERSION;
@@ -68,7 +68,7 @@ impl Metadata {
             (is_relaxed || is_downgraded)
                 && self.sets_of(topic).any(|set| set.is_relaxed != is_relaxed)
         };
-        let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
+        let topics = self.topics().filter(must_move).take(topics_moved_max());
         let command = |topic: &Arc<Topic>| Command::ApplyDurability {
             id: topic.id,
             flushed: None,

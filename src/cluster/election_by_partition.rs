@@ -22,7 +22,7 @@ use super::command::Command;
 use super::decide::Refusal;
 use super::election::{Candidates, LogEnd};
 use super::metadata::Metadata;
-use super::min_isr::TOPICS_MOVED_MAX;
+use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
@@ -187,8 +187,8 @@ impl Metadata {
                 set: set.id,
                 is_overdue,
             }));
-            if commands.len() >= TOPICS_MOVED_MAX {
-                commands.truncate(TOPICS_MOVED_MAX);
+            if commands.len() >= topics_moved_max() {
+                commands.truncate(topics_moved_max());
                 break;
             }
         }

@@ -16,9 +16,13 @@ use super::reassignment::moved;
 use super::replicas::{MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_VERSION;
 use super::topic::Topic;
+use thalweg_base::scale::scaled;
 
-/// Maximum topics moved to other replica sets at a time. The rest follow once these are applied.
-pub(super) const TOPICS_MOVED_MAX: usize = 64;
+/// Returns how many topics move to other replica sets at a time. The rest follow once these are
+/// applied.
+pub(super) fn topics_moved_max() -> usize {
+    scaled(64, 1)
+}
 
 impl Topic {
     /// Returns `kind` with this topic's min ISR override, if any. The proposer of a command chooses
@@ -49,7 +53,7 @@ impl Metadata {
             !topic.overrides.contains_key(MIN_ISR_KEY)
                 && topic.uses_set(|set| differing.contains(&set))
         };
-        let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
+        let topics = self.topics().filter(must_move).take(topics_moved_max());
         let command = |topic: &Arc<Topic>| Command::ApplyMinimum {
             id: topic.id,
             configured,

@@ -17,7 +17,7 @@ use super::change::{Change, ChangeKind};
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::min_isr::TOPICS_MOVED_MAX;
+use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::MIXED_SHARDS_VERSION;
@@ -168,7 +168,7 @@ impl Metadata {
             return Vec::new();
         }
         let must_move = |topic: &&Arc<Topic>| topic.uses_set(|set| sets.contains(&set));
-        let topics = self.topics().filter(must_move).take(TOPICS_MOVED_MAX);
+        let topics = self.topics().filter(must_move).take(topics_moved_max());
         (topics.map(|topic| Command::ReplaceMissingShards { id: topic.id })).collect()
     }
 

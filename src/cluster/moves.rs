@@ -22,7 +22,7 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::min_isr::TOPICS_MOVED_MAX;
+use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{Joining, ReplicaSet, SetId, SetKind};
 use super::replicate::ELASTIC_VERSION;
@@ -145,7 +145,7 @@ impl Metadata {
     /// Returns the commands that complete a set's move, for a limited number of its topics.
     pub fn move_completions(&self, set: &ReplicaSet) -> Vec<Command> {
         let is_in_set = |topic: &&Arc<Topic>| topic.uses_set(|id| id == set.id);
-        let topics = self.topics().filter(is_in_set).take(TOPICS_MOVED_MAX);
+        let topics = self.topics().filter(is_in_set).take(topics_moved_max());
         let command = |topic: &Arc<Topic>| Command::CompleteMove {
             id: topic.id,
             set: set.id,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::error::TxnError;
 use super::request::{InitProducerId, Producer, TopicPartition};
 use thalweg_base::WallMs;
+use thalweg_base::scale::scaled;
 
 const EPOCH_MAX: i16 = Producer::EPOCH_MAX;
 
@@ -95,7 +96,8 @@ impl Transaction {
         Self {
             producer: Producer {
                 id: request.fresh,
-                epoch: 0,
+                // With small limits, a few transactions use up the epochs of the first producer id.
+                epoch: scaled(0, EPOCH_MAX - 2),
             },
             last_epoch: -1,
             last_id: -1,

@@ -6,20 +6,24 @@ use std::sync::Arc;
 
 use super::protocol::{Job, MoveError};
 use crate::turn::Turn;
+use thalweg_base::scale::scaled;
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::balance::Settings;
 use thalweg_cluster::shard_moves::{ShardMove, ShardPlan, ShardPlanLimits};
 use thalweg_journal::StreamId;
 
-/// The most partitions of one move. In a cluster each move starts a leader epoch.
-const PARTITIONS_MAX: usize = 64;
 /// The time between two plans while nothing can move.
 const PLAN_INTERVAL: Span = Span::millis(500);
 /// The pause between two moves, in which the clients and followers of the first recover.
 const PAUSE: Span = Span::millis(200);
 /// A replica that fails to move on its own waits twice as long each time, up to this.
 const BACKOFF_MAX: Span = Span::seconds(3_600);
+
+/// Returns the most partitions of one move. In a cluster each move starts a leader epoch.
+fn partitions_per_move_max() -> usize {
+    scaled(64, 2)
+}
 
 /// What shard 0 is to do.
 pub enum Next {
@@ -45,7 +49,7 @@ impl Scheduler {
         Self {
             running: None,
             plan_at: turn.wake_shard_moves_after(PLAN_INTERVAL),
-            partitions_max: PARTITIONS_MAX,
+            partitions_max: partitions_per_move_max(),
             deferred: BTreeMap::new(),
             moved: 0,
         }
@@ -92,7 +96,7 @@ impl Scheduler {
         match (result, &job.streams[..]) {
             (Ok(()), streams) => {
                 self.moved += streams.len();
-                self.partitions_max = PARTITIONS_MAX.min(2 * self.partitions_max);
+                self.partitions_max = partitions_per_move_max().min(2 * self.partitions_max);
             }
             (Err(_), [stream]) => {
                 let last = self.deferred.get(stream).map_or(PLAN_INTERVAL, |it| it.0);

@@ -74,6 +74,7 @@ const EVENTS: &[&str] = &[
     "transaction: aborted with a batch in flight",
     "transaction: committed, protocol 1",
     "transaction: committed, protocol 2",
+    "transaction: epochs used up",
     "transaction: producer replaced",
 ];
 

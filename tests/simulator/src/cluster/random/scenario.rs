@@ -12,6 +12,7 @@ use super::upgrade::RELEASED_VERSION;
 use thalweg_base::random::Random;
 use thalweg_base::scale::{scale_down, set_fragment_bytes, set_sweep_interval};
 use thalweg_base::{ByteCount, Span};
+use thalweg_journal::Settings;
 use thalweg_runtime::sim::LinkSpeed;
 
 /// A batch size above the 16 MiB that limit every request except Produce.
@@ -183,16 +184,7 @@ impl Scenario {
         if self.controllers > 0 {
             cluster.separate_first(self.controllers);
         }
-        let journal = &mut cluster.journal;
-        if self.has(Feature::HugeBatch) {
-            journal.segment_bytes = ByteCount::mib(64);
-            journal.cache_bytes = ByteCount::mib(64);
-        } else {
-            journal.segment_bytes = ByteCount::kib(pick(random, &[256, 256, 1_024]));
-            journal.reserve_bytes = journal.segment_bytes;
-            journal.chunk_bytes = ByteCount::kib(64);
-            journal.cache_bytes = ByteCount::kib(pick(random, &[256, 16_384]));
-        }
+        self.size_journal(&mut cluster.journal, random);
         for key in [
             "offsets.topic.num.partitions",
             "transaction.state.log.num.partitions",
@@ -234,6 +226,21 @@ impl Scenario {
             }
         }
         cluster
+    }
+
+    fn size_journal(&self, journal: &mut Settings, random: &mut Random) {
+        if self.has(Feature::HugeBatch) {
+            journal.segment_bytes = ByteCount::mib(64);
+            journal.cache_bytes = ByteCount::mib(64);
+        } else {
+            journal.segment_bytes = ByteCount::kib(pick(random, &[256, 256, 1_024]));
+            journal.reserve_bytes = journal.segment_bytes;
+            journal.chunk_bytes = ByteCount::kib(64);
+            journal.cache_bytes = ByteCount::kib(pick(random, &[256, 16_384]));
+        }
+        if self.has(Feature::SmallLimits) {
+            journal.parts_max = 6;
+        }
     }
 
     /// Draws the speed of a healthy link.

@@ -102,6 +102,12 @@ fn a_run_stores_its_metadata_in_fragments() {
 }
 
 #[test]
+fn transactional_producers_outlive_the_epochs_of_their_producer_ids() {
+    let outline = three_nodes(&[Feature::SmallLimits]);
+    check_reached(&outline, &["transaction: epochs used up"]);
+}
+
+#[test]
 fn a_cluster_of_the_last_release_is_upgraded_during_the_faults() {
     let outline = three_nodes(&[Feature::LastRelease, Feature::Moves]);
     check_reached(&outline, &[super::upgrade::UPGRADED]);

@@ -167,6 +167,9 @@ impl Transactor {
     }
 
     fn on_new_epoch(&mut self, sim: &mut Sim, identity: (i64, i16)) {
+        let has_new_id = self.identity.0 != identity.0 && self.identity.1 == i16::MAX - 1;
+        sim.tally
+            .add("transaction: epochs used up", has_new_id.into());
         self.identity = identity;
         self.senders.iter_mut().for_each(|it| it.abandon(sim));
     }
