@@ -321,16 +321,19 @@ fn is_key_back_after_repair(compacts_value: bool) -> bool {
     found.contains(&b"deleted".to_vec())
 }
 
-/// Compaction can rewrite a damaged batch from the cache while its repair copies the records before
-/// it. Here the flipped bit is restored instead.
+/// Compaction can rewrite a damaged batch from the cache while the repair of another copies the
+/// records around it. Here the flipped bit is restored instead.
 #[test]
 fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
     check("a resync ends with its damage", [false, true], || {
         let (mut cluster, victim) = with_tombstone_dropped_by_one_replica();
         let place = cluster.place(TOPIC, 0);
         let batches = cluster.stored_batches(victim, place.stream);
-        let batch = batches.iter().find(|it| it.ends_with(b"permanent\0"));
-        let mut batch = batch.expect("compaction keeps it").to_vec();
+        let batch_of = |value: &[u8]| {
+            let batch = batches.iter().find(|it| it.ends_with(value));
+            batch.expect("compaction keeps it").to_vec()
+        };
+        let (mut first, mut batch) = (batch_of(b"first\0"), batch_of(b"permanent\0"));
         // The restart empties the cache, and must not find the damage itself.
         cluster.kill(victim);
         cluster.boot(victim);
@@ -339,8 +342,9 @@ fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
             assert!((cluster.net.world(victim).disk(ShardId::ZERO)).rot_bytes(batch));
             *batch.last_mut().expect("it has bytes") ^= 1 << 3;
         };
+        flip(&mut cluster, &mut first);
         flip(&mut cluster, &mut batch);
-        let delay = Span::millis(20);
+        let delay = Span::millis(50);
         for source in (0..NODES).filter(|it| *it != victim) {
             (cluster.net).set_link(
                 source,
@@ -352,15 +356,15 @@ fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
             );
         }
 
-        let read = fetch_of(&[(TOPIC, 0, 0)], 0, 0).with_replica_id(DEBUGGING_REPLICA_ID.into());
-        cluster.until("the resync begins", |cluster| {
-            cluster.send_request(victim, &read, 12);
-            let partitions = cluster
-                .owner_of(victim, place)
-                .map(|it| &it.parts().owner.partitions);
-            let mut ranges =
-                (1..3).filter_map(|it| partitions?.damaged_at(place.stream, Offset(it)));
-            ranges.any(|range| range.resync.is_some())
+        cluster.until("the first batch's resync begins", |cluster| {
+            for offset in [0, 3] {
+                let read = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
+                let read = read.with_replica_id(DEBUGGING_REPLICA_ID.into());
+                cluster.send_request(victim, &read, 12);
+            }
+            let shard = cluster.owner_of(victim, place).expect("it is up");
+            let damage = |at| (shard.parts().owner.partitions).damaged_at(place.stream, Offset(at));
+            damage(3).is_some() && damage(0).is_some_and(|range| range.resync.is_some())
         });
         flip(&mut cluster, &mut batch);
         cluster.until_repaired();
@@ -380,6 +384,7 @@ fn with_tombstone_dropped_by_one_replica() -> (Cluster, usize) {
         let machine = cluster.net.world(source).machine_mut(ShardId::ZERO);
         machine.expect("it is up").parts_mut().owner.retention.clock = None;
     }
+    cluster.write_one("first", Some("first"));
     cluster.write_one("a key", Some("deleted"));
     let record = |key: &'static str, value: Option<&'static str>| NewRecord {
         timestamp: 1_000,

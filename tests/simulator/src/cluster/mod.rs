@@ -146,7 +146,7 @@ pub struct Cluster {
     /// The number of nodes, counted from 0, in the peer list of new processes.
     listed: usize,
     deployment: elastic::Deployment,
-    /// How often each node got an empty disk.
+    /// The number of each node's data directory, which changes when the node gets empty disks.
     wiped: Vec<u64>,
     /// The number of processes started so far, which is also the latest incarnation id.
     processes: u64,
@@ -341,7 +341,8 @@ impl Cluster {
 
     /// Replaces the disks of a stopped node with empty ones.
     pub fn wipe(&mut self, node: usize) {
-        self.wiped[node] += 1;
+        // No process has seen this number, even if a test has put an earlier disk back.
+        self.wiped[node] = self.processes + 1;
         let seed = self.seed + self.wiped[node];
         for (shard, disk) in (0..).zip(self.net.world(node).disks()) {
             *disk = SimDisk::new(seed ^ (shard << 32), DiskFaults::NONE);

@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     fn mount(&mut self, node: usize, disks: Vec<SimDisk>) {
-        self.wiped[node] -= 1;
+        self.wiped[node] = 0;
         let world = self.net.world(node);
         world.set_shards(disks.len() as u16);
         (world.disks().zip(disks)).for_each(|(place, disk)| *place = disk);

@@ -89,7 +89,7 @@ fn an_empty_node_takes_a_removed_id_and_the_removed_disk_stays_refused() {
         cluster.kill(2);
         *cluster.net.world(2).disk(ShardId::ZERO) = removed_disk;
         // The manifest of that disk names its own journal.
-        cluster.wiped[2] -= 1;
+        cluster.wiped[2] = 0;
         cluster.boot(2);
         cluster.until("the removed node exits", |cluster| !cluster.is_up(2));
         assert_eq!(cluster.exit_codes.remove(&2), Some(EXIT_REMOVED));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::clients::RequestState;
 use super::admin::{FIRST_TOPIC, TEMPORARY_TOPIC};
 use super::consumer::Consumer;
+use super::features::Feature;
 use super::ledger::{PartitionId, RecordId, Transaction, key_of};
 use super::outline::DiskLoss;
 use super::run::Run;
@@ -86,6 +87,25 @@ impl Run {
             run.balance.iter_mut().all(|it| it.turn_off(&mut run.sim))
         })?;
         self.heal()
+    }
+
+    /// Checks that the internal topics of a single node get more replicas once it has peers.
+    pub fn check_internal_topics_grow(&mut self) -> Option<()> {
+        let is_current = self.sim.cluster.deployment.older_version.is_none();
+        if !self.sim.scenario.has(Feature::Growth) || !is_current {
+            return Some(());
+        }
+        self.until(
+            "an internal topic of a grown cluster keeps one replica",
+            |run| {
+                let known = &run.sim.metadata;
+                let topics = known.topics().filter(|it| it.is_internal());
+                let mut sets = topics
+                    .flat_map(|it| it.partitions())
+                    .map(|it| known.set(it.set?));
+                sets.all(|set| set.is_some_and(|it| it.nodes.len() > 1))
+            },
+        )
     }
 
     /// Checks that a removed node which starts again exits. The cluster must be healthy.

@@ -1,6 +1,6 @@
 //! The faults and events that any long range of seeds must reach.
 
-use super::{balance, members, mixed_shards, moves, racks, restored_metadata};
+use super::{balance, copies, members, mixed_shards, moves, operator, racks, restored_metadata};
 use super::{secured, separate, shard_moves, upgrade};
 use thalweg_runtime::sim::Tally;
 
@@ -101,7 +101,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         FOCUSED_EVENTS,
         balance::EVENTS,
         members::EVENTS,
-        &[mixed_shards::MIXED, upgrade::UPGRADED],
+        &[mixed_shards::MIXED, copies::CHECKED, upgrade::UPGRADED],
         moves::EVENTS,
         &racks::EVENTS,
         restored_metadata::EVENTS,
@@ -109,7 +109,12 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         separate::EVENTS,
         shard_moves::EVENTS,
     ];
-    let all = all.into_iter().flatten().copied();
+    let all = all
+        .iter()
+        .chain(operator::EVENTS)
+        .copied()
+        .flatten()
+        .copied();
     all.filter(|event| tally.count(event) == 0).collect()
 }
 

@@ -49,7 +49,7 @@ impl Fault {
 pub struct Faults {
     /// Records of which one replica is damaged.
     damaged: BTreeSet<RecordId>,
-    /// For each node, an earlier state of its disks, and how often they had been emptied then.
+    /// For each node, an earlier state of its disks, and the number of its data directory then.
     backups: Vec<Option<(Vec<SimDisk>, u64)>>,
 }
 

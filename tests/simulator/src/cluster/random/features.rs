@@ -54,6 +54,31 @@ pub enum Feature {
     Balancing,
     /// Nodes restart with more shards: see `shard_moves`.
     AddedShards,
+    /// Admin requests go to any node, also to one that is cut off. This and the following features
+    /// are in `operator`.
+    Commands,
+    /// A producer retries more batches than a partition remembers.
+    StrandedBatches,
+    /// Leaders change without a fault, under a producer with `acks=1`.
+    LeaderChanges,
+    /// The target of a throttled move restarts.
+    ThrottledMove,
+    /// A group coordinator is cut off without noticing.
+    CutOffCoordinator,
+    /// A follower misses up to 100 leader epochs, and the copy of that history is interrupted.
+    LongHistory,
+    /// The status is read during a lasting fault.
+    HiddenFault,
+    /// Partitions whose longest logs are on different nodes get an unclean election.
+    ScatteredElection,
+    /// A node starts on an empty directory, and then on its former one.
+    EmptyDirectory,
+    /// A node is replaced by an empty machine with any number of shards.
+    ReplacedMachine,
+    /// All nodes but two are removed.
+    ShrinkToTwo,
+    /// The cluster is recovered from one node.
+    Recovery,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -81,6 +106,18 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::Members, 75),
     (Feature::Balancing, 60),
     (Feature::AddedShards, 66),
+    (Feature::Commands, 25),
+    (Feature::StrandedBatches, 10),
+    (Feature::LeaderChanges, 15),
+    (Feature::ThrottledMove, 12),
+    (Feature::CutOffCoordinator, 10),
+    (Feature::LongHistory, 12),
+    (Feature::HiddenFault, 15),
+    (Feature::ScatteredElection, 15),
+    (Feature::EmptyDirectory, 15),
+    (Feature::ReplacedMachine, 25),
+    (Feature::ShrinkToTwo, 15),
+    (Feature::Recovery, 30),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -100,6 +137,9 @@ impl Feature {
         let (nodes, is_unfocused) = (outline.shards.len(), outline.focus.is_none());
         let keeps_data = outline.disk_loss == DiskLoss::None;
         let has_huge_batch = outline.has(Self::HugeBatch);
+        // The final procedures give up replicas, so the others must be free of unnoticed damage.
+        let is_undamaged = is_unfocused && (keeps_data || outline.disk_loss == DiskLoss::Replaced);
+        let is_combined = !outline.has(Self::SeparateControllers);
         match self {
             Self::Growth | Self::UncleanElections => nodes >= 3 && is_unfocused && keeps_data,
             Self::HugeBatch => {
@@ -113,6 +153,21 @@ impl Feature {
                 nodes > 1
             }
             Self::AddedShards => is_unfocused,
+            Self::Commands | Self::StrandedBatches | Self::LeaderChanges => {
+                nodes > 1 && is_unfocused
+            }
+            Self::ThrottledMove
+            | Self::LongHistory
+            | Self::HiddenFault
+            | Self::EmptyDirectory
+            | Self::ReplacedMachine => nodes > 1 && is_undamaged,
+            Self::CutOffCoordinator | Self::ScatteredElection => nodes >= 3 && is_undamaged,
+            Self::ShrinkToTwo => nodes >= 3 && is_undamaged && is_combined,
+            // Empty nodes find the survivor only by their lists.
+            Self::Recovery => {
+                let has_list = !outline.has(Self::Members) && !outline.has(Self::ShrinkToTwo);
+                nodes >= 3 && is_undamaged && is_combined && has_list
+            }
             Self::Fragments
             | Self::Sweeps
             | Self::Steering

@@ -18,7 +18,8 @@ pub const MOVED_UNFLUSHED: &str = "an unflushed replica counts as complete";
 /// The number of a partition's newest records that are checked when it moves.
 const MOVED_RECORDS_CHECKED: usize = 20;
 
-fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
+/// Adds the records whose labels occur in `bytes` to `found`.
+pub fn collect(bytes: &[u8], found: &mut BTreeSet<RecordId>) {
     // Most of a write is padding, which `contains` passes a word at a time.
     const CHUNK_BYTES: usize = 256;
     let chunks = (0..).step_by(CHUNK_BYTES).zip(bytes.chunks(CHUNK_BYTES));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::operator::TOPIC_PREFIX;
 use thalweg_cluster::Uuid;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
@@ -64,10 +65,10 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Returns the partitions of all topics whose deletion has not been requested.
+    /// Returns the workload's partitions, without those whose topic's deletion has been requested.
     pub fn live(&self) -> Vec<PartitionId> {
         let all = self.partitions.iter();
-        let live = all.filter(|(_, partition)| !partition.may_be_deleted);
+        let live = all.filter(|(_, it)| !it.may_be_deleted && !it.topic.starts_with(TOPIC_PREFIX));
         live.map(|(id, _)| *id).collect()
     }
 

@@ -53,6 +53,9 @@ pub struct Members {
     /// Whether the last node voted when its removal was requested.
     had_vote: bool,
     removed: Option<usize>,
+    /// The last node and its data directory, once it has served with that. The id of a node that is
+    /// still empty can be taken again, also by that node.
+    has_served: Option<(usize, u64)>,
     /// The version of the metadata at the last step. A change of the voters raises it too.
     version: u64,
 }
@@ -78,6 +81,7 @@ impl Members {
             anchor: random.below(anchors) as usize,
             had_vote: false,
             removed: None,
+            has_served: None,
             version: 0,
             random,
         }
@@ -122,6 +126,10 @@ impl Members {
         if let Some(detail) = is_changed.then(|| sim.cluster.role_violation()).flatten() {
             sim.violate("a node exceeds its role", detail);
         }
+        let last = sim.cluster.nodes - 1;
+        if self.removed.is_none() && sim.serves(last) {
+            self.has_served = Some((last, sim.cluster.wiped[last]));
+        }
         self.follow_removal(sim);
         for node in sim.cluster.listed..sim.cluster.nodes {
             // A node that has moved may have to find the others without any metadata.
@@ -152,7 +160,11 @@ impl Members {
         self.removed = Some(node);
         sim.cluster.nodes -= 1;
         sim.scenario.shards.pop();
-        sim.suspects.remove(&node);
+        let may_be_rolled_back = sim.suspects.remove(&node);
+        if may_be_rolled_back || self.has_served != Some((node, sim.cluster.wiped[node])) {
+            self.has_served = None;
+            sim.cluster.kill(node);
+        }
         sim.cluster.clear_disk_faults(node);
         for other in 0..node {
             sim.cluster.net.heal_link(node, other);
@@ -217,9 +229,9 @@ impl Members {
         None
     }
 
-    /// Starts the removed node again, if there is one, and returns it.
+    /// Starts the removed node again, if there is one and it has data, and returns it.
     pub fn restart_removed(&self, sim: &mut Sim) -> Option<usize> {
-        let node = self.removed?;
+        let node = self.removed.filter(|_| self.has_served.is_some())?;
         sim.cluster.kill(node);
         sim.cluster.exit_codes.remove(&node);
         self.introduce(sim, node);

@@ -100,9 +100,10 @@ impl Mover {
         }
         let (topic, place) = pick(&mut self.random, &all);
         let brokers = self.draw_replicas(sim, topic);
-        // Partitions with the same target share their sets.
-        let is_whole = self.random.one_in(3);
-        let places = topic.partitions().filter(|it| is_whole || *it == place);
+        // All partitions, every second or one. Those with the same target share their sets.
+        let stride = pick(&mut self.random, &[1, 1, 2, u32::MAX, u32::MAX, u32::MAX]);
+        let is_moved = |it: &PartitionLocation| it.partition % stride == place.partition % stride;
+        let places = topic.partitions().filter(is_moved);
         let lists = Vec::from_iter(places.map(|it| (it.partition as i32, &brokers[..])));
         let mut request = reassignment_of(&topic.name, &lists);
         let event = if is_moving(place) && self.random.one_in(2) {

@@ -18,6 +18,7 @@ use super::lag::Metrics;
 use super::ledger::PartitionId;
 use super::members::Members;
 use super::moves::Mover;
+use super::operator::{AcksOneWriter, Commands};
 use super::outline::DiskLoss;
 use super::producer::Producer;
 use super::scenario::{Scenario, restore_limits};
@@ -73,12 +74,14 @@ pub struct Run {
     pub security: Option<Security>,
     pub metrics: Option<Metrics>,
     pub members: Option<Members>,
+    pub commands: Option<Commands>,
+    pub writer: Option<AcksOneWriter>,
     /// The partitions that have their producers and consumers.
     assigned: BTreeSet<PartitionId>,
     /// The version of the metadata that each node had last.
     pub versions: Vec<u64>,
     /// Whether the clients run at all.
-    may_connect: bool,
+    pub may_connect: bool,
     /// Whether clients start new writes.
     pub is_writing: bool,
     pub is_admin_active: bool,
@@ -125,6 +128,7 @@ impl Run {
             scenario,
             ledger: Default::default(),
             flushed: Default::default(),
+            copies: Default::default(),
             metadata: Default::default(),
             suspects: BTreeSet::new(),
             had_minimum_of_one: BTreeSet::new(),
@@ -141,6 +145,9 @@ impl Run {
         let nodes = sim.cluster.machines();
         Self {
             members,
+            commands: (sim.scenario.stream_of(Feature::Commands))
+                .map(|it| Commands::new(it, nodes)),
+            writer: None,
             faults: Faults::new(nodes),
             admin: Admin::new(&mut sim),
             balance: Operator::of(&mut sim),
@@ -180,7 +187,7 @@ impl Run {
         if self.sim.scenario.has(Feature::HugeBatch) {
             self.producers[0].send_huge_batch(&mut self.sim);
         }
-        if self.sim.random.one_in(2) {
+        if self.sim.random.one_in(2) && !self.sim.scenario.faults.is_empty() {
             self.outage()?;
             if self.sim.scenario.disk_loss == DiskLoss::Replaced {
                 self.heal()?;
@@ -193,23 +200,23 @@ impl Run {
         // A rollback can go unnoticed if the only other eligible replica stays away for seconds.
         let may_stay_away =
             self.sim.scenario.disk_loss != DiskLoss::Replaced || self.sim.suspects.is_empty();
-        if self.sim.random.one_in(3) && may_stay_away {
+        if self.sim.random.one_in(3) && may_stay_away && !self.sim.scenario.faults.is_empty() {
             repair_all(&mut self.sim);
             self.check_status();
         }
         self.heal()?;
         self.finish_upgrade()?;
-        self.check_shards_get_even()?;
-        self.check_balancing_ends()?;
-        self.until("a move between shards does not end", |run| {
-            !run.sim.cluster.has_shard_move()
-        })?;
+        self.check_copies_end()?;
         if self.sim.backup.is_some() {
             super::restored_metadata::start_with_backup(&mut self.sim);
             self.heal()?;
         }
+        self.operate_under_load()?;
         self.check_removed_node()?;
         self.check_all()?;
+        if self.has_final_procedure() {
+            return self.operate_finally();
+        }
         if !self.sim.scenario.has_healthy_disks() || self.sim.random.one_in(8) {
             self.check_placement();
         } else {
@@ -217,6 +224,15 @@ impl Run {
         }
         self.check_wiped_controllers();
         Some(())
+    }
+
+    /// Checks that the moves which the cluster has started by itself end, now that it is healthy.
+    fn check_copies_end(&mut self) -> Option<()> {
+        self.check_shards_get_even()?;
+        self.check_balancing_ends()?;
+        self.until("a move between shards does not end", |run| {
+            !run.sim.cluster.has_shard_move()
+        })
     }
 
     /// Stops the admin clients after the faults, and removes the quota.
@@ -258,8 +274,13 @@ impl Run {
     fn form(&mut self) -> Option<()> {
         let sim = &mut self.sim;
         if sim.scenario.has(Feature::Growth) {
-            sim.cluster.boot_as(0, false);
-            sim.cluster.advance(Span::millis(100));
+            // A single node may have a peer port before it has any peers.
+            let has_peer_port = sim.random.one_in(2);
+            let listed = std::mem::replace(&mut sim.cluster.listed, 1);
+            sim.cluster.boot_as(0, has_peer_port);
+            sim.cluster.listed = listed;
+            sim.cluster
+                .until("the single node serves", |it| it.serves(0));
             sim.cluster.create_topic(0, "older-than-the-cluster", 2);
             if sim.random.one_in(2) {
                 // The coordinators are then on all shards of this node, too.
@@ -276,6 +297,7 @@ impl Run {
         // The clients would be denied until every node has their ACLs.
         self.may_connect = self.sim.scenario.secured.is_none();
         self.until("the cluster does not form", is_healthy)?;
+        self.check_internal_topics_grow()?;
         if let Some(security) = Security::create(&mut self.sim) {
             let are_applied = |run: &mut Self| security.changes.are_applied(&mut run.sim);
             self.until("a node does not get the ACLs", are_applied)?;
@@ -320,6 +342,7 @@ impl Run {
             super::shard_moves::inject(sim);
             super::restored_metadata::inject(sim);
             self.members.iter_mut().for_each(|it| it.inject(sim));
+            self.commands.iter_mut().for_each(|it| it.inject(sim));
             if let Some(tombstones) = &mut self.tombstones
                 && sim.scenario.disk_loss == DiskLoss::RecordBits
                 && sim.random.one_in(100)
@@ -357,6 +380,10 @@ impl Run {
             ("moves", self.mover.iter().all(Mover::is_idle)),
             ("members", !self.sim.is_changing_members),
             ("admin", self.admin.is_idle()),
+            (
+                "commands",
+                self.commands.iter().all(|it| it.is_idle(self.sim.now())),
+            ),
         ];
         let busy = all.into_iter().filter(|(_, is_idle)| !is_idle);
         busy.map(|(name, _)| name).collect()
@@ -401,6 +428,9 @@ impl Run {
         let sim = &mut self.sim;
         sim.cluster.advance(STEP);
         sim.follow_metadata();
+        sim.check_copies();
+        self.commands.iter_mut().for_each(|it| it.step(sim));
+        self.writer.as_mut().and_then(|it| it.step(sim));
         self.members.iter_mut().for_each(|it| it.step(sim));
         self.metrics.iter_mut().for_each(|it| it.step(sim));
         for (node, version) in self.versions.iter_mut().enumerate() {

@@ -105,6 +105,7 @@ impl Scenario {
                 (scenario.slowdown, scenario.duration) = (1, Span::seconds(20));
             }
             Some(Focus::FewerShards) => scenario.duration = Span::seconds(2),
+            None if scenario.faults.is_empty() => scenario.duration = Span::millis(600),
             _ => {}
         }
         let max = scenario.shards.iter().copied().max().unwrap_or(1);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState, node_of};
+use super::copies::Copies;
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use super::secured::OPERATOR;
@@ -33,6 +34,7 @@ pub struct Sim {
     pub ledger: Ledger,
     /// The records that were found on stable storage, by node and shard.
     pub flushed: BTreeMap<(usize, ShardId), BTreeSet<RecordId>>,
+    pub copies: Copies,
     /// The newest metadata that any node has applied.
     pub metadata: Metadata,
     /// Nodes whose disks have lost data since the cluster was last healthy.

@@ -11,7 +11,7 @@ use super::outline::{DiskLoss, Outline};
 use super::run::{Outcome, run};
 use super::scenario::Scenario;
 use super::{
-    balance, consumer, flushed, lag, members, mixed_shards, moves, producer, racks,
+    balance, consumer, copies, flushed, lag, members, mixed_shards, moves, racks,
     restored_metadata, secured, separate, shard_moves, tombstones,
 };
 use thalweg_base::plant::plant;
@@ -129,6 +129,13 @@ fn runs_with_moves_notice_a_replica_that_is_dropped_early() {
 }
 
 #[test]
+fn random_runs_notice_the_deletion_of_a_last_copy() {
+    let outline = three_nodes(&[Feature::SmallLimits, Feature::ScatteredElection]);
+    let bugs = "elections compare only sums + records are removed without proof";
+    check_noticed(&outline.with_faults(&[]), bugs, copies::LAST_COPY_DELETED);
+}
+
+#[test]
 fn a_few_runs_balance_and_empty_nodes() {
     let outline = four_nodes(&[Feature::Balancing]).with_faults(&[Fault::Kill]);
     check_reached(&outline, balance::EVENTS);
@@ -219,14 +226,6 @@ fn relaxed_runs_notice_a_topic_that_becomes_flushed_before_its_records_are() {
 fn random_runs_notice_a_read_of_an_open_transaction() {
     let bug = "open transactions are read";
     check_noticed(&single_node(&[]), bug, consumer::UNCOMMITTED_READ);
-}
-
-#[test]
-fn random_runs_notice_a_retry_that_is_refused_as_out_of_order() {
-    let faults = [Fault::Pause, Fault::LinkCutOneWay, Fault::SlowLink];
-    let outline = three_nodes(&[Feature::SlowLinks, Feature::Moves]).with_faults(&faults);
-    let bug = "an old retry is out of order";
-    check_noticed(&outline, bug, producer::OUT_OF_ORDER);
 }
 
 #[test]

@@ -1,0 +1,130 @@
+//! Checks that a healthy cluster loses no `acks=1` record when its leaders change.
+
+use super::super::super::clients::{ClientChannel, RequestState};
+use super::super::super::logins::SUPER_USER;
+use super::super::faults::restart;
+use super::super::features::Feature;
+use super::super::ledger::{PartitionId, RecordId};
+use super::super::run::Run;
+use super::super::scenario::{pairs, pick};
+use super::super::sim::Sim;
+use super::super::stored::{check_reached, three_nodes};
+use thalweg_base::Span;
+use thalweg_base::random::Random;
+use thalweg_runtime::sim::LinkSpeed;
+use thalweg_wire::messages::ElectLeadersRequest;
+
+const LOST: &str = "a healthy cluster loses an acks=1 record";
+
+const LEADER_CHANGED: &str = "operator: acks=1 producer follows a planned leader change";
+pub const EVENTS: &[&str] = &[LEADER_CHANGED];
+
+/// A producer that stays with a leader until that refuses a record.
+pub struct AcksOneWriter {
+    partition: PartitionId,
+    client: ClientChannel,
+    in_flight: RecordId,
+    /// The node, offset and id of each acknowledged record.
+    acknowledged: Vec<(usize, i64, RecordId)>,
+}
+
+impl AcksOneWriter {
+    pub fn step(&mut self, sim: &mut Sim) -> Option<()> {
+        let node = self.client.node.or(sim.leader(self.partition))?;
+        self.client.node = Some(node);
+        let new = (!self.client.is_waiting()).then(|| sim.new_record(self.partition, 0));
+        let request = || {
+            let (record, request) = new.expect("no request is in flight");
+            self.in_flight = record;
+            request.with_acks(1)
+        };
+        if let RequestState::Received(response) =
+            self.client.poll_request(&mut sim.cluster, request, 9)
+        {
+            let result = &response.responses[0].partition_responses[0];
+            match result.error_code {
+                0 => (self.acknowledged).push((node, result.base_offset, self.in_flight)),
+                _ => self.client.disconnect(&mut sim.cluster),
+            }
+        }
+        Some(())
+    }
+}
+
+impl Run {
+    /// Elects, moves and stops the leader of a partition, while its replicas are a little behind.
+    pub fn change_leaders_without_faults(&mut self, random: &mut Random) -> Option<()> {
+        let draw_replicas = |sim: &Sim, random: &mut Random| {
+            let mut nodes = sim.shuffled_brokers(random);
+            nodes.truncate(pick(random, &[2, 3]));
+            nodes
+        };
+        let replicas = draw_replicas(&self.sim, random);
+        let id = self.create_on("acks-one", &[&replicas], &[])?[0];
+        self.writer = Some(AcksOneWriter {
+            partition: id,
+            client: ClientChannel::new(random.fork(0)).with_user(SUPER_USER),
+            in_flight: 0,
+            acknowledged: Vec::new(),
+        });
+        for _ in 0..3 {
+            for (from, to) in pairs(self.sim.cluster.nodes) {
+                let delay = Span::millis(pick(random, &[0, 0, 15, 30]));
+                (self.sim.cluster.net).set_link(
+                    from,
+                    to,
+                    LinkSpeed {
+                        delay,
+                        ..LinkSpeed::default()
+                    },
+                );
+            }
+            self.advance(Span::millis(100));
+            let leader = self.sim.leader(id)?;
+            if random.one_in(3) && self.sim.can_spare(leader) {
+                self.sim.event("fault: planned stop", leader);
+                self.sim.cluster.stop(leader);
+                self.until("a node does not stop", |run| !run.sim.cluster.is_up(leader))?;
+                restart(&mut self.sim, leader);
+            } else {
+                self.reassign(&[id], &draw_replicas(&self.sim, random))?;
+            }
+            self.until("the cluster does not heal", |run| run.sim.is_healthy())?;
+            self.call_any(
+                &ElectLeadersRequest::default().with_topic_partitions(None),
+                2,
+            );
+            self.advance(Span::millis(200));
+        }
+        let mut writer = self.writer.take()?;
+        writer.client.disconnect(&mut self.sim.cluster);
+        self.check_acks_one(&writer)
+    }
+
+    fn check_acks_one(&mut self, writer: &AcksOneWriter) -> Option<()> {
+        for pair in writer.acknowledged.windows(2) {
+            let ((from, before, record), (to, offset, _)) = (pair[0], pair[1]);
+            self.sim.tally.add(LEADER_CHANGED, u64::from(from != to));
+            if offset <= before {
+                let detail =
+                    format!("record {record} at {before} on {from}, then {offset} on {to}");
+                self.sim.violate(LOST, detail);
+                return Some(());
+            }
+        }
+        // This record is acknowledged once all earlier ones are committed.
+        self.write(writer.partition, 1, 0)?;
+        for (_, offset, record) in &writer.acknowledged {
+            self.sim.observe(writer.partition, *offset, *record);
+        }
+        self.read_back(writer.partition)
+    }
+}
+
+#[test]
+fn planned_leader_changes_lose_no_acks_1_record() {
+    check_reached(
+        &three_nodes(&[Feature::LeaderChanges]).with_faults(&[]),
+        EVENTS,
+    );
+}

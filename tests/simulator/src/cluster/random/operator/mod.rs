@@ -1,0 +1,98 @@
+//! An operator who makes mistakes, and whose cluster has a long history.
+//!
+//! `commands` sends admin requests to any node during all faults, and checks their deadlines. The
+//! other modules have procedures. Each begins in a healthy cluster, has topics of its own, draws
+//! its nodes, sizes and waits, and heals the cluster again. `tools` has what they share.
+
+mod acks_one;
+mod commands;
+mod coordinator;
+mod disks;
+mod elections;
+mod history;
+mod shrink;
+mod status;
+mod stranded;
+mod tools;
+
+use super::features::Feature;
+use super::run::{DAMAGE_BEGINS, Run};
+use thalweg_base::random::Random;
+
+pub use acks_one::AcksOneWriter;
+pub use commands::Commands;
+
+/// The prefix of the operator's topics. The workload does not use them.
+pub const TOPIC_PREFIX: &str = "operator-";
+
+/// A procedure returns `None` if the run cannot go on.
+type Procedure = fn(&mut Run, &mut Random) -> Option<()>;
+
+/// The procedures that run under the workload, which must lose nothing by them.
+const UNDER_LOAD: &[(Feature, Procedure)] = &[
+    (Feature::Commands, Run::command_a_cut_off_node),
+    (Feature::StrandedBatches, Run::strand_batches),
+    (Feature::LeaderChanges, Run::change_leaders_without_faults),
+];
+
+/// The procedures that may damage disks or lose partitions of the workload. They come after all
+/// other checks. The last two leave a cluster that the others do not expect.
+const FINAL: &[(Feature, Procedure)] = &[
+    (
+        Feature::ThrottledMove,
+        Run::restart_target_of_throttled_move,
+    ),
+    (Feature::CutOffCoordinator, Run::cut_off_coordinator),
+    (Feature::LongHistory, Run::outlive_many_epochs),
+    (Feature::HiddenFault, Run::check_status_during_fault),
+    (Feature::ScatteredElection, Run::elect_scattered_partitions),
+    (Feature::EmptyDirectory, Run::start_on_empty_directory),
+    (Feature::ReplacedMachine, Run::replace_machine),
+    (Feature::ShrinkToTwo, Run::shrink_to_two_nodes),
+    (Feature::Recovery, Run::recover_from_one_node),
+];
+
+/// The events that a long range of seeds must reach.
+pub const EVENTS: &[&[&str]] = &[
+    acks_one::EVENTS,
+    commands::EVENTS,
+    coordinator::EVENTS,
+    disks::EVENTS,
+    elections::EVENTS,
+    history::EVENTS,
+    shrink::EVENTS,
+    status::EVENTS,
+];
+
+impl Run {
+    pub fn operate_under_load(&mut self) -> Option<()> {
+        self.operate(UNDER_LOAD)
+    }
+
+    pub fn has_final_procedure(&self) -> bool {
+        FINAL.iter().any(|(it, _)| self.sim.scenario.has(*it))
+    }
+
+    /// Stops all other clients, and runs the final procedures.
+    pub fn operate_finally(&mut self) -> Option<()> {
+        (self.may_connect, self.members, self.metrics) = (false, None, None);
+        tracing::info!("{DAMAGE_BEGINS}");
+        self.operate(FINAL)
+    }
+
+    fn operate(&mut self, procedures: &[(Feature, Procedure)]) -> Option<()> {
+        // Nodes that were never upgraded lack the safeguards that the procedures check.
+        if self.sim.cluster.deployment.older_version.is_some() {
+            return Some(());
+        }
+        for (feature, procedure) in procedures {
+            if let Some(mut random) = self.sim.scenario.stream_of(*feature) {
+                self.sim
+                    .event("operator: procedure", format_args!("{feature:?}"));
+                procedure(self, &mut random)?;
+                self.heal()?;
+            }
+        }
+        Some(())
+    }
+}
