@@ -97,7 +97,8 @@ fn a_follower_keeps_the_only_good_copy_after_many_leader_epochs() {
         "epochs are not restored"
     ));
 
-    let unguarded = "epochs are not restored + unknown epochs count as different";
+    let unguarded = "epochs are not restored + unknown epochs count as different \
+                     + records are removed without proof";
     assert!(!follower_keeps_the_record(released, unguarded));
 }
 
