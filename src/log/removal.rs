@@ -154,9 +154,17 @@ impl Partitions {
         (start, end): (Offset, Offset),
     ) -> Result<(), LogError> {
         let slot = self.followed_slot(stream)?;
+        let epoch = self.last_common_epoch(stream);
         let partition = partition_at(&mut self.slots, slot);
-        // The leader has deleted the records below its log start offset by retention.
-        let from = end.max(start).max(partition.log_start);
+        let unclean_epoch =
+            (partition.set()).and_then(|set| self.unclean.epochs.get(&set).copied());
+        // The leader has deleted the records below its log start offset by retention. After an
+        // unclean election, those may have been other records than this replica's.
+        let expired = match unclean_epoch > Some(epoch) {
+            true => Offset(0),
+            false => start,
+        };
+        let from = end.max(expired).max(partition.log_start);
         let unproven = (partition.set()).and_then(|set| self.unclean.unproven.get(&set));
         let reason = match end <= partition.log_start && partition.config.cleanup.compact {
             _ if unproven.is_some_and(|streams| streams.contains(&stream)) => Reason::Unproven,
@@ -165,8 +173,6 @@ impl Partitions {
                 is_committed: from < partition.high_watermark,
             },
         };
-        let unclean_epoch =
-            (partition.set()).and_then(|set| self.unclean.epochs.get(&set).copied());
         let proof = self.prove(stream, from, reason, OtherReplicas::Led { unclean_epoch })?;
         self.truncated += self.truncate_records(journal, slot, (start, end), proof)?;
         let partition = partition_at(&mut self.slots, slot);
@@ -194,6 +200,13 @@ impl Partitions {
         Ok(())
     }
 
+    /// Returns the value of `Removal::epoch` for a partition.
+    fn last_common_epoch(&self, stream: StreamId) -> LeaderEpoch {
+        let written = self.find(stream).and_then(|it| it.epochs.latest());
+        let reconciled = self.unclean.reconciled.get(&stream).copied();
+        written.max(reconciled).unwrap_or_default()
+    }
+
     /// Checks that the records from `from` on may be removed, and otherwise has them set aside.
     fn prove(
         &mut self,
@@ -207,15 +220,10 @@ impl Partitions {
         if records.is_empty() || is_planted("records are removed without proof") {
             return Ok(Proof::NoRecords);
         }
-        let reconciled = self.unclean.reconciled.get(&stream).copied();
         let removal = Removal {
             reason,
             others,
-            epoch: partition
-                .epochs
-                .latest()
-                .max(reconciled)
-                .unwrap_or_default(),
+            epoch: self.last_common_epoch(stream),
             is_set_aside: self.set_aside.has_copied(stream, &records),
         };
         match removal.verdict() {

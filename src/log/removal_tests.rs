@@ -141,12 +141,15 @@ fn records_that_the_leader_may_have_lost_are_set_aside_whatever_the_cleanup_poli
 }
 
 #[test]
-fn records_below_the_leaders_log_start_are_not_set_aside() {
-    let mut world = follower(&[], 5, 5);
+fn records_below_the_leaders_log_start_are_set_aside_only_after_an_unclean_election() {
+    for (unclean_epoch, kept) in [(None, 3..10), (Some(LeaderEpoch(2)), 0..10)] {
+        let mut world = follower(&[], 5, 5);
+        world.partitions.note_unclean_epoch(SET, unclean_epoch);
 
-    world.truncate_when_proven(3, 0);
+        world.truncate_when_proven(3, 0);
 
-    assert_eq!(world.copied_offsets(), vec![3..10]);
+        assert_eq!(world.copied_offsets(), [kept]);
+    }
 }
 
 #[test]
@@ -230,7 +233,7 @@ fn power_cuts_during_a_copy_lose_no_record_and_leave_one_copy() {
         world.flush();
         world.restart();
 
-        let expected = start.max(end)..40;
+        let expected = end..40;
         assert_eq!(world.copied_offsets(), [expected], "seed {seed}");
     }
     assert!(resumed > 5, "only {resumed} copies were interrupted");
