@@ -153,7 +153,8 @@ impl Partitions {
     }
 
     pub(super) fn members(&self, set: SetId) -> impl Iterator<Item = &Partition> {
-        let all = self.slots.iter().flatten();
+        let listed = self.set_slots.get(&set).into_iter().flatten();
+        let all = listed.filter_map(|slot| self.slots[*slot as usize].as_ref());
         all.filter(move |partition| partition.set() == Some(set))
     }
 }

@@ -123,6 +123,9 @@ pub struct Partitions {
     pub(super) metadata_cut_short: bool,
     /// Replica sets that this node leads.
     pub(super) led: BTreeSet<SetId>,
+    /// The slots of each replica set's partitions, so that work on one set does not visit all. It
+    /// may also list slots whose partitions have left the set, until the set's next epoch.
+    pub(super) set_slots: BTreeMap<SetId, BTreeSet<u32>>,
     /// Led replica sets in which `acks=1` waits for the commit, because the leader will change.
     pub(super) transferring: BTreeSet<SetId>,
     /// Replica sets that this node follows, and that consumers may read.
@@ -172,6 +175,7 @@ impl Partitions {
             cut_short: Vec::new(),
             metadata_cut_short: false,
             led: BTreeSet::new(),
+            set_slots: BTreeMap::new(),
             transferring: BTreeSet::new(),
             readable: ReadableSets::new(),
             under_min_isr: BTreeSet::new(),

@@ -43,6 +43,7 @@ impl Partitions {
     pub fn enter_set(&mut self, stream: StreamId, set: SetId) {
         let lost_from = self.lost_tail(stream);
         let saved = self.saved_high_watermarks.remove(&stream);
+        self.list_in_set(stream, set);
         let Some(partition) = self.find_mut(stream) else {
             return;
         };
@@ -69,6 +70,7 @@ impl Partitions {
     /// so they stay visible. Changes that waited for the old set now wait for the new one; those
     /// that wait only for the local disk are unaffected.
     pub fn change_set(&mut self, stream: StreamId, set: SetId) {
+        self.list_in_set(stream, set);
         let Some(partition) = self.find_mut(stream) else {
             return;
         };
@@ -82,6 +84,12 @@ impl Partitions {
         }
         if let Some(before) = before.filter(|_| !is_planted("appends stay in the old set")) {
             self.pending.change_set(stream, before, set);
+        }
+    }
+
+    fn list_in_set(&mut self, stream: StreamId, set: SetId) {
+        if let Some(slot) = self.slot_of.get(&stream) {
+            self.set_slots.entry(set).or_default().insert(*slot);
         }
     }
 
@@ -142,6 +150,7 @@ impl Partitions {
         self.note_unclean_epoch(set, None);
         self.unclean.unproven.remove(&set);
         self.pending.forget_set(set);
+        self.set_slots.remove(&set);
     }
 
     /// Returns whether the partition has replicas on other nodes.
@@ -210,13 +219,21 @@ impl Partitions {
     }
 
     fn raise_epoch(&mut self, set: SetId, epoch: LeaderEpoch) {
-        for partition in self.slots.iter_mut().flatten() {
-            if partition.set() == Some(set) && partition.epoch < epoch {
+        let Some(listed) = self.set_slots.get_mut(&set) else {
+            return;
+        };
+        listed.retain(|slot| {
+            let partition = self.slots[*slot as usize].as_mut();
+            let Some(partition) = partition.filter(|it| it.set() == Some(set)) else {
+                return false;
+            };
+            if partition.epoch < epoch {
                 partition.epoch = epoch;
                 self.waiters.wake_all(partition.stream);
                 self.watches.changed(partition.stream);
             }
-        }
+            true
+        });
     }
 
     /// Appends a leader's entry on a follower. It commits with `group` of the leader's journal. A

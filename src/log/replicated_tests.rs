@@ -168,3 +168,21 @@ fn a_replicated_record_is_flushed_at_once_unless_its_set_is_relaxed() {
 
     assert_eq!(world.journal.flushed(), world.journal.newest_staged());
 }
+
+#[test]
+fn a_set_lists_only_its_present_partitions() {
+    let (mut world, other) = (World::with(&[]), StreamId(P.0 + 1));
+    world.create(other, &[]);
+    let (partitions, [first, second]) = (&mut world.partitions, [SetId(1), SetId(2)]);
+    partitions.enter_set(P, first);
+    partitions.enter_set(other, first);
+
+    partitions.change_set(P, second);
+
+    let streams = |set| Vec::from_iter(partitions.members(set).map(|it| it.stream));
+    assert_eq!([streams(first), streams(second)], [[other], [P]]);
+    partitions.begin_set_epoch(first, LeaderEpoch(9), Sequence(0));
+    assert_eq!(partitions.set_slots[&first].len(), 1);
+    let epochs = [other, P].map(|stream| world.facts(stream).leader_epoch == LeaderEpoch(9));
+    assert_eq!(epochs, [true, false]);
+}
