@@ -95,7 +95,8 @@ fn committed_records_that_the_leader_lacks_are_set_aside_before_the_truncation()
 
     world.truncate_when_proven(0, 4);
 
-    assert_eq!((world.end(P), world.copied_offsets()), (4, vec![4..10]));
+    assert_eq!(world.end(P), 4);
+    assert_eq!(world.copied_offsets(), vec![4..10]);
     let stream = world.copies()[0].id.stream().expect("it exists");
     let mut copied = world.entries(stream);
     copied.iter_mut().for_each(|head| head.stream = P);

@@ -534,12 +534,14 @@ impl QuorumLog {
     }
 }
 
-/// Decodes a committed entry into its proposer, its id there and its change, given the preceding
-/// state.
+/// The node that has proposed an entry, and the entry's id there.
+type Proposer = (NodeId, u64);
+
+/// Decodes a committed entry into its proposer and its change, given the preceding state.
 fn decode_entry(
     entry: &CommittedEntry,
     before: &Metadata,
-) -> Result<(Option<(NodeId, u64)>, Change), &'static str> {
+) -> Result<(Option<Proposer>, Change), &'static str> {
     let Some(data) = &entry.data else {
         let version = entry.index;
         let kind = ChangeKind::QuorumMoved;

@@ -27,7 +27,7 @@ impl Cluster {
             let (is_member, world) = (node < self.nodes, self.net.world(node));
             is_member
                 && (shards.filter_map(|it| world.machine(it)))
-                    .any(|it| test(&it.parts().shard_moves))
+                    .any(|it| test(it.parts().shard_moves))
         })
     }
 

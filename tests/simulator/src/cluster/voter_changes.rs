@@ -161,7 +161,7 @@ fn a_new_cluster_with_the_same_fixed_id_takes_no_node_however_both_began() {
         cluster.kill(0);
         cluster.boot(0);
     };
-    let starts: [(usize, fn(&mut Cluster)); 2] = [(3, as_list), (1, as_single_node)];
+    let starts = [(3, as_list as fn(&mut Cluster)), (1, as_single_node)];
     for (listed, start) in starts {
         check("a cluster is named by its id", [true, false], || {
             let mut cluster = Cluster::elastic(6713, &[1; 4], listed);
