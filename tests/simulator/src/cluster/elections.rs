@@ -79,7 +79,7 @@ pub fn check(cluster: &mut Cluster, partition: u32, values: &[&str]) {
     });
 }
 
-pub fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId, SimDisk)> {
+fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(ShardId, SimDisk)> {
     let copy = |shard: ShardId| {
         let mut disk = cluster.net.world(node).disk(shard).copy_with_crash_seed(3);
         disk.cut_power();
@@ -88,7 +88,7 @@ pub fn snapshot(cluster: &mut Cluster, node: usize, shards: &[u16]) -> Vec<(Shar
     shards.iter().copied().map(ShardId).map(copy).collect()
 }
 
-pub fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>) {
+fn restore(cluster: &mut Cluster, node: usize, snapshot: Vec<(ShardId, SimDisk)>) {
     for (shard, disk) in snapshot {
         *cluster.net.world(node).disk(shard) = disk;
     }

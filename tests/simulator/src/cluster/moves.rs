@@ -296,6 +296,9 @@ fn requests_that_wait_on_a_removed_leader_are_answered() {
     cluster.move_all(TOPIC, &[2, 0]);
     cluster.net.reset(1, 2);
     reconnect_behind_the_log(&mut cluster, 1, 0);
+    cluster.until("the replica is deleted", |it| !it.has_former_replica());
+    // The responses take some time to arrive.
+    cluster.advance(Span::millis(50));
 
     assert!(cluster.net.now().since(start) < Span::seconds(20));
     let (Reply::Received(produced), Reply::Received(fetched)) = (
@@ -309,7 +312,6 @@ fn requests_that_wait_on_a_removed_leader_are_answered() {
         NOT_LEADER
     );
     assert_eq!(fetched.responses[0].partitions[0].error_code, NOT_LEADER);
-    assert!(!cluster.has_former_replica());
 }
 
 /// The follower acknowledges nothing for the set that the partitions have left.

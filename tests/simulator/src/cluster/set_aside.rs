@@ -3,9 +3,9 @@
 //! Their records are set aside until an operator restores or deletes them.
 
 use super::Cluster;
-use super::elections::{check, kill_and_wait, leader, restore, snapshot, with_configs, write};
+use super::elections::{check, kill_and_wait, leader, with_configs, write};
 use super::placement::MIN_ISR;
-use crate::broker::{fetch_of, name, values_in};
+use crate::broker::{batch_of, fetch_of, name, produce_of, values_in};
 use thalweg_base::plant::plant;
 use thalweg_base::{ShardId, Span};
 use thalweg_runtime::sim::SimDisk;
@@ -254,28 +254,31 @@ fn a_former_replica_outlasts_a_leader_that_has_lost_power_and_is_not_yet_fenced(
     assert!(cluster.has_former_replica());
 }
 
-/// Returns what node 3 sets aside when it returns after a power cut, in which the disk of its
-/// leader was rolled back so little that the controller cannot notice it.
-fn kept_after_an_unnoticed_rollback() -> Vec<Vec<String>> {
-    let mut cluster = with_configs(7, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
-    let backup = snapshot(&mut cluster, 2, &[0]);
-    write(&mut cluster, 0, "acknowledged");
-    cluster.cut_power(3);
-    cluster.until_fenced(3);
-    kill_and_wait(&mut cluster, 2);
-    cluster.net.heal();
-    restore(&mut cluster, 2, backup);
-    cluster.boot_and_serve(2);
-    cluster.until("node 2 leads", |it| leader(it, 0) == Some(2));
-    cluster.boot(3);
-    cluster.until_healthy();
-    cluster.values_set_aside_on(3)
-}
-
+/// The disk of a restarted leader may have been rolled back without the controller's knowledge. A
+/// follower that has crashed cannot tell that from a tail that was never committed.
 #[test]
-fn a_follower_keeps_the_records_that_a_restarted_leader_lacks() {
-    assert_eq!(kept_after_an_unnoticed_rollback(), [["acknowledged"]]);
+fn a_tail_is_set_aside_only_if_the_leader_that_lacks_it_has_restarted_since() {
+    let kept = |restarts: bool| {
+        let mut cluster = with_configs(7, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+        write(&mut cluster, 0, "both");
+        cluster.isolate(2);
+        cluster.send_request(2, &produce_of(TOPIC, 0, -1, batch_of(b"tail")), 9);
+        cluster.until("node 3 leads", |it| leader(it, 0) == Some(3));
+        cluster.kill(2);
+        cluster.net.heal();
+        if restarts {
+            kill_and_wait(&mut cluster, 3);
+            cluster.boot(3);
+            cluster.until("node 3 leads again", |it| leader(it, 0) == Some(3));
+        }
+        cluster.boot(2);
+        cluster.until_healthy();
+        check(&mut cluster, 0, &["both"]);
+        cluster.values_set_aside_on(2)
+    };
 
+    assert_eq!(kept(true), [["tail"]]);
+    assert!(kept(false).is_empty());
     let _planted = plant("a restarted leader has all records");
-    assert!(kept_after_an_unnoticed_rollback().is_empty());
+    assert!(kept(true).is_empty());
 }
