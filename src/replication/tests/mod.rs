@@ -467,7 +467,11 @@ impl Cluster {
                 } else {
                     facts.high_watermark.0
                 };
-                let before = node.visible.insert(*stream, now).unwrap_or(0);
+                // A deletion that was never confirmed may be undone, together with the high
+                // watermark that it has raised to the log start offset.
+                let shows_records = facts.high_watermark > facts.log_start;
+                let shown = if shows_records { now } else { 0 };
+                let before = node.visible.insert(*stream, shown).unwrap_or(0);
                 assert!(
                     before <= now || now == 0,
                     "{:?} has shown {stream:?} up to {before}, and now to {now}",
