@@ -126,16 +126,17 @@ fn single_replica_keeps_the_record(is_written_late: bool) -> bool {
         cluster.until("it leads", |it| it.leader(0, TOPIC, 0) == Some(2));
         cluster.advance(Span::seconds(1));
         cluster.produce(VALUE);
-        cluster.produce(&"x".repeat(10_000));
     }
-    // The next write stores the journal's last page again, which would undo damage in it.
-    let stream = cluster.place(TOPIC, 0).stream;
-    cluster.until("another record follows it", |cluster| {
-        let values = cluster.values_on_disk(2, stream);
-        values.iter().rev().skip(1).any(|it| it == VALUE.as_bytes())
-    });
-    assert!(damage(&mut cluster, 2));
+    cluster.until("the copy is damaged", |cluster| damage(cluster, 2));
     assert!(!cluster.is_on(TOPIC, &[2]), "the move has ended before");
+    // The journal may store the record again from memory while node 2 catches up.
+    cluster.until("node 2 leads", |cluster| {
+        let leads = cluster.leader(0, TOPIC, 0) == Some(2);
+        if !leads {
+            damage(cluster, 2);
+        }
+        leads
+    });
     cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[2]));
 
     has_value(&mut cluster, 2)
