@@ -135,9 +135,8 @@ impl Partitions {
     pub fn note_reconciled(&mut self, set: SetId, epoch: LeaderEpoch) {
         self.unclean.unproven.remove(&set);
         if self.unclean.epochs.contains_key(&set) {
-            let all = self.slots.iter().flatten();
-            let members = all.filter(|partition| partition.set() == Some(set));
-            (self.unclean.reconciled).extend(members.map(|it| (it.stream, epoch)));
+            let members = Vec::from_iter(self.members(set).map(|it| (it.stream, epoch)));
+            self.unclean.reconciled.extend(members);
         }
     }
 
