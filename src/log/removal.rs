@@ -24,7 +24,8 @@ pub enum OtherReplicas {
     /// The partition has a leader. `unclean_epoch` is the last epoch whose leader may have lacked
     /// committed records.
     Led { unclean_epoch: Option<LeaderEpoch> },
-    /// A replica is recorded as complete, but none of those is running. Its disk may be gone.
+    /// The metadata lists a complete replica, but this node is not connected to a leader. That
+    /// replica's disk may be gone.
     Offline,
     /// No replica is known to have the committed records.
     Lost,
@@ -199,7 +200,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// Returns the value of `Removal::epoch` for a partition.
+    /// Returns the last epoch in which this replica's log was a prefix of its leader's: that of its
+    /// newest record, or of a later reconciliation.
     fn last_common_epoch(&self, stream: StreamId) -> LeaderEpoch {
         let written = self.find(stream).and_then(|it| it.epochs.latest());
         let reconciled = self.unclean.reconciled.get(&stream).copied();
