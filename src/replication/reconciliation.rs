@@ -426,8 +426,9 @@ fn check_truncation(
     Ok(())
 }
 
-/// Returns true if a leader in `epoch` can have written so many epochs after this history's last
-/// that an earlier release would have forgotten it.
+/// Returns true if the leader's `epoch` is at least 32 above the last epoch in `history`. Releases
+/// before metadata version 13 keep only 32 epochs, so such a leader may know none of the
+/// follower's.
 fn may_be_forgotten(history: &History, epoch: LeaderEpoch) -> bool {
     let last = history.epochs.last();
     last.is_some_and(|(last, _)| epoch.0.abs_diff(last.0) as usize >= RELEASED_EPOCHS_MAX)
