@@ -117,6 +117,7 @@ pub trait Peer {
 }
 
 pub use durability::LOST;
+#[cfg(test)]
 pub use ops::REORDERED;
 
 pub fn run_all(rig: &mut impl Rig) {

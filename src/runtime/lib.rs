@@ -8,7 +8,8 @@
 //! Three drivers implement one contract. `real` runs state machines on pinned threads, over
 //! io_uring or, where that is unavailable, over epoll and worker threads. `sim` runs them over a
 //! disk, network and clock determined by one seed. `conformance` is the suite that all three pass.
-//! `unsafe`, atomics, locks and channels are confined to this module.
+//! `unsafe`, atomics, locks and channels are confined to this module, and to the drivers
+//! that other crates build on `real::external`.
 //!
 //! Start reading at `machine`, then `event` and `disk`.
 
@@ -38,7 +39,7 @@ pub mod sim;
 #[doc(hidden)]
 pub mod compat;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "conformance"))]
 mod conformance;
 #[cfg(any(test, feature = "testing"))]
 pub mod counting;

@@ -12,7 +12,7 @@ use super::disk::DiskSpace;
 use thalweg_base::{ByteCount, Now, Ticks, WallMs};
 
 /// A raw OS error number.
-pub(super) type Errno = i32;
+pub type Errno = i32;
 
 pub(super) fn last_errno() -> Errno {
     errno_of(&io::Error::last_os_error())

@@ -1,13 +1,17 @@
-//! Selects the event loop's I/O backend: io_uring if available, or else epoll and threads.
+//! Selects the event loop's I/O backend: io_uring if available, or else epoll and threads. Another
+//! crate can supply a third one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::error::RunError;
+use super::external::{ExecutorConfig, ExternalDriver};
 use super::mesh::Doorbell;
 use super::ring::Ring;
 use super::ring::kernel::KernelRing;
 use super::ring::threads::ThreadRing;
-use crate::probe;
+use crate::{probe, system};
+use thalweg_base::Span;
 
 /// The I/O backend for sockets and files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +20,8 @@ pub enum Driver {
     Uring,
     /// epoll, and threads that write and read files: slower, and allowed everywhere.
     Threads,
+    /// A driver of another crate.
+    External(&'static ExternalDriver),
 }
 
 impl Driver {
@@ -24,6 +30,7 @@ impl Driver {
         match self {
             Self::Uring => "io_uring",
             Self::Threads => "threads, without io_uring",
+            Self::External(driver) => driver.name,
         }
     }
 
@@ -44,6 +51,16 @@ impl Driver {
 pub(super) enum RingBuilder {
     Uring,
     Threads(Box<ThreadRing>),
+    External(&'static ExternalDriver, Arc<Doorbell>),
+}
+
+/// The settings of a core that depend on who runs its thread.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CoreSettings {
+    pub(super) cpu: Option<usize>,
+    pub(super) idle_poll: Span,
+    /// The descriptors that an external executor may keep open for files.
+    pub(super) files_max: usize,
 }
 
 impl RingBuilder {
@@ -54,17 +71,32 @@ impl RingBuilder {
                 let created = ThreadRing::new(core, bell);
                 created.map(|ring| Self::Threads(Box::new(ring)))
             }
+            Driver::External(driver) => Ok(Self::External(driver, bell)),
         }
     }
 
-    /// Creates the ring. Must be called on the core's thread.
-    pub(super) fn ring(self) -> Result<Ring, RunError> {
+    /// Pins the calling thread, which must be the core's, and creates the ring.
+    pub(super) fn ring(self, settings: CoreSettings) -> Result<Ring, RunError> {
+        let pin = |cpu| system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno });
         match self {
             Self::Uring => {
+                settings.cpu.map_or(Ok(()), pin)?;
                 let created = KernelRing::new().map_err(RunError::refused("io_uring_setup"));
                 created.map(Ring::Kernel)
             }
-            Self::Threads(ring) => Ok(Ring::Threads(*ring)),
+            Self::Threads(ring) => {
+                settings.cpu.map_or(Ok(()), pin)?;
+                Ok(Ring::Threads(*ring))
+            }
+            Self::External(driver, bell) => {
+                let config = ExecutorConfig {
+                    cpu: settings.cpu,
+                    idle_poll: Duration::from_nanos(settings.idle_poll.0),
+                    files_max: settings.files_max,
+                    doorbell: bell.duplicate().map_err(RunError::refused("dup"))?,
+                };
+                (driver.start)(config).map(Ring::External)
+            }
         }
     }
 }

@@ -20,7 +20,7 @@ pub enum RunError {
     Pin { cpu: usize, errno: Errno },
     /// An essential system call failed.
     System { call: &'static str, errno: Errno },
-    /// Never returned; kept for programs that match on it.
+    /// The executor of an external driver could not be created.
     Executor(String),
     /// A shard's directory cannot be used.
     Directory { path: PathBuf, errno: Errno },

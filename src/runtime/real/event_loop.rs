@@ -3,8 +3,12 @@
 //! Only `Machine::handle` makes decisions; `gather`, `perform` and `idle` do the I/O.
 //! `tests/tidy.rs` keeps this loop short, because the simulator does not cover logic placed here.
 
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
 use super::core::Core;
 use super::error::RunError;
+use super::ring::Until;
 use super::watchdog::Watchdog;
 use crate::event::Event;
 use crate::machine::Machine;
@@ -20,7 +24,19 @@ const EVENTS_PER_CLOCK_READ: u64 = 8;
 
 impl<M: Machine> Core<M> {
     /// Runs the shards until all have stopped, and returns their largest exit code.
-    pub(super) fn run(mut self) -> Result<u8, RunError> {
+    pub(super) fn run(self) -> Result<u8, RunError> {
+        let executor = self.ring.executor();
+        let task = pin!(self.run_loop());
+        if let Some(executor) = executor {
+            return executor.block_on(task);
+        }
+        match task.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(ended) => ended,
+            Poll::Pending => unreachable!("only an external executor suspends the loop"),
+        }
+    }
+
+    async fn run_loop(mut self) -> Result<u8, RunError> {
         let timeouts = self
             .shards
             .iter()
@@ -37,13 +53,13 @@ impl<M: Machine> Core<M> {
             let metrics_at = self.publish_metrics();
             self.set_timer(metrics_at);
             if self.is_busy() {
-                self.ring.submit()?;
+                self.ring.enter(Until::Submitted).await?;
             } else {
-                self.sleep()?;
+                self.sleep().await?;
             }
         }
         drop(watchdog);
-        self.shut_down()
+        self.shut_down().await
     }
 
     fn take_turns(&mut self) -> Result<(), RunError> {

@@ -2,16 +2,14 @@
 //! of received bytes, may cost milliseconds, so the session visits a background thread for it.
 
 use std::collections::VecDeque;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use super::inbox::Inboxes;
 use super::net::{Connection, Net, find_in, wait_to_read};
-use super::ring::{Ring, Tag};
+use super::ring::Ring;
 use super::session::{RECORD_BYTES_MAX, Session};
 use super::socket::Progress;
 use crate::event::{CloseReason, Event};
-use crate::system;
 use crate::tls::{Secure, Secured, TlsFailure, TlsProvider};
 
 /// Maximum steps of one core that are queued for one thread. The bytes of further connections stay
@@ -215,7 +213,7 @@ impl Net {
             (handshake.step, handshake.is_waiting) = (Some(step), true);
             return queue.waiting.push_back(number);
         }
-        let socket = connection.socket.as_raw_fd();
+        let socket = &connection.socket;
         let Ok((bytes, _)) = self.scratch.receive(socket, RECORD_BYTES_MAX) else {
             return self.end(inboxes, number, CloseReason::Reset);
         };
@@ -265,11 +263,11 @@ fn next_of(ring: &mut Ring, connection: &mut Connection) -> Next {
     if !connection.outgoing.is_empty() || connection.waits_to_write {
         return Next::Poll;
     }
-    let socket = connection.socket.as_raw_fd();
+    let socket = &connection.socket;
     match step.session.flush(socket) {
         Progress::Blocked => {
             connection.waits_to_write = true;
-            ring.poll(socket, libc::POLLOUT, Tag::Writable(connection.number));
+            socket.poll_writable(ring, connection.number);
             return Next::Poll;
         }
         Progress::Broken if !matches!(step.outcome, Some(Err(_))) => return Next::Close,
@@ -279,7 +277,7 @@ fn next_of(ring: &mut Ring, connection: &mut Connection) -> Next {
         return Next::Report(outcome.map_err(TlsFailure::Handshake));
     }
     let is_server = matches!(step.session.tls, rustls::Connection::Server(_));
-    match system::peek(socket) {
+    match socket.peek() {
         Ok(Some(first)) if is_server && !step.has_received && first != HANDSHAKE_RECORD => {
             Next::Report(Err(TlsFailure::NotTls))
         }

@@ -3,7 +3,7 @@
 use super::core::Core;
 use super::error::RunError;
 use super::idle_poll::Wait;
-use super::ring::SpinOutcome;
+use super::ring::{SpinOutcome, Until};
 use crate::machine::Machine;
 use crate::system;
 use thalweg_base::{Span, Ticks};
@@ -52,13 +52,13 @@ impl<M: Machine> Core<M> {
     }
 
     /// Sleeps in the ring until a disk, socket, timer or doorbell completion.
-    pub(super) fn sleep(&mut self) -> Result<(), RunError> {
+    pub(super) async fn sleep(&mut self) -> Result<(), RunError> {
         self.bell.mark_asleep();
         if self.take_envelopes() {
             // Submit the queued operations now, so that they do not wait for other work.
-            self.ring.submit()?
+            self.ring.enter(Until::Submitted).await?
         } else {
-            self.wait()?
+            self.wait().await?
         }
         self.bell.mark_awake();
         Ok(())
@@ -78,7 +78,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Waits for a completion, spinning first if `IdlePoll` says so.
-    fn wait(&mut self) -> Result<(), RunError> {
+    async fn wait(&mut self) -> Result<(), RunError> {
         let began = system::ticks();
         self.note_turn(began);
         let wait = match self.disks.waits_for() {
@@ -89,23 +89,23 @@ impl<M: Machine> Core<M> {
         if spin > Span(0) {
             match self.ring.poll_for(spin)? {
                 SpinOutcome::Completed => {}
-                SpinOutcome::TimedOut => self.ring.wait()?,
+                SpinOutcome::TimedOut => self.ring.enter(Until::Completion).await?,
                 SpinOutcome::Contended(lost) => {
                     self.idle_poll.on_contention(system::ticks(), lost);
-                    return self.ring.wait();
+                    return self.ring.enter(Until::Completion).await;
                 }
             }
         } else {
-            self.ring.wait()?;
+            self.ring.enter(Until::Completion).await?;
         }
         self.idle_poll.learn(wait, system::ticks().since(began));
         Ok(())
     }
 
     /// Waits for the disk operations in flight, and returns the largest exit code.
-    pub(super) fn shut_down(mut self) -> Result<u8, RunError> {
+    pub(super) async fn shut_down(&mut self) -> Result<u8, RunError> {
         while self.disks.has_in_flight() {
-            self.ring.wait()?;
+            self.ring.enter(Until::Completion).await?;
             self.ring.reap(&mut self.completions);
             while let Some(completion) = self.completions.pop_front() {
                 self.complete(completion);

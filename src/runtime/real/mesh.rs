@@ -62,6 +62,12 @@ impl Doorbell {
         self.eventfd.as_raw_fd()
     }
 
+    /// Returns another descriptor of the eventfd.
+    pub(super) fn duplicate(&self) -> Result<OwnedFd, Errno> {
+        let duplicate = self.eventfd.try_clone();
+        duplicate.map_err(|error| system::errno_of(&error))
+    }
+
     /// Resets the eventfd's count.
     pub(super) fn take_count(&self) {
         system::read_eventfd(self.descriptor());

@@ -4,7 +4,7 @@
 //! execute its actions (`perform`), submit once, and sleep if there is no work (`idle`). `core`
 //! holds the loop's state. Sockets, files, the timer and the doorbell are awaited in `ring`, whose
 //! implementation `driver` chooses. `disks` submits file I/O to the ring, and slow operations to
-//! `helper`. TLS is in `handshake` and `session`.
+//! `helper`. TLS is in `handshake` and `session`. `external` lets another crate supply the ring.
 //!
 //! Start reading at `run`, then `event_loop`.
 
@@ -17,8 +17,10 @@ mod dial;
 mod directory;
 mod disks;
 mod driver;
+mod endpoint;
 mod error;
 mod event_loop;
+pub mod external;
 mod files;
 mod gather;
 mod handshake;
@@ -32,6 +34,8 @@ mod mesh;
 mod net;
 mod perform;
 mod ready;
+#[cfg(any(test, feature = "conformance"))]
+mod rig;
 mod ring;
 mod run;
 mod send_stats;
@@ -53,6 +57,8 @@ pub use directory::FileDirectory;
 pub use driver::Driver;
 pub use error::{BindError, RunError};
 pub use listen::{Listeners, those_there};
+#[cfg(any(test, feature = "conformance"))]
+pub use rig::{Scratch, check_conforms};
 pub use run::run_with;
 pub use run::{Config, ShardHome, run, run_on};
 pub(crate) use session::Session;

@@ -4,15 +4,17 @@
 //! `src/docs/internals.md` explains why.
 
 use std::net::Shutdown;
-use std::os::fd::AsRawFd;
+use std::rc::Rc;
 use std::time::Duration;
 
 use socket2::Socket;
 
+use super::endpoint::Endpoint;
+use super::external::Executor;
 use super::handshake::{Handshake, StepRunner, Steps};
 use super::inbox::Inboxes;
 use super::ready::{Ready, Round};
-use super::ring::{Ring, Tag};
+use super::ring::Ring;
 use super::sender::{Sender, Target};
 use super::session::{Scratch, Session};
 use super::socket::{Outgoing, Progress, receive_into};
@@ -27,7 +29,7 @@ const SLOT_BITS: u32 = 20;
 pub(super) struct Connection {
     pub(super) number: u64,
     pub(super) local: usize,
-    pub(super) socket: Socket,
+    pub(super) socket: Endpoint,
     /// The TLS handshake, while it runs and after it has failed.
     pub(super) handshake: Option<Handshake>,
     /// The TLS session, once its handshake is complete.
@@ -81,6 +83,8 @@ pub(super) struct Net {
     sender: Sender,
     pub(super) steps: Steps,
     pub(super) scratch: Scratch,
+    /// The external executor that takes over each socket, if the driver has one.
+    pub(super) executor: Option<Rc<dyn Executor>>,
 }
 
 impl Net {
@@ -96,6 +100,7 @@ impl Net {
             sender,
             steps: Steps::new(runner),
             scratch: Scratch::default(),
+            executor: None,
         }
     }
 
@@ -111,6 +116,10 @@ impl Net {
         });
         self.numbers += 1;
         let number = (self.numbers << SLOT_BITS | slot as u64) & ((1 << 56) - 1);
+        let socket = match &self.executor {
+            None => Endpoint::Socket(socket),
+            Some(executor) => Endpoint::External(executor.adopt(socket.into())),
+        };
         self.slots[slot] = Some(Connection {
             number,
             local,
@@ -199,7 +208,7 @@ impl Net {
     pub(super) fn reset<M>(&mut self, inboxes: &mut Inboxes<M>, local: usize, id: ConnectionId) {
         if let Some(connection) = self.find_open(local, id) {
             // This fails if the peer has already reset the connection.
-            let _ = connection.socket.set_linger(Some(Duration::ZERO));
+            let _ = connection.socket.control().set_linger(Some(Duration::ZERO));
             self.close(inboxes, local, (id, true));
         }
     }
@@ -215,7 +224,7 @@ impl Net {
         } else {
             // Cork, so that the last bytes share a packet with the FIN. Fails only on a dead
             // socket.
-            let _ = connection.socket.set_tcp_cork(true);
+            let _ = connection.socket.control().set_tcp_cork(true);
         }
     }
 
@@ -237,7 +246,7 @@ impl Net {
         let number = connection.number;
         if connection.waits_to_read {
             // The ring's poll references the socket, so wait for its cancellation.
-            ring.cancel_poll(connection.socket.as_raw_fd(), Tag::Readable(number));
+            connection.socket.cancel_poll_readable(ring, number);
         } else {
             self.finish_detach(ring, inboxes, number);
         }
@@ -250,11 +259,16 @@ impl Net {
             return;
         };
         self.free.push(slot);
-        ring.forget(connection.socket.as_raw_fd());
-        let event = Event::Detached {
-            connection: id,
-            socket: DetachedSocket(SocketHandle::Socket(connection.socket, connection.session)),
-            block: connection.pending.and_then(|pending| pending.into),
+        let event = match connection.socket.into_socket(ring) {
+            Ok(socket) => Event::Detached {
+                connection: id,
+                socket: DetachedSocket(SocketHandle::Socket(socket, connection.session)),
+                block: connection.pending.and_then(|pending| pending.into),
+            },
+            Err(_) => Event::Closed {
+                connection: id,
+                reason: CloseReason::Reset,
+            },
         };
         inboxes.put(connection.local, event);
     }
@@ -383,8 +397,7 @@ impl Net {
                 false,
             ),
             Some(session) => {
-                let socket = connection.socket.as_raw_fd();
-                session.receive(socket, &mut self.scratch, &mut block, capacity)
+                session.receive(&connection.socket, &mut self.scratch, &mut block, capacity)
             }
         };
         match progress {
@@ -440,7 +453,7 @@ impl Net {
         let target = Target {
             number,
             local: connection.local,
-            socket: connection.socket.as_raw_fd(),
+            socket: &connection.socket,
             outgoing: &mut connection.outgoing,
             route: &mut connection.route,
         };
@@ -455,8 +468,7 @@ impl Net {
             Progress::Broken => self.end(inboxes, number, CloseReason::Reset),
             Progress::Blocked => {
                 connection.waits_to_write = true;
-                let socket = connection.socket.as_raw_fd();
-                ring.poll(socket, libc::POLLOUT, Tag::Writable(number));
+                connection.socket.poll_writable(ring, number);
             }
             Progress::Moved(_) if !connection.outgoing.is_empty() => {
                 connection.listed = true;
@@ -489,7 +501,7 @@ impl Net {
         if let Some(mut session) = connection.session.take()
             && connection.outgoing.is_empty()
         {
-            session.notify_close(connection.socket.as_raw_fd());
+            session.notify_close(&connection.socket);
         }
         connection.closed = true;
         connection.handshake = None;
@@ -502,7 +514,7 @@ impl Net {
         inboxes.put(connection.local, event);
         // End the ring's pending polls, which keep the socket open. After a peer reset this fails,
         // but the polls have ended anyway.
-        let _ = connection.socket.shutdown(Shutdown::Both);
+        let _ = connection.socket.control().shutdown(Shutdown::Both);
         self.release(number);
     }
 
@@ -529,16 +541,14 @@ pub(super) fn find_in(slots: &mut [Option<Connection>], number: u64) -> Option<&
 /// Sends a FIN. If the peer has reset the connection, the next receive reports it.
 fn half_close(connection: &mut Connection) {
     if let Some(session) = &mut connection.session {
-        session.notify_close(connection.socket.as_raw_fd());
+        session.notify_close(&connection.socket);
     }
-    let _ = connection.socket.shutdown(Shutdown::Write);
+    let _ = connection.socket.control().shutdown(Shutdown::Write);
 }
 
 pub(super) fn wait_to_read(ring: &mut Ring, connection: &mut Connection) {
     if !connection.waits_to_read {
         connection.waits_to_read = true;
-        let events = libc::POLLIN | libc::POLLRDHUP;
-        let socket = connection.socket.as_raw_fd();
-        ring.poll(socket, events, Tag::Readable(connection.number));
+        connection.socket.poll_readable(ring, connection.number);
     }
 }

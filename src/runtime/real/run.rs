@@ -16,7 +16,7 @@ use super::descriptors::Descriptors;
 use super::dial::Dialler;
 use super::directory::FileDirectory;
 use super::disks::Disks;
-use super::driver::{self, Driver};
+use super::driver::{self, CoreSettings, Driver};
 use super::error::RunError;
 use super::files::ShardDirectory;
 use super::helper::{Job, start_helper};
@@ -144,7 +144,7 @@ where
 /// The resources that a core's thread starts with.
 struct CorePlan<M> {
     number: usize,
-    cpu: Option<usize>,
+    settings: CoreSettings,
     ring: driver::RingBuilder,
     zero_copy: ZeroCopyMode,
     shards: Vec<(ShardId, Arc<ShardDirectory>)>,
@@ -156,7 +156,6 @@ struct CorePlan<M> {
     background: BackgroundThreads<M>,
     mesh: Arc<Mesh<M>>,
     stats: Arc<Stats>,
-    idle_poll: Span,
     stopper: Stopper,
     prefaulter: Prefaulter,
 }
@@ -174,7 +173,8 @@ fn plan<M: Machine>(
     check_shape(&config)?;
     // A core without a shard would have nothing to do.
     let cores = config.cores.len().min(config.shards.len());
-    let (shards, locations) = assign_shards(&config, cores)?;
+    let files = files_per_shard(driver, config.shards.len());
+    let (shards, locations) = assign_shards(&config, cores, files)?;
     let pairs: Result<Vec<_>, Errno> = (0..cores).map(|_| Mailbox::new()).collect();
     let pairs = pairs.map_err(RunError::refused("eventfd"))?;
     let (mailboxes, receivers): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
@@ -196,7 +196,11 @@ fn plan<M: Machine>(
         let sockets = config.listeners.take(number, &numbered);
         plans.push(CorePlan {
             number,
-            cpu: config.pin.then_some(config.cores[number]),
+            settings: CoreSettings {
+                cpu: config.pin.then_some(config.cores[number]),
+                idle_poll: config.idle_poll,
+                files_max: files * shards.len(),
+            },
             ring: driver::RingBuilder::new(driver, number, mailboxes[number].bell().clone())?,
             zero_copy,
             shards,
@@ -213,12 +217,20 @@ fn plan<M: Machine>(
             background: BackgroundThreads::start(number, mailboxes[number].clone())?,
             mesh: mesh.clone(),
             stats: config.stats.clone(),
-            idle_poll: config.idle_poll,
             stopper: config.stopper.clone(),
             prefaulter: prefaulter.clone(),
         });
     }
     Ok((plans, mailboxes))
+}
+
+/// Returns how many files a shard keeps open. An external executor opens as many again.
+fn files_per_shard(driver: Driver, shards: usize) -> usize {
+    let files = Descriptors::of_process(shards).files;
+    match driver {
+        Driver::Uring | Driver::Threads => files,
+        Driver::External(_) => files / 2,
+    }
 }
 
 fn check_shape(config: &Config) -> Result<(), RunError> {
@@ -239,10 +251,9 @@ type Assignment = (
     Vec<(ShardId, ShardLocation)>,
 );
 
-fn assign_shards(config: &Config, cores: usize) -> Result<Assignment, RunError> {
+fn assign_shards(config: &Config, cores: usize, files: usize) -> Result<Assignment, RunError> {
     let mut shards: Vec<Vec<(ShardId, Arc<ShardDirectory>)>> = vec![Vec::new(); cores];
     let mut locations = Vec::new();
-    let files = Descriptors::of_process(config.shards.len()).files;
     for (index, home) in config.shards.iter().enumerate() {
         let core = index % cores;
         let opened =
@@ -299,13 +310,6 @@ impl Drop for Guard {
     }
 }
 
-/// Sets the calling thread's time slice, and pins it to `cpu` if there is one.
-fn prepare_thread(cpu: Option<usize>) -> Result<(), RunError> {
-    system::shorten_time_slice();
-    let pin = |cpu| system::pin_to(cpu).map_err(|errno| RunError::Pin { cpu, errno });
-    cpu.map_or(Ok(()), pin)
-}
-
 fn run_core<M, E, F>(
     plan: CorePlan<M::Message>,
     factory: &F,
@@ -317,7 +321,8 @@ where
     E: fmt::Display,
     F: Fn(Boot<'_>) -> Result<M, E>,
 {
-    let core = match prepare_thread(plan.cpu).and_then(|()| boot_core(plan, factory)) {
+    system::shorten_time_slice();
+    let core = match boot_core(plan, factory) {
         Ok(core) => core,
         Err(error) => {
             // If another core failed first, no thread reads this.
@@ -343,8 +348,9 @@ where
 {
     let pool = BlockPool::with_keeper(plan.prefaulter.clone());
     let all: Vec<ShardId> = plan.mesh.locations.iter().map(|(id, _)| *id).collect();
-    let net = net_for(&plan, pool.clone());
-    let ring = plan.ring.ring()?;
+    let mut net = net_for(&plan, pool.clone());
+    let ring = plan.ring.ring(plan.settings)?;
+    net.executor = ring.executor();
     let mut shards = Vec::new();
     let mut homes = Vec::new();
     for (id, home) in plan.shards {
@@ -373,6 +379,7 @@ where
     let disks = disks.with_faults(super::shim::Shim::new(plan.mailbox.clone()));
     Ok(Core {
         number: plan.number,
+        idle_poll: IdlePoll::new(ring.spin_max(plan.settings.idle_poll)),
         ring,
         bell: plan.mailbox.bell().clone(),
         inboxes: Inboxes::new(shards.len()),
@@ -387,7 +394,6 @@ where
         mesh: plan.mesh,
         envelopes: plan.envelopes,
         stats: plan.stats,
-        idle_poll: IdlePoll::new(plan.idle_poll),
         completions: VecDeque::new(),
         turn_began: None,
         is_small_turn: false,

@@ -1,15 +1,16 @@
 //! Sends a connection's queued bytes without blocking, with or without a copy as `zero_copy`
 //! decides.
 
-use std::os::fd::RawFd;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
+use super::endpoint::Endpoint;
 use super::ring::Ring;
 use super::send_stats::SendStats;
 use super::session::Session;
 use super::socket::{Outgoing, Progress};
 use super::zero_copy::{HeldSend, Route, ZeroCopy};
-use crate::system::{self, Errno};
+use crate::system::Errno;
 
 /// Maximum bytes per send call.
 const SEND_BYTES_MAX: usize = 256 << 10;
@@ -18,7 +19,7 @@ const SEND_BYTES_MAX: usize = 256 << 10;
 pub(super) struct Target<'a> {
     pub(super) number: u64,
     pub(super) local: usize,
-    pub(super) socket: RawFd,
+    pub(super) socket: &'a Endpoint,
     pub(super) outgoing: &'a mut Outgoing,
     pub(super) route: &'a mut Route,
 }
@@ -76,7 +77,7 @@ impl Sender {
     }
 
     fn send_copy(&self, target: &Target<'_>) -> Result<usize, Errno> {
-        let count = system::send(target.socket, &self.iovecs)?;
+        let count = target.socket.send(&self.iovecs)?;
         self.stats[target.local].copied.add(count);
         Ok(count)
     }
@@ -90,7 +91,7 @@ impl Sender {
         let id = self.zero_copy.next_id();
         // SAFETY: the iovecs point into the first pieces of `outgoing`, which are immutable.
         // `zero_copy` keeps a reference to each until its release, or for ever.
-        let sent = unsafe { ring.send_zero_copy(target.socket, &self.iovecs, id) };
+        let sent = unsafe { ring.send_zero_copy(target.socket.as_raw_fd(), &self.iovecs, id) };
         if sent.is_held {
             let send = HeldSend {
                 connection: target.number,

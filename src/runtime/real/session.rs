@@ -1,8 +1,8 @@
 //! The encryption and decryption of one TLS connection over a non-blocking socket.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::os::fd::RawFd;
 
+use super::endpoint::Endpoint;
 use super::socket::{Outgoing, Progress};
 use crate::block::Block;
 use crate::system;
@@ -40,12 +40,12 @@ impl Scratch {
     /// Receives at most `bytes_max` bytes. Returns them, and whether the socket may have more.
     pub(super) fn receive(
         &mut self,
-        socket: RawFd,
+        socket: &Endpoint,
         bytes_max: usize,
     ) -> Result<(&[u8], bool), system::Errno> {
         self.0.resize(SCRATCH_BYTES, 0);
         let memory = &mut self.0[..bytes_max.min(SCRATCH_BYTES)];
-        let count = system::receive(socket, memory)?;
+        let count = socket.receive(memory)?;
         Ok((&memory[..count], count == memory.len()))
     }
 }
@@ -81,7 +81,7 @@ impl Session {
     /// raise no poll event.
     pub(super) fn receive(
         &mut self,
-        socket: RawFd,
+        socket: &Endpoint,
         scratch: &mut Scratch,
         block: &mut Block,
         limit: usize,
@@ -138,7 +138,7 @@ impl Session {
 
     /// Encrypts and sends the front of `outgoing`. Bytes are removed from it only when their
     /// ciphertext has left, so that a state machine's accounting of its memory stays true.
-    pub(super) fn send(&mut self, socket: RawFd, outgoing: &mut Outgoing) -> Progress {
+    pub(super) fn send(&mut self, socket: &Endpoint, outgoing: &mut Outgoing) -> Progress {
         if self.encrypted_bytes == 0 {
             let slices = outgoing.slices(ENCRYPTED_BYTES_MAX);
             match self.tls.writer().write_vectored(&slices) {
@@ -158,7 +158,7 @@ impl Session {
     }
 
     /// Sends the waiting ciphertext. `Moved` means that none is left.
-    pub(super) fn flush(&mut self, socket: RawFd) -> Progress {
+    pub(super) fn flush(&mut self, socket: &Endpoint) -> Progress {
         let mut bytes = 0;
         while self.tls.wants_write() {
             match self.tls.write_tls(&mut SocketWriter(socket)) {
@@ -171,23 +171,23 @@ impl Session {
     }
 
     /// Sends close_notify, or the alert of a failure, if the socket takes it at once.
-    pub(super) fn notify_close(&mut self, socket: RawFd) {
+    pub(super) fn notify_close(&mut self, socket: &Endpoint) {
         self.tls.send_close_notify();
         self.flush(socket);
     }
 }
 
 /// A socket that is written without blocking and without SIGPIPE.
-struct SocketWriter(RawFd);
+struct SocketWriter<'a>(&'a Endpoint);
 
-impl Write for SocketWriter {
+impl Write for SocketWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let iovecs: Vec<libc::iovec> = slices.iter().map(|it| system::iovec(it)).collect();
-        system::send(self.0, &iovecs).map_err(io::Error::from_raw_os_error)
+        self.0.send(&iovecs).map_err(io::Error::from_raw_os_error)
     }
 
     fn flush(&mut self) -> io::Result<()> {

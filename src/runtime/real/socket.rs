@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
 use socket2::Socket;
 
+use super::endpoint::Endpoint;
 use crate::block::Block;
 use crate::system;
 use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
@@ -119,12 +119,12 @@ pub(super) fn prepare(socket: &Socket) -> Option<(SocketAddr, SocketAddr)> {
 }
 
 /// Receives at most `limit` bytes into `block`. Zero bytes means EOF.
-pub(super) fn receive_into(socket: &Socket, block: &mut Block, limit: usize) -> Progress {
+pub(super) fn receive_into(socket: &Endpoint, block: &mut Block, limit: usize) -> Progress {
     assert!(
         limit > 0,
         "a receive into a full block would look like the end"
     );
-    match system::receive(socket.as_raw_fd(), &mut block.spare()[..limit]) {
+    match socket.receive(&mut block.spare()[..limit]) {
         Ok(count) => {
             block.advance(count);
             Progress::Moved(count)

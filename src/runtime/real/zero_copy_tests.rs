@@ -64,7 +64,9 @@ impl TestCore {
         let stats = Arc::<SendStats>::default();
         let sender = Sender::new(ZeroCopy::new(mode, BUDGET), vec![stats.clone()]);
         Self {
-            ring: plan.and_then(RingBuilder::ring).expect("a ring"),
+            ring: plan
+                .and_then(|it| it.ring(Default::default()))
+                .expect("a ring"),
             net: Net::new(0, BlockPool::default(), sender, Box::new(drop)),
             inboxes: Inboxes::new(1),
             stats,

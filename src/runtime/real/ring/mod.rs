@@ -1,25 +1,29 @@
 //! A core's completion queue for disk operations, socket readiness, the timer and the doorbell.
 //!
 //! Its two implementations differ only in speed: `kernel` uses io_uring, and `threads` uses epoll
-//! and disk threads where io_uring is blocked, as in most containers.
+//! and disk threads where io_uring is blocked, as in most containers. A third one can come from
+//! another crate, as an `Executor`.
 
 pub(super) mod kernel;
 pub(super) mod threads;
 
 use std::collections::VecDeque;
-use std::os::fd::RawFd;
+use std::os::fd::{BorrowedFd, RawFd};
+use std::rc::Rc;
+use std::time::Duration;
 
 use io_uring::types;
 
 use self::kernel::KernelRing;
 use self::threads::ThreadRing;
 use super::error::RunError;
+use super::external::Executor;
 use crate::system::{self, Errno};
 use thalweg_base::{Span, Ticks};
 
 /// The operation that a completion belongs to, with an id chosen by its submitter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tag {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Tag {
     Readable(u64),
     Writable(u64),
     /// The kernel no longer reads the memory of a zero-copy send.
@@ -32,10 +36,10 @@ pub(super) enum Tag {
 
 /// The completion of a ring operation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Completion {
-    pub(super) tag: Tag,
+pub struct Completion {
+    pub tag: Tag,
     /// The system call's result: a count, or a negated errno.
-    pub(super) result: i32,
+    pub result: i32,
 }
 
 impl Completion {
@@ -55,19 +59,19 @@ pub(super) struct ZeroCopySent {
 
 /// An operation on an open file.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Transfer {
-    pub(super) file: RawFd,
-    pub(super) kind: TransferKind,
+pub struct Transfer {
+    pub file: RawFd,
+    pub kind: TransferKind,
     /// The buffer of a write or read.
-    pub(super) memory: *mut u8,
-    pub(super) length: u32,
-    pub(super) at: u64,
+    pub memory: *mut u8,
+    pub length: u32,
+    pub at: u64,
     /// Whether issuing the operation may block, so that a worker must do it.
-    pub(super) is_slow: bool,
+    pub is_slow: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TransferKind {
+pub enum TransferKind {
     /// A write. If `durable`, it completes once the bytes are on stable storage.
     Write {
         durable: bool,
@@ -91,6 +95,15 @@ impl Deadline {
     }
 }
 
+/// How long `Ring::enter` waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// Until the queued operations are submitted.
+    Submitted,
+    /// Until a completion is available. The wait may end spuriously.
+    Completion,
+}
+
 /// The result of busy-polling for completions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SpinOutcome {
@@ -111,14 +124,29 @@ const YIELD_ALONE_MAX: Span = Span::micros(5);
 pub(super) enum Ring {
     Kernel(KernelRing),
     Threads(ThreadRing),
+    /// An executor of another crate. It submits and waits only in `enter`, and polls connections
+    /// through their `Endpoint`.
+    External(Rc<dyn Executor>),
 }
 
 impl Ring {
+    pub(super) fn executor(&self) -> Option<Rc<dyn Executor>> {
+        match self {
+            Self::Kernel(_) | Self::Threads(_) => None,
+            Self::External(executor) => Some(executor.clone()),
+        }
+    }
+
     /// Queues a one-shot poll for `events`, which also completes on shutdown or reset.
     pub(super) fn poll(&mut self, descriptor: RawFd, events: i16, tag: Tag) {
         match self {
             Self::Kernel(ring) => ring.poll(descriptor, events, tag),
             Self::Threads(ring) => ring.poll(descriptor, events, tag),
+            Self::External(executor) if tag == Tag::Doorbell => executor.poll_doorbell(),
+            Self::External(executor) => {
+                // SAFETY: the caller's listener is open during this call.
+                executor.poll_listener(unsafe { BorrowedFd::borrow_raw(descriptor) }, tag);
+            }
         }
     }
 
@@ -127,13 +155,14 @@ impl Ring {
         match self {
             Self::Kernel(ring) => ring.cancel_poll(tag),
             Self::Threads(ring) => ring.cancel_poll(descriptor, tag),
+            Self::External(_) => unreachable!("only the polls of connections are cancelled"),
         }
     }
 
     /// Deregisters a descriptor that migrates to another core. It must have no pending poll.
     pub(super) fn forget(&mut self, descriptor: RawFd) {
         match self {
-            Self::Kernel(_) => {}
+            Self::Kernel(_) | Self::External(_) => {}
             Self::Threads(ring) => ring.forget(descriptor),
         }
     }
@@ -147,6 +176,10 @@ impl Ring {
             // SAFETY: the caller upholds this function's contract.
             Self::Kernel(ring) => unsafe { ring.timeout(&raw const until.time, tag) },
             Self::Threads(ring) => ring.timeout(until.at, tag),
+            Self::External(executor) => {
+                let delay = Duration::from_nanos(until.at.since(system::ticks()).0);
+                executor.timeout(delay, tag);
+            }
         }
     }
 
@@ -161,6 +194,8 @@ impl Ring {
             Self::Kernel(ring) => unsafe { ring.transfer(transfer, tag) },
             // SAFETY: the caller upholds this function's contract.
             Self::Threads(ring) => unsafe { ring.transfer(transfer, tag) },
+            // SAFETY: the caller upholds this function's contract.
+            Self::External(executor) => unsafe { executor.transfer(transfer, tag) },
         }
     }
 
@@ -178,10 +213,23 @@ impl Ring {
         match self {
             // SAFETY: the caller upholds this function's contract.
             Self::Kernel(ring) => unsafe { ring.send_zero_copy(socket, iovecs, id) },
-            Self::Threads(_) => ZeroCopySent {
+            Self::Threads(_) | Self::External(_) => ZeroCopySent {
                 result: Err(libc::EOPNOTSUPP),
                 is_held: false,
             },
+        }
+    }
+
+    /// Submits the queued operations and waits. Only an external executor suspends the caller; the
+    /// other rings block its thread.
+    pub(super) async fn enter(&mut self, until: Until) -> Result<(), RunError> {
+        match (&*self, until) {
+            (Self::External(executor), _) => {
+                executor.enter(until).await;
+                Ok(())
+            }
+            (_, Until::Submitted) => self.submit(),
+            (_, Until::Completion) => self.wait(),
         }
     }
 
@@ -190,6 +238,7 @@ impl Ring {
         match self {
             Self::Kernel(ring) => ring.submit().map_err(enter_error),
             Self::Threads(ring) => ring.submit().map_err(epoll_error),
+            Self::External(_) => Ok(()),
         }
     }
 
@@ -198,6 +247,7 @@ impl Ring {
         match self {
             Self::Kernel(ring) => ring.wait().map_err(enter_error),
             Self::Threads(ring) => ring.wait().map_err(epoll_error),
+            Self::External(_) => Ok(()),
         }
     }
 
@@ -206,6 +256,7 @@ impl Ring {
         match self {
             Self::Kernel(ring) => ring.reap(into),
             Self::Threads(ring) => ring.reap(into),
+            Self::External(executor) => executor.reap(into, REAP_MAX),
         }
     }
 
@@ -213,12 +264,21 @@ impl Ring {
         match self {
             Self::Kernel(ring) => ring.has_completions(),
             Self::Threads(ring) => ring.has_completions(),
+            Self::External(_) => false,
         }
     }
 
     /// Returns true if disk I/O runs on this process's threads, which need a CPU.
     pub(super) fn needs_processors(&self) -> bool {
         matches!(self, Self::Threads(_))
+    }
+
+    /// Returns how much of `idle_poll` the event loop may spin. An executor does that by itself.
+    pub(super) fn spin_max(&self, idle_poll: Span) -> Span {
+        match self {
+            Self::Kernel(_) | Self::Threads(_) => idle_poll,
+            Self::External(_) => Span(0),
+        }
     }
 
     /// Submits and busy-polls for a completion for up to `limit`. Yields between polls, and stops
