@@ -336,3 +336,26 @@ fn a_broker_that_corrupts_data_gets_no_ratio_and_no_chart() {
     assert!(!scratch.path("run-liar-1.hgrm").exists());
     assert_eq!((topics(thalweg.address), topics(other.address)), (0, 0));
 }
+
+#[test]
+fn a_started_thalweg_gets_its_own_driver_and_binary() {
+    let scratch = Scratch::new("versus-drivers");
+    let failure = |against: &str| {
+        let output = Command::new(loadgen::program())
+            .args(["versus", "--preset", "two-million", "--no-limits"])
+            .args(["--without-thalweg", "--thalweg-bin", THALWEG])
+            .args(["--against", against, "--data-dir"])
+            .arg(scratch.path("data"))
+            .output();
+        let output = output.expect("it was built");
+        assert!(!output.status.success(), "{against}");
+        text(&output.stderr)
+    };
+
+    let driver = failure("other=thalweg,driver=no-such-driver");
+    let binary = failure("other=thalweg,bin=no-such-binary");
+
+    // Only the broker's own output names these values.
+    assert!(driver.contains("no-such-driver"), "{driver}");
+    assert!(binary.contains("no-such-binary"), "{binary}");
+}

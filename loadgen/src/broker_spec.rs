@@ -1,6 +1,7 @@
 //! Parses the brokers named by `--against` and `--self`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use crate::external::{BrokerAttribute, ExternalBroker};
 use crate::settings::parse_address;
@@ -44,18 +45,64 @@ impl BrokerKind {
             Self::ThalwegAuto => "thalweg-auto",
         }
     }
+
+    pub fn is_thalweg(self) -> bool {
+        !matches!(self, Self::Kafka | Self::KafkaFlushed)
+    }
+}
+
+/// A broker that loadgen starts.
+#[derive(Clone, Debug)]
+pub struct StartedBroker {
+    pub name: String,
+    pub kind: BrokerKind,
+    /// Replaces `--thalweg-bin` for this broker.
+    pub binary: Option<PathBuf>,
+    /// Replaces `--driver` for this broker.
+    pub driver: Option<String>,
+}
+
+impl StartedBroker {
+    pub fn new(name: &str, kind: BrokerKind) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            binary: None,
+            driver: None,
+        }
+    }
+
+    /// Parses KIND, NAME=KIND or thalweg-DRIVER. Returns `None` if `text` is none of these.
+    fn parse(text: &str) -> Option<Result<Self, String>> {
+        if let Some(driver @ ("glommio" | "threads")) = text.strip_prefix("thalweg-") {
+            return Some(Ok(Self {
+                driver: Some(driver.to_owned()),
+                ..Self::new(text, BrokerKind::Thalweg)
+            }));
+        }
+        let (name, kind) = text.split_once('=').unwrap_or((text, text));
+        let mut kinds = KINDS.into_iter().chain([BrokerKind::Thalweg]);
+        let kind = kinds.find(|it| it.name() == kind)?;
+        // The name becomes that of a directory below `--data-dir`.
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+        Some(if !name.is_empty() && name.chars().all(is_plain) {
+            Ok(Self::new(name, kind))
+        } else {
+            Err(format!("{text}: a name has letters, digits, `-` and `_`"))
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
 pub enum BrokerSpec {
-    Started(BrokerKind),
+    Started(StartedBroker),
     Running(ExternalBroker),
 }
 
 impl BrokerSpec {
     pub fn name(&self) -> &str {
         match self {
-            Self::Started(kind) => kind.name(),
+            Self::Started(started) => &started.name,
             Self::Running(running) => &running.name,
         }
     }
@@ -69,6 +116,10 @@ pub enum Entry {
     Attribute(BrokerAttribute),
     /// Another address of the preceding cluster.
     Alternative(SocketAddr),
+    /// `bin=PATH` of the preceding Thalweg.
+    Binary(PathBuf),
+    /// `driver=NAME` of the preceding Thalweg.
+    Driver(String),
 }
 
 impl Entry {
@@ -76,9 +127,14 @@ impl Entry {
         if let Some(attribute) = BrokerAttribute::parse(text) {
             return attribute.map(Self::Attribute);
         }
-        let known = KINDS.iter().find(|it| it.name() == text);
-        match known {
-            Some(kind) => Ok(Self::Broker(BrokerSpec::Started(*kind))),
+        // With an address as their value, `bin` and `driver` are names of running brokers.
+        match text.split_once('=').filter(|_| !text.contains(':')) {
+            Some(("bin", path)) => return Ok(Self::Binary(path.into())),
+            Some(("driver", name)) => return Ok(Self::Driver(name.to_owned())),
+            _ => {}
+        }
+        match StartedBroker::parse(text) {
+            Some(started) => started.map(|it| Self::Broker(BrokerSpec::Started(it))),
             None if text.contains('=') => {
                 let running = ExternalBroker::parse(text)?;
                 Ok(Self::Broker(BrokerSpec::Running(running)))
@@ -105,6 +161,15 @@ impl Entry {
                 }
                 (Self::Alternative(address), Some(BrokerSpec::Running(running))) => {
                     running.alternatives.push(*address);
+                }
+                (Self::Binary(path), Some(BrokerSpec::Started(it))) if it.kind.is_thalweg() => {
+                    it.binary = Some(path.clone());
+                }
+                (Self::Driver(name), Some(BrokerSpec::Started(it))) if it.kind.is_thalweg() => {
+                    it.driver = Some(name.clone());
+                }
+                (Self::Binary(_) | Self::Driver(_), _) => {
+                    return Err("bin= and driver= belong after NAME=thalweg".to_owned());
                 }
                 (Self::Alternative(address), _) => {
                     return Err(format!("{address} needs a name: NAME=HOST:PORT"));
@@ -182,12 +247,26 @@ mod tests {
     }
 
     #[test]
+    fn each_started_thalweg_may_have_its_own_binary_and_driver() {
+        let all = gathered("a=thalweg,driver=threads,b=thalweg-relaxed,bin=old/thalweg").unwrap();
+
+        let [BrokerSpec::Started(a), BrokerSpec::Started(b)] = &all[..] else {
+            panic!("{all:?}");
+        };
+        assert_eq!((a.driver.as_deref(), &a.binary), (Some("threads"), &None));
+        assert_eq!((&*b.name, b.kind), ("b", BrokerKind::ThalwegRelaxed));
+        assert_eq!((&b.driver, &b.binary), (&None, &Some("old/thalweg".into())));
+    }
+
+    #[test]
     fn invalid_broker_lists_are_rejected() {
         for (text, why) in [
             (
                 "kafkaesque",
                 "there is no broker kafkaesque: kafka, kafka-flushed",
             ),
+            ("kafka,driver=threads", "belong after NAME=thalweg"),
+            ("../up=thalweg", "a name has letters"),
             ("pid=7", "pid= belongs after NAME=HOST:PORT"),
             ("kafka,pid=7", "pid= belongs after NAME=HOST:PORT"),
             ("one=127.0.0.1:1,pid=me", "pid=me: expected a process id"),

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::broker_spec::{BrokerKind, RELAXED};
 use crate::limits::Baseline;
-use crate::report::{Report, grouped, with_shared_cores};
+use crate::report::{Percentiles, Report, grouped, with_shared_cores};
 
 /// One broker's runs.
 pub struct BrokerRuns {
@@ -66,6 +66,66 @@ pub const P99_9: Figure = Figure {
     name: "p99.9 us",
     of: |it| latency(it, |side| side.p99_9),
 };
+pub const MAX: Figure = Figure {
+    name: "max us",
+    of: |it| latency(it, |side| side.max),
+};
+pub const BEST_P99: Figure = Figure {
+    name: "p99 us of the best interval",
+    of: |it| Some(it.timeline.p99_range_us()?.0),
+};
+pub const WORST_P99: Figure = Figure {
+    name: "p99 us of the worst interval",
+    of: |it| Some(it.timeline.p99_range_us()?.1),
+};
+pub const PUBLISH_P50: Figure = Figure {
+    name: "producers' p50 us",
+    of: |it| Some(beside_consumers(it)?.p50),
+};
+pub const PUBLISH_P99: Figure = Figure {
+    name: "producers' p99 us",
+    of: |it| Some(beside_consumers(it)?.p99),
+};
+pub const PUBLISH_P99_9: Figure = Figure {
+    name: "producers' p99.9 us",
+    of: |it| Some(beside_consumers(it)?.p99_9),
+};
+pub const END_TO_END_P99: Figure = Figure {
+    name: "end-to-end p99 us",
+    of: P99.of,
+};
+pub const ALONE_P99: Figure = Figure {
+    name: "producers' p99 us before the consumers",
+    of: |it| Some(it.produced.as_ref()?.before_us.as_ref()?.p99),
+};
+pub const P99_RISE: Figure = Figure {
+    name: "producers' p99 with / before the consumers",
+    of: |it| Some((PUBLISH_P99.of)(it)? / (ALONE_P99.of)(it)?),
+};
+pub const P99_STEP: Figure = Figure {
+    name: "p99 after / before its largest change",
+    of: |it| Some(it.step?.factor()),
+};
+pub const GROWTH: Figure = Figure {
+    name: "broker MiB gained in the second half",
+    of: |it| it.timeline.late_growth_mib(),
+};
+pub const EXPIRED: Figure = Figure {
+    name: "% deleted by retention",
+    of: |it| Some(100.0 * it.ledger.expired_share()?),
+};
+pub const READ_BYTES: Figure = Figure {
+    name: "disk bytes read per byte consumed",
+    of: |it| it.broker.read_bytes_per_byte,
+};
+pub const JAVA_REQUEST: Figure = Figure {
+    name: "client's mean request latency ms",
+    of: |it| it.java.as_ref()?.whole.request_mean,
+};
+pub const JAVA_GC: Figure = Figure {
+    name: "client's garbage collection ms",
+    of: |it| Some(it.java.as_ref()?.whole.gc),
+};
 pub const STALL: Figure = Figure {
     name: "longest stall ms",
     of: |it| it.main_side()?.silence_ms_max,
@@ -115,20 +175,33 @@ pub const P99_OF_FLUSH: Figure = Figure {
     of: |it| it.shares?.p99_of_flush,
 };
 
-const ALL: [Figure; 17] = [
+const ALL: [Figure; 30] = [
     RECORDS,
     MEGABYTES,
     P50,
     P99,
     P99_9,
+    MAX,
+    PUBLISH_P50,
+    PUBLISH_P99,
+    PUBLISH_P99_9,
+    BEST_P99,
+    WORST_P99,
+    ALONE_P99,
+    P99_RISE,
+    JAVA_REQUEST,
+    JAVA_GC,
     STALL,
     SHARD_STALL,
     STEERED,
     BROKER_CPU,
     CLIENT_CPU,
     RESIDENT,
+    GROWTH,
     FLUSHES,
     DISK_BYTES,
+    READ_BYTES,
+    EXPIRED,
     OF_FLUSHED,
     OF_LOOPBACK,
     P50_OF_FLUSH,
@@ -136,8 +209,14 @@ const ALL: [Figure; 17] = [
 ];
 
 /// Returns a latency percentile, or `None` if the run failed verification.
-fn latency(report: &Report, of: fn(&crate::report::Percentiles) -> f64) -> Option<f64> {
+fn latency(report: &Report, of: fn(&Percentiles) -> f64) -> Option<f64> {
     report.latency().map(of)
+}
+
+/// Returns the producers' latency, if the run's main latency is that of its consumers.
+fn beside_consumers(report: &Report) -> Option<&Percentiles> {
+    report.consumed.as_ref().filter(|_| !report.is_chase)?;
+    report.produced.as_ref()?.latency_us.as_ref()
 }
 
 impl BrokerRuns {

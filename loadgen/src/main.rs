@@ -21,6 +21,7 @@ mod targets;
 use thalweg::load::process;
 mod brokers;
 mod external;
+mod java;
 mod kills;
 mod observer;
 mod report;
@@ -33,6 +34,7 @@ mod settle;
 mod setup;
 mod smoke;
 mod sweep;
+mod timeline;
 mod values;
 mod versus;
 

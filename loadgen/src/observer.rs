@@ -1,15 +1,18 @@
 //! Observes a run: shows progress, and samples the broker, the disk and loadgen itself at the start
 //! and end of the measured phase.
 
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use thalweg::load::{Observer, Tick};
+use thalweg::load::{Latencies, Length, Observer, Outcome, Tick};
 
 use crate::kills::BrokerKiller;
 use crate::metrics::{MetricsSample, MetricsUrl};
 use crate::process::{DiskSample, Machine, ProcessSample, data_folder};
+use crate::report::Report;
+use crate::timeline::TimelineRecorder;
 
 /// The sources for sampling a broker on this machine.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +32,7 @@ pub struct RunObserver<'a> {
     before: Samples,
     after: Samples,
     last: (Duration, u64, u64),
+    timeline: Option<TimelineRecorder>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -37,6 +41,8 @@ pub struct Samples {
     pub client: Option<ProcessSample>,
     pub disk: Option<DiskSample>,
     pub metrics: Option<MetricsSample>,
+    /// The bytes that the broker has read from disks, not from the page cache.
+    pub read_bytes: Option<u64>,
     /// Number of brokers killed so far.
     pub kills: u32,
 }
@@ -65,15 +71,33 @@ impl<'a> RunObserver<'a> {
             before: Samples::default(),
             after: Samples::default(),
             last: (Duration::ZERO, 0, 0),
+            timeline: None,
         }
     }
 
-    pub fn shared_cores(&self) -> Option<String> {
-        self.local.shared_cores()
+    /// Prepares the timeline of a run of `length`.
+    pub fn plan(&mut self, length: Length) {
+        self.timeline = Some(TimelineRecorder::new(length));
+    }
+
+    /// Replaces loadgen's own samples with those of a client in another process.
+    pub fn replace_client(&mut self, [before, after]: [Option<ProcessSample>; 2]) {
+        (self.before.client, self.after.client) = (before, after);
+    }
+
+    /// Returns the report of the run that was observed.
+    pub fn report(mut self, name: &str, broker: &str, outcome: &Outcome) -> Report {
+        let resident = self.after.broker.map(resident_mib);
+        let timeline = self.timeline.take().filter(|_| outcome.holds());
+        Report {
+            timeline: timeline.map(|it| it.finish(resident)).unwrap_or_default(),
+            shared_cores: self.local.shared_cores(),
+            ..Report::new(name, broker, outcome, self.finish())
+        }
     }
 
     /// Returns the samples from the start and the end of the measured phase.
-    pub fn finish(self) -> (Samples, Samples) {
+    fn finish(self) -> (Samples, Samples) {
         self.bar.finish_and_clear();
         (self.before, self.after)
     }
@@ -93,8 +117,23 @@ impl<'a> RunObserver<'a> {
             client: ProcessSample::of_self(),
             disk: self.local.data.as_deref().and_then(DiskSample::under),
             metrics: metrics.and_then(Result::ok),
+            read_bytes: read_bytes(&self.local.pids),
         }
     }
+}
+
+pub fn resident_mib(sample: ProcessSample) -> f64 {
+    sample.resident_bytes as f64 / f64::from(1 << 20)
+}
+
+/// Sums what the processes have read from disks. Returns `None` without a process or permission.
+fn read_bytes(pids: &[u32]) -> Option<u64> {
+    let of = |pid: &u32| {
+        let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        let value = text.lines().find_map(|it| it.strip_prefix("read_bytes: "));
+        value?.parse::<u64>().ok()
+    };
+    pids.first().and(pids.iter().map(of).sum())
 }
 
 impl Observer for RunObserver<'_> {
@@ -118,6 +157,13 @@ impl Observer for RunObserver<'_> {
         let line = self.line(tick);
         self.bar.set_message(line);
         self.bar.tick();
+    }
+
+    fn second_measured(&mut self, at: Duration, latencies: &Latencies) {
+        let resident = || ProcessSample::of_all(&self.local.pids).map(resident_mib);
+        if let Some(timeline) = &mut self.timeline {
+            timeline.record(at, latencies, resident);
+        }
     }
 
     fn measuring_ends(&mut self) {
@@ -164,7 +210,6 @@ fn shown(tick: &Tick) -> (u64, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg::load::Outcome;
 
     #[test]
     fn a_record_that_is_produced_and_consumed_is_shown_once() {

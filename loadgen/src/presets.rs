@@ -2,9 +2,12 @@
 
 mod shapes;
 
-use shapes::{connections, fetch, open_loop, over_partitions, shrink, two_million, unbatched};
+use shapes::{
+    connections, fetch, open_loop, over_partitions, shrink, steady, two_million, unbatched,
+};
 use thalweg::load::Keys;
 
+use crate::java::JAVA_PRESET;
 use crate::settings::{Kind, Settings};
 use crate::values::{KeyChoice, Lengths};
 
@@ -45,9 +48,13 @@ impl Preset {
         }
     }
 
-    /// Returns the settings for one running broker. Fails if the preset compares core counts.
+    /// Returns the settings for one running broker. Fails if the preset needs a comparison.
     pub fn settings_for_one(&self, smoke: bool) -> Result<Settings, String> {
         match self.cores() {
+            [] if self.name == JAVA_PRESET => Err(format!(
+                "{JAVA_PRESET}: only a comparison starts the Java client: run `loadgen versus \
+                 --preset {JAVA_PRESET} --data-dir DIR`"
+            )),
             [] => Ok(self.settings(smoke)),
             _ => Err(format!(
                 "{}: compares brokers that it starts itself, with two cores and with one: run \
@@ -145,6 +152,34 @@ pub const PRESETS: &[Preset] = &[
         scenario: 4,
         about: "50,000 records/s whatever happens, batches of 100 records (2 ms to fill)",
         full: Full::Run(|| open_loop(11_000)),
+    },
+    Preset {
+        name: "steady-2m",
+        scenario: 4,
+        about: "100-byte records at 2 M/s over 6 partitions; latency includes up to 1 ms of linger",
+        full: Full::Run(|| steady(2_000_000)),
+    },
+    Preset {
+        name: "steady-1m",
+        scenario: 4,
+        about: "100-byte records at 1 M/s over 6 partitions; latency includes up to 1 ms of linger",
+        full: Full::Run(|| steady(1_000_000)),
+    },
+    Preset {
+        name: JAVA_PRESET,
+        scenario: 4,
+        about: "Apache's Java clients: 1 KiB records at 50,000/s, 16 partitions, acks=all",
+        full: Full::Run(|| Settings {
+            workload: Some(Kind::Both),
+            partitions: Some(16),
+            record_bytes: Some(Lengths::from(1 << 10)),
+            batch_bytes: Some(128 << 10),
+            request_batches: Some(1),
+            acks: Some(-1),
+            // The client's JVM is new in every run, and compiles for this long on two cores.
+            warm_up: Some(15.0),
+            ..steady(50_000)
+        }),
     },
     Preset {
         name: "bulk",
@@ -331,6 +366,22 @@ pub const PRESETS: &[Preset] = &[
             load: Some(0.5),
             seconds: Some(600.0),
             ..two_million()
+        }),
+    },
+    Preset {
+        name: "drift",
+        scenario: 15,
+        about: "steady-2m with a consumer group and retention, 30 minutes; `--seconds` for less",
+        full: Full::Run(|| Settings {
+            workload: Some(Kind::Both),
+            groups: Some(1),
+            consumers: Some(1),
+            configs: Some(vec![
+                "retention.bytes=402653184".to_string(),
+                "segment.bytes=134217728".to_string(),
+            ]),
+            seconds: Some(1_800.0),
+            ..steady(2_000_000)
         }),
     },
     Preset {

@@ -14,10 +14,12 @@ use thalweg::runtime::probe::share_reached;
 
 pub use ledger::{GroupReport, LedgerReport};
 
+use crate::java::JavaReport;
 use crate::latency_step::Step;
 use crate::limits::{LimitRatios, MachineLimits};
 use crate::metrics::ShardsReport;
-use crate::observer::Samples;
+use crate::observer::{Samples, resident_mib};
+use crate::timeline::Timeline;
 
 /// Percentiles in microseconds.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -65,6 +67,9 @@ pub struct BrokerReport {
     pub context_switches_per_second: Option<f64>,
     /// Bytes written to the broker's disk, by all programs, per byte produced.
     pub disk_bytes_per_byte: Option<f64>,
+    /// Bytes that the broker read from the disk per byte consumed.
+    #[serde(default)]
+    pub read_bytes_per_byte: Option<f64>,
     pub flushes_per_second: Option<f64>,
     pub flushes_per_acknowledgement: Option<f64>,
     /// Shard metrics, if the broker is a Thalweg whose metrics were scraped.
@@ -111,6 +116,15 @@ pub struct Report {
     pub is_chase: bool,
     /// The largest step change of the per-second p99, if the run was long enough.
     pub step: Option<Step>,
+    /// Latency and memory over time. Empty if verification failed.
+    #[serde(default, skip_serializing_if = "Timeline::is_empty")]
+    pub timeline: Timeline,
+    /// The client's own measurements, if it was Apache's Java client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub java: Option<JavaReport>,
+    /// Whether the run began although the wait for an idle disk had timed out.
+    #[serde(default)]
+    pub disk_was_busy: bool,
     /// Number of rejected batches by Kafka error code.
     pub errors: BTreeMap<i16, u64>,
     pub failure: Option<String>,
@@ -127,7 +141,9 @@ impl Report {
     ) -> Self {
         let seconds = outcome.elapsed.as_secs_f64().max(1e-9);
         let holds = outcome.holds();
-        let side = |it: &Side| (it.requests > 0).then(|| SideReport::new(it, seconds, holds));
+        let side = |it: &Side| {
+            (it.requests > 0 || it.records > 0).then(|| SideReport::new(it, seconds, holds))
+        };
         // Count data only once: the bytes produced, or else the bytes consumed.
         let moved = match outcome.produced.bytes {
             0 => outcome.consumed.bytes,
@@ -162,6 +178,9 @@ impl Report {
             rate_kept: outcome.rate_kept.filter(|_| holds),
             is_chase: outcome.is_chase,
             step: Step::largest(&p99_series(outcome)).filter(|_| holds),
+            timeline: Timeline::default(),
+            java: None,
+            disk_was_busy: false,
             errors: outcome.errors(),
             failure: outcome.failure.as_ref().map(ToString::to_string),
             samples: seen
@@ -202,6 +221,12 @@ impl Report {
         rate.ok_or_else(|| format!("a run that does not hold:\n{}", self.table()))
     }
 
+    /// Returns the byte rate of a valid open loop's schedule, whether or not the broker kept it.
+    pub fn offered_bytes_per_second(&self) -> Option<f64> {
+        let side = self.produced.as_ref().filter(|it| it.records > 0)?;
+        Some(self.rate_wanted? * 1e6 * side.megabytes_per_second? / side.records_per_second?)
+    }
+
     /// Returns the consumers' results if there are any, or else the producers'.
     pub fn main_side(&self) -> Option<&SideReport> {
         self.consumed.as_ref().or(self.produced.as_ref())
@@ -219,18 +244,7 @@ impl Report {
 
     pub fn table(&self) -> String {
         let mut out = String::new();
-        let _ = writeln!(
-            out,
-            "{} on {}: {:.2} s, batches of {} records, {} bytes; topics made in {:.2} s{}",
-            self.name,
-            self.broker_name,
-            self.seconds,
-            self.batch_records,
-            self.batch_bytes,
-            self.topics_made_in_seconds,
-            self.topics_described_in_ms
-                .map_or(String::new(), |ms| format!(", all described in {ms:.1} ms"))
-        );
+        self.write_title(&mut out);
         self.write_guarantees(&mut out);
         for (name, side) in [("produced", &self.produced), ("consumed", &self.consumed)] {
             if let Some(side) = side {
@@ -248,6 +262,7 @@ impl Report {
                 step.factor()
             );
         }
+        self.write_intervals(&mut out);
         self.broker.write(&mut out);
         if let Some(shares) = &self.shares {
             shares.write(&mut out);
@@ -272,6 +287,34 @@ impl Report {
 }
 
 impl Report {
+    fn write_title(&self, out: &mut String) {
+        let (name, broker) = (&self.name, &self.broker_name);
+        let _ = write!(out, "{name} on {broker}: {:.2} s", self.seconds);
+        // The Java client chooses its own batches.
+        if self.batch_records > 0 {
+            let _ = write!(
+                out,
+                ", batches of {} records, {} bytes; topics made in {:.2} s",
+                self.batch_records, self.batch_bytes, self.topics_made_in_seconds
+            );
+            if let Some(ms) = self.topics_described_in_ms {
+                let _ = write!(out, ", all described in {ms:.1} ms");
+            }
+        }
+        out.push('\n');
+        if self.disk_was_busy {
+            out.push_str("  the disk was not idle when this run began\n");
+        }
+    }
+
+    /// Writes the tables with one line per interval.
+    pub fn write_intervals(&self, out: &mut String) {
+        self.timeline.write(out);
+        if let Some(java) = &self.java {
+            java.write(out);
+        }
+    }
+
     fn write_guarantees(&self, out: &mut String) {
         if let Some(note) = &self.shared_cores {
             let _ = writeln!(out, "  cluster        {note}");
@@ -322,7 +365,7 @@ impl SideReport {
             megabytes_per_second: Some(side.bytes as f64 / 1e6 / seconds),
             latency_us: Some(Percentiles::of(&side.latencies)),
             slip_us: (!side.slips.is_empty()).then(|| Percentiles::of(&side.slips)),
-            silence_ms_max: Some(side.silence_ns_max as f64 / 1e6),
+            silence_ms_max: (side.requests > 0).then(|| side.silence_ns_max as f64 / 1e6),
             repeated: side.repeated,
             overdue: side.overdue,
             before_us: (!side.before.is_empty()).then(|| Percentiles::of(&side.before)),
@@ -386,7 +429,7 @@ impl Percentiles {
         }
     }
 
-    fn line(&self) -> String {
+    pub fn line(&self) -> String {
         format!(
             "p50 {} p90 {} p99 {} p99.9 {} p99.99 {} max {}",
             time(self.p50),
@@ -412,18 +455,20 @@ impl BrokerReport {
             .filter(|it| *it >= 0.0);
         let written = used(before.disk, after.disk, |it| it.written_bytes as f64);
         let flushes = used(before.disk, after.disk, |it| it.flushes as f64);
+        let read = used(before.read_bytes, after.read_bytes, |it| *it as f64);
+        let read = read.filter(|it| *it >= 0.0);
         let produced = outcome.produced.bytes as f64;
+        let consumed = outcome.consumed.bytes as f64;
         let acknowledgements = outcome.produced.requests as f64;
         let metrics = before.metrics.as_ref().zip(after.metrics.as_ref());
         Self {
             kills: after.kills,
             cpu_seconds_per_gb: cpu.map(|it| it / gigabytes),
             cpu_cores: cpu.map(|it| it / seconds),
-            resident_mib: after
-                .broker
-                .map(|it| it.resident_bytes as f64 / f64::from(1 << 20)),
+            resident_mib: after.broker.map(resident_mib),
             context_switches_per_second: switches.map(|it| it / seconds),
             disk_bytes_per_byte: written.filter(|_| produced > 0.0).map(|it| it / produced),
+            read_bytes_per_byte: read.filter(|_| consumed > 0.0).map(|it| it / consumed),
             flushes_per_second: flushes.map(|it| it / seconds),
             flushes_per_acknowledgement: flushes
                 .filter(|_| acknowledgements > 0.0)
@@ -466,6 +511,9 @@ impl BrokerReport {
                 out,
                 "  its disk       {bytes}{flushes:.0} flushes/s{each} (by all programs)"
             );
+        }
+        if let Some(read) = self.read_bytes_per_byte {
+            let _ = writeln!(out, "    read         {read:.2} bytes per byte consumed");
         }
         if let Some(shards) = &self.shards {
             shards.write(out);

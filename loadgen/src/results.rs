@@ -1,8 +1,10 @@
-//! Regenerates everything under `loadgen/results`, in about half an hour.
+//! Regenerates everything under `loadgen/results`, which takes hours unless rows are selected.
 //!
-//! All brokers stay up throughout and alternate, so that compared figures are from the same minute.
+//! The brokers alternate, so that compared figures are from the same minutes. Kafka stays up
+//! throughout, to keep its compiled code. Thalweg starts on a new directory for each run.
 
 mod page;
+mod retention;
 mod scaling;
 mod sweep;
 mod tools;
@@ -16,23 +18,29 @@ use thalweg::load::Outcome;
 
 use crate::broker_spec::{BrokerSpec, RELAXED, THALWEG};
 use crate::comparison::Comparison;
-use crate::numbers::parse_rate;
+use crate::java::JAVA_PRESET;
+use crate::limits::Floor;
+use crate::numbers::{parse_rate, parse_seconds};
 use crate::output::{Output, check_writable, create_directory};
 use crate::perf_tools::APACHE_TOOLS;
 use crate::presets::Preset;
 use crate::report::Report;
 use crate::runs::{self, origin};
+use crate::scale::BASE_PRESET;
 use crate::settings::{Kind, Settings};
 use crate::sweep::RATES;
 use crate::targets::{BrokerArguments, Target};
-use crate::versus::run_rounds;
+use crate::values::parse_bytes;
+use retention::with_retention;
 
 /// Seconds per configuration when the device is measured before and after each preset.
 const SECONDS_EACH: f64 = 0.12;
 
 /// Default duration of a run's measured phase.
-pub const SECONDS: f64 = 3.0;
+pub const SECONDS: f64 = 60.0;
 pub const WARM_UP_SECONDS: f64 = 1.0;
+/// Default duration of each bare writer, unless the runs are shorter.
+const FLOOR_SECONDS: f64 = 10.0;
 
 /// The brokers that run a preset.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,10 +50,15 @@ enum Participants {
     Defaults,
     /// Only Thalweg, for loads that no other broker sustains.
     ThalwegOnly,
+    /// Thalweg with both durabilities.
+    Thalwegs,
 }
 
 /// The presets and their participants. Partition and core scaling are run separately.
-const SCHEDULE: [(&str, Participants); 24] = [
+const SCHEDULE: [(&str, Participants); 28] = [
+    (PICTURED, Participants::All),
+    ("steady-1m", Participants::All),
+    (JAVA_PRESET, Participants::All),
     ("two-million", Participants::All),
     ("two-million-3", Participants::All),
     ("batch-16k", Participants::All),
@@ -59,7 +72,7 @@ const SCHEDULE: [(&str, Participants); 24] = [
     ("bulk", Participants::Defaults),
     ("both", Participants::Defaults),
     ("groups", Participants::Defaults),
-    ("backlog", Participants::Defaults),
+    (BACKLOG, Participants::Defaults),
     ("small-batches", Participants::All),
     ("unbatched-1", Participants::All),
     ("unbatched", Participants::All),
@@ -67,47 +80,21 @@ const SCHEDULE: [(&str, Participants); 24] = [
     ("connections-1k", Participants::Defaults),
     ("connections-10k", Participants::Defaults),
     ("soak", Participants::Defaults),
+    (DRIFT, Participants::Thalwegs),
     ("topics-8k", Participants::ThalwegOnly),
     ("partitions-140k", Participants::ThalwegOnly),
     ("linkedin-peak", Participants::ThalwegOnly),
 ];
 
+/// The preset of the README's chart of latency over time.
+const PICTURED: &str = "steady-2m";
+const BACKLOG: &str = "backlog";
+const DRIFT: &str = "drift";
 const CORES: &str = "cores";
 /// Base name of the partition scaling results.
 const SCALING: &str = "partitions-scaling";
 /// Base name of the latency sweep's results.
 const SWEEP: &str = "latency-sweep";
-
-/// Overrides that shorten a long preset for the results page.
-struct Reduction {
-    preset: &'static str,
-    apply: fn(Settings) -> Settings,
-    note: &'static str,
-}
-
-const REDUCTIONS: [Reduction; 2] = [
-    Reduction {
-        preset: "backlog",
-        apply: |it| Settings {
-            backlog: Some(2 << 30),
-            seconds: Some(60.0),
-            ..it
-        },
-        note: "2 GiB here",
-    },
-    Reduction {
-        preset: "soak",
-        apply: |it| Settings {
-            seconds: Some(60.0),
-            ..it
-        },
-        note: "60 seconds here",
-    },
-];
-
-fn reduction(name: &str) -> Option<&'static Reduction> {
-    REDUCTIONS.iter().find(|it| it.preset == name)
-}
 
 /// Returns true if the table shows latency instead of throughput: for a fixed rate or a single
 /// request in flight. With consumers running too, their throughput is what matters.
@@ -122,6 +109,7 @@ fn is_about_latency(settings: &Settings) -> bool {
 }
 
 #[derive(Args)]
+#[command(mut_arg("against", |it| it.default_value("thalweg-relaxed,kafka,kafka-flushed")))]
 pub struct ResultsArguments {
     /// Where the tables and charts go
     #[arg(long, default_value = "loadgen/results")]
@@ -137,15 +125,24 @@ pub struct ResultsArguments {
     /// Also regenerate the first table of this file
     #[arg(long, value_name = "FILE")]
     pub readme: Option<PathBuf>,
-    /// How often each broker runs each preset
+    /// How often each broker runs each preset; `drift` runs once
     #[arg(long, default_value_t = 3)]
     pub repeats: usize,
     /// Seconds of measuring in each run
-    #[arg(long, default_value_t = SECONDS)]
+    #[arg(long, default_value_t = SECONDS, value_parser = parse_seconds)]
     pub seconds: f64,
-    /// Seconds before measuring in each run
+    /// Seconds before measuring in each run, except for the Java client, which always has 15
     #[arg(long, default_value_t = WARM_UP_SECONDS)]
     pub warm_up: f64,
+    /// The length of `drift`, such as 600 or 10m [default: 30m]
+    #[arg(long, value_parser = parse_seconds)]
+    pub drift_seconds: Option<f64>,
+    /// The bytes that `fetch-1` and `fetch-3` read [default: 4GiB]
+    #[arg(long, value_parser = parse_bytes)]
+    pub fill: Option<u64>,
+    /// The bytes that the group of `backlog` drains [default: 20GiB]
+    #[arg(long, value_parser = parse_bytes)]
+    pub backlog: Option<u64>,
     /// Partitions of the scaling chart, one run each
     #[arg(
         long,
@@ -185,7 +182,11 @@ impl ResultsArguments {
             fs::metadata(readme).map_err(|e| format!("--readme: {}: {e}", readme.display()))?;
             check_writable("--readme", Some(readme))?;
         }
-        let mut targets = self.field.start(&self.warm_up_loads()?)?;
+        self.field.new_directories = true;
+        let seconds = self.settings(PICTURED)?.seconds.unwrap_or(SECONDS);
+        (self.field.floor_seconds).get_or_insert(seconds.min(FLOOR_SECONDS));
+        let loads = self.warm_up_loads()?;
+        let mut targets = self.field.start_some(&loads, |it| self.takes_part(it))?;
         // Brokers with default durability come first; `scaling` relies on that.
         targets.sort_by_key(|it| !Participants::Defaults.has(&it.name));
         let mut failures = 0;
@@ -205,6 +206,15 @@ impl ResultsArguments {
             0 => Ok(()),
             count => Err(format!("{count} runs failed; the page says which")),
         }
+    }
+
+    /// Returns false if no selected preset runs `broker`, which then need not be started.
+    fn takes_part(&self, broker: &str) -> bool {
+        let runs_it = |name: &String| {
+            let row = SCHEDULE.iter().find(|it| it.0 == name);
+            row.is_none_or(|it| it.1.has(broker))
+        };
+        self.presets.is_empty() || self.presets.iter().any(runs_it)
     }
 
     fn check(&self) -> Result<(), String> {
@@ -236,7 +246,7 @@ impl ResultsArguments {
             failures += self.sweep(&mut targets)?;
         }
         if self.wants_extra(APACHE_TOOLS)? {
-            self.apache_tools(&targets)?;
+            self.apache_tools(&mut targets)?;
         }
         drop(targets);
         if self.wants_extra(CORES)? {
@@ -254,6 +264,7 @@ impl ResultsArguments {
     }
 
     fn write_page(&self) -> Result<(), String> {
+        page::draw_picture(&self.out, &self.out)?;
         let page = page::compose(&self.out)?;
         print!("{page}");
         write_text(&self.out.join("README.md"), &page)?;
@@ -285,13 +296,32 @@ impl ResultsArguments {
 
     fn settings(&self, name: &str) -> Result<Settings, String> {
         let preset = Preset::named(name)?.settings(self.smoke);
-        let short = self.durations();
-        let settings = match (self.smoke, reduction(name)) {
-            (true, _) => preset,
-            (false, Some(reduction)) => (reduction.apply)(short.or(preset)),
-            (false, None) => short.or(preset),
+        let mut sizes = match name {
+            _ if self.smoke => Settings::default(),
+            DRIFT => Settings::default(),
+            JAVA_PRESET => Settings {
+                warm_up: None,
+                ..self.durations()
+            },
+            // This run ends when the group has caught up, so only its baseline has a duration.
+            BACKLOG => Settings {
+                lead: Some(self.seconds / 3.0),
+                seconds: None,
+                ..self.durations()
+            },
+            _ => self.durations(),
         };
-        Ok(self.settings.clone().or(settings))
+        sizes.seconds = sizes
+            .seconds
+            .or(self.drift_seconds.filter(|_| name == DRIFT));
+        sizes.fill = preset.fill.and(self.fill);
+        sizes.backlog = preset.backlog.and(self.backlog);
+        let settings = self.settings.clone().or(sizes).or(preset);
+        // Scaling varies the partitions of this preset, and retention would depend on them.
+        Ok(match name {
+            BASE_PRESET => settings,
+            _ => with_retention(settings),
+        })
     }
 
     /// Compares Thalweg on two cores and on one. Returns the number of failed runs.
@@ -311,24 +341,16 @@ impl ResultsArguments {
         let preset = Preset::named(name)?;
         let settings = self.settings(name)?;
         let before = self.field.measure(SECONDS_EACH)?;
-        let mut failures = Vec::new();
         let mut selected: Vec<&mut Target> = targets
             .iter_mut()
             .filter(|it| participants.has(&it.name))
             .collect();
-        run_rounds(self.repeats, &mut selected, |round, target| {
-            let of = self.repeats;
-            eprintln!("{name}, round {round} of {of}: {}", target.name);
-            match target.run(name, &settings) {
-                Ok(report) => print!("{}", report.table()),
-                Err(error) => failures.push(error),
-            }
-            Ok(())
-        })?;
+        let (floors, failures) = self.alternate(name, &settings, &mut selected);
         let bare_servers = self.field.bare_servers(name, &settings)?;
         let measured = selected.iter_mut().map(|it| &mut **it);
         let mut machine = self.field.measure_after(before, SECONDS_EACH, measured)?;
         machine.bare_servers = bare_servers;
+        machine.floors = floors;
         let brokers = selected.iter().map(|it| it.broker_runs()).collect();
         let comparison = Comparison::new(brokers, machine.clone());
         let rounds = selected.iter_mut().map(|it| std::mem::take(&mut it.rounds));
@@ -347,6 +369,34 @@ impl ResultsArguments {
         self.write_preset(preset, &session, &comparison)?;
         let failed = reports.iter().filter(|it| !it.is_valid()).count();
         Ok(failures.len() + failed)
+    }
+
+    /// Runs a preset's rounds, each with its floor. Returns the floors and the errors.
+    fn alternate(
+        &self,
+        name: &str,
+        settings: &Settings,
+        targets: &mut [&mut Target],
+    ) -> (Vec<Floor>, Vec<String>) {
+        let (mut floors, mut failures) = (Vec::new(), Vec::new());
+        let rounds = if name == DRIFT { 1 } else { self.repeats };
+        for round in 1..=rounds {
+            for target in targets.iter_mut() {
+                eprintln!("{name}, round {round} of {rounds}: {}", target.name);
+                match target.run(name, settings) {
+                    Ok(report) => print!("{}", report.table()),
+                    Err(error) => failures.push(error),
+                }
+            }
+            // A load with fan-out is about throughput, although it has a rate.
+            if settings.fan_out.is_none() {
+                match self.field.floors(targets.iter().map(|it| &**it)) {
+                    Ok(measured) => floors.extend(measured),
+                    Err(error) => failures.push(error),
+                }
+            }
+        }
+        (floors, failures)
     }
 
     fn write_preset(
@@ -422,6 +472,7 @@ impl Participants {
             Self::All => true,
             Self::Defaults => name != "kafka-flushed" && name != RELAXED,
             Self::ThalwegOnly => name == THALWEG,
+            Self::Thalwegs => name == THALWEG || name == RELAXED,
         }
     }
 }
@@ -443,6 +494,62 @@ mod tests {
         }
     }
 
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        results: ResultsArguments,
+    }
+
+    fn parsed(flags: &str) -> ResultsArguments {
+        let words = ["results"].into_iter().chain(flags.split_whitespace());
+        <Line as clap::Parser>::parse_from(words).results
+    }
+
+    #[test]
+    fn by_default_every_round_may_last_a_minute_and_producers_have_retention() {
+        let results = parsed("");
+        let mut without = Vec::new();
+
+        for (name, _) in SCHEDULE {
+            let settings = results.settings(name).unwrap();
+
+            assert!(settings.seconds >= Some(60.0), "{name}");
+            if !settings.plan(([127, 0, 0, 1], 1).into(), "t").expires() {
+                without.push(name);
+            }
+        }
+
+        let readers = ["fetch-1", "fetch-3", "backlog"];
+        let large = ["topics-8k", "partitions-140k", "linkedin-peak"];
+        assert_eq!(without, [readers, large].concat());
+    }
+
+    #[test]
+    fn each_size_applies_only_to_its_own_presets() {
+        let results = parsed("--seconds 9 --drift-seconds 2m --fill 1k --backlog 2k");
+        let sizes = |name| {
+            let it = results.settings(name).unwrap();
+            (it.seconds, it.fill, it.backlog)
+        };
+
+        assert_eq!(sizes(PICTURED), (Some(9.0), None, None));
+        assert_eq!(sizes(DRIFT), (Some(120.0), None, None));
+        assert_eq!(sizes("fetch-3"), (Some(9.0), Some(1_024), None));
+        assert_eq!(sizes(BACKLOG), (Some(120.0), None, Some(2_048)));
+    }
+
+    #[test]
+    fn a_broker_that_runs_no_selected_preset_is_not_started() {
+        let started = |flags| page::COLUMNS.map(|it| parsed(flags).takes_part(it));
+
+        assert_eq!(started("--presets drift"), [true, true, false, false]);
+        assert_eq!(
+            started("--presets drift,fetch-3"),
+            [true, true, true, false]
+        );
+        assert_eq!(started("--presets latency-sweep"), [true; 4]);
+    }
+
     #[test]
     fn the_table_shows_latency_of_the_presets_that_are_about_it() {
         let names = SCHEDULE.iter().map(|it| it.0);
@@ -453,6 +560,8 @@ mod tests {
         let timed: Vec<&str> = names.filter(is_timed).collect();
 
         let expected = [
+            "steady-2m",
+            "steady-1m",
             "one-in-flight",
             "end-to-end",
             "open-50k",

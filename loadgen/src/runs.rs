@@ -262,17 +262,14 @@ pub fn measure_with(
     scope: WindowScope,
     mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
+    watch.plan(plan.length);
     let outcome = run_with_scope(plan, scope, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {
         let why = "no record came through in the measured time: measure for longer (--seconds), or \
                    send more";
         return Err(why.to_string());
     }
-    let report = Report {
-        shared_cores: watch.shared_cores(),
-        ..Report::new(name, broker, &outcome, watch.finish())
-    };
-    Ok((report, outcome))
+    Ok((watch.report(name, broker, &outcome), outcome))
 }
 
 /// Runs a preset against a running broker, ignoring the preset's core counts.

@@ -25,7 +25,8 @@ const SMALL_TOPIC_BYTES: u64 = 64 << 20;
 
 /// Waits until the disk under `data` is idle, for a minute at the most. `deleted_bytes` is the size
 /// of the topics that were just deleted there: a broker may remove their files a second later.
-pub fn settle(data: &Path, deleted_bytes: u64) {
+/// Returns false if the disk was still busy at the end of that minute.
+pub fn settle(data: &Path, deleted_bytes: u64) -> bool {
     // If `sync` is missing, the runs are merely noisier.
     let _ = Command::new("sync").arg("-f").arg(data).status();
     let polls = std::iter::from_fn(|| {
@@ -33,22 +34,28 @@ pub fn settle(data: &Path, deleted_bytes: u64) {
         thread::sleep(POLL_INTERVAL);
         Some(DiskSample::under(data)?.work_since(before))
     });
-    wait_for_quiet(polls, deleted_bytes);
+    let is_idle = wait_for_quiet(polls, deleted_bytes);
+    if !is_idle {
+        eprintln!("loadgen: the disk of {} is still busy", data.display());
+    }
+    is_idle
 }
 
-/// Consumes `polls`, the bytes of I/O per interval, until enough in a row are quiet.
-fn wait_for_quiet(polls: impl Iterator<Item = u64>, deleted_bytes: u64) {
+/// Consumes `polls`, the bytes of I/O per interval, until enough in a row are quiet. Returns false
+/// if `POLLS_MAX` were not enough. A file system without a disk has no polls.
+fn wait_for_quiet(polls: impl Iterator<Item = u64>, deleted_bytes: u64) -> bool {
     let needed = match deleted_bytes {
         0..=SMALL_TOPIC_BYTES => 1,
         _ => QUIET_POLLS,
     };
     let mut quiet = 0;
-    for bytes in polls.take(POLLS_MAX as usize) {
+    for (count, bytes) in (1..).zip(polls) {
         quiet = if bytes <= QUIET_BYTES { quiet + 1 } else { 0 };
-        if quiet == needed {
-            break;
+        if quiet == needed || count == POLLS_MAX {
+            return quiet == needed;
         }
     }
+    true
 }
 
 #[cfg(test)]
@@ -60,7 +67,8 @@ mod tests {
         let mut taken = 0;
         let after = std::iter::repeat(then);
         let polls = busy.iter().copied().chain(after).inspect(|_| taken += 1);
-        wait_for_quiet(polls, u64::MAX);
+        let is_idle = wait_for_quiet(polls, u64::MAX);
+        assert_eq!(is_idle, then <= QUIET_BYTES);
         taken
     }
 

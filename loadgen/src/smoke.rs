@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::brokers::Thalweg;
+use crate::java::JAVA_PRESET;
 use crate::presets::PRESETS;
 use crate::report::grouped;
 use crate::runs::run_preset;
@@ -33,31 +34,29 @@ impl SmokeArguments {
             self.security.read()?.install();
         }
         // Held until the end: dropping it stops the broker.
-        let started = match self.data_dir {
-            Some(data_dir) => {
-                let binary = self.thalweg_bin;
-                Some(
-                    Thalweg {
-                        binary,
-                        data_dir,
-                        port: None,
-                        cores: None,
-                        cache_bytes: None,
-                        layout: None,
-                        is_relaxed: false,
-                        membership: None,
-                        tls: None,
-                    }
-                    .start()?,
-                )
-            }
-            None => None,
+        let start = |data_dir| {
+            let thalweg = Thalweg {
+                binary: self.thalweg_bin,
+                driver: None,
+                data_dir,
+                port: None,
+                cores: None,
+                cache_bytes: None,
+                layout: None,
+                is_relaxed: false,
+                membership: None,
+                tls: None,
+            };
+            thalweg.start()
         };
+        let started = self.data_dir.map(start).transpose()?;
         let running = started.as_ref().map(|it| it.address).or(self.broker);
         let address = running.ok_or("name a broker or a data directory")?;
         let mut failed = 0;
         let mut shown = None;
-        for preset in PRESETS {
+        // This command needs no JVM.
+        let presets = || PRESETS.iter().filter(|it| it.name != JAVA_PRESET);
+        for preset in presets() {
             match run_preset(preset, address, true) {
                 Ok(report) if report.is_valid() => {
                     let guarantees = report.guarantees.as_ref().map(ToString::to_string);
@@ -81,7 +80,10 @@ impl SmokeArguments {
         }
         match failed {
             0 => Ok(()),
-            count => Err(format!("{count} of {} presets do not hold", PRESETS.len())),
+            count => Err(format!(
+                "{count} of {} presets do not hold",
+                presets().count()
+            )),
         }
     }
 }

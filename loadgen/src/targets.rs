@@ -1,26 +1,25 @@
 //! Starts or connects to the brokers of a comparison, and runs loads against them.
 
+mod target;
+
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use thalweg::load::Outcome;
 
-use crate::broker_spec::{BrokerKind, BrokerSpec, Entry, SelfPart, THALWEG};
+pub use target::Target;
+
+use crate::broker_spec::{BrokerKind, BrokerSpec, Entry, SelfPart, StartedBroker, THALWEG};
 use crate::brokers::{KAFKA_VERSION, Kafka, Membership, Nodes, Thalweg};
-use crate::comparison::BrokerRuns;
 use crate::external::ExternalBroker;
-use crate::kills::{BrokerKiller, KillPlan};
-use crate::limits::{BareServer, Baseline, MachineLimits, Measured};
-use crate::metrics::MetricsUrl;
-use crate::observer::{LocalBroker, RunObserver};
+use crate::kills::KillPlan;
+use crate::limits::{BareServer, Baseline, Floor, Measured};
+use crate::numbers::parse_seconds;
 use crate::output::create_directory;
-use crate::perf_tools::PerfTools;
 use crate::report::Report;
-use crate::runs::{self, fresh_topic, pin};
+use crate::runs::fresh_topic;
 use crate::security::{Certificates, ClientProperties, CommandConfig};
 use crate::settings::Settings;
 use crate::settle::settle;
@@ -41,7 +40,9 @@ pub struct BrokerArguments {
     /// (separate a cluster's addresses by commas): topics named loadgen-* are created
     /// there and deleted after each run. For a local broker, append `,pid=N` to report its CPU,
     /// memory and disk use, `,data=DIR` to wait for an idle disk between runs, and `,metrics=URL`
-    /// to report Thalweg's shard metrics
+    /// to report Thalweg's shard metrics. NAME=thalweg, or NAME= with another of the kinds above,
+    /// starts a further broker; append `,driver=DRIVER` or `,bin=PATH` to a Thalweg to compare
+    /// drivers or binaries. `thalweg-glommio` and `thalweg-threads` are short for those drivers
     #[arg(
         long,
         value_name = "WHO",
@@ -57,7 +58,7 @@ pub struct BrokerArguments {
         value_name = "HOST:PORT",
         value_parser = SelfPart::parse,
         value_delimiter = ',',
-        conflicts_with_all = ["without_thalweg", "thalweg_bin", "cores", "cache_bytes"]
+        conflicts_with_all = ["without_thalweg", "thalweg_bin", "driver", "cores", "cache_bytes"]
     )]
     running_thalweg: Vec<SelfPart>,
     #[command(flatten)]
@@ -72,6 +73,17 @@ pub struct BrokerArguments {
     /// Thalweg's binary; by default the one next to loadgen
     #[arg(long)]
     thalweg_bin: Option<PathBuf>,
+    /// Thalweg's I/O driver, as for `thalweg serve`; its own default if not given
+    #[arg(long)]
+    driver: Option<String>,
+    /// Start each Thalweg on an empty data directory for every run, and stop it afterwards, so that
+    /// it holds no memory and deletes no files during another broker's run; `results` always does
+    #[arg(long)]
+    pub new_directories: bool,
+    /// With a fixed rate: seconds for which each of three bare writers runs at the same byte rate
+    /// after each round; 0 for none [default: 10 for the results page, otherwise 0]
+    #[arg(long, value_parser = parse_seconds)]
+    pub floor_seconds: Option<f64>,
     /// Start a local cluster of this many brokers of each kind; topics then default to three
     /// replicas and acks=all
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -101,33 +113,16 @@ pub struct BrokerArguments {
     no_limits: bool,
 }
 
-/// One broker of a comparison, and its runs so far.
-pub struct Target {
-    pub name: String,
-    /// One result per round, or `None` if the run could not be executed.
-    pub rounds: Vec<Option<(Report, Outcome)>>,
-    /// The Kafka version, if this is a Kafka started by loadgen.
-    pub version: Option<String>,
-    address: SocketAddr,
-    client: ClientProperties,
-    local: LocalBroker,
-    /// Whether the measured machine limits apply to this broker.
-    is_measured: bool,
-    is_warm: bool,
-    /// The broker processes, which stop when dropped. `None` for an external broker.
-    started: Option<Nodes>,
-    kills: KillPlan,
-    /// Round-robin counter that selects the next node to kill.
-    next_victim: usize,
-}
-
 impl BrokerArguments {
     /// Returns the brokers to compare, Thalweg first.
     pub fn specs(&self) -> Result<Vec<BrokerSpec>, String> {
         let mut all = match SelfPart::gather(&self.running_thalweg)? {
             Some(running) => vec![BrokerSpec::Running(running)],
             None if self.without_thalweg => Vec::new(),
-            None => vec![BrokerSpec::Started(BrokerKind::Thalweg)],
+            None => {
+                let thalweg = StartedBroker::new(THALWEG, BrokerKind::Thalweg);
+                vec![BrokerSpec::Started(thalweg)]
+            }
         };
         all.extend(Entry::gather(&self.against)?);
         let mut names = BTreeSet::new();
@@ -151,7 +146,7 @@ impl BrokerArguments {
         for spec in self.specs()? {
             match spec {
                 BrokerSpec::Running(running) => running.bootstrapped()?.check()?,
-                BrokerSpec::Started(kind) => drop(self.data_dir_of(kind.name())?),
+                BrokerSpec::Started(started) => drop(self.data_dir_of(&started.name)?),
             }
         }
         Ok(())
@@ -165,12 +160,21 @@ impl BrokerArguments {
     /// Starts the brokers, Thalweg first. Warms up those that need it with each of `loads` for an
     /// equal time.
     pub fn start(&self, loads: &[Settings]) -> Result<Vec<Target>, String> {
+        self.start_some(loads, |_| true)
+    }
+
+    /// Does the same as `start`, for the brokers whose names are wanted.
+    pub fn start_some(
+        &self,
+        loads: &[Settings],
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Target>, String> {
         self.check()?;
         let mut targets = Vec::new();
-        for spec in self.specs()? {
+        for spec in self.specs()?.into_iter().filter(|it| is_wanted(it.name())) {
             targets.push(match spec {
                 BrokerSpec::Running(running) => self.running(running)?,
-                BrokerSpec::Started(kind) => self.started(kind)?,
+                BrokerSpec::Started(started) => self.started(&started)?,
             });
         }
         for target in targets.iter_mut().filter(|it| !it.is_warm) {
@@ -185,18 +189,17 @@ impl BrokerArguments {
                 target.measure("warm", &settings, &KillPlan::default())?;
             }
         }
-        targets.iter().for_each(|it| it.settle(0));
         Ok(targets)
     }
 
-    fn started(&self, kind: BrokerKind) -> Result<Target, String> {
-        let name = kind.name();
-        match kind {
+    fn started(&self, started: &StartedBroker) -> Result<Target, String> {
+        let name = &started.name;
+        match started.kind {
             BrokerKind::Thalweg
             | BrokerKind::ThalwegNode
             | BrokerKind::ThalwegPorts
             | BrokerKind::ThalwegAuto
-            | BrokerKind::ThalwegRelaxed => self.thalweg(name, self.cores, kind),
+            | BrokerKind::ThalwegRelaxed => self.thalweg(started, self.cores),
             BrokerKind::Kafka => self.kafka(name, false),
             BrokerKind::KafkaFlushed => self.kafka(name, true),
         }
@@ -207,7 +210,9 @@ impl BrokerArguments {
         match &self.data_dir {
             Some(directory) if !self.no_limits => {
                 eprintln!("measuring the machine");
-                Measured::now(directory, seconds_each).inspect(|_| settle(directory, 0))
+                Measured::now(directory, seconds_each).inspect(|_| {
+                    settle(directory, 0);
+                })
             }
             Some(_) | None => Ok(Measured::default()),
         }
@@ -242,6 +247,24 @@ impl BrokerArguments {
         }
     }
 
+    /// Measures the bare writers at the byte rate that `targets` were offered, if they are wanted
+    /// and the load has a fixed rate.
+    pub fn floors<'a>(
+        &self,
+        targets: impl IntoIterator<Item = &'a Target>,
+    ) -> Result<Vec<Floor>, String> {
+        let mut reports = targets.into_iter().flat_map(Target::reports);
+        let rate = reports.find_map(Report::offered_bytes_per_second);
+        match (&self.data_dir, self.floor_seconds, rate) {
+            (Some(directory), Some(seconds), Some(rate)) if seconds > 0.0 => {
+                eprintln!("measuring the floor");
+                Floor::measure_all(directory, rate, seconds)
+                    .map_err(|error| format!("measuring in {}: {error}", directory.display()))
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// Starts one Thalweg for each core count in `cores`.
     pub fn start_with_cores(&self, cores: &[usize]) -> Result<Vec<Target>, String> {
         let runs_already = |it: &BrokerSpec| matches!(it, BrokerSpec::Running(_));
@@ -258,8 +281,7 @@ impl BrokerArguments {
                 2 => "two-cores",
                 _ => "more-cores",
             };
-            self.thalweg(name, Some(*cores), BrokerKind::Thalweg)
-                .inspect(|it| it.settle(0))
+            self.thalweg(&StartedBroker::new(name, BrokerKind::Thalweg), Some(*cores))
         };
         cores.iter().map(one).collect()
     }
@@ -299,20 +321,24 @@ impl BrokerArguments {
             started: None,
             kills: KillPlan::default(),
             next_victim: 0,
+            is_wiped: false,
         })
     }
 
-    fn thalweg(
-        &self,
-        name: &str,
-        cores: Option<usize>,
-        variant: BrokerKind,
-    ) -> Result<Target, String> {
-        let data = self.data_dir_of(name)?;
+    fn thalweg(&self, started: &StartedBroker, cores: Option<usize>) -> Result<Target, String> {
+        let (name, variant) = (&started.name, started.kind);
+        let mut data = self.data_dir_of(name)?;
+        if self.new_directories {
+            // Only a directory that this process has created may be wiped.
+            create_directory(&data)?;
+            data.push(fresh_topic("runs"));
+            fs::create_dir(&data).map_err(|e| format!("{}: {e}", data.display()))?;
+        }
         let (tls, client) = self.secure(&data)?;
         let nodes = Nodes::start(self.nodes, Thalweg::READY_WITHIN, |membership| {
             let thalweg = Thalweg {
-                binary: self.thalweg_bin.clone(),
+                binary: started.binary.clone().or(self.thalweg_bin.clone()),
+                driver: started.driver.clone().or(self.driver.clone()),
                 data_dir: node_directory(&data, membership.as_ref()),
                 port: None,
                 cores,
@@ -329,10 +355,15 @@ impl BrokerArguments {
             };
             thalweg.launch()
         })?;
-        Ok(Target {
+        let mut target = Target {
             client,
+            is_wiped: self.new_directories,
             ..Target::new(name, data, true, nodes, self.kills)
-        })
+        };
+        if target.is_wiped {
+            target.clean_up(0)?;
+        }
+        Ok(target)
     }
 
     fn kafka(&self, name: &str, flush: bool) -> Result<Target, String> {
@@ -376,127 +407,3 @@ const KAFKA_SETTINGS: [&str; 2] = [
     "log.segment.delete.delay.ms=1000",
     "log.retention.check.interval.ms=1000",
 ];
-
-impl Target {
-    fn new(name: &str, data: PathBuf, is_warm: bool, nodes: Nodes, kills: KillPlan) -> Self {
-        Self {
-            name: name.to_string(),
-            rounds: Vec::new(),
-            version: None,
-            address: nodes.address(),
-            client: ClientProperties::default(),
-            local: LocalBroker {
-                pids: nodes.pids(),
-                data: Some(data),
-                metrics: nodes.metrics().map(MetricsUrl::at),
-            },
-            is_measured: true,
-            is_warm,
-            started: Some(nodes),
-            kills,
-            next_victim: 0,
-        }
-    }
-
-    /// Runs `settings` and records the result as the next round.
-    pub fn run(&mut self, name: &str, settings: &Settings) -> Result<&Report, String> {
-        let kills = self.kills;
-        let ran = self.measure(name, settings, &kills);
-        let (run, error) = match ran {
-            Ok((report, outcome)) => {
-                let round = self.rounds.len() + 1;
-                (Some((Report { round, ..report }, outcome)), None)
-            }
-            Err(error) => (None, Some(error)),
-        };
-        self.rounds.push(run);
-        let last = self.rounds.last().and_then(|it| it.as_ref());
-        last.map(|it| &it.0).ok_or(error.unwrap_or_default())
-    }
-
-    /// Relates the reports to the machine's limits, unless the broker uses another machine or disk.
-    fn apply_limits(&mut self, limits: MachineLimits) {
-        if self.is_measured {
-            for (report, _) in self.rounds.iter_mut().flatten() {
-                *report = report.clone().with_limits(limits);
-            }
-        }
-    }
-
-    /// Returns the reports so far, for a comparison.
-    pub fn broker_runs(&self) -> BrokerRuns {
-        let report = |it: &Option<(Report, Outcome)>| it.as_ref().map(|it| it.0.clone());
-        BrokerRuns {
-            name: self.name.clone(),
-            rounds: self.rounds.iter().map(report).collect(),
-        }
-    }
-
-    /// Runs Apache's performance tools in place of our client, and returns their output too.
-    pub fn run_tools(&self, tools: &PerfTools) -> Result<(Report, String), String> {
-        self.client.install();
-        let ran = tools.run(self.address, self.client.file.as_deref());
-        self.settle(u64::MAX);
-        let (report, output) = ran.map_err(|error| format!("{}: {error}", self.name))?;
-        let report = Report {
-            broker_name: self.name.clone(),
-            shared_cores: self.local.shared_cores(),
-            ..report
-        };
-        Ok((report, output))
-    }
-
-    /// Returns the reports of the completed runs.
-    pub fn reports(&self) -> impl Iterator<Item = &Report> {
-        self.rounds.iter().flatten().map(|it| &it.0)
-    }
-
-    fn settle(&self, deleted_bytes: u64) {
-        if let Some(data) = &self.local.data {
-            settle(data, deleted_bytes);
-        }
-    }
-
-    /// Executes one run, and waits until the disk is idle.
-    fn measure(
-        &mut self,
-        name: &str,
-        settings: &Settings,
-        kills: &KillPlan,
-    ) -> Result<(Report, Outcome), String> {
-        self.client.install();
-        if let Some(nodes) = &mut self.started {
-            nodes.await_ready()?;
-        }
-        let scope = settings.scope_in_comparison();
-        let _pinned = pin(settings.pin.as_deref())?;
-        let fail = |error: String| format!("{}: {error}", self.name);
-        let settings = match self.started {
-            // `--nodes` has already determined the replication factor.
-            Some(_) => Ok(settings.clone()),
-            None => settings
-                .clone()
-                .on_cluster(self.address, &fresh_topic(name)),
-        };
-        let settings = settings.map_err(fail)?.resolve_load(|probe| {
-            let plan = probe.plan(self.address, &fresh_topic("probe"));
-            let watch = RunObserver::new(LocalBroker::default(), None);
-            let (report, _) = runs::measure_with("probe", &self.name, &plan, scope, watch)?;
-            report.produced_rate()
-        });
-        let plan = settings
-            .map_err(fail)?
-            .plan(self.address, &fresh_topic(name));
-        let nodes = self.started.as_mut();
-        let killer = nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
-        let watch = RunObserver::new(self.local.clone(), killer);
-        let measured = runs::measure_with(name, &self.name, &plan, scope, watch);
-        if let Some(nodes) = &self.started {
-            self.local.pids = nodes.pids();
-        }
-        self.settle(measured.as_ref().map_or(u64::MAX, |(_, outcome)| {
-            outcome.verdict.read * outcome.batch_bytes.0 / u64::from(outcome.batch_records)
-        }));
-        measured.map_err(|error| format!("{}: {error}", self.name))
-    }
-}

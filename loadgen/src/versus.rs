@@ -39,7 +39,7 @@ pub struct VersusArguments {
     #[arg(long)]
     summary: Option<PathBuf>,
     /// Write tables and charts into this directory and regenerate its page, as `loadgen results`
-    /// does; runs then default to three seconds
+    /// does; runs then default to a minute
     #[arg(long, conflicts_with_all = ["summary", "format", "json", "hgrm", "plot"])]
     out: Option<PathBuf>,
     /// Also regenerate the first table of this file from all results in the directory
@@ -70,6 +70,9 @@ impl VersusArguments {
             repeats: self.repeats,
             seconds: SECONDS,
             warm_up: WARM_UP_SECONDS,
+            drift_seconds: None,
+            fill: None,
+            backlog: None,
             steps: Vec::new(),
             rates: Vec::new(),
             sweep_repeats: None,
@@ -86,14 +89,18 @@ impl VersusArguments {
             [] => field.start(std::slice::from_ref(settings))?,
             cores => field.start_with_cores(cores)?,
         };
-        run_rounds(self.repeats, &mut targets, |round, target| {
-            eprintln!("round {round} of {}: {}", self.repeats, target.name);
-            output.show(&target.run(preset.name, settings)?.table());
-            Ok(())
-        })?;
+        let mut floors = Vec::new();
+        for round in 1..=self.repeats {
+            for target in &mut targets {
+                eprintln!("round {round} of {}: {}", self.repeats, target.name);
+                output.show(&target.run(preset.name, settings)?.table());
+            }
+            floors.extend(field.floors(&targets)?);
+        }
         let bare_servers = field.bare_servers(preset.name, settings)?;
         let mut machine = field.measure_after(before, SECONDS_EACH, &mut targets)?;
         machine.bare_servers = bare_servers;
+        machine.floors = floors;
         let brokers = targets.iter().map(Target::broker_runs).collect();
         let summary = Comparison::new(brokers, machine.clone()).summary();
         output.show(&summary);

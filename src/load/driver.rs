@@ -192,7 +192,7 @@ impl<'a> RunDriver<'a> {
     }
 
     /// Records the p99 latency of each second of the measurement.
-    fn record_p99(&mut self, recent: Option<&Latencies>, now_ns: u64) {
+    fn record_p99(&mut self, recent: Option<&Latencies>, now_ns: u64, observer: &mut dyn Observer) {
         if self.job.shared.phase() != Phase::Measure {
             return;
         }
@@ -209,6 +209,7 @@ impl<'a> RunDriver<'a> {
         if now.saturating_sub(last) >= PACE_EVERY && !self.paced.is_empty() {
             let p99 = Duration::from_nanos(self.paced.value_at_quantile(0.99));
             self.outcome.pace.push((now, p99));
+            observer.second_measured(now.saturating_sub(self.measuring_since), &self.paced);
             self.paced.reset();
         }
     }
@@ -216,7 +217,12 @@ impl<'a> RunDriver<'a> {
     fn tick(&mut self, observer: &mut dyn Observer, now_ns: u64) {
         let shared = self.job.shared;
         let (produced, consumed) = (shared.produced.take_recent(), shared.consumed.take_recent());
-        self.record_p99(produced.as_ref().or(consumed.as_ref()), now_ns);
+        // A tick without the producers' latencies must not add the consumers' to the series.
+        let timed = match self.job.plan.workload {
+            Workload::Consume => &consumed,
+            Workload::Produce | Workload::Both | Workload::EndToEnd => &produced,
+        };
+        self.record_p99(timed.as_ref(), now_ns, observer);
         let recent = consumed.or(produced);
         let tick = Tick {
             since_begun: Duration::from_nanos(now_ns),

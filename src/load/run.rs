@@ -48,6 +48,9 @@ pub trait Observer {
     fn stage(&mut self, _what: &str) {}
     fn measuring_begins(&mut self) {}
     fn tick(&mut self, _tick: &Tick) {}
+    /// Receives the latencies of about one second, and its end since the measurement began. They
+    /// are the producers', unless the run only consumes. A second without responses is skipped.
+    fn second_measured(&mut self, _at: Duration, _latencies: &Latencies) {}
     fn measuring_ends(&mut self) {}
 }
 

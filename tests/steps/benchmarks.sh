@@ -2,6 +2,7 @@
 # The load generator at small sizes, and the guard on instructions per batch.
 
 step presets      rotating 120 alone python,release 'every preset of loadgen runs and loses no record'
+step results_page rotating  90 alone java,release 'the results page has floors, retention, a chart over time and the Java client'
 step instructions rotating 120 idle  valgrind,release 'instructions per batch are within 5 % of the recorded ones'
 
 step_presets() {
@@ -22,6 +23,23 @@ step_presets() {
     echo 'the same with too many partitions for a connection to each, and with a group'
     load_with_kills killed-many --preset both --partitions 300 --producers 2 --consumers 2 \
         --groups 1 --record-bytes 100 --rate 5k --linger-ms 50
+}
+
+step_results_page() {
+    local out=$SCRATCH/page
+    local common=(--thalweg-bin "$TARGET/tests/thalweg" --data-dir "$SCRATCH/data" --repeats 1
+        --no-limits --floor-seconds 0.2)
+    "$TARGET/tests/loadgen" versus --preset steady-2m --rate 300k --seconds 16 --warm-up 0 \
+        --against thalweg-relaxed --out "$out" "${common[@]}" &&
+        grep -q 'Thalweg, relaxed' "$out/latency-over-time.svg" &&
+        grep -q '| p99 us of the worst interval | [0-9]' "$out/README.md" &&
+        grep -q '| % deleted by retention | [0-9]' "$out/README.md" &&
+        grep -q 'a bare writer of that durability | [0-9]' "$out/README.md" || return 1
+    echo "Apache's Java client, with two drivers"
+    "$TARGET/tests/loadgen" versus --preset java-50k --rate 1k --seconds 2 --warm-up 1 \
+        --against thalweg-threads --new-directories --summary "$out/java.txt" "${common[@]}" &&
+        grep -A 2 "^client's mean request latency" "$out/java.txt" | grep -q thalweg-threads &&
+        [ -z "$(find "$SCRATCH/data" -mindepth 1 -name data)" ]
 }
 
 # load_with_kills FOLDER OPTIONS...

@@ -19,6 +19,8 @@ pub struct Broker {
     pub address: SocketAddr,
     /// The metrics address, if the broker is Thalweg.
     pub metrics: Option<SocketAddr>,
+    /// The data directory, if the broker is Thalweg, which can start without one.
+    pub data: Option<PathBuf>,
     /// The file with the broker's standard output and error.
     pub log: PathBuf,
     /// The command line, kept for restarts.
@@ -44,6 +46,7 @@ impl Broker {
             name,
             address,
             metrics: None,
+            data: None,
             log,
             command,
             child,

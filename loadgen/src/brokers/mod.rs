@@ -13,7 +13,7 @@ mod ready;
 mod thalweg;
 
 pub use child::{Broker, child_command};
-pub use jars::{KAFKA_VERSION, tool_jars};
+pub use jars::{KAFKA_VERSION, kafka_jars, tool_jars};
 pub use kafka::{Kafka, KafkaCommand};
 pub use membership::Membership;
 pub use nodes::Nodes;

@@ -1,5 +1,6 @@
 //! The processes of one broker under test: a single node or a local cluster.
 
+use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -43,6 +44,20 @@ impl Nodes {
         let count = self.all.len();
         let mut all = self.all.iter_mut();
         all.try_for_each(|it| wait_until_ready(it, count, self.ready_within))
+    }
+
+    /// Kills all nodes of a Thalweg and removes their data directories.
+    pub fn wipe(&mut self) -> Result<(), String> {
+        self.all.iter_mut().for_each(Broker::kill);
+        for data in self.all.iter().filter_map(|it| it.data.as_ref()) {
+            fs::remove_dir_all(data).map_err(|e| format!("{}: {e}", data.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Starts the nodes again after `wipe`, without waiting until they are ready.
+    pub fn restart(&mut self) -> Result<(), String> {
+        self.all.iter_mut().try_for_each(Broker::restart)
     }
 
     pub fn count(&self) -> usize {

@@ -1,5 +1,6 @@
 //! The readiness check: a broker responds to Metadata and lists all brokers.
 
+use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,8 @@ use super::Broker;
 const TRY_EVERY: Duration = Duration::from_millis(50);
 /// The request timeout. A cluster node may listen long before it responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many of its last lines of output are shown of a broker that did not start.
+const LOG_LINES: usize = 6;
 
 /// Waits until the broker lists `nodes` brokers. Fails if it exits or times out.
 pub fn wait_until_ready(broker: &mut Broker, nodes: usize, within: Duration) -> Result<(), String> {
@@ -18,7 +21,10 @@ pub fn wait_until_ready(broker: &mut Broker, nodes: usize, within: Duration) -> 
     let see = format!("; see {}", broker.log.display());
     loop {
         if let Some(end) = broker.exit_message() {
-            return Err(format!("{end}, before it was ready{see}"));
+            let log = fs::read_to_string(&broker.log).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
+            return Err(format!("{end}, before it was ready{see}\n{last}"));
         }
         let connected = Admin::connect_within(broker.address, REQUEST_TIMEOUT);
         let listed = connected.and_then(|mut admin| admin.brokers());

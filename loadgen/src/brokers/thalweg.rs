@@ -17,6 +17,8 @@ use super::{Broker, Membership, wait_until_ready};
 pub struct Thalweg {
     /// The binary; by default the one next to loadgen.
     pub binary: Option<PathBuf>,
+    /// The value of `--driver`, or `None` for the broker's default.
+    pub driver: Option<String>,
     pub data_dir: PathBuf,
     pub port: Option<u16>,
     pub cores: Option<usize>,
@@ -64,6 +66,9 @@ impl Thalweg {
         if let Some(bytes) = self.cache_bytes.clone().or(self.shared_cache()) {
             command.args(["--cache-bytes", &bytes]);
         }
+        if let Some(driver) = &self.driver {
+            command.args(["--driver", driver]);
+        }
         if let Some(layout) = self.layout {
             command.args(["--listener-layout", layout]);
         }
@@ -89,6 +94,7 @@ impl Thalweg {
         let mut broker = Broker::start("thalweg", address, command, log_file)
             .map_err(|e| format!("{}: {e}", binary.display()))?;
         broker.metrics = Some(metrics);
+        broker.data = Some(directory.join("data"));
         Ok(broker)
     }
 

@@ -9,8 +9,11 @@ use thalweg::base::ByteCount;
 
 use super::bare::BareServer;
 use super::device::{RateCell, device_rate};
+use super::floor::{Floor, FloorKind};
 use super::host::loopback;
 use super::machine_limits::MachineLimits;
+use crate::comparison::Spread;
+use crate::report::Percentiles;
 
 /// One measurement of the machine's limits.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +31,9 @@ pub struct Baseline {
     /// Bare server latencies, measured only for `BareServer::PRESET`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bare_servers: Vec<BareServer>,
+    /// The bare writers of all rounds of a fixed rate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floors: Vec<Floor>,
 }
 
 impl Measured {
@@ -70,13 +76,23 @@ impl Baseline {
             before: before.cells,
             after: after.cells,
             bare_servers: Vec::new(),
+            floors: Vec::new(),
         }
+    }
+
+    /// Returns the spread of one percentile of a bare writer over the rounds, in microseconds.
+    pub fn floor(&self, kind: FloorKind, of: fn(&Percentiles) -> f64) -> Option<Spread> {
+        let floors = self.floors.iter().filter(|it| it.kind == kind);
+        Spread::of(floors.map(|it| of(&it.latency_us)).collect())
     }
 
     /// Appends the measured limits, if any, to `out`.
     pub fn write(&self, out: &mut String) {
         for server in &self.bare_servers {
             let _ = writeln!(out, "{server}");
+        }
+        for floor in &self.floors {
+            let _ = writeln!(out, "{floor}");
         }
         let marks = self.marks;
         if marks != MachineLimits::default() {

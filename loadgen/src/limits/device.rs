@@ -15,10 +15,10 @@ use thalweg::runtime::probe::{DeviceProbe, FlushRate, measure};
 
 /// Linux's open flags, which std has no names for.
 #[cfg(target_arch = "aarch64")]
-const O_DIRECT: i32 = 0o200_000;
+pub(super) const O_DIRECT: i32 = 0o200_000;
 #[cfg(not(target_arch = "aarch64"))]
-const O_DIRECT: i32 = 0o40_000;
-const O_DSYNC: i32 = 0o10_000;
+pub(super) const O_DIRECT: i32 = 0o40_000;
+pub(super) const O_DSYNC: i32 = 0o10_000;
 
 pub(super) const ALIGN_BYTES: usize = 4096;
 pub(super) const FILE_BYTES: u64 = 64 << 20;

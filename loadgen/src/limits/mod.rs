@@ -7,6 +7,7 @@
 mod bare;
 mod baseline;
 mod device;
+mod floor;
 mod host;
 mod machine_limits;
 
@@ -21,6 +22,7 @@ use thalweg::base::ByteCount;
 
 pub use bare::BareServer;
 pub use baseline::{Baseline, Measured};
+pub use floor::{Floor, FloorKind};
 pub use machine_limits::{LimitRatios, MachineLimits};
 
 use crate::output::{check_writable, create_directory};

@@ -2,6 +2,8 @@
 //!
 //! plotters' own charts need a font library; these need no more than its backends.
 
+use std::fmt::Write;
+use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
@@ -42,6 +44,17 @@ const LINES: [BackendColor; 5] = [
     colour(0x00, 0x9e, 0x73),
     colour(0xcc, 0x79, 0xa7),
     colour(0x55, 0x55, 0x55),
+];
+
+/// Each colour's replacement in an SVG whose viewer prefers a dark theme.
+const DARK: [(BackendColor, &str); 7] = [
+    (WHITE, "#0D1117"),
+    (BLACK, "#E6EDF3"),
+    (GREY, "#9DA7B3"),
+    (GRID, "#30363D"),
+    (LINES[0], "#58A6FF"),
+    (LINES[1], "#FF8C42"),
+    (LINES[4], "#AAAAAA"),
 ];
 
 pub struct Chart {
@@ -90,8 +103,11 @@ const fn colour(red: u8, green: u8, blue: u8) -> BackendColor {
 impl Chart {
     pub fn write_svg(&self, file: &Path) -> Result<(), String> {
         let size = (WIDTH as u32, self.height() as u32);
-        self.draw(Canvas(SVGBackend::new(file, size), 1))
-            .map_err(|error| format!("{}: {error}", file.display()))
+        let mut svg = String::new();
+        self.draw(Canvas(SVGBackend::with_string(&mut svg, size), 1))
+            .map_err(|error| format!("{}: {error}", file.display()))?;
+        let svg = svg.replacen("</svg>", &format!("{}</svg>", dark_style()), 1);
+        fs::write(file, svg).map_err(|error| format!("{}: {error}", file.display()))
     }
 
     #[cfg(feature = "png")]
@@ -183,6 +199,18 @@ impl Chart {
         on.text(self.x.label, 14, middle, HPos::Center, BLACK)?;
         on.text(self.y.label, 14, (LEFT, TOP - 14), HPos::Left, BLACK)
     }
+}
+
+fn dark_style() -> String {
+    let mut style = "<style>@media (prefers-color-scheme: dark) {\n".to_owned();
+    for (light, dark) in DARK {
+        let (red, green, blue) = light.rgb;
+        for key in ["fill", "stroke"] {
+            let selector = format!("[{key}=\"#{red:02X}{green:02X}{blue:02X}\"]");
+            let _ = writeln!(style, "{selector} {{ {key}: {dark} }}");
+        }
+    }
+    style + "}</style>\n"
 }
 
 /// A backend, and its pixels for each unit of the chart.

@@ -1,4 +1,4 @@
-//! Charts of latency by percentile and throughput over time, as SVG and PNG.
+//! Charts of latency by percentile, and of latency and throughput over time, as SVG and PNG.
 //!
 //! Knows: reports, axes, lines.
 //! Must not know: how a report was produced.
@@ -6,6 +6,7 @@
 
 mod chart;
 mod glyphs;
+mod over_time;
 mod sweep;
 
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use crate::presets::Preset;
 use crate::report::{Report, grouped, with_shared_cores};
 use crate::runs::machine_and_date;
 use chart::{Axis, Chart, Series};
+pub use over_time::OverTime;
 pub use sweep::draw_sweep;
 
 /// The highest percentile drawn, in nines: 99.9999 %.
@@ -30,8 +32,8 @@ pub enum Formats {
     Svg,
 }
 
-/// Writes NAME-latency and NAME-throughput for the brokers whose runs are all valid. `outcomes` has
-/// the same order as `reports`.
+/// Writes NAME-latency, NAME-throughput and NAME-over-time for the brokers whose runs are all
+/// valid. `outcomes` has the same order as `reports`.
 pub fn draw(
     name: &Path,
     formats: Formats,
@@ -47,7 +49,14 @@ pub fn draw(
         chart.about = with_shared_cores(about, reports);
         write(&chart, name, kind, formats)?;
     }
-    Ok(())
+    let over_time = OverTime {
+        reports,
+        floor_us: None,
+        kafka_version: None,
+        about: with_shared_cores(about, reports),
+        origin: machine_and_date(),
+    };
+    over_time.draw(name, formats)
 }
 
 /// A broker's name and its (partitions, records per second) points.

@@ -17,7 +17,7 @@ const PANEL_PITCH: f64 = (1.0 - PANEL_WIDTH) / (PERCENTILES.len() - 1) as f64;
 /// The factor by which an axis reaches beyond its values.
 const SCALE_MARGIN: f64 = 1.5;
 const RATE_TICKS_MAX: usize = 6;
-const LATENCY_TICKS_MAX: usize = 14;
+pub(super) const LATENCY_TICKS_MAX: usize = 14;
 
 /// Writes NAME-sweep.
 pub fn draw_sweep(
@@ -95,7 +95,7 @@ fn style(curve: &LatencyCurve, at: usize) -> (String, usize, Marker) {
 }
 
 /// Returns a logarithmic scale with a margin on both sides of the values.
-fn scale(values: impl Iterator<Item = f64> + Clone) -> Decades {
+pub(super) fn scale(values: impl Iterator<Item = f64> + Clone) -> Decades {
     let max = values.clone().fold(1.0, f64::max);
     let low = (values.fold(max, f64::min).max(1.0) / SCALE_MARGIN).log10();
     let span = (max * SCALE_MARGIN).log10() - low;
@@ -103,7 +103,7 @@ fn scale(values: impl Iterator<Item = f64> + Clone) -> Decades {
 }
 
 /// Returns ticks at the powers of ten, and between them if the total stays within `max`.
-fn ticks(scale: &Decades, max: usize, label: fn(f64) -> String) -> Vec<(f64, String)> {
+pub(super) fn ticks(scale: &Decades, max: usize, label: fn(f64) -> String) -> Vec<(f64, String)> {
     let at = |factors: &[f64]| -> Vec<_> {
         let values =
             (0..12).flat_map(|power| factors.iter().map(move |it| it * 10_f64.powi(power)));

@@ -62,6 +62,16 @@ pub fn open_loop(batch_bytes: u64) -> Settings {
     }
 }
 
+/// Returns the load of `two_million` at a fixed rate, from a producer with `linger.ms=1`.
+pub fn steady(rate: u64) -> Settings {
+    Settings {
+        rate: Some(rate),
+        linger_ms: Some(1.0),
+        seconds: Some(60.0),
+        ..two_million()
+    }
+}
+
 pub fn over_partitions(partitions: u32) -> Settings {
     Settings {
         partitions: Some(partitions),

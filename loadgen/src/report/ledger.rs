@@ -64,6 +64,13 @@ impl LedgerReport {
         }
     }
 
+    /// Returns the share of the acknowledged records that retention had deleted when the log was
+    /// read back, if it had deleted any.
+    pub fn expired_share(&self) -> Option<f64> {
+        let verdict = &self.verdict;
+        (verdict.expired > 0).then(|| verdict.expired as f64 / verdict.acknowledged as f64)
+    }
+
     pub fn write(&self, out: &mut String) {
         let verdict = &self.verdict;
         if let Some(why) = &self.not_read_back {

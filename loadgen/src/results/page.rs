@@ -13,14 +13,13 @@ use std::path::Path;
 use serde::Deserialize;
 use thalweg::base::ByteCount;
 
-use super::{CORES, SCALING, SCHEDULE, SWEEP, is_about_latency, reduction};
+use super::{BACKLOG, CORES, DRIFT, PICTURED, SCALING, SCHEDULE, SWEEP, is_about_latency};
 use crate::broker_spec::{RELAXED, THALWEG};
-use crate::comparison::{
-    BROKER_CPU, BrokerRuns, Comparison, Figure, MEGABYTES, OF_FLUSHED, P50, P99, P99_9, RECORDS,
-    short,
-};
-use crate::limits::Baseline;
+use crate::comparison::{self, BrokerRuns, Comparison, Figure, Spread, short};
+use crate::java::JAVA_PRESET;
+use crate::limits::{Baseline, FloorKind};
 use crate::perf_tools::APACHE_TOOLS;
+use crate::plot::{Formats, OverTime};
 use crate::presets::Preset;
 use crate::process::Machine;
 use crate::report::{Report, with_shared_cores};
@@ -31,13 +30,16 @@ pub use front::update_readme;
 /// The brokers that have a column.
 pub const COLUMNS: [&str; 4] = [THALWEG, RELAXED, "kafka", "kafka-flushed"];
 
+/// The chart that `draw_picture` writes.
+const PICTURE: &str = "latency-over-time.svg";
+
 const HEAD: &str = "\
 # Results
 
 Written by `loadgen results` from each preset's `.json`, which has every run. The brokers of a
 preset run in the same minutes on the same machine, so compare their ratios: each is taken within a
-round and given as median [minimum .. maximum]. Kafka is warmed up first. A broker has no figures
-if one of its runs failed, for example by losing records.
+round. Figures and ratios are given as median [minimum .. maximum] of the rounds. Kafka is warmed up
+first. A broker has no figures if one of its runs failed, for example by losing records.
 
 Machine, date, commit and command:
 
@@ -72,6 +74,8 @@ struct Shape {
     workload: Option<Kind>,
     rate: Option<u64>,
     in_flight: Option<u32>,
+    fill: Option<u64>,
+    backlog: Option<u64>,
 }
 
 struct PresetResults {
@@ -128,6 +132,32 @@ pub fn compose(directory: &Path) -> Result<String, String> {
         cores.write_failures(&mut out);
     }
     Ok(out)
+}
+
+/// Draws the README's chart into `out` from the runs in `directory`, if they include its preset.
+///
+/// # Errors
+/// A file cannot be read, parsed or written.
+pub fn draw_picture(directory: &Path, out: &Path) -> Result<(), String> {
+    let Some(session) = session(directory, PICTURED)? else {
+        return Ok(());
+    };
+    let floor = session
+        .baseline()
+        .floor(FloorKind::Overwritten, |it| it.p99);
+    let (about, machine) = (Preset::named(PICTURED)?.about, &session.machine);
+    let chart = OverTime {
+        reports: &session.reports,
+        floor_us: floor.map(|it| it.median),
+        kafka_version: Some(&session.kafka_version),
+        about: with_shared_cores(about, &session.reports),
+        origin: format!(
+            "{} x {}, Linux {}, {}",
+            machine.cores, machine.cpu, machine.kernel, session.date
+        ),
+    };
+    // The chart's name gets `-over-time` added.
+    chart.draw(&out.join("latency"), Formats::Svg)
 }
 
 /// Returns a paragraph that shows NAME.svg, or nothing if that chart does not exist.
@@ -214,6 +244,13 @@ impl Session {
         brokers
     }
 
+    /// Formats the number of rounds and the measured time of the longest.
+    fn rounds(&self) -> String {
+        let rounds = self.brokers().iter().map(|it| it.rounds.len()).max();
+        let seconds = self.reports.iter().map(|it| it.seconds).fold(0.0, f64::max);
+        format!("{} x {seconds:.0} s", rounds.unwrap_or_default())
+    }
+
     /// Returns the session's machine limits, or else those stored in its reports.
     fn baseline(&self) -> Baseline {
         let known = || self.reports.iter().find_map(|it| it.shares);
@@ -249,6 +286,7 @@ impl PresetResults {
             workload,
             rate,
             in_flight,
+            ..
         } = self.session.settings;
         is_about_latency(&Settings {
             workload,
@@ -260,22 +298,50 @@ impl PresetResults {
 
     fn write(&self, directory: &Path, out: &mut String) {
         let Preset { name, about, .. } = self.preset;
-        let size = reduction(name).map_or(String::new(), |it| format!(" ({})", it.note));
-        let about = with_shared_cores(&format!("{about}{size}"), &self.session.reports);
-        let _ = writeln!(out, "## {name}\n\n{about}\n");
+        let about = with_shared_cores(about, &self.session.reports);
+        let rounds = self.session.rounds();
+        let _ = write!(out, "## {name}\n\n{about}; measured for {rounds}");
+        let Shape { fill, backlog, .. } = self.session.settings;
+        if let Some(bytes) = fill.or(backlog) {
+            let _ = write!(out, ", here with {}", ByteCount(bytes));
+        }
+        out.push_str("\n\n");
         for server in self.session.baseline().bare_servers {
             let _ = writeln!(out, "In the same minutes, {server}.\n");
         }
-        for kind in ["latency", "throughput"] {
+        for floor in self.session.baseline().floors {
+            let _ = writeln!(out, "In the same minutes, {floor}.\n");
+        }
+        for kind in ["latency", "throughput", "over-time"] {
             out.push_str(&chart(directory, kind, &format!("{name}-{kind}")));
         }
+        self.write_intervals(out);
         if let Some(note) = &self.note {
             let _ = writeln!(out, "{}\n", note.trim_end());
         }
         self.write_failures(out);
     }
 
+    /// Writes each run's intervals, for the presets whose result is their course over time.
+    fn write_intervals(&self, out: &mut String) {
+        if ![JAVA_PRESET, DRIFT].contains(&self.preset.name) {
+            return;
+        }
+        for report in self.session.reports.iter().filter(|it| it.is_valid()) {
+            let _ = writeln!(out, "```\n{}, round {}", report.broker_name, report.round);
+            report.write_intervals(out);
+            out.push_str("```\n\n");
+        }
+    }
+
     fn write_failures(&self, out: &mut String) {
+        for report in self.session.reports.iter().filter(|it| it.disk_was_busy) {
+            let (broker, round) = (&report.broker_name, report.round);
+            let _ = writeln!(
+                out,
+                "The disk was not idle for {broker} in round {round}.\n"
+            );
+        }
         for failure in &self.session.troubles {
             let _ = writeln!(out, "A run failed: {failure}\n");
         }
@@ -284,18 +350,34 @@ impl PresetResults {
         }
     }
 
-    fn write_rows(&self, out: &mut String) {
-        let figures: &[Figure] = if self.is_about_latency() {
-            &[P50, P99, P99_9, BROKER_CPU]
-        } else {
-            &[RECORDS, MEGABYTES, BROKER_CPU, OF_FLUSHED]
+    /// Returns the figures of the preset's rows.
+    fn figures(&self) -> Vec<Figure> {
+        use comparison::*;
+        let publish = [PUBLISH_P50, PUBLISH_P99, PUBLISH_P99_9, END_TO_END_P99];
+        let over_time = [BEST_P99, WORST_P99];
+        let main = match self.preset.name {
+            JAVA_PRESET => [&publish[..], &over_time, &[JAVA_REQUEST, JAVA_GC]].concat(),
+            DRIFT => [&publish[..], &over_time, &[P99_STEP, RESIDENT, GROWTH]].concat(),
+            BACKLOG => vec![MEGABYTES, ALONE_P99, PUBLISH_P99, P99_RISE],
+            _ if self.is_about_latency() => [&[P50, P99, P99_9, MAX][..], &over_time].concat(),
+            _ => vec![RECORDS, MEGABYTES, OF_FLUSHED],
         };
-        for (at, figure) in figures.iter().enumerate() {
+        let rate = match self.session.settings.rate {
+            Some(_) => vec![PRODUCED, DISK_BYTES],
+            None if self.is_about_latency() => vec![RECORDS],
+            None => Vec::new(),
+        };
+        [main, rate, vec![BROKER_CPU, READ_BYTES, EXPIRED]].concat()
+    }
+
+    fn write_rows(&self, out: &mut String) {
+        for (at, figure) in self.figures().iter().enumerate() {
             let name = if at == 0 { self.preset.name } else { "" };
-            let value = |broker| match self.comparison.values(broker, *figure) {
-                Some(spread) => short(spread.median),
-                None => "-".to_string(),
-            };
+            let values = |broker| self.comparison.values(broker, *figure);
+            if at > 0 && COLUMNS.iter().all(|it| values(it).is_none()) {
+                continue;
+            }
+            let value = |broker| cell(values(broker));
             let ratio = |pair| match self.comparison.ratio(pair, *figure) {
                 Some(it) => format!("{:.2} [{:.2} .. {:.2}]", it.median, it.min, it.max),
                 None => "-".to_string(),
@@ -314,6 +396,25 @@ impl PresetResults {
                 ratio([relaxed, kafka])
             );
         }
+        let baseline = self.session.baseline();
+        if !baseline.floors.is_empty() {
+            let [flushed, relaxed] = [FloorKind::Overwritten, FloorKind::PageCache]
+                .map(|kind| cell(baseline.floor(kind, |it| it.p99)));
+            let name = "p99 us of a bare writer of that durability";
+            let _ = writeln!(
+                out,
+                "|  | {name} | {flushed} | - | - | - | - | {relaxed} | - |"
+            );
+        }
+    }
+}
+
+/// Formats a median, with its range if the rounds differ.
+fn cell(spread: Option<Spread>) -> String {
+    match spread.map(|it| [it.median, it.min, it.max].map(short)) {
+        Some([median, min, max]) if min == max => median,
+        Some([median, min, max]) => format!("{median} [{min} .. {max}]"),
+        None => "-".to_owned(),
     }
 }
 

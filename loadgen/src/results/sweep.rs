@@ -1,10 +1,12 @@
 //! Writes the latency sweep's results as a chart, text and JSON.
 
+use super::retention::with_retention;
 use super::{ResultsArguments, SWEEP, write_text};
 use crate::output::Output;
 use crate::plot::{Formats, draw_sweep};
 use crate::report::Report;
 use crate::runs::origin;
+use crate::settings::Settings;
 use crate::sweep::{Sweep, describe};
 use crate::targets::Target;
 
@@ -17,6 +19,8 @@ impl ResultsArguments {
             .clone()
             .or(self.durations())
             .or(Sweep::defaults()?);
+        // Without a rate, retention is that of a closed loop, which suits the highest rates.
+        let base = with_retention(Settings { rate: None, ..base });
         let sweep = Sweep {
             rates: &self.rates,
             repeats: self.sweep_repeats.map_or(self.repeats, usize::from),

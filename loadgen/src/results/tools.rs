@@ -13,7 +13,7 @@ const RECORDS: u64 = 4_000_000;
 const SMOKE_RECORDS: u64 = 20_000;
 
 impl ResultsArguments {
-    pub(super) fn apache_tools(&self, targets: &[Target]) -> Result<(), String> {
+    pub(super) fn apache_tools(&self, targets: &mut [Target]) -> Result<(), String> {
         let records = if self.smoke { SMOKE_RECORDS } else { RECORDS };
         let tools = PerfTools::new(self.settings.clone(), records)?;
         let mut text = format!(
@@ -23,7 +23,7 @@ impl ResultsArguments {
             tools.consumer_arguments()
         );
         let mut selected: Vec<_> = targets
-            .iter()
+            .iter_mut()
             .filter(|it| Participants::Defaults.has(&it.name))
             .collect();
         let mut reports = Vec::new();

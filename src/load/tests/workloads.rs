@@ -397,3 +397,37 @@ fn a_sticky_open_loop_sends_batches_of_one_size_to_any_number_of_leaders() {
         assert_eq!(outcome.batch_records, 12);
     }
 }
+
+/// Collects the number of latencies in each measured second.
+struct Seconds(Vec<u64>);
+
+impl Observer for Seconds {
+    fn second_measured(&mut self, _at: Duration, latencies: &crate::Latencies) {
+        self.0.push(latencies.len());
+    }
+}
+
+#[test]
+fn the_latencies_of_each_second_are_those_of_the_producers_alone() {
+    let stub = Stub::with(Fault::None);
+    // At this rate, many ticks have latencies of only one side.
+    let plan = Plan {
+        workload: Workload::Both,
+        consumers: 6,
+        rate: Some(12),
+        length: Length::Time(Duration::from_millis(2_500)),
+        ..plan(&stub)
+    };
+    let mut seconds = Seconds(Vec::new());
+
+    let outcome = run(&plan, &mut seconds).unwrap();
+
+    assert!(!seconds.0.is_empty() && seconds.0.len() == outcome.pace.len());
+    let (last, _) = outcome.pace[outcome.pace.len() - 1];
+    let (_, produced, _) = outcome.samples.iter().find(|it| it.0 == last).unwrap();
+    assert!(
+        seconds.0.iter().sum::<u64>() <= *produced,
+        "{:?}",
+        seconds.0
+    );
+}

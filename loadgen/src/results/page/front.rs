@@ -3,13 +3,16 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::{COLUMNS, SCALING, SWEEP, Session, session};
+use super::{COLUMNS, PICTURE, PICTURED, SCALING, SWEEP, Session, session};
 use crate::comparison::{
-    BROKER_CPU, Comparison, Figure, P50, P99, P99_9, PRODUCED, RATE_KEPT, RECORDS,
+    BROKER_CPU, Comparison, END_TO_END_P99, Figure, P50, P99, P99_9, PRODUCED, PUBLISH_P99,
+    RATE_KEPT, RECORDS,
 };
+use crate::java::JAVA_PRESET;
+use crate::limits::FloorKind;
 use crate::perf_tools::APACHE_TOOLS;
 use crate::process::Machine;
-use crate::report::with_shared_cores;
+use crate::report::{Percentiles, with_shared_cores};
 use crate::sweep::RATE_KEPT_MIN;
 use Unit::{Millions, Milliseconds, Plain};
 
@@ -33,7 +36,37 @@ enum Unit {
     Plain,
 }
 
-const ROWS: [Row; 11] = [
+const PERCENTILES: &[(Figure, Unit)] = &[
+    (P50, Milliseconds),
+    (P99, Milliseconds),
+    (P99_9, Milliseconds),
+];
+
+const ROWS: [Row; 15] = [
+    Row {
+        about: "acknowledgement at 2 M records/s, 1 ms of linger: p50, p99, p99.9",
+        session: PICTURED,
+        run: PICTURED,
+        figures: PERCENTILES,
+    },
+    Row {
+        about: "acknowledgement at 1 M records/s, 1 ms of linger: p50, p99, p99.9",
+        session: "steady-1m",
+        run: "steady-1m",
+        figures: PERCENTILES,
+    },
+    Row {
+        about: "Java client at 50,000 records/s of 1 KB: p99 of acknowledgement, end to end",
+        session: JAVA_PRESET,
+        run: JAVA_PRESET,
+        figures: &[(PUBLISH_P99, Milliseconds), (END_TO_END_P99, Milliseconds)],
+    },
+    Row {
+        about: "100 producers, 1 KiB batches with keys: records/s",
+        session: "small-batches",
+        run: "small-batches",
+        figures: &[(RECORDS, Millions)],
+    },
     Row {
         about: "produce, 64 KiB batches: records/s",
         session: "two-million",
@@ -98,16 +131,13 @@ const ROWS: [Row; 11] = [
         about: "acknowledgement, one in flight: p50, p99, p99.9",
         session: "one-in-flight",
         run: "one-in-flight",
-        figures: &[
-            (P50, Milliseconds),
-            (P99, Milliseconds),
-            (P99_9, Milliseconds),
-        ],
+        figures: PERCENTILES,
     },
 ];
 
 /// Returns `readme` with its first table regenerated from the runs in `directory`, and adds the
-/// sweep's chart if it is missing. Presets that were never run are omitted.
+/// chart of latency over time, or else the sweep's, if it is missing. Presets that were never run
+/// are omitted.
 ///
 /// # Errors
 /// The table or all runs are missing, or a run's file cannot be read.
@@ -118,12 +148,17 @@ pub fn update_readme(readme: &str, directory: &Path) -> Result<String, String> {
     let rows = lines[at..].iter().take_while(|it| it.starts_with('|'));
     let end = at + rows.count();
     let mut out = String::new();
+    let sweep = format!("{SWEEP}.svg");
+    let charts = [("over time", PICTURE), ("by offered rate", &sweep)];
+    let chart = charts.iter().find(|it| directory.join(it.1).exists());
+    let link = |(by, file): &(&str, &str)| format!("![latency {by}](loadgen/results/{file})");
+    let mut missing = chart.filter(|it| !readme.contains(it.1)).map(link);
     for line in &lines[..at] {
-        let _ = writeln!(out, "{line}");
+        let replacement = missing.take_if(|_| *line == link(&charts[1]));
+        let _ = writeln!(out, "{}", replacement.as_deref().unwrap_or(line));
     }
-    let chart = format!("{SWEEP}.svg");
-    if directory.join(&chart).exists() && !readme.contains(&chart) {
-        let _ = writeln!(out, "![latency by offered rate](loadgen/results/{chart})\n");
+    if let Some(link) = missing {
+        let _ = writeln!(out, "{link}\n");
     }
     let mut rows = String::new();
     for row in &ROWS {
@@ -155,6 +190,9 @@ impl Row {
             origin(&session)
         );
         write_bare_servers(&session, out);
+        if self.session == PICTURED {
+            write_floors(&session, out);
+        }
         Ok(())
     }
 
@@ -187,6 +225,23 @@ fn write_bare_servers(session: &Session, out: &mut String) {
     }
 }
 
+/// Writes each bare writer in the column of the Thalweg with the same durability.
+fn write_floors(session: &Session, out: &mut String) {
+    let baseline = session.baseline();
+    let percentiles: [fn(&Percentiles) -> f64; 3] = [|it| it.p50, |it| it.p99, |it| it.p99_9];
+    let [flushed, relaxed] = [FloorKind::Overwritten, FloorKind::PageCache].map(|kind| {
+        let spreads = percentiles
+            .iter()
+            .filter_map(|it| baseline.floor(kind, *it));
+        let medians: Vec<_> = spreads.map(|it| (it.median, Milliseconds)).collect();
+        format_cell(&medians)
+    });
+    if !baseline.floors.is_empty() {
+        let about = "the floor: a bare writer of that durability and byte rate, without linger";
+        let _ = writeln!(out, "| {about} | {flushed} | {relaxed} |  |  | the same |");
+    }
+}
+
 fn format_cell(values: &[(f64, Unit)]) -> String {
     let texts = values.iter().map(|(value, unit)| match unit {
         Millions => millions(*value),
@@ -207,7 +262,8 @@ fn millions(rate: f64) -> String {
     format!("{:.digits$} M", rate / 1e6)
 }
 
-/// Formats the date, the Kafka version and the shortened CPU name.
+/// Formats the date, the Kafka version, the shortened CPU name, and the rounds if they lasted
+/// long enough to have a timeline.
 fn origin(session: &Session) -> String {
     let Machine { cpu, .. } = &session.machine;
     let cpu = cpu.replace("(R)", "").replace(" Processor", "");
@@ -216,11 +272,14 @@ fn origin(session: &Session) -> String {
         .reports
         .iter()
         .any(|it| it.broker_name.starts_with("kafka"));
-    let origin = if has_kafka {
+    let mut origin = if has_kafka {
         format!("{day}, Kafka {}, {cpu}", session.kafka_version)
     } else {
         format!("{day}, {cpu}")
     };
+    if session.reports.iter().any(|it| !it.timeline.is_empty()) {
+        let _ = write!(origin, ", {}", session.rounds());
+    }
     with_shared_cores(&origin, &session.reports)
 }
 

@@ -219,3 +219,51 @@ fn the_readme_gets_the_sweeps_chart_once_and_only_if_it_exists() {
     assert!(!without.contains(".svg") && with.contains("latency-sweep.svg"));
     assert_eq!(update_readme(&with, &scratch.0).unwrap(), with);
 }
+
+#[test]
+fn the_committed_picture_is_what_the_committed_runs_say() {
+    let scratch = Scratch::new("page-picture");
+
+    draw_picture(&committed(), &scratch.0).unwrap();
+
+    let [found, expected] = [&committed(), &scratch.0].map(|it| read(&it.join(PICTURE)).unwrap());
+    assert!(found == expected, "`loadgen results --page-only`");
+}
+
+#[test]
+fn a_fixed_rate_has_its_floor_on_both_pages_and_its_chart_replaces_the_sweeps() {
+    let scratch = Scratch::new("page-floor");
+    scratch.add("open-50k", |json| {
+        for report in json["reports"].as_array_mut().unwrap() {
+            report["name"] = PICTURED.into();
+            report["timeline"] = serde_json::json!({ "p99_us": [[1, 9], [2, 9]], "intervals": [] });
+        }
+        json["reports"][0]["disk_was_busy"] = true.into();
+        let floor = |(kind, p99): (&str, u32)| {
+            let mut latency_us = json["reports"][0]["produced"]["latency_us"].clone();
+            latency_us["p99"] = p99.into();
+            serde_json::json!({
+                "kind": kind, "megabytes_per_second": 1, "seconds": 1, "latency_us": latency_us
+            })
+        };
+        let floors = [("overwritten", 700), ("overwritten", 900), ("fresh", 3_000)];
+        json["limits"]["floors"] = floors.map(floor).to_vec().into();
+    });
+    let [from, to] = ["open-50k", PICTURED].map(|it| scratch.0.join(format!("{it}.json")));
+    fs::rename(from, to).unwrap();
+    let before = "![latency by offered rate](loadgen/results/latency-sweep.svg)\n| | Thalweg |\n";
+
+    draw_picture(&scratch.0, &scratch.0).unwrap();
+    let page = compose(&scratch.0).unwrap();
+    let readme = update_readme(before, &scratch.0).unwrap();
+
+    assert!(page.contains("durability | 800 [700 .. 900] |"), "{page}");
+    assert!(page.contains("not idle for thalweg in round 1"), "{page}");
+    assert!(readme.contains(", 0.80, "), "{readme}");
+    assert!(readme.starts_with("![latency over time]"), "{readme}");
+    assert_eq!(readme.matches(".svg").count(), 1, "{readme}");
+    assert_eq!(update_readme(&readme, &scratch.0).unwrap(), readme);
+    let picture = fs::read_to_string(scratch.0.join(PICTURE)).unwrap();
+    assert!(picture.contains("Thalweg, relaxed") && picture.contains("a bare flushed writer"));
+    assert!(picture.contains("fill=\"#FFFFFF\" ") && picture.contains("[fill=\"#FFFFFF\"]"));
+}

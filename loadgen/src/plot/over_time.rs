@@ -1,0 +1,179 @@
+//! The chart of latency over time: the p99 of each second, with one line for each broker.
+
+use std::path::Path;
+
+use super::chart::{Axis, Chart, Series};
+use super::sweep::{LATENCY_TICKS_MAX, scale, ticks};
+use super::{Formats, is_drawn, round_up, write};
+use crate::broker_spec::{RELAXED, THALWEG};
+use crate::report::{Report, grouped};
+use crate::sweep::RATE_KEPT_MIN;
+
+/// The most seconds that are drawn one by one. A longer run has one point per interval.
+const POINTS_MAX: usize = 600;
+/// The colour of the floor, which is grey.
+const FLOOR_COLOUR: usize = 4;
+
+/// The content of the chart.
+pub struct OverTime<'a> {
+    pub reports: &'a [Report],
+    /// The p99 of a bare flushed writer in microseconds, if it was measured.
+    pub floor_us: Option<f64>,
+    pub kafka_version: Option<&'a str>,
+    pub about: String,
+    pub origin: String,
+}
+
+impl OverTime<'_> {
+    /// Writes NAME-over-time, unless no run has lasted two seconds.
+    pub fn draw(&self, name: &Path, formats: Formats) -> Result<(), String> {
+        let chart = self.chart();
+        chart.map_or(Ok(()), |it| write(&it, name, "over-time", formats))
+    }
+
+    fn chart(&self) -> Option<Chart> {
+        let is_shown = |it: &&Report| is_drawn(&it.broker_name, self.reports);
+        let runs = self.reports.iter().filter(is_shown);
+        let runs: Vec<&Report> = runs.filter(|it| it.timeline.p99_us.len() > 1).collect();
+        let round_seconds = runs.iter().map(|it| it.seconds.round()).reduce(f64::max)?;
+        let start = |run: &Report| run.round.saturating_sub(1) as f64 * round_seconds;
+        let seconds = runs.iter().map(|it| start(it)).fold(0.0, f64::max) + round_seconds;
+        let is_long = runs.iter().any(|it| it.timeline.p99_us.len() > POINTS_MAX);
+        let lines: Vec<_> = runs.iter().map(|it| points(it, is_long)).collect();
+        let latencies = scale(lines.iter().flatten().map(|it| it.1).chain(self.floor_us));
+        let (mut series, mut brokers) = (Vec::new(), Vec::new());
+        for (run, line) in runs.iter().zip(&lines) {
+            let known = brokers.iter().position(|it| *it == &run.broker_name);
+            let (name, colour) = self.style(run, known.unwrap_or(brokers.len()));
+            if known.is_none() {
+                brokers.push(&run.broker_name);
+            }
+            let project = |it: &(f64, f64)| ((start(run) + it.0) / seconds, latencies.share(it.1));
+            series.push(Series {
+                name: known.is_none().then_some(name),
+                colour,
+                marker: None,
+                points: line.iter().map(project).collect(),
+            });
+        }
+        series.extend(self.floor_us.map(|us| Series {
+            name: Some("a bare flushed writer, without linger".to_owned()),
+            colour: FLOOR_COLOUR,
+            marker: None,
+            points: vec![(0.0, latencies.share(us)), (1.0, latencies.share(us))],
+        }));
+        let milliseconds = |us: f64| format!("{} ms", us / 1e3);
+        let rate = runs[0].rate_wanted.map(grouped);
+        let rate = rate.map_or(String::new(), |it| format!(" at {it} records/s"));
+        let y_label = ["p99 of each second", "p99 of each minute"][usize::from(is_long)];
+        Some(Chart {
+            title: format!("Latency over time{rate} (lower is better)"),
+            about: self.about.clone(),
+            origin: self.origin.clone(),
+            panels: Vec::new(),
+            x: time_axis(seconds, seconds > round_seconds),
+            y: Axis {
+                label: y_label,
+                ticks: ticks(&latencies, LATENCY_TICKS_MAX, milliseconds),
+            },
+            series,
+        })
+    }
+
+    /// Returns the legend entry and colour of a run's broker, which is number `index` of the chart.
+    fn style(&self, run: &Report, index: usize) -> (String, usize) {
+        let name = match (run.broker_name.as_str(), self.kafka_version) {
+            (THALWEG, _) => "Thalweg".to_owned(),
+            (RELAXED, _) => "Thalweg, relaxed".to_owned(),
+            ("kafka", Some(version)) => format!("Kafka {version}, not flushed"),
+            ("kafka-flushed", Some(version)) => format!("Kafka {version}, flushed"),
+            (other, _) => other.to_owned(),
+        };
+        // The latency of a saturated broker only measures the length of the run.
+        let runs = self.reports.iter();
+        let runs = runs.filter(|it| it.broker_name == run.broker_name);
+        let is_saturated = runs
+            .filter_map(|it| it.rate_kept)
+            .any(|it| it < RATE_KEPT_MIN);
+        let note = if is_saturated { " (saturated)" } else { "" };
+        (name + note, index % FLOOR_COLOUR)
+    }
+}
+
+/// Returns a run's (seconds, p99 in microseconds) points.
+fn points(run: &Report, is_long: bool) -> Vec<(f64, f64)> {
+    if !is_long {
+        return run.timeline.p99_us.clone();
+    }
+    let intervals = run.timeline.intervals.iter();
+    intervals
+        .map(|it| (it.end_seconds, it.latency_us.p99))
+        .collect()
+}
+
+fn time_axis(seconds: f64, has_rounds: bool) -> Axis {
+    let step = round_up(seconds / 10.0).max(1.0);
+    let marks = (0..=(seconds / step) as u32).map(|at| f64::from(at) * step);
+    Axis {
+        label: if has_rounds {
+            "seconds, one round after the other"
+        } else {
+            "seconds"
+        },
+        ticks: marks.map(|it| (it / seconds, it.to_string())).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(broker: &str, round: usize) -> Report {
+        let mut report = Report {
+            broker_name: broker.to_owned(),
+            round,
+            seconds: 60.0,
+            ..Report::default()
+        };
+        report.ledger.holds = true;
+        report.timeline.p99_us = vec![(10.0, 1e3), (20.0, 1e5)];
+        report
+    }
+
+    fn chart(reports: &[Report]) -> Option<Chart> {
+        let content = OverTime {
+            reports,
+            floor_us: Some(1e4),
+            kafka_version: Some("4.4.0"),
+            about: String::new(),
+            origin: String::new(),
+        };
+        content.chart()
+    }
+
+    #[test]
+    fn points_lie_at_their_ticks_and_rounds_follow_each_other() {
+        let chart = chart(&[run(THALWEG, 1), run(THALWEG, 2)]).unwrap();
+
+        let tick = |axis: &Axis, text| axis.ticks.iter().find(|it| it.1 == text).unwrap().0;
+        let (x, y) = (|text| tick(&chart.x, text), |text| tick(&chart.y, text));
+        assert_eq!(chart.series[0].points[1], (x("20"), y("100 ms")));
+        assert_eq!(chart.series[1].points[1], (x("80"), y("100 ms")));
+        assert_eq!(chart.series[2].points[0].1, y("10 ms"));
+        let decades = [y("10 ms") - y("1 ms"), y("100 ms") - y("10 ms")];
+        assert!((decades[0] - decades[1]).abs() < 1e-9, "{decades:?}");
+    }
+
+    #[test]
+    fn a_saturated_broker_is_marked_and_one_with_a_failed_run_is_left_out() {
+        let mut runs = [run("kafka", 1), run(RELAXED, 1), run(RELAXED, 2)];
+        runs[0].rate_kept = Some(0.5);
+        runs[2].ledger.holds = false;
+
+        let series = chart(&runs).unwrap().series;
+
+        let name = "Kafka 4.4.0, not flushed (saturated)";
+        assert_eq!((series.len(), series[0].name.as_deref()), (2, Some(name)));
+        assert!(chart(&runs[1..]).is_none());
+    }
+}

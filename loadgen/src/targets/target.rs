@@ -1,0 +1,208 @@
+//! One broker of a comparison: runs loads against it, each on an idle disk.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use thalweg::load::Outcome;
+
+use crate::brokers::Nodes;
+use crate::comparison::BrokerRuns;
+use crate::java::{self, JAVA_PRESET};
+use crate::kills::{BrokerKiller, KillPlan};
+use crate::limits::MachineLimits;
+use crate::metrics::MetricsUrl;
+use crate::observer::{LocalBroker, RunObserver};
+use crate::perf_tools::PerfTools;
+use crate::report::Report;
+use crate::runs::{self, fresh_topic, pin};
+use crate::security::ClientProperties;
+use crate::settings::Settings;
+use crate::settle::settle;
+
+/// One broker of a comparison, and its runs so far.
+pub struct Target {
+    pub name: String,
+    /// One result per round, or `None` if the run could not be executed.
+    pub rounds: Vec<Option<(Report, Outcome)>>,
+    /// The Kafka version, if this is a Kafka started by loadgen.
+    pub version: Option<String>,
+    pub(super) address: SocketAddr,
+    pub(super) client: ClientProperties,
+    pub(super) local: LocalBroker,
+    /// Whether the measured machine limits apply to this broker.
+    pub(super) is_measured: bool,
+    pub(super) is_warm: bool,
+    /// The broker processes, which stop when dropped. `None` for an external broker.
+    pub(super) started: Option<Nodes>,
+    pub(super) kills: KillPlan,
+    /// Round-robin counter that selects the next node to kill.
+    pub(super) next_victim: usize,
+    /// Whether the broker is stopped between runs, and begins each on an empty data directory.
+    pub(super) is_wiped: bool,
+}
+
+impl Target {
+    pub(super) fn new(
+        name: &str,
+        data: PathBuf,
+        is_warm: bool,
+        nodes: Nodes,
+        kills: KillPlan,
+    ) -> Self {
+        Self {
+            name: name.to_string(),
+            rounds: Vec::new(),
+            version: None,
+            address: nodes.address(),
+            client: ClientProperties::default(),
+            local: LocalBroker {
+                pids: nodes.pids(),
+                data: Some(data),
+                metrics: nodes.metrics().map(MetricsUrl::at),
+            },
+            is_measured: true,
+            is_warm,
+            started: Some(nodes),
+            kills,
+            next_victim: 0,
+            is_wiped: false,
+        }
+    }
+
+    /// Runs `settings` and records the result as the next round.
+    pub fn run(&mut self, name: &str, settings: &Settings) -> Result<&Report, String> {
+        let kills = self.kills;
+        let ran = self.measure(name, settings, &kills);
+        let (run, error) = match ran {
+            Ok((report, outcome)) => {
+                let round = self.rounds.len() + 1;
+                (Some((Report { round, ..report }, outcome)), None)
+            }
+            Err(error) => (None, Some(error)),
+        };
+        self.rounds.push(run);
+        let last = self.rounds.last().and_then(|it| it.as_ref());
+        last.map(|it| &it.0).ok_or(error.unwrap_or_default())
+    }
+
+    /// Relates the reports to the machine's limits, unless the broker uses another machine or disk.
+    pub(super) fn apply_limits(&mut self, limits: MachineLimits) {
+        if self.is_measured {
+            for (report, _) in self.rounds.iter_mut().flatten() {
+                *report = report.clone().with_limits(limits);
+            }
+        }
+    }
+
+    /// Returns the reports so far, for a comparison.
+    pub fn broker_runs(&self) -> BrokerRuns {
+        let report = |it: &Option<(Report, Outcome)>| it.as_ref().map(|it| it.0.clone());
+        BrokerRuns {
+            name: self.name.clone(),
+            rounds: self.rounds.iter().map(report).collect(),
+        }
+    }
+
+    /// Runs Apache's performance tools in place of our client, and returns their output too.
+    pub fn run_tools(&mut self, tools: &PerfTools) -> Result<(Report, String), String> {
+        let disk_was_busy = !self.prepare()?;
+        let ran = tools.run(self.address, self.client.file.as_deref());
+        self.clean_up(u64::MAX)?;
+        let (report, output) = ran.map_err(|error| format!("{}: {error}", self.name))?;
+        let report = Report {
+            broker_name: self.name.clone(),
+            shared_cores: self.local.shared_cores(),
+            disk_was_busy,
+            ..report
+        };
+        Ok((report, output))
+    }
+
+    /// Returns the reports of the completed runs.
+    pub fn reports(&self) -> impl Iterator<Item = &Report> {
+        self.rounds.iter().flatten().map(|it| &it.0)
+    }
+
+    /// Waits until the broker's disk, if it is known, is idle. Returns false on a timeout.
+    fn settle(&self, deleted_bytes: u64) -> bool {
+        let data = self.local.data.as_deref();
+        data.is_none_or(|it| settle(it, deleted_bytes))
+    }
+
+    /// Waits until the broker is ready for a run. Returns false if its disk has not become idle.
+    fn prepare(&mut self) -> Result<bool, String> {
+        self.client.install();
+        if let Some(nodes) = &mut self.started {
+            if self.is_wiped {
+                nodes.restart()?;
+            }
+            nodes.await_ready()?;
+            self.local.pids = nodes.pids();
+        }
+        Ok(self.settle(0))
+    }
+
+    /// Waits until the data of a run, which had `deleted_bytes`, is gone from the disk.
+    pub(super) fn clean_up(&mut self, deleted_bytes: u64) -> Result<(), String> {
+        match self.started.as_mut().filter(|_| self.is_wiped) {
+            Some(nodes) => {
+                nodes.wipe()?;
+                self.settle(0)
+            }
+            None => self.settle(deleted_bytes),
+        };
+        Ok(())
+    }
+
+    /// Executes one run on an idle disk, and waits until the disk is idle again.
+    pub(super) fn measure(
+        &mut self,
+        name: &str,
+        settings: &Settings,
+        kills: &KillPlan,
+    ) -> Result<(Report, Outcome), String> {
+        let measured = self.prepare().and_then(|is_idle| {
+            let (mut report, outcome) = self.apply_load(name, settings, kills)?;
+            report.disk_was_busy = !is_idle;
+            Ok((report, outcome))
+        });
+        let stored_bytes = measured.as_ref().ok().and_then(|(_, outcome)| {
+            let records = u64::from(outcome.batch_records);
+            (outcome.verdict.read * outcome.batch_bytes.0).checked_div(records)
+        });
+        let cleaned = self.clean_up(stored_bytes.unwrap_or(u64::MAX));
+        let measured = measured.and_then(|it| cleaned.map(|()| it));
+        measured.map_err(|error| format!("{}: {error}", self.name))
+    }
+
+    fn apply_load(
+        &mut self,
+        name: &str,
+        settings: &Settings,
+        kills: &KillPlan,
+    ) -> Result<(Report, Outcome), String> {
+        let scope = settings.scope_in_comparison();
+        let _pinned = pin(settings.pin.as_deref())?;
+        let settings = match self.started {
+            // `--nodes` has already determined the replication factor.
+            Some(_) => Ok(settings.clone()),
+            None => settings
+                .clone()
+                .on_cluster(self.address, &fresh_topic(name)),
+        };
+        let settings = settings?.resolve_load(|probe| {
+            let plan = probe.plan(self.address, &fresh_topic("probe"));
+            let watch = RunObserver::new(LocalBroker::default(), None);
+            let (report, _) = runs::measure_with("probe", &self.name, &plan, scope, watch)?;
+            report.produced_rate()
+        });
+        let plan = settings?.plan(self.address, &fresh_topic(name));
+        let nodes = self.started.as_mut();
+        let killer = nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
+        let watch = RunObserver::new(self.local.clone(), killer);
+        match name {
+            JAVA_PRESET => java::measure(&self.name, &plan, self.client.file.as_deref(), watch),
+            _ => runs::measure_with(name, &self.name, &plan, scope, watch),
+        }
+    }
+}
