@@ -8,7 +8,8 @@
 //! completions, messages from other shards, timers), actions out (receive, send, disk operations,
 //! messages). The machine never blocks and never reads a clock. Three drivers run it: io_uring in
 //! production, epoll and threads where io_uring is unavailable, and a simulator that controls disk,
-//! network and time and replays any run from its seed.
+//! network and time and replays any run from its seed. The cargo feature `glommio` adds a driver on
+//! that crate.
 //!
 //! # The library
 //!

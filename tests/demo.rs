@@ -132,6 +132,31 @@ fn check_console(output: &[String]) {
     }
 }
 
+/// Runs a quick demo with `driver`. Returns its output if it has succeeded.
+fn run_on(driver: &str, nodes: &str) -> Option<String> {
+    let scratch = Scratch::new("demo-driver");
+    let flags = ["--quick", "--nodes", nodes, "--driver", driver];
+    let output = command(&scratch.path(""), &flags).output();
+    let output = output.expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    output.status.success().then_some(text)
+}
+
+#[test]
+fn the_brokers_of_a_demo_refuse_an_unknown_driver() {
+    assert_eq!(run_on("unknown", "1"), None);
+    assert_eq!(run_on("unknown", "3"), None);
+}
+
+#[cfg(feature = "glommio")]
+#[test]
+fn the_demo_runs_on_glommio_with_one_broker_and_with_three() {
+    let one = run_on("glommio", "1").expect("it succeeds");
+
+    assert!(one.contains("driver       glommio"), "{one}");
+    assert!(run_on("glommio", "3").is_some());
+}
+
 #[test]
 fn ctrl_c_in_the_middle_of_the_load_leaves_nothing() {
     check_cleanup(&[], "seconds of load", system::interrupt_group);

@@ -220,6 +220,18 @@ fn without_io_uring_data_is_as_intact() {
     check_intact("serve-threads", &["--driver", "threads"]);
 }
 
+#[cfg(feature = "glommio")]
+#[test]
+fn on_glommio_data_is_as_intact() {
+    check_intact("serve-glommio", &["--driver", "glommio"]);
+}
+
+#[cfg(feature = "glommio")]
+#[test]
+fn on_glommio_an_idle_broker_uses_almost_no_cpu() {
+    check_idle("glommio");
+}
+
 #[test]
 fn what_was_acknowledged_unflushed_is_intact_after_a_kill_too() {
     let relaxed = ["--override", "log.flush.interval.messages=1000000"];

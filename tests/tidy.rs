@@ -32,6 +32,7 @@ const MODULES: &[(&str, &str)] = &[
     ("access", "base"),
     ("tls", "base"),
     ("runtime", "base"),
+    ("glommio", "runtime"),
     ("journal", "base runtime"),
     ("log", "base wire runtime journal"),
     ("cluster", "base wire access runtime journal log"),
@@ -50,12 +51,14 @@ const MODULES: &[(&str, &str)] = &[
     ("console", "base access tls runtime client"),
     (
         "cli",
-        "base wire access tls runtime journal log cluster groups admin shard server client load \
-         console",
+        "base wire access tls runtime glommio journal log cluster groups admin shard server \
+         client load console",
     ),
 ];
 
-/// Identifiers that only `runtime` may use.
+/// The modules that implement drivers.
+const SYSTEM_MODULES: &[&str] = &["runtime", "glommio"];
+/// Identifiers that only they may use.
 const SYSTEM_WORDS: &[&str] = &["unsafe", "io_uring", "libc"];
 /// Standard library items that only `runtime` and modules that run outside shards may use.
 const STD_WORDS: &[&str] = &[
@@ -71,7 +74,9 @@ const STD_WORDS: &[&str] = &[
     "SystemTime",
     "Instant::now",
 ];
-const STD_MODULES: &[&str] = &["runtime", "tls", "client", "load", "console", "cli"];
+const STD_MODULES: &[&str] = &[
+    "runtime", "glommio", "tls", "client", "load", "console", "cli",
+];
 
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 
@@ -218,7 +223,7 @@ fn only_runtime_touches_the_system() {
     for source in rust_files("src") {
         let module = source.module().unwrap_or_default();
         let mut words = Vec::new();
-        if module != "runtime" {
+        if !SYSTEM_MODULES.contains(&module.as_str()) {
             words.extend_from_slice(SYSTEM_WORDS);
         }
         if !STD_MODULES.contains(&module.as_str()) {

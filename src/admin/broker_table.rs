@@ -106,11 +106,12 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "driver",
         String,
-        "The I/O driver: `uring`; `threads`, which is slower but works without io_uring; `auto`, \
-         the fastest one available.",
+        "The I/O driver: `uring`; `threads`, which is slower but works without io_uring; \
+         `glommio`, in a build with that feature; `auto`, `uring` if it is available and else \
+         `threads`.",
     )
     .default("auto")
-    .bounds(OneOf(&["auto", "uring", "threads"])),
+    .bounds(OneOf(&["auto", "uring", "threads", "glommio"])),
     key(
         "fetch.max.bytes",
         Int,

@@ -239,7 +239,8 @@ pub struct Serve {
     /// Fall back to the page cache and fdatasync if the file system does not support direct I/O.
     #[arg(long)]
     pub allow_buffered: bool,
-    /// I/O driver: auto, uring, or threads (slower, but works without io_uring) [default: auto].
+    /// I/O driver: auto, uring, threads (slower, but works without io_uring), or glommio (in a
+    /// build with that feature) [default: auto].
     #[arg(long, value_name = "DRIVER")]
     pub driver: Option<String>,
     /// Development mode: --allow-buffered, small segments, a small cache, and no initial rebalance
@@ -484,6 +485,9 @@ pub struct Demo {
     /// Run the load for 2 seconds instead of 15 (10 with 3 nodes).
     #[arg(long)]
     pub quick: bool,
+    /// I/O driver of the brokers, as for `serve`.
+    #[arg(long, value_name = "DRIVER")]
+    pub driver: Option<String>,
     /// Output format; json prints one value per line, with the report last.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     pub output: Output,

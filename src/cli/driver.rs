@@ -12,12 +12,20 @@ use super::Failure;
 pub(super) const FALLBACK_WARNING: &str =
     "the broker runs without io_uring, on threads: as durable, but slower and with more CPU time";
 
+/// The driver on glommio, if this build has it.
+#[cfg(feature = "glommio")]
+const GLOMMIO: Option<Driver> = Some(thalweg_glommio::DRIVER);
+#[cfg(not(feature = "glommio"))]
+const GLOMMIO: Option<Driver> = None;
+
 /// The value of the `driver` config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriverChoice {
     /// The fastest driver that the machine supports.
     Auto,
     Only(Driver),
+    /// The driver on glommio, which a build may lack.
+    Glommio,
 }
 
 /// Reads `zero.copy.send`.
@@ -34,23 +42,31 @@ impl DriverChoice {
         match broker.value_of("driver").map(str::trim) {
             Some("uring") => Self::Only(Driver::Uring),
             Some("threads") => Self::Only(Driver::Threads),
+            Some("glommio") => Self::Glommio,
             _ => Self::Auto,
         }
     }
 
     /// Probes the machine and picks the driver. `Auto` logs the reason if it falls back to threads.
     pub fn settle(self, limits: Limits) -> Result<Driver, Failure> {
-        let missing = match self {
+        let wanted = match self {
             Self::Only(Driver::Threads) => return Ok(Driver::Threads),
-            Self::Auto | Self::Only(Driver::Uring) => missing(limits, probe::ring),
+            Self::Auto => Driver::Uring,
+            Self::Only(driver) => driver,
+            Self::Glommio => GLOMMIO.ok_or_else(|| {
+                Failure::config(
+                    "this binary was built without the driver glommio: build one with `cargo \
+                     install --locked --path . --features glommio`, or choose another --driver",
+                )
+            })?,
         };
-        match (self, missing) {
-            (_, None) => Ok(Driver::Uring),
-            (Self::Auto, Some(reason)) => {
+        match missing(limits, probe::ring) {
+            None => Ok(wanted),
+            Some(reason) if self == Self::Auto => {
                 thalweg_base::warn!("{FALLBACK_WARNING}; {reason}");
                 Ok(Driver::Threads)
             }
-            (Self::Only(_), Some(reason)) => Err(Failure::unavailable(reason)),
+            Some(reason) => Err(Failure::unavailable(reason)),
         }
     }
 }

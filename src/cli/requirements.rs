@@ -55,7 +55,7 @@ pub fn check_machine(cores: Option<u16>, driver: DriverChoice) -> Result<Machine
     let (mut cores, pin, note) = choose_cores(&processors, cores);
     notes.extend(note);
     notes.extend(limit_cores(&mut cores, limits.open_files));
-    if driver == Driver::Uring {
+    if driver != Driver::Threads {
         notes.extend(note_locked_memory(limits.locked_memory, cores.len()));
     }
     let memory = probe::memory();

@@ -214,6 +214,28 @@ fn requiring_io_uring_where_it_is_blocked_fails_with_advice() {
     }
 }
 
+#[cfg(not(feature = "glommio"))]
+#[test]
+fn a_build_without_glommio_refuses_that_driver_and_says_how_to_get_it() {
+    let scratch = Scratch::new("refuse-glommio");
+    let data_dir = scratch.path("data");
+
+    let command = serve(&data_dir, &["--driver", "glommio"]);
+
+    check(command, CONFIG, &["cargo install", "--features glommio"]);
+    assert!(!data_dir.exists(), "nothing was touched");
+}
+
+#[cfg(feature = "glommio")]
+#[test]
+fn glommio_is_refused_with_advice_where_io_uring_is_blocked() {
+    let scratch = Scratch::new("refuse-glommio");
+    let mut command = serve(&scratch.path("data"), &["--driver", "glommio"]);
+    system::refuse_call(&mut command, libc::SYS_io_uring_setup, libc::EPERM);
+
+    check(command, UNAVAILABLE, &["io_uring is refused", "seccomp"]);
+}
+
 /// Returns `N` loopback addresses with free ports.
 fn free<const N: usize>() -> [String; N] {
     let free = free_ports(N).expect("they are free");

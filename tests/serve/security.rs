@@ -126,8 +126,9 @@ fn wrong_security_settings_stop_the_start_with_the_cause_and_without_secrets() {
 }
 
 #[test]
-fn certificates_are_reloaded_and_bad_files_leave_the_old_ones_in_force_on_both_drivers() {
-    for driver in ["uring", "threads"] {
+fn certificates_are_reloaded_and_bad_files_leave_the_old_ones_in_force_on_each_driver() {
+    let glommio = cfg!(feature = "glommio").then_some("glommio");
+    for driver in ["uring", "threads"].into_iter().chain(glommio) {
         let scratch = Scratch::new("security-reload");
         let (store, authority) = (scratch.path("keys.pem"), Authority::new("test CA"));
         write_store(&store, &authority, "first");

@@ -2,6 +2,7 @@
 # Kills and power cuts of one broker under load, by tests/rig.
 
 step no_uring     rotating 240 shared kcat,python,java,go 'clients, kills and power cuts without io_uring'
+step glommio      rotating 480 last   - 'the driver on glommio: lints, conformance, the demo, kills and power cuts'
 step kills        default   60 shared - 'kill -9 on the volatile disk loses no acknowledged record'
 step plain_kills  rotating  60 shared - 'kill -9 on plain files loses no acknowledged record'
 step restart      rotating  60 alone  release 'after kill -9, many partitions are served again within 10 s'
@@ -81,6 +82,27 @@ step_no_uring() {
         PLANTED_STRIKES=10 LEDGER_BATCHES=100 planted no-flush flush-ledger || status=1
     fi
     return $status
+}
+
+# This step builds another target/sim/thalweg, so it runs after all steps that use that program.
+step_glommio() {
+    local features=thalweg/glommio,thalweg-glommio/conformance BROKER_OPTIONS='--driver glommio'
+    cargo clippy "${CHECKED[@]}" --features "$features" --test glommio_driver --bin thalweg \
+        -- -D warnings &&
+        cargo test "${TESTED[@]}" --features "$features" --test glommio_driver &&
+        cargo test "${TESTED[@]}" --features "$features" --test serve --test demo \
+            -- glommio on_each_driver &&
+        cp "$TARGET/sim/thalweg" "$TARGET/tests/thalweg-glommio" &&
+        try_glommio
+}
+
+# The volatile disk would replace the driver's writes, so these kills use plain files.
+try_glommio() {
+    rig thalweg-glommio kills --count "$PLAIN_KILLS" --cores 2,3,1 || return 1
+    power || return
+    rig thalweg-glommio power-cuts --count "$POWER_CUTS" &&
+        rig thalweg-glommio flush-ledger --count "$LEDGER_BATCHES" &&
+        rig thalweg-glommio relaxed-cuts --count $(((POWER_CUTS + 1) / 2))
 }
 
 step_kills_bite() {

@@ -25,17 +25,22 @@ pub struct BrokerProcess {
 
 impl BrokerProcess {
     /// Starts a broker in a new subdirectory of the working directory.
-    pub fn start(printer: Printer) -> Result<(Self, BrokerOutput), Failure> {
+    pub fn start(printer: Printer, driver: Option<&str>) -> Result<(Self, BrokerOutput), Failure> {
         let directory = PathBuf::from(format!("thalweg-demo-{}", std::process::id()));
         printer.print(&format!(
-            "$ thalweg serve --data-dir {} --listen 127.0.0.1:0\n",
-            directory.display()
+            "$ thalweg serve --data-dir {} --listen 127.0.0.1:0{}\n",
+            directory.display(),
+            driver_flag(driver)
         ))?;
-        Self::start_in(directory, &[])
+        Self::start_in(directory, driver, &[])
     }
 
     /// Starts a broker in `directory` with additional `flags`.
-    pub fn start_in(directory: PathBuf, flags: &[String]) -> Result<(Self, BrokerOutput), Failure> {
+    pub fn start_in(
+        directory: PathBuf,
+        driver: Option<&str>,
+        flags: &[String],
+    ) -> Result<(Self, BrokerOutput), Failure> {
         let program = std::env::current_exe().map_err(|error| {
             Failure::failed(format!("cannot find the path of this program: {error}"))
         })?;
@@ -44,6 +49,7 @@ impl BrokerProcess {
             .args(["serve", "--until-input-ends", "--allow-buffered"])
             .args(["--listen", "127.0.0.1:0", "--data-dir"])
             .arg(&directory)
+            .args(driver.map(|name| format!("--driver={name}")))
             .args(flags)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -92,6 +98,11 @@ impl BrokerProcess {
         }
         Ok(status)
     }
+}
+
+/// Returns what a printed `serve` command ends with, if the demo was given a driver.
+pub fn driver_flag(driver: Option<&str>) -> String {
+    driver.map_or_else(String::new, |name| format!(" --driver {name}"))
 }
 
 /// Returns the broker's exit code for the demo to pass on, or 1 if it was killed by a signal.

@@ -78,7 +78,7 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
     // A second signal must not interrupt the broker's cleanup.
     stopper.on_signals(true);
-    let (broker, output) = BrokerProcess::start(printer)?;
+    let (broker, output) = BrokerProcess::start(printer, options.driver.as_deref())?;
     let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
     let scenario = thread::spawn(move || {
         let _ended = ended;

@@ -51,7 +51,7 @@ pub fn run(options: &Demo) -> Result<u8, Failure> {
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
     // A second signal must not interrupt the brokers' cleanup.
     stopper.on_signals(true);
-    let (nodes, started) = Nodes::start(options.nodes, printer)?;
+    let (nodes, started) = Nodes::start(options.nodes, options.driver.clone(), printer)?;
     let nodes = Arc::new(nodes);
     let (options, ended) = (options.clone(), StopOnDrop(stopper.clone()));
     let cluster = nodes.clone();

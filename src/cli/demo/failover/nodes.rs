@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::Failure;
 use crate::client::Client;
 use crate::demo::Printer;
-use crate::demo::broker::{BrokerOutput, BrokerProcess};
+use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
 use crate::retry::with_retries;
 use thalweg_client::{Leaders, metadata_request};
 use thalweg_runtime::probe;
@@ -25,6 +25,8 @@ pub struct Nodes {
     running: Mutex<BTreeMap<u16, BrokerProcess>>,
     /// The value of `--peers`.
     peers: String,
+    /// The value of `--driver`, if any.
+    driver: Option<String>,
 }
 
 /// A started broker: its node id, output and client address.
@@ -35,13 +37,18 @@ pub struct StartedNode {
 }
 
 impl Nodes {
-    pub fn start(count: u16, printer: Printer) -> Result<(Self, Vec<StartedNode>), Failure> {
+    pub fn start(
+        count: u16,
+        driver: Option<String>,
+        printer: Printer,
+    ) -> Result<(Self, Vec<StartedNode>), Failure> {
         let peers = probe::free_ports(count.into())
             .map_err(|error| Failure::unavailable(format!("no port is free: {error}")))?;
         let peers: Vec<String> = peers.iter().map(SocketAddr::to_string).collect();
         let nodes = Self {
             running: Mutex::default(),
             peers: peers.join(","),
+            driver,
         };
         let started = (1..=count).map(|node| nodes.spawn(&mut nodes.running(), node, printer));
         let started = started.collect::<Result<_, _>>()?;
@@ -70,8 +77,10 @@ impl Nodes {
             format!("thalweg-demo-{}-{node}", std::process::id()),
             &self.peers,
         );
+        let driver = self.driver.as_deref();
         printer.print(&format!(
-            "$ thalweg serve --node-id {node} --peers {peers} --data-dir {directory}\n"
+            "$ thalweg serve --node-id {node} --peers {peers} --data-dir {directory}{}\n",
+            driver_flag(driver)
         ))?;
         let flags = [
             ("--node-id", node.to_string()),
@@ -81,7 +90,7 @@ impl Nodes {
             ("--cache-bytes", CACHE.to_owned()),
         ];
         let flags = flags.map(|(name, value)| format!("{name}={value}"));
-        let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), &flags)?;
+        let (process, output) = BrokerProcess::start_in(PathBuf::from(directory), driver, &flags)?;
         running.insert(node, process);
         Ok(StartedNode {
             node,
