@@ -44,22 +44,39 @@ pub const JOURNAL_GROUPS_IN_FLIGHT: usize = 2;
 /// Whether journal writes use O_DSYNC. Otherwise a flush follows each write.
 pub const JOURNAL_WRITES_DURABLE: bool = true;
 
-/// Maximum written but unflushed bytes, when no producer waits for a flush. A flush starts at half
-/// the limit, and at the limit write groups wait for it. Recovery after a kill rewrites this much.
+/// Maximum written but unflushed bytes, when no producer waits for a flush. At the limit, write
+/// groups wait for a flush. Recovery after a kill rewrites this much.
 pub const UNFLUSHED_BYTES_MAX: ByteCount = ByteCount::mib(128);
+
+/// A flush starts when this much is unflushed. Many devices serve nothing else during a flush,
+/// whose duration grows with its bytes.
+pub const FLUSH_BYTES: ByteCount = ByteCount::mib(4);
+const _: () = assert!(FLUSH_BYTES.0 < UNFLUSHED_BYTES_MAX.0);
 
 /// Written data is flushed after one second at the latest, whatever `flush.ms` says.
 pub const UNFLUSHED_WAIT_MAX: Span = Span::seconds(1);
 
-/// The length of a shard's write buffer. The kernel writes all of it back about twice a minute.
-pub const WRITE_BUFFER_BYTES: ByteCount = ByteCount::mib(2);
+/// The maximum length of a shard's write buffer. It can hold all entries that may wait for the
+/// device, even if they fill its slots only half: 0.3 s of a million records of 100 bytes a second.
+pub const WRITE_BUFFER_BYTES: ByteCount = ByteCount::mib(64);
+const _: () = assert!(WRITE_BUFFER_BYTES.0 >= 2 * STAGED_BYTES_MAX.0);
 
-/// Larger relaxed entries are not copied to the write buffer. Their direct write has little
-/// padding, and two more copies would cost throughput.
-pub const BUFFERED_ENTRY_BYTES_MAX: ByteCount = ByteCount::kib(32);
+/// The unit in which the write buffer grows and is reused. It is part of the file's format.
+pub const WRITE_BUFFER_SLOT_BYTES: ByteCount = ByteCount::mib(1);
+
+#[deprecated = "the write buffer takes entries of any size that fits into it"]
+pub const BUFFERED_ENTRY_BYTES_MAX: ByteCount = WRITE_BUFFER_BYTES;
 
 /// How long a write group stays open if all its entries are acknowledged from the write buffer.
 pub const RELAXED_LINGER: Span = Span::millis(20);
+
+/// The bytes of background I/O that a journal has in flight beside its write groups
+/// (`journal::scheduler`). Beside a bare writer of 216 MB/s, reads of this size raised the p99 from
+/// 0.9 to 1.5 ms, and reads of 2 MiB to 8.6 ms (ext4 on a virtual disk).
+pub const BACKGROUND_BYTES_MAX: ByteCount = ByteCount::kib(256);
+
+/// Background I/O is limited for this long after a write group, because the next is likely to come.
+pub const BACKGROUND_LIMIT_SPAN: Span = Span::millis(100);
 
 /// The idle time after which a journal appends an empty write group, to record on disk that all
 /// earlier groups were flushed.
@@ -79,8 +96,8 @@ pub const JOURNAL_SPACE_WAIT: Span = Span::seconds(1);
 /// is two rounds of retention.
 pub const JOURNAL_SPARES_SPAN: Span = Span(2 * TICK_WAIT.0);
 
-/// The pause between file deletions: a shard releases up to five segments per second.
-pub const JOURNAL_REMOVE_WAIT: Span = Span::millis(200);
+/// The pause between file deletions. The driver also pauses between the steps of one deletion.
+pub const JOURNAL_REMOVE_WAIT: Span = Span::millis(50);
 
 // ------------------------------------------------------------------- the journal: cache and index
 

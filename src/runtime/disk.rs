@@ -35,7 +35,8 @@ pub struct FileId(pub u32);
 
 impl FileId {
     /// The file `write-buffer`, which `Directory::list` omits. It is written through the page
-    /// cache, at any position and length, and is never flushed.
+    /// cache, at any position and length, also beyond its end, and is never flushed. Like any other
+    /// write, such a write can hang with its file system, so no core may wait for it.
     pub const WRITE_BUFFER: Self = Self(u32::MAX);
 
     /// Returns the file's name in its directory.

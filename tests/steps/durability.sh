@@ -9,6 +9,7 @@ step restart      rotating  60 alone  release 'after kill -9, many partitions ar
 step rig_trial    rotating  30 alone  - 'the power rig keeps flushed writes and loses the others'
 step power_cuts   ci        60 alone  - 'power cuts lose no acknowledged record'
 step relaxed      rotating 120 alone  - 'relaxed topics: kills, power cuts and flushes, on both drivers'
+step frozen       ci        20 shared root 'a frozen file system blocks no core'
 step plug         rotating  60 alone  - 'pull-the-plug reports no loss, except with a planted bug'
 step ledger       rotating  30 alone  - 'with one request in flight, each acknowledgement has a flush'
 step kills_bite   rotating  30 alone  - 'kills on the volatile disk catch both planted bugs'
@@ -49,6 +50,15 @@ step_relaxed() {
         rig thalweg relaxed-ledger --count "$LEDGER_BATCHES" || return 1
     done
     planted no-flush relaxed-ledger
+}
+
+# The mount exists only in a namespace of the test, so it cannot be left behind.
+step_frozen() {
+    [ -w /dev/loop-control ] || skip 'needs /dev/loop-control' || return
+    timeout -k 9 200 unshare --mount python3 -B tests/nodes/frozen.py "$TARGET/tests/thalweg" \
+        "$SCRATCH" && return
+    log_ends "$SCRATCH"/*/*.log
+    return 1
 }
 
 step_plug() {

@@ -22,7 +22,7 @@ step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
-        tests/nodes/{last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
+        tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
         tests/clients/security.py
 }
 

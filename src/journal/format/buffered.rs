@@ -1,5 +1,6 @@
-//! Bytes of the write buffer: copies of relaxed entries, back to back from the start of each half
-//! of the file. Little-endian throughout.
+//! Bytes of the write buffer: copies of relaxed entries, back to back from the start of a slot of
+//! the file. A copy that is longer than a slot continues in the following ones. Earlier versions
+//! wrote, and read, only two slots. Little-endian throughout.
 //!
 //! | at | size | field |
 //! |---:|---:|---|
@@ -14,9 +15,19 @@
 
 use super::group::{ROW_BYTES, Row, get_u32, get_u64, put};
 use crate::entry::Sequence;
+use thalweg_base::ByteCount;
 use thalweg_base::crc::{crc32c, crc32c_append};
+use thalweg_base::limits::WRITE_BUFFER_SLOT_BYTES;
 
 pub const COPY_HEADER_BYTES: usize = 40 + ROW_BYTES;
+
+/// A slot is at most 1/16 of a segment long.
+const SLOT_SHARE: u64 = 16;
+
+/// Returns the length of a slot in a journal with segments of this length.
+pub fn slot_bytes(segment: ByteCount) -> usize {
+    WRITE_BUFFER_SLOT_BYTES.0.min(segment.0 / SLOT_SHARE) as usize
+}
 
 /// The header that precedes each payload in the write buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

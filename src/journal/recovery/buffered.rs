@@ -4,8 +4,9 @@
 use super::scan::Item;
 use super::torn::{Found, Verdict};
 use crate::entry::Sequence;
-use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
+use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes};
 use crate::format::group::Row;
+use crate::requests::Settings;
 use thalweg_base::limits::WRITE_BUFFER_BYTES;
 use thalweg_base::{Position, is_planted};
 use thalweg_runtime::{Directory, DiskError, FileId};
@@ -17,7 +18,7 @@ pub type BufferedEntries = Vec<(Row, Vec<u8>)>;
 /// file.
 pub(super) fn read_write_buffer(
     directory: &mut dyn Directory,
-    incarnation: u64,
+    settings: &Settings,
     items: &[Found],
     verdict: &Verdict,
 ) -> Result<Option<BufferedEntries>, DiskError> {
@@ -33,9 +34,7 @@ pub(super) fn read_write_buffer(
         }
         Err(error) => return Err(error),
     };
-    let (first, second) = file.filled_bytes().split_at(file.filled() / 2);
-    let mut copies = copies_in(first, incarnation);
-    copies.append(&mut copies_in(second, incarnation));
+    let mut copies = copies_in(file.filled_bytes(), settings);
     copies.sort_by_key(|(header, _)| header.number);
     // Every start removes the file, so all copies are of one session.
     let session = copies.first().map_or(0, |(header, _)| header.session);
@@ -63,15 +62,21 @@ pub(super) fn read_write_buffer(
     Ok(Some(entries.collect()))
 }
 
-/// Returns the consecutive copies at the start of one half of the buffer. Anything after them is
-/// stale.
-fn copies_in(mut half: &[u8], incarnation: u64) -> Vec<(CopyHeader, &[u8])> {
-    let mut copies: Vec<(CopyHeader, &[u8])> = Vec::new();
-    while let Some((header, payload)) = CopyHeader::decode(half, incarnation)
-        && (copies.last()).is_none_or(|(last, _)| last.number + 1 == header.number)
-    {
-        copies.push((header, payload));
-        half = &half[COPY_HEADER_BYTES + payload.len()..];
+/// Returns the consecutive copies at the start of each slot. Anything after them is stale.
+fn copies_in<'a>(file: &'a [u8], settings: &Settings) -> Vec<(CopyHeader, &'a [u8])> {
+    let slot_bytes = slot_bytes(settings.segment_bytes);
+    let mut copies = Vec::new();
+    let mut start = 0;
+    while start < file.len() {
+        let (mut at, mut previous) = (start, None);
+        while let Some((header, payload)) = CopyHeader::decode(&file[at..], settings.incarnation)
+            && previous.is_none_or(|number| number + 1 == header.number)
+        {
+            copies.push((header, payload));
+            previous = Some(header.number);
+            at += COPY_HEADER_BYTES + payload.len();
+        }
+        start = at.max(start + 1).next_multiple_of(slot_bytes);
     }
     copies
 }

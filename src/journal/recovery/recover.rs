@@ -111,12 +111,7 @@ pub fn recover(
     let mut recovery = Recovery::new(settings, directory, pool)?;
     let mut superblock = recovery.superblock()?;
     let mut log = recovery.find_log(&mut superblock)?;
-    let buffered = read_write_buffer(
-        recovery.directory,
-        settings.incarnation,
-        &log.items,
-        &log.verdict,
-    )?;
+    let buffered = read_write_buffer(recovery.directory, &settings, &log.items, &log.verdict)?;
     let Rebuilt {
         mut catalog,
         damage,

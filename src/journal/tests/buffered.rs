@@ -12,11 +12,14 @@ use crate::{
 use thalweg_base::crc::crc32c;
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
-use thalweg_base::{ByteCount, Now, Span};
-use thalweg_runtime::BlockPool;
+use thalweg_base::{ByteCount, Now, Position, Span};
 use thalweg_runtime::sim::{DiskFaults, SimDisk};
+use thalweg_runtime::{BlockPool, Directory, FileId};
 
 const SEEDS: u64 = 150;
+/// The write buffer's geometry with the segments of `settings`.
+const SLOT: usize = 16 << 10;
+const SLOTS: usize = 8;
 
 /// A stream's payloads after one change, and the group and buffer copy that hold the change.
 #[derive(Clone, Default)]
@@ -24,6 +27,13 @@ struct Version {
     payloads: Vec<bytes::Bytes>,
     group: Sequence,
     copy: Option<CopyNumber>,
+}
+
+/// The disk operations that do not complete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stall {
+    Device,
+    WriteBuffer,
 }
 
 struct History {
@@ -70,17 +80,21 @@ fn open(disk: &mut SimDisk, ops_left: Option<u64>) -> Option<Journal> {
 }
 
 impl History {
-    fn run(seed: u64) -> u64 {
+    fn new(seed: u64) -> Self {
         let mut disk = SimDisk::new(seed, DiskFaults::NONE);
         let streams = (16..19).map(|id| (StreamId(id), vec![Version::default()]));
-        let mut history = Self {
+        Self {
             random: Random::with_seed(seed),
             journal: open(&mut disk, None).expect("nothing crashed"),
             disk,
             now: Now::default(),
             streams: streams.collect(),
             recovered: 0,
-        };
+        }
+    }
+
+    fn run(seed: u64) -> u64 {
+        let mut history = Self::new(seed);
         for _ in 0..8 {
             let write_error = 50 * u64::from(history.random.one_in(5));
             history.disk.set_faults(DiskFaults {
@@ -89,50 +103,80 @@ impl History {
             });
             let steps = history.random.below(600);
             let stalls_at = steps.saturating_sub(history.random.below(300));
-            (0..steps).for_each(|step| history.step(step >= stalls_at));
+            let stall = [Stall::Device, Stall::Device, Stall::WriteBuffer];
+            let stall = stall[history.random.below(3) as usize];
+            (0..steps).for_each(|step| history.step((step >= stalls_at).then_some(stall)));
             history.crash();
         }
         history.recovered
     }
 
-    /// Runs one random step. While `is_stalled`, only page cache writes complete.
-    fn step(&mut self, is_stalled: bool) {
+    /// Runs one random step.
+    fn step(&mut self, stall: Option<Stall>) {
         let stream = StreamId(16 + self.random.below(3));
         match self.random.below(100) {
-            0..30 => self.stage(stream),
+            0..30 => {
+                // The larger entries fill up to three slots of the buffer.
+                let max = [40_000, 2_000][usize::from(!self.random.one_in(20))];
+                let length = 8 + self.random.below(max) as usize;
+                let is_relaxed = !self.random.one_in(20);
+                self.stage(stream, length, is_relaxed);
+            }
             30 | 31 => self.truncate(stream),
             32..36 => self.now.ticks = self.now.ticks + Span::millis(self.random.below(30)),
             36..40 => self.read_newest(stream),
-            40..65 => {
-                let mut ops = Vec::new();
-                self.journal
-                    .end_turn(self.now, &Caller::default(), &mut ops);
-                for op in ops {
-                    self.disk.submit(self.now.ticks, op);
-                }
-            }
-            _ => {
-                let mut tickets = self.disk.in_flight();
-                tickets.retain(|ticket| !is_stalled || self.disk.is_cached_write(*ticket));
-                let pick = self.random.below(tickets.len().max(1) as u64) as usize;
-                if let Some(ticket) = tickets.get(pick) {
-                    self.journal.completed(self.now, self.disk.finish(*ticket));
-                }
-            }
+            40..65 => self.end_turn(),
+            _ => _ = self.complete_one(stall),
         }
+    }
+
+    fn end_turn(&mut self) {
+        let mut ops = Vec::new();
+        self.journal
+            .end_turn(self.now, &Caller::default(), &mut ops);
+        for op in ops {
+            self.disk.submit(self.now.ticks, op);
+        }
+    }
+
+    /// Completes a random disk operation that is not stalled. Returns false if there is none.
+    fn complete_one(&mut self, stall: Option<Stall>) -> bool {
+        let mut tickets = self.disk.in_flight();
+        tickets.retain(|ticket| match self.disk.is_cached_write(*ticket) {
+            true => stall != Some(Stall::WriteBuffer),
+            false => stall != Some(Stall::Device),
+        });
+        let pick = self.random.below(tickets.len().max(1) as u64) as usize;
+        let Some(ticket) = tickets.get(pick) else {
+            return false;
+        };
+        self.journal.completed(self.now, self.disk.finish(*ticket));
+        true
+    }
+
+    /// Stages a relaxed entry, and completes all operations that are not stalled. Returns whether
+    /// the entry has a copy.
+    fn append(&mut self, length: usize, stall: Option<Stall>) -> bool {
+        self.stage(StreamId(16), length, true);
+        self.end_turn();
+        while self.complete_one(stall) {
+            self.end_turn();
+        }
+        self.newest(StreamId(16)).copy.is_some()
+    }
+
+    fn buffer_length(&mut self) -> usize {
+        let mut directory = self.disk.directory(BlockPool::default(), None);
+        let file = directory.read(FileId::WRITE_BUFFER, Position(0), ByteCount::mib(1));
+        file.expect("it exists").filled()
     }
 
     fn newest(&self, stream: StreamId) -> Version {
         self.streams[&stream].last().cloned().expect("a version")
     }
 
-    fn stage(&mut self, stream: StreamId) {
-        let max = if self.random.one_in(30) {
-            40_000
-        } else {
-            2_000
-        };
-        let mut payload = vec![0; 8 + self.random.below(max) as usize];
+    fn stage(&mut self, stream: StreamId, length: usize, is_relaxed: bool) {
+        let mut payload = vec![0; length];
         self.random.fill(&mut payload);
         let mut version = self.newest(stream);
         let placed = self.journal.stage(&Entry {
@@ -145,7 +189,7 @@ impl History {
             head: &payload[..4],
             body: &payload[4..],
             body_sum: crc32c(&payload[4..]),
-            flush_within: (!self.random.one_in(20)).then_some(Span::millis(100)),
+            flush_within: is_relaxed.then_some(Span::millis(100)),
         });
         if let Ok(placed) = placed {
             version.payloads.push(payload.into());
@@ -262,4 +306,40 @@ fn the_histories_notice_planted_bugs() {
         let is_noticed = |seed| catch_unwind(|| History::run(seed)).is_err();
         assert!((0..SEEDS).any(is_noticed), "not noticed: {bug}");
     }
+}
+
+#[test]
+fn entries_of_any_size_are_acknowledged_while_the_device_stalls_until_the_buffer_is_full() {
+    for (length, expected) in [(SLOT / 3, 2 * SLOTS), (SLOT + 1, SLOTS / 2), (7 * SLOT, 1)] {
+        let mut history = History::new(1);
+        assert!(!history.append(100, None), "it creates the file");
+
+        let copied = (0..).take_while(|_| history.append(length, Some(Stall::Device)));
+        let copied = copied.count();
+
+        assert_eq!(copied, expected, "{length} bytes");
+        assert_eq!(history.journal.stored_copy(), CopyNumber(copied as u64));
+        history.crash();
+    }
+}
+
+#[test]
+fn the_buffer_does_not_grow_while_the_device_keeps_up() {
+    let mut history = History::new(2);
+    history.append(100, None);
+
+    assert!((0..100).all(|_| history.append(SLOT / 5, None)));
+
+    assert_eq!(history.buffer_length(), 2 * SLOT);
+}
+
+#[test]
+fn a_stalled_buffer_queues_no_more_than_its_length_and_groups_are_still_written() {
+    let mut history = History::new(3);
+    history.append(100, None);
+
+    let copies = (0..100).filter(|_| history.append(SLOT / 3, Some(Stall::WriteBuffer)));
+
+    assert_eq!(copies.count(), 2 * SLOTS);
+    assert!(history.newest(StreamId(16)).group <= history.journal.written());
 }

@@ -1,32 +1,36 @@
-//! The write buffer: a small file in the page cache, with copies of the newest relaxed entries.
+//! The write buffer: a file in the page cache, with copies of the newest relaxed entries.
 //!
 //! A relaxed entry is acknowledged once it survives a kill of the process. The direct write of its
-//! group achieves that, but costs a device operation and 4 KiB however small the entry is. So the
-//! entry is also copied to this file, which is never flushed, and is acknowledged when the kernel
-//! has the copy. Its group can then stay open for more entries. After a kill, recovery appends the
-//! copies that the journal lacks (`recovery::buffered`).
+//! group achieves that, but has to wait for the device. So the entry is also copied to this file,
+//! which is never flushed, and is acknowledged when the kernel has the copy. Its group can then
+//! stay open for more entries. After a kill, recovery appends the copies that the journal lacks
+//! (`recovery::buffered`).
 //!
-//! The two halves of the file are filled in turn, and a half is reused once the groups of all its
-//! copies are written. The buffer is only a faster path: an entry that it cannot take is
-//! acknowledged when its group is written.
+//! The file is divided into slots, and a slot is reused once the groups of all its copies are
+//! written. The first free slot is always taken. So while the device keeps up, a few slots stay in
+//! the CPU's cache and the kernel has little to write back, and the file grows only during a stall.
+//! An entry that the buffer cannot take is acknowledged when its group is written.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::entry::Sequence;
-use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader};
-use crate::format::group::Row;
+use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes};
+use crate::format::group::{Row, UNIT};
 use crate::requests::Settings;
 use crate::tickets::Tickets;
-use thalweg_base::limits::{BUFFERED_ENTRY_BYTES_MAX, WRITE_BUFFER_BYTES};
+use thalweg_base::limits::WRITE_BUFFER_BYTES;
 use thalweg_base::{ByteCount, Position, is_planted};
 use thalweg_runtime::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
 
-/// The file is at most 1/8 of a segment long.
-const SEGMENT_SHARE: u64 = 8;
-/// A half holds the copies of four full groups, so that it is rarely needed before it is free.
-const GROUPS_PER_HALF: usize = 4;
+/// The file is at most 1/2 of a segment long, so that it fits into the free-space reserve.
+const SEGMENT_SHARE: u64 = 2;
+/// The file is created with the slots that it needs while the device keeps up.
+const INITIAL_SLOTS: usize = 2;
+/// A group lingers until it has 1/4 of a slot's bytes.
+const GROUPS_PER_SLOT: usize = 4;
 
 /// The sequence number of a copy in the write buffer, starting at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,39 +64,51 @@ pub struct Groups {
     pub requires: Sequence,
 }
 
+/// The last copy in a slot, and the write group that has its entry.
+#[derive(Clone, Copy, Debug, Default)]
+struct LastCopy {
+    number: CopyNumber,
+    group: Sequence,
+}
+
 #[derive(Debug)]
 pub struct WriteBuffer {
     state: State,
     incarnation: u64,
     session: u32,
-    half_bytes: usize,
-    /// The half that is being filled, and how many of its bytes are taken.
-    half: usize,
-    used: usize,
-    /// The group of the last copy in each half.
-    last_groups: [Sequence; 2],
-    /// Copies that end at `used`, and are not queued yet.
+    slot_bytes: usize,
+    slots: Vec<LastCopy>,
+    /// The slots that are being filled: one, unless the first copy in them is longer.
+    filling: Range<usize>,
+    /// The position in the file of the next copy.
+    at: usize,
+    /// The end of the last page in `filling` that a queued or earlier write covers.
+    padded_to: usize,
+    /// Copies that end at `at`, and are not queued yet.
     open: BytesMut,
-    /// Writes that wait for the one in flight, each with its last copy.
+    /// Writes that wait for the one in flight, each with its last copy. Their slots are not reused,
+    /// so they hold no more than the file.
     queued: VecDeque<(Position, Bytes, CopyNumber)>,
-    copied: CopyNumber,
+    copied: LastCopy,
     stored: CopyNumber,
 }
 
 impl WriteBuffer {
     pub fn new(settings: &Settings, session: u32) -> Self {
         let length = WRITE_BUFFER_BYTES.min(ByteCount(settings.segment_bytes.0 / SEGMENT_SHARE));
+        let slot_bytes = slot_bytes(settings.segment_bytes);
         Self {
             state: State::Unused,
             incarnation: settings.incarnation,
             session,
-            half_bytes: length.as_usize() / 2,
-            half: 0,
-            used: 0,
-            last_groups: [Sequence(0); 2],
+            slot_bytes,
+            slots: vec![LastCopy::default(); length.as_usize() / slot_bytes],
+            filling: 0..0,
+            at: 0,
+            padded_to: 0,
             open: BytesMut::new(),
             queued: VecDeque::new(),
-            copied: CopyNumber(0),
+            copied: LastCopy::default(),
             stored: CopyNumber(0),
         }
     }
@@ -104,57 +120,80 @@ impl WriteBuffer {
 
     /// Returns whether a group of this size, whose entries all have copies, may wait for more.
     pub fn may_linger(&self, group_bytes: usize) -> bool {
-        self.state != State::Failed && group_bytes < self.half_bytes / GROUPS_PER_HALF
+        self.state != State::Failed && group_bytes < self.slot_bytes / GROUPS_PER_SLOT
     }
 
     pub fn is_busy(&self) -> bool {
         matches!(self.state, State::Creating(_) | State::Writing { .. })
     }
 
-    /// Copies a relaxed entry. Returns `None` if it is too large, or the file is full or not ready.
+    /// Copies a relaxed entry. Returns `None` if it does not fit, or the file is not ready.
     pub fn copy(&mut self, row: &Row, payload: [&[u8]; 2], groups: Groups) -> Option<CopyNumber> {
-        let length = COPY_HEADER_BYTES + row.length as usize;
-        if u64::from(row.length) > BUFFERED_ENTRY_BYTES_MAX.0 || length > self.half_bytes {
-            return None;
-        }
         if self.state == State::Unused {
             self.state = State::Wanted;
         }
         if !matches!(self.state, State::Idle | State::Writing { .. }) {
             return None;
         }
-        if self.used + length > self.half_bytes {
-            let other = 1 - self.half;
-            if self.last_groups[other] > groups.written && !is_planted("copies overwritten early") {
-                return None;
-            }
+        let length = COPY_HEADER_BYTES + row.length as usize;
+        if self.at + length > self.filling.end * self.slot_bytes {
+            let free = self.free_slots(length.div_ceil(self.slot_bytes), groups.written)?;
             self.queue_open();
-            (self.half, self.used) = (other, 0);
+            self.at = free.start * self.slot_bytes;
+            (self.filling, self.padded_to) = (free, self.at);
         }
-        self.copied.0 += 1;
         let header = CopyHeader {
             session: self.session,
-            number: self.copied.0,
+            number: self.copied.number.0 + 1,
             group: groups.open,
             requires: groups.requires,
-            previous_group: self.last_groups[0].max(self.last_groups[1]),
+            previous_group: self.copied.group,
             row: *row,
         };
+        self.open.reserve(length + UNIT);
         for piece in [&header.encode(self.incarnation), payload[0], payload[1]] {
             self.open.extend_from_slice(piece);
         }
-        self.used += length;
-        self.last_groups[self.half] = groups.open;
-        Some(self.copied)
+        self.at += length;
+        self.copied = LastCopy {
+            number: CopyNumber(header.number),
+            group: groups.open,
+        };
+        // Recovery finds a copy only from the first of these slots, so they become free together.
+        self.slots[self.filling.clone()].fill(self.copied);
+        Some(self.copied.number)
+    }
+
+    /// Returns the first `count` consecutive slots whose copies are no longer needed.
+    fn free_slots(&self, count: usize, written: Sequence) -> Option<Range<usize>> {
+        let is_free = |slot: &LastCopy| {
+            let is_written = slot.group <= written || is_planted("copies overwritten early");
+            is_written && slot.number <= self.stored
+        };
+        let mut candidates = self.slots.windows(count);
+        let first = candidates.position(|slots| slots.iter().all(is_free))?;
+        Some(first..first + count)
     }
 
     fn queue_open(&mut self) {
-        if !self.open.is_empty() {
-            let at = self.half * self.half_bytes + self.used - self.open.len();
-            let data = self.open.split().freeze();
-            self.queued
-                .push_back((Position(at as u64), data, self.copied));
+        if self.open.is_empty() {
+            return;
         }
+        let start = self.at - self.open.len();
+        // The kernel reads a page from the device before it writes a part of it, unless it is
+        // cached. So the first write to a page covers all of it.
+        if self.at > self.padded_to {
+            let end = self.filling.end * self.slot_bytes;
+            self.padded_to = self.at.next_multiple_of(UNIT).min(end);
+            self.open.resize(self.padded_to - start, 0);
+        }
+        // The memory of a long copy is not kept for later ones.
+        let data = match self.filling.len() {
+            1 => self.open.split(),
+            _ => std::mem::take(&mut self.open),
+        };
+        let write = (Position(start as u64), data.freeze(), self.copied.number);
+        self.queued.push_back(write);
     }
 
     /// Creates the file, or writes the copies of this turn.
@@ -166,9 +205,9 @@ impl WriteBuffer {
             disk.push(DiskOp::Prepare {
                 ticket,
                 file: FileId::WRITE_BUFFER,
-                length: ByteCount(2 * self.half_bytes as u64),
+                length: ByteCount((INITIAL_SLOTS * self.slot_bytes) as u64),
             });
-        } else if self.state == State::Idle && self.stored < self.copied {
+        } else if self.state == State::Idle && self.stored < self.copied.number {
             self.write_next(tickets.allocate(), disk);
         }
     }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use crate::entry::Sequence;
 use thalweg_base::Ticks;
-use thalweg_base::limits::UNFLUSHED_BYTES_MAX;
+use thalweg_base::limits::{FLUSH_BYTES, UNFLUSHED_BYTES_MAX};
 use thalweg_runtime::{FileId, Ticket};
 
 use super::sealed::SealedGroup;
@@ -98,7 +98,7 @@ impl Unflushed {
             return false;
         }
         let late = |range: &GroupRange| range.flush_by <= now || range.segment != open;
-        let much = self.bytes() >= UNFLUSHED_BYTES_MAX.0 / 2;
+        let much = self.bytes() >= FLUSH_BYTES.0;
         let free = !self.is_flushing();
         let mut written = self.written();
         written.any(|range| range.strict > 0 || (free && (much || late(range))))

@@ -9,7 +9,7 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 
-use super::files::{Files, ShardDirectory, failed};
+use super::files::{Files, ShardDirectory};
 use super::helper::Job;
 use super::idle_poll::Wait;
 use super::ring::{Completion, Deadline, Ring, Tag, Transfer, TransferKind};
@@ -54,9 +54,11 @@ const RETRY_BACKOFF: Span = Span::millis(5);
 const RETRIES_MAX: u32 = 1_000;
 
 impl InFlight {
-    /// Returns true if the operation is too large to issue inline.
+    /// Returns true if the operation is not issued inline. Even a small write can wait for the lock
+    /// of its file's extents, which is not worth it for a group that nobody waits for.
     fn is_for_worker(&self) -> bool {
         match &self.kind {
+            Kind::Write { durable: false, .. } if self.file != FileId::WRITE_BUFFER => true,
             Kind::Write { data, .. } => data.len() > INLINE_BYTES_MAX,
             Kind::Flush => false,
             Kind::Read { length, .. } => length.as_usize() > INLINE_BYTES_MAX,
@@ -149,13 +151,6 @@ impl Disks {
         let (ticket, file, at, kind) = match op {
             DiskOp::Write {
                 ticket,
-                file: FileId::WRITE_BUFFER,
-                at,
-                data,
-                ..
-            } => return self.write_buffered(local, ticket, at, &data),
-            DiskOp::Write {
-                ticket,
                 file,
                 at,
                 data,
@@ -197,18 +192,6 @@ impl Disks {
                     .push_back((local, DiskDone { ticket, result }));
             }
         }
-    }
-
-    /// Writes to the page cache on the core itself. That takes microseconds, whereas io_uring hands
-    /// a buffered write on ext4 to a worker thread.
-    fn write_buffered(&mut self, local: usize, ticket: Ticket, at: Position, data: &[u8]) {
-        let file = FileId::WRITE_BUFFER;
-        let written = self.shards[local].get(file, false).and_then(|open| {
-            system::write_at(&open, data, at.0).map_err(|errno| failed("write", file, errno))
-        });
-        let result = written.map(|()| DiskOutput::Written(ByteCount(data.len() as u64)));
-        self.immediate
-            .push_back((local, DiskDone { ticket, result }));
     }
 
     #[cfg(any(test, feature = "faults"))]

@@ -141,7 +141,8 @@ impl SimDisk {
         op.assert_aligned();
         let ticket = op.ticket();
         let mut span = self.latency_rng.below(self.faults.latency_max.0.max(1));
-        if self.fault_rng.one_in(self.faults.slow) {
+        let is_slow = self.fault_rng.one_in(self.faults.slow);
+        if is_slow {
             self.tally.hit("disk: slow");
             span *= 100;
         }
@@ -152,7 +153,8 @@ impl SimDisk {
         }
         let earlier = self.in_flight.insert(ticket, InFlight { op, covers });
         assert!(earlier.is_none(), "{ticket:?} is in flight twice");
-        if self.is_cached_write(ticket) {
+        // A write to the page cache does not wait for the device, but may for its file system.
+        if self.is_cached_write(ticket) && !is_slow {
             span = span.min(CACHED_WRITE_MAX.0);
         }
         now + Span(span)

@@ -31,6 +31,10 @@ impl CachedFile {
         }
         let range = at.0 as usize..at.0 as usize + data.len();
         self.touched = self.touched.max(range.end);
+        if range.end > self.cached.len() {
+            self.cached.resize(range.end, 0);
+            self.stored.resize(range.end, 0);
+        }
         self.cached[range].copy_from_slice(data);
     }
 

@@ -13,8 +13,9 @@ use crate::real::error::RunError;
 use crate::real::mesh::Doorbell;
 use crate::system::{self, Errno};
 
-/// Disk threads per core. A journal has two write groups in flight.
-const WORKERS: usize = 6;
+/// Disk threads per core. Beside its reads, a journal has two write groups and a flush in flight,
+/// and a write to its write buffer must not wait for those.
+const WORKERS: usize = 8;
 
 /// Maximum concurrent reads, which leaves threads free for the writes that producers wait for.
 const READERS_MAX: usize = 4;
