@@ -5,9 +5,9 @@
 //! nothing. So the caches start small and grow by memory that another thread has pre-faulted,
 //! within a bounded share of CPU time (`Urgency`).
 //!
-//! Above their floors, the caches grow only while reads miss. Records that are never read, or read
-//! immediately, keep reusing the same memory. Only a cache whose size the operator has configured
-//! also grows for records that may be read later.
+//! Like the page cache, a broker's tail cache grows until it holds all retained records or reaches
+//! its limit, since they may be read later (`keeps_unread`). Otherwise, the caches grow above their
+//! floors only while reads miss.
 //!
 //! Two caches share the limit: the tail cache, and the cold cache of windows read for lagging
 //! readers. Once all memory is assigned, the tail cache may take from the cold cache down to its

@@ -277,7 +277,7 @@ fn caches_shrink_to_their_floors_under_memory_pressure_and_regrow_afterwards() {
 }
 
 #[test]
-fn a_cache_of_a_chosen_size_grows_without_readers() {
+fn a_cache_that_keeps_unread_entries_grows_without_readers() {
     let mut growth = growth(PLENTY);
     growth.keeps_unread = true;
 

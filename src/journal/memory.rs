@@ -10,7 +10,7 @@ use super::growth::{Demand, Growth};
 #[derive(Debug)]
 pub(super) struct Memory {
     pub growth: Growth,
-    /// Bytes evicted from the tail cache in the last turn.
+    /// Bytes evicted from the tail cache in the last turn, other than those of freed segments.
     evicted: u64,
     /// Segments below this one have no index in memory.
     indexed_from: u32,
@@ -52,11 +52,17 @@ impl Memory {
     fn evict_groups(&mut self, writer: &mut Writer) {
         let limit = self.growth.tail();
         let unwritten = writer.unwritten_from();
-        let before = writer.cache.bytes();
-        while writer.cache.bytes() + writer.catalog.index_bytes > limit
-            && writer.cache.pop_before(unwritten)
-        {}
-        self.evicted = before - writer.cache.bytes();
+        self.evicted = 0;
+        while writer.cache.bytes() + writer.catalog.index_bytes > limit {
+            let (before, oldest) = (writer.cache.bytes(), writer.cache.oldest());
+            if !writer.cache.pop_before(unwritten) {
+                break;
+            }
+            // A larger cache would only keep more deleted records.
+            if oldest.is_some_and(|it| writer.catalog.segments.contains_key(&it.segment)) {
+                self.evicted += before - writer.cache.bytes();
+            }
+        }
     }
 
     /// Evicts a segment's index along with its last cached group, unless it is the only copy: the

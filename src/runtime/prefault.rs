@@ -320,7 +320,7 @@ struct Worker {
     pressure: PressureMonitor,
     /// When the allocator's free memory is next purged.
     collect_at: Option<Instant>,
-    /// The completion time and CPU cost of the last slab.
+    /// The completion time of the last slab, and the CPU cost of its last huge page.
     last_slab: Option<(Instant, Duration)>,
 }
 
@@ -409,10 +409,15 @@ impl Worker {
             wanted.slabs = 0;
         } else {
             // Use CPU time, not wall time: on a busy core the thread has already waited.
-            let begun = system::thread_time();
-            prefault_slab(&wanted.pool);
-            let taken = system::thread_time().saturating_sub(begun);
-            self.last_slab = Some((Instant::now(), taken));
+            let mut begun = system::thread_time();
+            let mut taken = || {
+                let now = system::thread_time();
+                now.saturating_sub(std::mem::replace(&mut begun, now))
+            };
+            // Requests would queue up behind a whole slab, which can keep a CPU busy for 30 ms.
+            let pause = || std::thread::sleep(taken() * wanted.urgency().pause_factor());
+            prefault_slab(&wanted.pool, pause);
+            self.last_slab = Some((Instant::now(), taken()));
         }
         if wanted.slabs == 0 {
             self.pending.remove(first);
@@ -433,8 +438,8 @@ impl PendingSlabs {
 }
 
 impl Urgency {
-    /// Returns the pause after a slab as a multiple of its CPU time, which limits the thread to 1/8
-    /// or 1/2 of a core.
+    /// Returns the pause after a huge page as a multiple of its CPU time, which limits the thread
+    /// to 1/8 or 1/2 of a core.
     fn pause_factor(self) -> u32 {
         match self {
             Self::Slow => 7,
@@ -443,8 +448,8 @@ impl Urgency {
     }
 }
 
-fn prefault_slab(pool: &Weak<Pool>) {
-    let pieces = raw::slab(SLAB_PIECES);
+fn prefault_slab(pool: &Weak<Pool>, pause: impl FnMut()) {
+    let pieces = raw::slab(SLAB_PIECES, pause);
     let Some(pool) = pool.upgrade() else {
         return pieces.into_iter().flatten().for_each(Raw::free);
     };

@@ -187,7 +187,9 @@ fn reserve(bytes: usize, protection: i32) -> Option<NonNull<u8>> {
 /// versus 0.91-1.05 ms; 1 MiB 2.0-2.1 versus 3.1-3.2 ms. They also cost less CPU (0.26 versus 1.1
 /// s/GB), unless the hypervisor must back them first (1.3 to 2.0 s/GB). That takes 4 ms per page,
 /// so the thread should call `system::lower_priority`.
-pub(super) fn slab(pieces: usize) -> Option<Vec<Raw>> {
+///
+/// `pause` is called between the pieces.
+pub(super) fn slab(pieces: usize, mut pause: impl FnMut()) -> Option<Vec<Raw>> {
     let bytes = pieces * HUGE;
     let reserved = reserve(bytes + 2 * HUGE, libc::PROT_NONE)?;
     // SAFETY: the slab starts at least a page and less than two huge pages into the mapping, which
@@ -203,6 +205,9 @@ pub(super) fn slab(pieces: usize) -> Option<Vec<Raw>> {
         // Without huge pages, the kernel falls back to small ones.
         libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE);
         for chunk in (0..bytes).step_by(TOUCHED_AT_ONCE) {
+            if chunk > 0 && chunk % HUGE == 0 {
+                pause();
+            }
             for at in (chunk..chunk + TOUCHED_AT_ONCE).step_by(PAGE) {
                 start.as_ptr().add(at).write_volatile(0);
             }
@@ -233,7 +238,7 @@ mod tests {
 
     #[test]
     fn pieces_of_a_slab_are_zero_aligned_and_freed_one_by_one() {
-        let pieces = slab(3).expect("memory");
+        let pieces = slab(3, || {}).expect("memory");
 
         assert_eq!(pieces.len(), 3);
         for raw in pieces {

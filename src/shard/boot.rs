@@ -62,9 +62,7 @@ impl Shard {
             partitions.track_damage();
         }
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
-        if config.broker.given("cache.bytes").is_some() {
-            journal.cache_unread_entries();
-        }
+        journal.cache_unread_entries();
         journal.enable_write_buffer();
         if config.cluster.is_some() {
             // Replication treats a replica that does not flush as stalled.
