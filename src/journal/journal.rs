@@ -351,8 +351,13 @@ impl Journal {
                 self.scrub.step(writer, reads);
             }
         }
-        reads.submit(&writer.catalog, || tickets.allocate(), disk);
+        reads.submit(
+            &writer.catalog,
+            || tickets.allocate(),
+            &mut writer.scheduler,
+        );
         if !writer.is_running() {
+            writer.submit_reads(disk);
             reads.shrink(writer.settings.index_cache_bytes.0);
             return;
         }
@@ -370,6 +375,7 @@ impl Journal {
         writer.write_groups(now, tickets, disk);
         self.memory.shrink(now, writer, reads);
         writer.write_superblock(tickets, disk);
+        writer.submit_reads(disk);
         writer.write_zeroes(tickets, disk);
     }
 
@@ -389,6 +395,9 @@ impl Journal {
 
     /// Handles the completion of one of this journal's disk operations.
     pub fn completed(&mut self, now: Now, done: DiskDone) {
+        let Some(done) = self.writer.scheduler.completed(done) else {
+            return;
+        };
         let left = self.reads.completed(&mut self.writer.read_view(), done);
         if let Some(done) = left {
             self.writer.completed(now, done);

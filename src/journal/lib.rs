@@ -6,7 +6,8 @@
 //!
 //! `write` appends entries in groups to the segment files that `files` prepares. `index` tracks
 //! where each entry is, and `read` serves reads from it. `recovery` rebuilds the index at startup,
-//! `cleaning` reclaims space, and `format` defines the on-disk layout.
+//! `cleaning` reclaims space, `scheduler` shares the device among them, and `format` defines the
+//! on-disk layout.
 //!
 //! Invariant: `flushed <= written <= staged`.
 //! Start reading at `entry`, then `Journal::stage` and `Journal::end_turn`. A batch is flushed by
@@ -31,6 +32,7 @@ mod peek;
 mod replace;
 mod requests;
 mod rewritable;
+mod scheduler;
 mod scrub;
 mod tailing;
 mod tickets;

@@ -24,7 +24,7 @@ const LAYERED: &[Layered] = &[
     Layered {
         module: "journal",
         facade: ("Journal", ""),
-        shared: "damage entry error requests tickets",
+        shared: "damage entry error requests scheduler tickets",
         submodules: &[
             ("format", ""),
             ("index", "format"),

@@ -376,32 +376,29 @@ impl Files {
         }
     }
 
-    /// Returns false if `write_zeroes` certainly has nothing to do at this tail.
-    pub fn may_need_zeroes(&self, tail: Tail) -> bool {
-        self.zeroing.may_be_due(tail)
+    /// Records the length of a write group, which decides whether zeroing pays off.
+    pub fn on_group(&mut self, length: ByteCount) {
+        self.zeroing.on_group(length);
     }
 
-    /// Issues a zeroing write ahead of the tail, if one is due. See `Zeroing::next` for `beside`.
-    pub fn write_zeroes(
+    /// Returns a zeroing write ahead of the tail, if one is due. The caller must submit it.
+    #[inline]
+    pub fn next_zeroes(
         &mut self,
         tail: Tail,
-        beside: Option<usize>,
+        is_writing: bool,
         pool: &BlockPool,
         tickets: &mut Tickets,
-        disk: &mut Vec<DiskOp>,
-    ) {
-        let Some(step) = self.zeroing.next(tail, beside, pool) else {
-            return;
-        };
-        let ticket = self.begin(Purpose::Zeroes, tickets);
-        disk.push(DiskOp::Write {
-            ticket,
+    ) -> Option<DiskOp> {
+        let step = self.zeroing.next(tail, is_writing, pool)?;
+        Some(DiskOp::Write {
+            ticket: self.begin(Purpose::Zeroes, tickets),
             file: step.file,
             at: step.at,
             data: step.data,
             // Otherwise the zeroes could still overwrite records after a power cut.
             durable: true,
-        });
+        })
     }
 
     /// Returns whether a write at the tail could overlap a zeroing write in flight.

@@ -1,25 +1,16 @@
-//! Zeroing new files ahead of the tail while the device has spare capacity.
+//! Zeroing new files ahead of the tail, while write groups are small.
 //!
 //! Allocating a new file is instant, but the first write to each block then adds a file system
-//! metadata write to our flush, so a small group takes 50% longer (`runtime::disk`). Writing zeroes
-//! first avoids that, but costs as much bandwidth as the records. So zeroing stays just ahead of
-//! the tail. It runs while no group is in flight, in steps that delay few groups, or alongside
-//! small groups in small steps. It is skipped under large groups, which gain little.
-//!
-//! Zeroing alongside small groups, compared with none: one producer of 1 KiB batches, 128 in
-//! flight, 0.93 instead of 0.80 M records/s, p99 3 instead of 6 ms (three alternating runs, 2 x AMD
-//! EPYC).
-//!
-//! Zeroing whole files at once is slower. One producer of 64 KiB batches gets 1.6 to 2.2 M
-//! records/s, p50 4 to 5 ms and p99 42 to 63 ms, against 2.5 to 2.9 M, 6 to 7 ms and 12 to 14 ms
-//! here (2-core VM whose disk flushes 0.4 GB/s, three alternating runs).
+//! metadata write to our flush, so a small group takes up to 50% longer (`runtime::disk`). Writing
+//! zeroes first avoids that, but costs as much bandwidth as the records. So zeroing stays just
+//! ahead of the tail, and stops while groups are so large that their zeroes would take longer than
+//! the metadata write. It waits for all other background I/O.
 //!
 //! A step must never overwrite a record: it starts past the tail, and writes that could overlap it
 //! wait for it (`overlaps`).
 
 use bytes::Bytes;
 
-use crate::entry::Sequence;
 use crate::format::group::UNIT;
 use crate::index::catalog::Tail;
 use thalweg_base::{ByteCount, Position};
@@ -28,19 +19,20 @@ use thalweg_runtime::{BlockPool, FileId};
 /// 1/16 of a segment is zeroed ahead of the tail.
 const AHEAD_SHARE: u64 = 16;
 
-/// A step is 1/128 of a segment: 1 MiB.
-const STEP_SHARE: u64 = 128;
+/// Zeroing starts 1/128 of a segment past the tail, so that the next groups need not wait for it.
+const GAP_SHARE: u64 = 128;
 
-/// While groups are in flight a step is only 256 KiB, because it delays concurrent groups.
-const SMALL_STEP_SHARE: u64 = 512;
+/// A step is 1/512 of a segment: 256 KiB.
+const STEP_SHARE: u64 = 512;
 
-/// Zeroing costs bandwidth and saves each group one small metadata write, so a step pays off only
-/// if at least 4 groups fit into it.
+/// A step delays the groups in flight, so beside them it must cover at least 4 later ones.
 const GROUPS_PER_STEP_MIN: u64 = 4;
 
-/// Zeroing runs alongside group writes only after 16 groups without an idle moment. Before that, it
-/// waits for the device to become idle.
-const BUSY_GROUPS_MIN: u64 = 16;
+/// Zeroing stops while the mean length of write groups is above this.
+const GROUP_BYTES_MAX: u64 = 16 << 10;
+
+/// The newest write group has a weight of 1/64 in that mean.
+const MEAN_GROUPS: u64 = 64;
 
 /// The position up to which a new file is zeroed.
 #[derive(Clone, Copy, Debug)]
@@ -58,8 +50,8 @@ pub struct Zeroing {
     next: Option<Front>,
     /// The start of the zeroing write in flight.
     in_flight: Option<Front>,
-    /// The group that was open when the device was last idle.
-    last_idle: Sequence,
+    /// The moving average of the write groups' length.
+    group_bytes: u64,
     /// The tail position at which no zeroing was due. None is until the tail moves or a file is
     /// added.
     settled: Option<u32>,
@@ -82,7 +74,7 @@ impl Zeroing {
             open: Some(Front { file: open, at: 0 }),
             next: None,
             in_flight: None,
-            last_idle: Sequence(0),
+            group_bytes: 0,
             settled: None,
             zeroes: Bytes::new(),
         }
@@ -105,23 +97,26 @@ impl Zeroing {
         self.settled = None;
     }
 
-    /// Returns false if `next` certainly has nothing to do. Called at the end of every turn.
-    pub fn may_be_due(&self, tail: Tail) -> bool {
-        self.in_flight.is_none() && self.settled != Some(tail.at)
+    pub fn on_group(&mut self, length: ByteCount) {
+        self.group_bytes = (self.group_bytes * (MEAN_GROUPS - 1) + length.0) / MEAN_GROUPS;
     }
 
-    /// Returns the next zeroing write, if one is due; call `ended` when it completes. `beside` is
-    /// the size of the largest group in flight, if any.
-    pub fn next(&mut self, tail: Tail, beside: Option<usize>, pool: &BlockPool) -> Option<Step> {
-        if !self.may_be_due(tail) {
+    /// Returns the next zeroing write, if one is due; call `ended` when it completes. `is_writing`
+    /// tells whether groups are in flight.
+    #[inline]
+    pub fn next(&mut self, tail: Tail, is_writing: bool, pool: &BlockPool) -> Option<Step> {
+        let is_settled = self.settled == Some(tail.at);
+        if self.in_flight.is_some() || is_settled || self.group_bytes > GROUP_BYTES_MAX {
             return None;
         }
-        let step = self.step_beside(beside, tail)?;
+        let (step, gap) = (self.share(STEP_SHARE), self.share(GAP_SHARE));
+        if is_writing && step < GROUPS_PER_STEP_MIN * self.group_bytes.max(UNIT as u64) {
+            return None;
+        }
         let (segment, at) = (self.segment, u64::from(tail.at));
         let ahead = segment / AHEAD_SHARE;
         let open = self.open.as_mut().and_then(|front| {
-            // Not at the tail itself, where the next group would have to wait for it.
-            front.at = front.at.max(at + step);
+            front.at = front.at.max(at + gap);
             (front.at < segment.min(at + ahead)).then_some(front)
         });
         let next = self.next.as_mut();
@@ -139,18 +134,6 @@ impl Zeroing {
             at: Position(begun.at),
             data: self.zeroes(pool).slice(..length),
         })
-    }
-
-    /// Returns the step size to use alongside groups of up to `largest` bytes, or `None` to skip
-    /// zeroing.
-    fn step_beside(&mut self, largest: Option<usize>, tail: Tail) -> Option<u64> {
-        let Some(largest) = largest else {
-            self.last_idle = tail.sequence;
-            return Some(self.share(STEP_SHARE));
-        };
-        let is_busy = tail.sequence.0 >= self.last_idle.0 + BUSY_GROUPS_MIN;
-        let step = self.share(SMALL_STEP_SHARE);
-        (is_busy && step >= largest as u64 * GROUPS_PER_STEP_MIN).then_some(step)
     }
 
     /// Returns the segment size divided by `parts`, rounded up to whole I/O units.
@@ -200,11 +183,12 @@ impl Zeroing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::entry::Sequence;
 
     const OPEN: FileId = FileId(7);
     const NEXT: FileId = FileId(8);
-    const STEP: u64 = 1 << 20;
-    const SEGMENT: u64 = STEP * STEP_SHARE;
+    const GAP: u64 = 1 << 20;
+    const SEGMENT: u64 = GAP * GAP_SHARE;
     const AHEAD: u64 = SEGMENT / AHEAD_SHARE;
 
     fn tail(file: FileId, at: u64) -> Tail {
@@ -220,9 +204,9 @@ mod tests {
     /// Runs all due steps and returns the zeroed ranges.
     fn steps(zeroing: &mut Zeroing, tail: Tail) -> Vec<(FileId, u64, u64)> {
         let mut all: Vec<(FileId, u64, u64)> = Vec::new();
-        while let Some(step) = zeroing.next(tail, None, &BlockPool::default()) {
+        while let Some(step) = zeroing.next(tail, false, &BlockPool::default()) {
             assert!(
-                zeroing.next(tail, None, &BlockPool::default()).is_none(),
+                zeroing.next(tail, false, &BlockPool::default()).is_none(),
                 "two"
             );
             assert!(!zeroing.overlaps(tail));
@@ -241,43 +225,33 @@ mod tests {
     fn zeroing_stays_just_ahead_of_the_tail_and_continues_in_the_next_file() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
 
-        assert_eq!(steps(&mut zeroing, tail(OPEN, 0)), [(OPEN, STEP, AHEAD)]);
+        assert_eq!(steps(&mut zeroing, tail(OPEN, 0)), [(OPEN, GAP, AHEAD)]);
         assert_eq!(steps(&mut zeroing, tail(OPEN, 4096)).len(), 1);
         assert_eq!(steps(&mut zeroing, tail(OPEN, 8192)), []);
         // The device was busy for long.
-        let late = SEGMENT - 3 * STEP;
+        let late = SEGMENT - 3 * GAP;
         zeroing.ready(NEXT);
         assert_eq!(
             steps(&mut zeroing, tail(OPEN, late)),
-            [(OPEN, late + STEP, SEGMENT), (NEXT, 0, AHEAD - 3 * STEP)]
+            [(OPEN, late + GAP, SEGMENT), (NEXT, 0, AHEAD - 3 * GAP)]
         );
         zeroing.on_roll();
         assert_eq!(
             steps(&mut zeroing, tail(NEXT, 4096)),
-            [(NEXT, AHEAD - 3 * STEP, AHEAD + STEP)]
+            [(NEXT, AHEAD - 3 * GAP, AHEAD + GAP / 4)]
         );
     }
 
     #[test]
-    fn zeroing_uses_small_steps_under_small_groups_and_stops_under_large_ones() {
+    fn zeroing_stops_under_large_groups_and_resumes_under_small_ones() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
-        let pool = BlockPool::default();
-        let mut next = |groups, largest| {
-            let sequence = Sequence(groups);
-            let tail = Tail {
-                sequence,
-                ..tail(OPEN, 0)
-            };
-            zeroing.next(tail, Some(largest), &pool)
+        let mut steps_after = |length| {
+            (0..4 * MEAN_GROUPS).for_each(|_| zeroing.on_group(ByteCount(length)));
+            steps(&mut zeroing, tail(OPEN, 0))
         };
 
-        let largest = (STEP / 4 / GROUPS_PER_STEP_MIN) as usize;
-
-        assert!(next(BUSY_GROUPS_MIN - 1, largest).is_none());
-        assert!(next(BUSY_GROUPS_MIN, largest + 1).is_none());
-        let step = next(BUSY_GROUPS_MIN, largest).expect("a step");
-
-        assert_eq!((step.at.0, step.data.len() as u64), (STEP / 4, STEP / 4));
+        assert_eq!(steps_after(2 * GROUP_BYTES_MAX), []);
+        assert_eq!(steps_after(GROUP_BYTES_MAX / 2), [(OPEN, GAP, AHEAD)]);
     }
 
     #[test]
@@ -292,11 +266,11 @@ mod tests {
     #[test]
     fn after_a_restart_zeroing_resumes_past_the_tail() {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
-        let at = 40 * STEP + 4096;
+        let at = 40 * GAP + 4096;
 
         assert_eq!(
             steps(&mut zeroing, tail(OPEN, at)),
-            [(OPEN, at + STEP, at + AHEAD)]
+            [(OPEN, at + GAP, at + AHEAD)]
         );
     }
 
@@ -305,7 +279,7 @@ mod tests {
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
         let end = tail(OPEN, SEGMENT - 4096);
         zeroing.ready(NEXT);
-        assert!(zeroing.next(end, None, &BlockPool::default()).is_some());
+        assert!(zeroing.next(end, false, &BlockPool::default()).is_some());
 
         zeroing.failed();
 
@@ -319,7 +293,7 @@ mod tests {
     fn writes_that_could_overlap_zeroing_in_flight_are_held_back() {
         let pool = BlockPool::default();
         let mut zeroing = Zeroing::new(ByteCount(SEGMENT), OPEN);
-        let step = zeroing.next(tail(OPEN, 0), None, &pool).expect("a step");
+        let step = zeroing.next(tail(OPEN, 0), false, &pool).expect("a step");
 
         assert!(!zeroing.overlaps(tail(OPEN, step.at.0)));
         assert!(zeroing.overlaps(tail(OPEN, step.at.0 + 4096)));
@@ -329,7 +303,7 @@ mod tests {
         assert!(!zeroing.overlaps(tail(NEXT, 0)));
 
         zeroing.ready(NEXT);
-        let step = zeroing.next(tail(OPEN, SEGMENT - 4096), None, &pool);
+        let step = zeroing.next(tail(OPEN, SEGMENT - 4096), false, &pool);
         assert_eq!(step.map(|step| step.file), Some(NEXT));
         assert!(!zeroing.overlaps(tail(OPEN, SEGMENT)), "the next file's");
         zeroing.on_roll();

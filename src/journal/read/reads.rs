@@ -11,9 +11,10 @@ use crate::index::catalog::{Catalog, page_batch_range, pin, unpin};
 use crate::index::rescan::Rescan;
 use crate::index::unfold::{FoldId, Unfolded, Unfolding};
 use crate::requests::{CLEANING, PEEK, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
+use crate::scheduler::{Read, Scheduler};
 use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
 use thalweg_base::{ByteCount, IdMap, Position};
-use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
+use thalweg_runtime::{DiskDone, DiskError, DiskOutput, FileId, Ticket};
 
 use super::plan::{LocatedRow, PlanError, Planner, Query};
 use super::ranges::{ChecksumBudget, PendingRead, block_of, file_of};
@@ -186,13 +187,13 @@ impl Reads {
         }
     }
 
-    /// Appends the queued disk reads to `disk`.
+    /// Passes the queued disk reads to the scheduler.
     #[inline]
     pub fn submit(
         &mut self,
         catalog: &Catalog,
         mut ticket: impl FnMut() -> Ticket,
-        disk: &mut Vec<DiskOp>,
+        scheduler: &mut Scheduler,
     ) {
         // The turn ends, so reset the checksum budget.
         self.checksum_budget = ChecksumBudget::default();
@@ -215,12 +216,7 @@ impl Reads {
                 Purpose::Rescan(segment) => self.rescan_range(segment),
             };
             self.tickets.insert(ticket, purpose);
-            disk.push(DiskOp::Read {
-                ticket,
-                file,
-                at: Position(at),
-                length: ByteCount(length),
-            });
+            scheduler.enqueue(Read::new(ticket, file, Position(at), ByteCount(length)));
         }
     }
 

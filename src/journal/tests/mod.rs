@@ -16,6 +16,7 @@ mod relaxed;
 mod relocated;
 mod replacing;
 mod rewriting;
+mod scheduled;
 mod serve;
 mod space;
 mod starts;

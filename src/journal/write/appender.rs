@@ -301,10 +301,11 @@ impl Appender {
         self.unflushed.first_segment().or(queued)
     }
 
-    /// Returns the size of the largest group that is queued or being written.
-    pub fn largest_group(&self) -> usize {
-        let sizes = self.groups.iter().map(|group| group.bytes.len());
-        sizes.max().unwrap_or(0)
+    /// Returns the bytes of the groups that are being written.
+    pub fn writing_bytes(&self) -> u64 {
+        let is_writing = |group: &&SealedGroup| matches!(group.progress, Progress::Writing { .. });
+        let writing = self.groups.iter().filter(is_writing);
+        writing.map(|group| group.bytes.len() as u64).sum()
     }
 
     /// Returns the number of submitted groups not yet acknowledged. Relaxed groups count until

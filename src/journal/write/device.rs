@@ -53,6 +53,8 @@ impl Writer {
                 durable,
             };
             self.pacer.on_write(now.ticks, self.counts.entries);
+            self.scheduler.on_group(now.ticks);
+            self.files.on_group(length);
             let ticket = self.track(purpose, tickets);
             disk.push(DiskOp::Write {
                 ticket,
@@ -132,7 +134,8 @@ impl Writer {
         };
         let length = ByteCount(writer.next_bytes());
         let ticket = tickets.allocate();
-        disk.push(writer.next(&self.catalog, &self.pool, ticket));
+        let op = writer.next(&self.catalog, &self.pool, ticket);
+        self.scheduler.submit_write(op, disk);
         self.footers.in_flight = true;
         self.in_flight.insert(ticket, Purpose::Footer { length });
     }
@@ -178,16 +181,25 @@ impl Writer {
         });
     }
 
-    /// Zeroes the file ahead of the tail while the device has spare capacity.
+    /// Submits the reads that the scheduler admits beside the groups in flight.
+    #[inline]
+    pub fn submit_reads(&mut self, disk: &mut Vec<DiskOp>) {
+        if self.scheduler.has_queued() {
+            let group_bytes = self.appender.writing_bytes();
+            self.scheduler.submit_reads(self.now, group_bytes, disk);
+        }
+    }
+
+    /// Zeroes the file ahead of the tail, if no other background I/O needs the device.
     #[inline]
     pub fn write_zeroes(&mut self, tickets: &mut Tickets, disk: &mut Vec<DiskOp>) {
-        let tail = self.appender.tail();
-        if self.closing || !self.files.may_need_zeroes(tail) || self.is_only_buffering() {
+        if self.closing || !self.scheduler.is_idle() || self.is_only_buffering() {
             return;
         }
-        let beside = (!self.is_all_written()).then(|| self.appender.largest_group());
-        self.files
-            .write_zeroes(tail, beside, &self.pool, tickets, disk);
+        let (tail, is_writing) = (self.appender.tail(), !self.is_all_written());
+        if let Some(op) = (self.files).next_zeroes(tail, is_writing, &self.pool, tickets) {
+            self.scheduler.submit_write(op, disk);
+        }
     }
 
     /// Handles the completion of a disk operation other than a read.

@@ -9,6 +9,7 @@ use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
 use crate::index::segment::SegmentIndex;
 use crate::requests::Settings;
+use crate::scheduler::Scheduler;
 use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
 use thalweg_base::{ByteCount, IdMap, Now, Position, Span, Ticks};
 use thalweg_runtime::{BlockPool, DiskError, FileId, Ticket};
@@ -94,6 +95,7 @@ pub struct Writer {
     /// The write buffer, if enabled. Without it, relaxed entries wait for their group's write.
     pub relaxed: Option<Relaxed>,
     pub pacer: Pacer,
+    pub scheduler: Scheduler,
     pub checkpoints: Checkpoints,
     pub(super) footers: Footers,
     pub superblock: Superblock,
@@ -161,6 +163,7 @@ impl Writer {
             appender: Appender::new(config, start.superblock.version, pool.clone(), start.tail),
             relaxed: None,
             pacer: Pacer::default(),
+            scheduler: Scheduler::new(pool.clone()),
             checkpoints,
             footers: Footers::new(start.footers_due),
             superblock: start.superblock,

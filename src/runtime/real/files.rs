@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use crate::disk::{DiskError, DiskSpace, FileId, Found};
 use crate::system::{self, Errno};
+use thalweg_base::limits::BACKGROUND_BYTES_MAX;
 use thalweg_base::{ByteCount, IdMap, Position};
 
-/// The write size for zeroing a file where the device cannot do that itself.
-const ZEROES: usize = 1 << 20;
+/// The write size for zeroing a file where the device cannot do that itself. Write groups share the
+/// device with these writes.
+const ZEROES: usize = BACKGROUND_BYTES_MAX.as_usize();
 
 /// The step in which a removed file is durably truncated. With the `discard` mount option, freeing
-/// space delays flushes: 16 KiB writes waited 85 and 142 ms while 128 MiB were freed at once, and
-/// 16 and 18 ms with these steps (ext4 on a virtual disk, two runs of 3 removals).
-const TRUNCATE_STEP_BYTES: u64 = 8 << 20;
+/// space delays flushes: by 85 to 142 ms for 128 MiB at once, by 10 ms for 8 MiB, and by 1.3 ms for
+/// this step (ext4 on a virtual disk).
+const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 
 /// An open shard directory, shared by the core and its helper thread.
 pub(super) struct ShardDirectory {
@@ -102,7 +104,7 @@ impl ShardDirectory {
         let fail = |call| move |error: std::io::Error| failed(call, file, system::errno_of(&error));
         let held = opened.metadata().map_err(fail("fstat"))?.len();
         // Overwrite a prefix in place; otherwise truncate and reallocate the file.
-        // The write buffer gets its pages now, so that no core waits for their allocation.
+        // The write buffer gets its pages now, so that no producer waits for their allocation.
         let written = if held > length.0 || file == FileId::WRITE_BUFFER {
             write_zeroes_by_hand(&opened, length.0).map(|()| true)
         } else {

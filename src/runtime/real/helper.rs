@@ -12,7 +12,7 @@ use super::mesh::{Envelope, Mailbox};
 use crate::disk::{DiskDone, DiskOp, DiskOutput, FileId, Ticket};
 
 /// The pause between the truncation steps of a removed file, which lets flushes proceed.
-const STEP_WAIT: Duration = Duration::from_millis(5);
+const STEP_WAIT: Duration = Duration::from_millis(2);
 
 pub(super) struct Job {
     pub local: usize,

@@ -1,0 +1,142 @@
+use thalweg_base::Span;
+use thalweg_base::random::Random;
+
+use super::*;
+
+const STEP: u64 = BACKGROUND_BYTES_MAX.0;
+const FILE: FileId = FileId(3);
+const FILE_BYTES: u64 = 20 * STEP + 4096;
+const NOW: Ticks = Ticks(1_000);
+
+fn contents(at: u64, length: u64) -> Vec<u8> {
+    let range = at.min(FILE_BYTES)..(at + length).min(FILE_BYTES);
+    range.map(|at| (at / 4096 + at) as u8).collect()
+}
+
+fn range_of(op: &DiskOp) -> (u64, u64) {
+    match op {
+        DiskOp::Read { at, length, .. } => (at.0, length.0),
+        other => panic!("not a read: {other:?}"),
+    }
+}
+
+fn perform(op: &DiskOp) -> DiskDone {
+    let (at, length) = range_of(op);
+    let mut block = BlockPool::default().take(ByteCount(length));
+    block.append(&contents(at, length));
+    let (ticket, result) = (op.ticket(), Ok(DiskOutput::Read(block)));
+    DiskDone { ticket, result }
+}
+
+/// Returns a scheduler that has just seen a write group, with reads of these lengths queued.
+fn beside_groups(lengths: &[u64]) -> Scheduler {
+    let mut scheduler = Scheduler::new(BlockPool::default());
+    scheduler.on_group(NOW);
+    for (ticket, length) in (0..).map(Ticket).zip(lengths) {
+        scheduler.enqueue(Read::new(ticket, FILE, Position(0), ByteCount(*length)));
+    }
+    scheduler
+}
+
+fn submitted(scheduler: &mut Scheduler, now: Ticks, group_bytes: u64) -> Vec<DiskOp> {
+    let mut disk = Vec::new();
+    scheduler.submit_reads(now, group_bytes, &mut disk);
+    disk
+}
+
+#[test]
+fn the_bytes_in_flight_depend_on_the_write_groups() {
+    let check = |lengths: &[u64], now, group_bytes, expected: &[u64]| {
+        let ops = submitted(&mut beside_groups(lengths), now, group_bytes);
+        let found: Vec<u64> = ops.iter().map(|op| range_of(op).1).collect();
+        assert_eq!(found, expected, "{lengths:?} beside {group_bytes}");
+    };
+
+    check(&[8 * STEP; 2], NOW, 4096, &[STEP]);
+    check(&[8 * STEP; 2], NOW, 4 * STEP + 4096, &[4 * STEP]);
+    check(
+        &[8 * STEP; 2],
+        NOW + BACKGROUND_LIMIT_SPAN,
+        0,
+        &[8 * STEP; 2],
+    );
+    check(&[4096; 40], NOW, 0, &[4096; 16]);
+}
+
+#[test]
+fn a_small_read_waits_for_one_step_of_a_large_one() {
+    let mut scheduler = beside_groups(&[8 * STEP, 4096]);
+    let first = submitted(&mut scheduler, NOW, 0);
+
+    assert!(scheduler.completed(perform(&first[0])).is_none());
+
+    assert_eq!(submitted(&mut scheduler, NOW, 0)[0].ticket(), Ticket(1));
+}
+
+#[test]
+fn reads_wait_for_a_background_write() {
+    let mut scheduler = beside_groups(&[4096]);
+    let (ticket, data) = (Ticket(9), vec![0; STEP as usize].into());
+    let (file, at, durable) = (FILE, Position(0), true);
+    let write = DiskOp::Write {
+        ticket,
+        file,
+        at,
+        data,
+        durable,
+    };
+    scheduler.submit_write(write, &mut Vec::new());
+    assert!(submitted(&mut scheduler, NOW, 0).is_empty());
+
+    let result = Ok(DiskOutput::Written(ByteCount(STEP)));
+    assert!(scheduler.completed(DiskDone { ticket, result }).is_some());
+
+    assert_eq!(submitted(&mut scheduler, NOW, 0).len(), 1);
+}
+
+#[test]
+fn every_read_ends_once_with_its_bytes_or_with_an_error_at_its_position() {
+    for seed in 0..40 {
+        let mut random = Random::with_seed(seed);
+        let mut scheduler = Scheduler::new(BlockPool::default());
+        let mut pages = |max: u64| 4096 * random.below(max / 4096);
+        let reads: Vec<_> = (0..6)
+            .map(|_| (pages(FILE_BYTES), 4096 + pages(6 * STEP)))
+            .collect();
+        for (ticket, (at, length)) in (0..).map(Ticket).zip(&reads) {
+            scheduler.enqueue(Read::new(ticket, FILE, Position(*at), ByteCount(*length)));
+        }
+        let (mut now, mut disk, mut ended) = (NOW, Vec::new(), Vec::new());
+        while !scheduler.is_idle() {
+            now = now + Span::millis(random.below(60));
+            if !random.one_in(3) {
+                scheduler.on_group(now);
+            }
+            scheduler.submit_reads(now, random.below(3 * STEP), &mut disk);
+            assert!(!disk.is_empty(), "seed {seed}: reads wait for nothing");
+            let op = disk.swap_remove(random.below(disk.len() as u64) as usize);
+            let (mut done, fails) = (perform(&op), random.one_in(20));
+            if fails {
+                let (call, file, at, errno) = ("read", FILE, Position(range_of(&op).0), 5);
+                done.result = Err(DiskError {
+                    call,
+                    file,
+                    at,
+                    errno,
+                });
+            }
+            let (at, length) = reads[op.ticket().0 as usize];
+            match scheduler.completed(done).map(|done| done.result) {
+                None if !fails => continue,
+                Some(Ok(DiskOutput::Read(block))) if !fails => {
+                    assert!(block.filled_bytes() == contents(at, length), "seed {seed}")
+                }
+                Some(Err(error)) if fails => assert_eq!(error.at.0, at, "seed {seed}"),
+                _ => panic!("seed {seed}: a wrong result for {op:?}"),
+            }
+            ended.push(op.ticket().0);
+        }
+        ended.sort_unstable();
+        assert_eq!(ended, [0, 1, 2, 3, 4, 5], "seed {seed}");
+    }
+}
