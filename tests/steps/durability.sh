@@ -109,6 +109,8 @@ step_glommio() {
 # The volatile disk would replace the driver's writes, so these kills use plain files.
 try_glommio() {
     rig thalweg-glommio kills --count "$PLAIN_KILLS" --cores 2,3,1 || return 1
+    BROKER_OPTIONS="$BROKER_OPTIONS --override log.flush.interval.messages=1000000" \
+        rig thalweg-glommio kills --count "$PLAIN_KILLS" --cores 2,3,1 || return 1
     power || return
     rig thalweg-glommio power-cuts --count "$POWER_CUTS" &&
         rig thalweg-glommio flush-ledger --count "$LEDGER_BATCHES" &&
