@@ -93,19 +93,23 @@ fn create_direct(path: &Path) -> File {
     opened.expect("a file")
 }
 
-async fn write_page(executor: &dyn Executor, file: &File, byte: u8, durable: bool) {
-    let mut page = [byte; PAGE];
+async fn write(executor: &dyn Executor, file: &File, at: u64, bytes: &[u8], durable: bool) {
     let transfer = Transfer {
         file: file.as_raw_fd(),
         kind: TransferKind::Write { durable },
-        memory: page.as_mut_ptr(),
-        length: PAGE as u32,
-        at: 0,
+        memory: bytes.as_ptr().cast_mut(),
+        length: bytes.len() as u32,
+        at,
         is_slow: false,
     };
-    // SAFETY: the file and the page outlive the completion.
+    // SAFETY: the file and the bytes outlive the completion.
     unsafe { executor.transfer(transfer, Tag::Disk(0)) };
-    assert_eq!(completion_of(executor, Tag::Disk(0)).await, PAGE as i32);
+    let result = completion_of(executor, Tag::Disk(0)).await;
+    assert_eq!(result, bytes.len() as i32);
+}
+
+async fn write_page(executor: &dyn Executor, file: &File, byte: u8, durable: bool) {
+    write(executor, file, 0, &[byte; PAGE], durable).await;
 }
 
 /// Returns the flags of each descriptor of this process that is open below `path`.
@@ -179,6 +183,21 @@ fn a_write_succeeds_if_the_first_file_begins_with_a_hole() {
         write_page(executor, &file, 1, true).await;
         write_page(executor, &file, 2, false).await;
     });
+}
+
+#[test]
+fn beside_direct_files_the_write_buffer_takes_unaligned_writes_beyond_its_end() {
+    let scratch = Scratch::new();
+    let path = scratch.0.join("write-buffer");
+    let buffered = File::create(&path).expect("a file");
+    let direct = create_direct(&scratch.0.join("file"));
+
+    on_executor(None, async |executor| {
+        write_page(executor, &direct, 1, true).await;
+        write(executor, &buffered, 2, b"abc", false).await;
+    });
+
+    assert_eq!(fs::read(path).expect("a file"), b"\0\0abc");
 }
 
 #[test]
