@@ -155,7 +155,7 @@ impl Removal<'_> {
         }
         match (has_replicas, self.options.keep) {
             (false, false) => {
-                self.check_set_aside(client, layout.up.contains(&id))?;
+                self.check_set_aside(client, layout.running.contains(&id))?;
                 self.unregister(id, client)
             }
             (false, true) if !is_open => Ok(Progress::Done),
@@ -163,31 +163,20 @@ impl Removal<'_> {
         }
     }
 
-    /// Fails if the node may have a last copy that is not a replica. A removed node cannot start
-    /// again to serve it.
-    fn check_set_aside(&self, client: &mut Client, is_up: bool) -> Result<(), Failure> {
+    /// Fails if the node may have a last copy that is not a replica. The node that gets the
+    /// UnregisterBroker checks that too, unless it runs an older release.
+    fn check_set_aside(&self, client: &mut Client, is_running: bool) -> Result<(), Failure> {
         let node = self.options.node;
         if client.node_numbers() != NodeNumbers::OfThalweg {
             return Ok(());
         }
-        let list =
-            || set_aside::listing_of(&mut client.connect_other(|_| NodeId(node).broker_id())?);
-        match is_up.then(list) {
-            Some(Ok(listing)) if !listing.copies.is_empty() => Err(Failure::failed(format!(
-                "node {node} is not removed, as it has set aside records that no other node is \
-                 known to have: restore or delete them with 'thalweg cluster set-aside'"
-            ))),
-            Some(Ok(listing)) if listing.has_former_replicas => Err(Failure::try_again(format!(
-                "node {node} is not removed, as it keeps replicas that have moved away until \
-                 their partitions have running leaders; see 'thalweg cluster status'"
-            ))),
-            Some(Ok(_)) => Ok(()),
+        if !is_running {
             // A node that is down for good must remain removable.
-            Some(Err(_)) | None => {
-                eprintln!("It is unknown whether node {node} has records that are set aside.");
-                Ok(())
-            }
+            eprintln!("It is unknown whether node {node} has records that are set aside.");
+            return Ok(());
         }
+        let other = client.connect_other(|_| NodeId(node).broker_id());
+        obstacles::check_listing(node, other.and_then(|mut it| set_aside::listing_of(&mut it)))
     }
 
     fn unregister(&mut self, id: i32, client: &mut Client) -> Result<Progress, Failure> {
@@ -241,14 +230,16 @@ impl Removal<'_> {
             "the cluster",
         )?;
         let (_, metadata) = client.call(&MetadataRequest::default().with_topics(None))?;
-        let up = cluster.brokers.iter().filter(|it| {
+        let running = cluster.brokers.iter().filter(|it| !it.is_fenced);
+        let up = running.clone().filter(|it| {
             let has_tag = |tag| it.unknown_tagged_fields.contains_key(&tag);
-            !it.is_fenced && !has_tag(DISK_IN_TROUBLE) && !has_tag(SHARDS_NEEDED)
+            !has_tag(DISK_IN_TROUBLE) && !has_tag(SHARDS_NEEDED)
         });
         let open = cluster.brokers.iter();
         let open = open.filter(|it| !it.unknown_tagged_fields.contains_key(&CORDONED));
         let layout = Layout {
             open: open.map(|it| it.broker_id.0).collect(),
+            running: running.map(|it| it.broker_id.0).collect(),
             up: up.map(|it| it.broker_id.0).collect(),
             partitions: Assignment::all(&listed, &metadata),
         };

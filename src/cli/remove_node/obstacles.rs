@@ -1,13 +1,18 @@
-//! Finds the partitions that prevent the emptying of a node.
+//! Finds the partitions that prevent the emptying of a node, and the records that prevent its
+//! removal.
 
 use std::collections::BTreeSet;
 
+use crate::Failure;
 use crate::assignments::Assignment;
 use crate::status::Partitions;
+use thalweg_shard::set_aside::Listing;
 
 /// The state of the cluster. All ids are broker ids.
 #[derive(Debug, Default)]
 pub struct Layout {
+    /// The brokers that are not fenced.
+    pub running: BTreeSet<i32>,
     /// The brokers that are running, with working disks.
     pub up: BTreeSet<i32>,
     /// The brokers that are not cordoned, whether they are up or not.
@@ -56,6 +61,28 @@ pub fn check(node: i32, layout: &Layout, has_started: bool) -> Result<(), Obstac
     }
 }
 
+/// Checks a running node's answer to `set_aside::listing_of`. A removed node cannot start again to
+/// serve the records that it keeps.
+pub fn check_listing(node: u16, listing: Result<Option<Listing>, Failure>) -> Result<(), Failure> {
+    match listing {
+        Ok(Some(listing)) if !listing.copies.is_empty() => Err(Failure::failed(format!(
+            "node {node} is not removed, as it has set aside records that no other node is known \
+             to have: restore or delete them with 'thalweg cluster set-aside'"
+        ))),
+        Ok(Some(listing)) if listing.has_former_replicas => Err(Failure::try_again(format!(
+            "node {node} is not removed, as it keeps replicas that have moved away until their \
+             partitions have running leaders and its disk works; see 'thalweg cluster status'"
+        ))),
+        Ok(_) => Ok(()),
+        // A node that has just failed is fenced during the retries.
+        Err(failure) => Err(Failure::try_again(format!(
+            "node {node} is not removed, as it runs but cannot be asked for the records that it \
+             has set aside ({}); stop it to remove it without that check",
+            failure.message
+        ))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,6 +97,7 @@ mod tests {
             ..Assignment::default()
         };
         let layout = Layout {
+            running: up.iter().copied().collect(),
             up: up.iter().copied().collect(),
             open: (1..=4).collect(),
             partitions: (0..).zip(lists).map(assignment).collect(),
@@ -100,6 +128,20 @@ mod tests {
         let full = obstacle(&[1, 2, 3], &[&[1, 2], &[1, 2, 3]], false);
 
         assert_eq!([dead, full], ["no leader: t 1-2", "no successor: t 1"]);
+    }
+
+    #[test]
+    fn a_running_node_is_removed_only_if_it_keeps_nothing_or_runs_an_older_release() {
+        let is_retried = |listing| check_listing(1, listing).map_err(|it| it.is_retriable());
+        let with_former_replicas = Listing {
+            has_former_replicas: true,
+            ..Listing::default()
+        };
+
+        assert_eq!(is_retried(Ok(Some(Listing::default()))), Ok(()));
+        assert_eq!(is_retried(Ok(None)), Ok(()));
+        assert_eq!(is_retried(Ok(Some(with_former_replicas))), Err(true));
+        assert_eq!(is_retried(Err(Failure::failed("no route"))), Err(true));
     }
 
     #[test]

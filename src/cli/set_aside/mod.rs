@@ -198,11 +198,13 @@ fn connect(broker: &Broker, node: NodeId) -> Result<Client, Failure> {
 
 /// Returns all copies of the client's node.
 fn copies_of(client: &mut Client) -> Result<Vec<ListedCopy>, Failure> {
-    listing_of(client).map(|all| all.copies)
+    let copies = listing_of(client)?.map(|all| all.copies);
+    copies.ok_or_else(|| Failure::failed("its version sets no records aside"))
 }
 
-/// Returns all pages of the listing of the client's node as one.
-pub fn listing_of(client: &mut Client) -> Result<Listing, Failure> {
+/// Returns all pages of the listing of the client's node as one, or `None` if the node runs a
+/// release that sets no records aside.
+pub fn listing_of(client: &mut Client) -> Result<Option<Listing>, Failure> {
     let (mut all, mut next) = (Listing::default(), Some(ListingCursor::default()));
     while let Some(cursor) = next {
         let request = DescribeLogDirsRequest::default()
@@ -210,14 +212,16 @@ pub fn listing_of(client: &mut Client) -> Result<Listing, Failure> {
             .with_unknown_tagged_field(SET_ASIDE, encode_tag(&cursor));
         let (_, reply) = client.call(&request)?;
         check(reply.error_code, None, "the node's log directories")?;
-        let tag = reply.unknown_tagged_fields.get(&SET_ASIDE);
-        let page: Option<Listing> = tag.and_then(|tag| serde_json::from_slice(tag).ok());
-        let page = page.ok_or_else(|| Failure::failed("its version sets no records aside"))?;
+        let Some(tag) = reply.unknown_tagged_fields.get(&SET_ASIDE) else {
+            return Ok(None);
+        };
+        let page: Listing = serde_json::from_slice(tag)
+            .map_err(|_| Failure::failed("its list of copies cannot be read"))?;
         all.copies.extend(page.copies);
         all.has_former_replicas |= page.has_former_replicas;
         next = page.next;
     }
-    Ok(all)
+    Ok(Some(all))
 }
 
 fn select(copies: &[ListedCopy], name: CopyName) -> Result<ListedCopy, Failure> {
