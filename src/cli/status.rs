@@ -1,6 +1,7 @@
 //! `thalweg cluster status`: shows live and missing nodes, the controller, under-replicated
 //! partitions, and which nodes are safe to stop.
 
+mod copies;
 mod health;
 mod moves;
 mod racks;
@@ -56,11 +57,20 @@ pub fn run(broker: &Broker) -> Result<u8, Failure> {
 }
 
 fn query(broker: &Broker) -> Result<Status, Failure> {
-    gather(Client::connect(&broker.bootstrap_server)?)
+    let mut client = Client::connect(&broker.bootstrap_server)?;
+    let mut status = gather(&mut client)?;
+    // The node's advertised address may not be reachable from here.
+    if let Some(node) = status.nodes.get_mut(&status.reported_by)
+        && status.numbers == NodeNumbers::OfThalweg
+    {
+        node.copies = copies::count(&mut client);
+    }
+    Ok(status)
 }
 
 /// Prints the status in `result`, and returns `result`.
 fn print(broker: &Broker, result: Result<Status, Failure>) -> Result<Status, Failure> {
+    let result = result.map(Status::count_copies);
     match (&result, broker.output) {
         (Ok(status), Output::Text) => print_line(status)?,
         (Ok(status), Output::Json) => print_line(status.to_json())?,
@@ -75,7 +85,7 @@ fn print(broker: &Broker, result: Result<Status, Failure>) -> Result<Status, Fai
 }
 
 /// Queries one broker for its view of the cluster.
-fn gather(mut client: Client) -> Result<Status, Failure> {
+fn gather(client: &mut Client) -> Result<Status, Failure> {
     let request = DescribeClusterRequest::default()
         .with_endpoint_type(BROKERS)
         .with_include_fenced_brokers(true)
@@ -84,10 +94,10 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     let message = cluster.error_message.as_deref();
     check(cluster.error_code, message, "the cluster")?;
     // A user who may not list them may see no topics either, and every cluster would look healthy.
-    let listed = assignments::list(&mut client)?;
+    let listed = assignments::list(client)?;
     let request = MetadataRequest::default().with_topics(None);
     let (_, reply) = client.call(&request)?;
-    let minimums = minimums(&mut client, &reply.topics)?;
+    let minimums = minimums(client, &reply.topics)?;
     let growing = growing(&listed);
     let partitions = reply.topics.iter().flat_map(|topic| {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());
@@ -120,7 +130,7 @@ fn gather(mut client: Client) -> Result<Status, Failure> {
     }
     status.is_stalled = (cluster.unknown_tagged_fields).contains_key(&METADATA_STALLED);
     status.reported_by = cluster.controller_id.0;
-    if let Some(quorum) = quorum(&mut client) {
+    if let Some(quorum) = quorum(client) {
         status.apply_quorum(&quorum);
     }
     Ok(status)
@@ -211,6 +221,8 @@ struct Node {
     shards_needed: Option<i16>,
     /// When the node went missing, in milliseconds since the Unix epoch, if known.
     missing_since: Option<i64>,
+    /// The number of copies that the node has set aside, if it has answered.
+    copies: Option<usize>,
     leads: usize,
     replicas: usize,
     in_sync: usize,
@@ -236,6 +248,7 @@ impl Node {
             "replicas": self.replicas,
             "in_sync": self.in_sync,
             "needed_by": self.needed_by,
+            "set_aside_copies": self.copies,
         })
     }
 
@@ -522,6 +535,7 @@ impl std::fmt::Display for Status {
         if self.nodes.len() > 1 {
             write!(f, "{}{}", self.named, self.moves)?;
         }
+        self.write_copies(f)?;
         self.write_remedies(f)?;
         let may_stop = self.numbers.join(self.may_stop(), ", ");
         if may_stop.is_empty() {

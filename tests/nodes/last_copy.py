@@ -120,6 +120,9 @@ def unclean_election(cluster):
     assert cluster.json("cluster", "set-aside", "restore", name)["restored"] == 3000
     assert content(cluster.read()[2:]) == content(lost)
 
+    nodes = cluster.json("cluster", "status")["nodes"]
+    counts = {it["id"]: it["set_aside_copies"] for it in nodes}
+    assert counts == {1000: 0, 2000: 0, 3000: 0, copy["broker"]: 1}, counts
     refused = cluster.attempt("cluster", "remove-node", name.split(".")[0])
     assert refused.returncode == 1 and "set aside" in refused.stderr, refused
 

@@ -63,7 +63,7 @@ fn most_critical_view(mut status: Status) -> Status {
         .values_mut()
         .filter(|node| node.id != reported_by && node.role != Role::Controller)
     {
-        match Client::connect_advertised(&node.address).and_then(gather) {
+        match Client::connect_advertised(&node.address).and_then(|mut it| gather(&mut it)) {
             Ok(other) if other.problems().is_empty() => {}
             Ok(other) => return other,
             Err(_) => node.is_unreachable = true,

@@ -7,8 +7,8 @@ use crate::Failure;
 use crate::client::Client;
 
 /// Returns the status, and the number of partitions that it covers.
-pub(crate) fn report(client: Client) -> Result<(Value, usize), Failure> {
-    let status = gather(client)?;
+pub(crate) fn report(mut client: Client) -> Result<(Value, usize), Failure> {
+    let status = gather(&mut client)?;
     let (may_stop, findings) = (status.may_stop(), status.findings());
     let nodes = status.nodes.values().map(|node| {
         json!({
@@ -44,7 +44,7 @@ pub(crate) fn report(client: Client) -> Result<(Value, usize), Failure> {
 
 /// Returns what `cluster status --check` would report, to explain another command's failure.
 pub(crate) fn problems(servers: &str) -> Result<Vec<String>, Failure> {
-    Ok(gather(Client::connect(servers)?)?.problems())
+    Ok(gather(&mut Client::connect(servers)?)?.problems())
 }
 
 fn state(node: &Node) -> &'static str {
