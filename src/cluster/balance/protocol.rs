@@ -21,6 +21,8 @@ pub enum BalanceRequest {
         shard: ShardId,
         from: usize,
     },
+    /// To a node that is to be removed: returns what a shard stores. Needs `LAST_COPY_VERSION`.
+    Stored(ShardId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +34,11 @@ pub enum BalanceResponse {
     Accepted,
     Refused(String),
     Sizes(SizePage),
+    /// A shard's replicas, including those that have moved away, and its set-aside copies.
+    Stored {
+        replicas: usize,
+        copies: usize,
+    },
     /// The controller, or the shard, was not reached.
     Unavailable,
 }

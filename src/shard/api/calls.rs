@@ -1,6 +1,6 @@
 //! In-flight requests that wait for replies from shards, including this one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::api::configs::alter_configs::AlterConfigsCall;
 use crate::api::fetch::FetchCall;
@@ -12,6 +12,7 @@ use crate::api::queries::QueryCall;
 use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
 use crate::api::shares::groups::ShareGroupCall;
+use crate::api::metadata::removal_check::RemovalCheck;
 use crate::api::topics::balance::{BalanceCall, CordonCall};
 use crate::api::topics::create_partitions::CreatePartitionsCall;
 use crate::api::topics::create_topics::CreateTopicsCall;
@@ -134,6 +135,8 @@ pub struct Calls {
     pub waiting_log_dirs: VecDeque<RequestContext>,
     /// Committed changes of members and voters that the controller has yet to carry out.
     pub members: Vec<MemberCall>,
+    /// UnregisterBroker requests that wait for an answer of their node, or for their next query.
+    pub removal_checks: BTreeMap<Token, RemovalCheck>,
     /// Requests that wait for the controller's balancer.
     pub balance: IdMap<Token, BalanceCall>,
 }

@@ -29,7 +29,7 @@ enum Goal {
 pub struct MemberCall {
     pub context: RequestContext,
     goal: Goal,
-    node: NodeId,
+    pub(super) node: NodeId,
 }
 
 impl Shard {
@@ -69,30 +69,43 @@ impl Shard {
             Ok(node) => node,
             Err(error) => return self.respond_to_member_call(context, goal, Err(error)),
         };
-        let command = match goal {
+        let call = MemberCall {
+            context,
+            goal,
+            node,
+        };
+        match goal {
+            Goal::Unregister => self.start_removal_check(call),
+            Goal::AddVoter | Goal::RemoveVoter => self.propose_member_call(call),
+        }
+    }
+
+    pub(super) fn propose_member_call(&mut self, call: MemberCall) {
+        let command = match call.goal {
             Goal::Unregister => RosterCommand::Unregister,
             Goal::AddVoter => RosterCommand::AddVoter,
             Goal::RemoveVoter => RosterCommand::RemoveVoter,
         };
-        let call = Box::new(MemberCall {
-            context,
-            goal,
-            node,
-        });
-        self.propose(vec![Command::Roster(node, command)], Call::Member(call));
+        let commands = vec![Command::Roster(call.node, command)];
+        self.propose(commands, Call::Member(Box::new(call)));
+    }
+
+    pub(super) fn refuse_member_call(&mut self, call: &MemberCall, error: ApiError) {
+        self.respond_to_member_call(call.context, call.goal, Err(error));
     }
 
     pub(crate) fn on_member_decided(&mut self, call: MemberCall, outcomes: &[Outcome]) {
         let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
         // A repeated request changes nothing, and waits like the first.
         match refusal.map(ApiError::from).filter(|it| !it.code.is_none()) {
-            Some(error) => self.respond_to_member_call(call.context, call.goal, Err(error)),
+            Some(error) => self.refuse_member_call(&call, error),
             None => self.requests.calls.members.push(call),
         }
     }
 
     /// Responds to the calls that have a result. Runs on each peer tick.
     pub(crate) fn complete_member_calls(&mut self) {
+        self.retry_removal_checks();
         for call in std::mem::take(&mut self.requests.calls.members) {
             match call.result(&self.view(), self.turn.now.ticks) {
                 Some(result) => self.respond_to_member_call(call.context, call.goal, result),

@@ -9,6 +9,7 @@ mod describe_quorum;
 mod describe_topic_partitions;
 pub mod held;
 pub mod members;
+pub mod removal_check;
 
 pub use describe_cluster::describe_cluster;
 pub use describe_quorum::describe_quorum;

@@ -51,7 +51,7 @@ impl Shard {
             BalanceRequest::Start | BalanceRequest::Cordon(_) | BalanceRequest::Uncordon(_) => {
                 may_alter
             }
-            BalanceRequest::Sizes { .. } => false,
+            BalanceRequest::Sizes { .. } | BalanceRequest::Stored(_) => false,
         });
         let refused = |why: &str| BalanceResponse::Refused(why.to_owned());
         let report = |hold| {

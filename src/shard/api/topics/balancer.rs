@@ -61,7 +61,7 @@ impl Shard {
     }
 
     /// Sends a request to any node, which may be this one. `on_balance_response` always follows.
-    pub(super) fn send_balance_request(&mut self, to: NodeId, token: Token, it: BalanceRequest) {
+    pub(in crate::api) fn send_balance_request(&mut self, to: NodeId, token: Token, it: BalanceRequest) {
         let id = (token, PartIndex(0));
         if to == self.config.node {
             self.route_balance_request(id, it)
@@ -73,7 +73,7 @@ impl Shard {
     /// Passes a request to the shard of this node that answers it.
     pub(crate) fn route_balance_request(&mut self, id: RequestId, request: BalanceRequest) {
         let shard = match request {
-            BalanceRequest::Sizes { shard, .. } => shard,
+            BalanceRequest::Sizes { shard, .. } | BalanceRequest::Stored(shard) => shard,
             _ => ShardId::ZERO,
         };
         if !self.config.shards.contains(&shard) {
@@ -93,6 +93,10 @@ impl Shard {
     ) {
         let response = match request {
             BalanceRequest::Sizes { from, .. } => self.led_sizes(from),
+            BalanceRequest::Stored(_) => Some(BalanceResponse::Stored {
+                replicas: self.owner.partitions.count(),
+                copies: self.owner.partitions.set_aside_count(),
+            }),
             BalanceRequest::Plan(number) => self.with_balancer(|it, at| it.report(at, number)),
             BalanceRequest::Start => self.with_balancer(Balancer::start),
             BalanceRequest::Cordon(node) => self.propose_balance(BalanceCommand::Cordon(node)),
@@ -130,10 +134,13 @@ impl Shard {
         Some(BalanceResponse::Accepted)
     }
 
-    /// Takes the response to a client's request, or to a query of sizes.
+    /// Takes the response to a client's request, to the check of a removal, or to a query of sizes.
     pub(crate) fn on_balance_response(&mut self, token: Token, response: BalanceResponse) {
         if let Some(call) = self.requests.calls.balance.remove(&token) {
             return self.respond_to_balance_call(call, &response);
+        }
+        if let Some(check) = self.requests.calls.removal_checks.remove(&token) {
+            return self.on_removal_check_response(check, &response);
         }
         let page = match response {
             BalanceResponse::Sizes(page) => Some(page),

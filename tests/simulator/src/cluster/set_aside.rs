@@ -23,17 +23,22 @@ const TOPIC: &str = "t";
 impl Cluster {
     /// Lists the copies that a node has set aside.
     pub fn set_aside_on(&mut self, node: usize) -> Vec<ListedCopy> {
-        let (mut copies, mut next) = (Vec::new(), Some(ListingCursor::default()));
+        self.listing_on(node).copies
+    }
+
+    fn listing_on(&mut self, node: usize) -> Listing {
+        let (mut all, mut next) = (Listing::default(), Some(ListingCursor::default()));
         while let Some(cursor) = next {
             let request = DescribeLogDirsRequest::default()
                 .with_unknown_tagged_field(SET_ASIDE, encode_tag(&cursor));
             let response = self.call(node, &request, 4);
             let page = serde_json::from_slice(&response.unknown_tagged_fields[&SET_ASIDE]);
             let page: Listing = page.expect("it is a listing");
-            copies.extend(page.copies);
+            all.copies.extend(page.copies);
+            all.has_former_replicas |= page.has_former_replicas;
             next = page.next;
         }
-        copies
+        all
     }
 
     /// Returns the values of each copy on a node.
@@ -137,6 +142,44 @@ fn records_that_an_unclean_election_truncates_are_kept_until_the_operator_delete
     cluster.until_healthy();
     assert_eq!(cluster.set_aside_on(2), []);
     check(&mut cluster, 0, &["both", "new"]);
+}
+
+#[test]
+fn a_running_node_is_unregistered_only_once_its_copies_are_deleted() {
+    let emptied = || {
+        let mut cluster = after_an_unclean_election(1);
+        cluster.move_all(TOPIC, &[3]);
+        cluster
+    };
+    let mut cluster = emptied();
+
+    let (code, message) = cluster.unregister(0, 2);
+
+    assert_eq!(code, ErrorCode::InvalidRequest.code());
+    assert!(message.contains("set aside"), "{message}");
+    let copy = cluster.set_aside_on(2).remove(0);
+    cluster.delete_copy(2, &copy);
+    assert_eq!(cluster.unregister(0, 2).0, 0);
+    let _planted = plant("a removal ignores copies");
+    assert_eq!(emptied().unregister(0, 2).0, 0);
+}
+
+#[test]
+fn a_running_node_is_unregistered_only_once_its_former_replicas_have_a_leader() {
+    let mut cluster = with_configs(3, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+    write(&mut cluster, 0, "one");
+    kill_and_wait(&mut cluster, 3);
+    cluster.move_all(TOPIC, &[2]);
+    kill_and_wait(&mut cluster, 2);
+    cluster.boot_and_serve(3);
+    assert!(cluster.listing_on(3).has_former_replicas);
+
+    let (code, message) = cluster.unregister(0, 3);
+
+    assert_eq!(code, ErrorCode::RequestTimedOut.code());
+    assert!(message.contains("have moved away"), "{message}");
+    cluster.boot(2);
+    assert_eq!(cluster.unregister(0, 3).0, 0);
 }
 
 #[test]
