@@ -18,6 +18,7 @@ use super::config::awaited::Awaited;
 use super::config::cluster::PeerUpdate;
 use super::machine::Shard;
 use super::metadata::controller::Controller;
+use super::peers::Peers;
 use super::peers::claim::DuplicateRejection;
 use super::peers::contact::Contact;
 use super::peers::discovery::PendingJoin;
@@ -186,15 +187,18 @@ impl Shard {
         }
     }
 
-    /// Proposes that an empty node gets the id of a removed one. It announces itself until then.
+    /// Gives an empty node the id of a removed one, if this node is the controller. The empty node
+    /// announces itself to all members until then.
     pub(super) fn reuse_id(&mut self, node: NodeId, address: String) {
-        let reserve = Command::Roster(node, RosterCommand::Reserve { address });
-        self.propose_until(self.default_deadline(), vec![reserve], Call::Detached);
+        if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
+            let reserve = Command::Roster(node, RosterCommand::Reserve { address });
+            quorum.propose_as_controller(&reserve);
+        }
     }
 }
 
 /// Completes the promotions and removals whose voter changes are committed. Runs on the controller.
-pub(super) fn finish_roster_changes(quorum: &mut QuorumLog) {
+pub(super) fn finish_roster_changes(quorum: &mut QuorumLog, peers: &mut Peers, now: Ticks) {
     if quorum.is_changing_voters() {
         return;
     }
@@ -209,7 +213,11 @@ pub(super) fn finish_roster_changes(quorum: &mut QuorumLog) {
     });
     let demoted = demoted.map(|node| Command::Roster(*node, RosterCommand::FinishRemoval));
     for command in promoted.chain(demoted).collect::<Vec<_>>() {
-        quorum.propose_as_controller(&command);
+        if quorum.propose_as_controller(&command)
+            && let Command::Roster(node, RosterCommand::FinishRemoval) = command
+        {
+            peers.note_removal(node, now);
+        }
     }
 }
 

@@ -213,7 +213,7 @@ impl Shard {
             return;
         }
         change_voters(nodes, quorum, now.ticks);
-        finish_roster_changes(quorum);
+        finish_roster_changes(quorum, &mut nodes.peers, now.ticks);
         let Some(fences) = fences(nodes, &mut self.metadata.timeouts, quorum, now) else {
             // An election now could choose a node that is dead.
             return;

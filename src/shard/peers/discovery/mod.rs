@@ -43,6 +43,8 @@ pub(super) struct Discovery {
     version: u64,
     /// `Metadata::may_reuse_ids` at that version.
     may_reuse_ids: bool,
+    /// When this node, as the controller, has last proposed to complete each removal.
+    removed_at: BTreeMap<NodeId, Ticks>,
     /// The time of the first tick.
     started_at: Option<Ticks>,
     /// The start of the last round of queries, or of the wait for the first.
@@ -72,6 +74,7 @@ impl Discovery {
             book: AddressBook::new(local, configured),
             version: 0,
             may_reuse_ids: false,
+            removed_at: BTreeMap::new(),
             started_at: None,
             round_at: None,
             dials: BTreeMap::new(),
@@ -100,6 +103,21 @@ impl Peers {
         let generation = self.discovery.book.removals().generation(hello.from);
         let is_older = hello.has_quorum && hello.generation < generation;
         self.is_removed(hello.from) || is_older && !is_planted("a removed disk returns")
+    }
+
+    /// Records that this node, as the controller, completes the removal of a node.
+    pub fn note_removal(&mut self, node: NodeId, now: Ticks) {
+        self.discovery.removed_at.insert(node, now);
+    }
+
+    /// Returns true if an empty node may take the removed id that it announces. One that ran before
+    /// the removal is the node that the operator has removed. Only the controller of that time
+    /// knows this, and a later one admits the node.
+    fn may_take_id(&self, it: &Announcement, now: Ticks) -> bool {
+        let removed_at = self.discovery.removed_at.get(&it.from);
+        let ran_before = removed_at.is_some_and(|at| it.uptime > Some(now.since(*at).0))
+            && !is_planted("an empty node undoes its removal");
+        it.cluster.is_empty() && self.discovery.may_reuse_ids && !ran_before
     }
 
     pub(super) fn local_generation(&self) -> u32 {
@@ -183,12 +201,14 @@ impl Peers {
             return;
         };
         let local = self.config.peer(self.local_node);
+        let started_at = (self.discovery.started_at).filter(|_| self.cluster.is_empty());
         let kind = QueryKind::Announce(Announcement {
             from: self.local_node,
             to: to.node,
             process: self.config.process,
             cluster: self.cluster.clone(),
             address: local.map(Peer::address).unwrap_or_default(),
+            uptime: started_at.map(|at| turn.now.ticks.since(at).0),
         });
         let nonce = u64::from_le_bytes(turn.secrets.bytes());
         let (frame, proof) = seal(&Query { nonce, kind }, None, &self.config.secret);
@@ -242,7 +262,7 @@ impl Peers {
             is_duplicate,
             ..self.response()
         };
-        if self.is_removed(it.from) && it.cluster.is_empty() && self.discovery.may_reuse_ids {
+        if self.is_removed(it.from) && self.may_take_id(it, now) {
             // An empty node that starts from a list sends no join request, and waits to be
             // admitted.
             response.removed.retain(|node| *node != it.from);

@@ -37,6 +37,9 @@ pub struct Announcement {
     /// The sender's cluster id, or empty if it has none.
     pub cluster: String,
     pub address: String,
+    /// How long the sender has been running, in nanoseconds. Only an empty node sends it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uptime: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,17 +121,25 @@ mod tests {
 
     #[test]
     fn an_announcement_with_the_longest_host_name_fits_in_a_greeting() {
-        let kind = QueryKind::Announce(Announcement {
+        let of_member = Announcement {
             from: NodeId(u16::MAX),
             to: NodeId(u16::MAX),
             process: u64::MAX,
             cluster: "c".repeat(64),
             address: format!("{}:65535", "h".repeat(253)),
-        });
+            uptime: None,
+        };
+        let of_empty_node = Announcement {
+            cluster: String::new(),
+            uptime: Some(u64::MAX),
+            ..of_member.clone()
+        };
         let nonce = u64::MAX;
 
-        let (frame, _) = seal(&Query { nonce, kind }, None, b"secret");
+        for kind in [of_member, of_empty_node].map(QueryKind::Announce) {
+            let (frame, _) = seal(&Query { nonce, kind }, None, b"secret");
 
-        assert!(frame.len() <= GREETING_BYTES_MAX.as_usize());
+            assert!(frame.len() <= GREETING_BYTES_MAX.as_usize());
+        }
     }
 }

@@ -100,6 +100,33 @@ fn an_empty_node_takes_a_removed_id_and_the_removed_disk_stays_refused() {
     });
 }
 
+/// The node has no metadata by which it could be told from a new one.
+#[test]
+fn an_empty_node_that_runs_during_its_removal_exits_and_joins_only_after_a_new_start() {
+    let bug = "an empty node undoes its removal";
+    check(bug, [Some(EXIT_REMOVED), None], || {
+        let mut cluster = formed(6719, 3);
+        cluster.kill(2);
+        cluster.wipe(2);
+        cluster.isolate(2);
+        cluster.boot(2);
+        cluster.advance(Span::seconds(1));
+        assert_eq!(cluster.unregister(0, 2).0, 0);
+
+        cluster.net.heal();
+        cluster.until("it exits or joins", |it| !it.is_up(2) || it.serves(2));
+
+        let exit_code = cluster.exit_codes.remove(&2);
+        if exit_code.is_some() {
+            let roster = cluster.metadata(0).expect("it is up").roster();
+            assert!(roster.removed.contains(&NodeId(2)));
+            cluster.boot(2);
+        }
+        cluster.until_healthy();
+        exit_code
+    });
+}
+
 #[test]
 fn a_broker_rejoins_under_its_removed_id_beside_a_controller_that_has_missed_that() {
     let (mut cluster, broker) = (separate(6712, 3), 4);
