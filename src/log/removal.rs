@@ -35,8 +35,9 @@ pub enum OtherReplicas {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
     /// The leader has other records at these offsets, or none.
-    Divergence { is_committed: bool },
-    /// The leader lacks them, and may have lost them: see `Partitions::note_unproven`.
+    Divergence,
+    /// The same, but the leader may have lost them without the controller's knowledge: they are
+    /// below the high watermark, or see `Partitions::note_unproven`.
     Unproven,
     /// The whole of a compacted log is fetched again. The leader has scrubbed its own.
     Refill,
@@ -86,11 +87,7 @@ impl Removal {
             (OtherReplicas::Led { unclean_epoch }, _) if unclean_epoch > Some(self.epoch) => {
                 Verdict::SetAside
             }
-            // The leader's disk has lost records, and the controller has not noticed.
-            (OtherReplicas::Led { .. }, Reason::Divergence { is_committed: true }) => {
-                Verdict::SetAside
-            }
-            (OtherReplicas::Led { .. }, Reason::Divergence { .. }) => {
+            (OtherReplicas::Led { .. }, Reason::Divergence) => {
                 Verdict::Remove(Proof::NeverCommitted)
             }
             (OtherReplicas::Led { .. }, Reason::Refill | Reason::Moved) => {
@@ -169,9 +166,8 @@ impl Partitions {
         let reason = match end <= partition.log_start && partition.config.cleanup.compact {
             _ if unproven.is_some_and(|streams| streams.contains(&stream)) => Reason::Unproven,
             true => Reason::Refill,
-            false => Reason::Divergence {
-                is_committed: from < partition.high_watermark,
-            },
+            false if from < partition.high_watermark => Reason::Unproven,
+            false => Reason::Divergence,
         };
         let proof = self.prove(stream, from, reason, OtherReplicas::Led { unclean_epoch })?;
         self.truncated += self.truncate_records(journal, slot, (start, end), proof)?;

@@ -3,8 +3,8 @@
 use super::scenarios::{Roles, run_scenario};
 use super::*;
 use thalweg_base::plant::plant;
-use thalweg_cluster::{ReplicaSet, SetId};
-use thalweg_log::{LeaderEpoch, RELEASED_EPOCHS_MAX};
+use thalweg_cluster::SetId;
+use thalweg_log::RELEASED_EPOCHS_MAX;
 
 /// Makes the logs keep epochs as earlier releases do.
 pub const RELEASED: &str = "only 32 epochs are kept";
@@ -14,12 +14,9 @@ impl Cluster {
     /// Gives the partition's set a new leader epoch, as a partition that enters the set does.
     /// Returns its leader, once that knows the epoch.
     fn renew_epoch(&mut self, stream: StreamId) -> Option<usize> {
-        let highest = self.latest().sets().map(|set| set.epoch).max()?;
-        let mut set = ReplicaSet::clone(self.set_of(stream)?);
-        let leader = usize::from(set.leader?.0) - 1;
-        set.epoch = LeaderEpoch(highest.0 + 1);
-        set.version += 1;
-        self.force_set(set);
+        let set = self.set_of(stream)?;
+        let (set, leader) = (set.id, usize::from(set.leader?.0) - 1);
+        self.begin_epoch(set, leader);
         self.nodes[leader].replicator.as_ref()?;
         let version = self.versions.len() - 1;
         self.until("the leader knows", |it| it.nodes[leader].known >= version);

@@ -98,12 +98,18 @@ impl Cluster {
     /// Moves leadership to another ISR member, as in a controlled shutdown, and waits for
     /// reconciliation.
     fn hand_over(&mut self, set: SetId, place: usize) {
+        self.begin_epoch(set, place);
+        self.passes(100);
+    }
+
+    /// Commits a new leader epoch of the set, in which this node leads it.
+    pub(super) fn begin_epoch(&mut self, set: SetId, place: usize) {
+        let highest = self.latest().sets().map(|set| set.epoch).max();
         let mut set = ReplicaSet::clone(self.latest().set(set).expect("it is there"));
         set.leader = Some(NODES[place]);
-        set.epoch.0 += 100;
+        set.epoch.0 = highest.unwrap_or_default().0 + 1;
         set.version += 1;
         self.force_set(set);
-        self.passes(100);
     }
 
     /// Commits this state of a set without validation.
