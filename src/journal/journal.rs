@@ -37,6 +37,7 @@ pub struct Journal {
     memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
+    was_closed: bool,
     /// The index ranges that recovery found only in the write buffer.
     pub(super) buffered: Vec<(StreamId, Index, Index)>,
     /// An upper bound on the indexes in lost write groups whose rows are unknown; 0 without such a
@@ -93,12 +94,18 @@ impl Journal {
             memory: Memory::new(growth, indexed_from),
             tickets: Tickets::default(),
             damage: found.damage,
+            was_closed: found.was_closed,
             buffered,
             lost_indexes: found.lost_indexes,
             is_reconciled: false,
             lacks_space: false,
             last_truncation: Sequence(0),
         })
+    }
+
+    /// Returns true if the last process has closed the journal, and false after a crash.
+    pub fn was_closed(&self) -> bool {
+        self.was_closed
     }
 
     /// Returns the acknowledged data that recovery found missing or unreadable.

@@ -374,6 +374,10 @@ impl Replicator {
             self.refuse(from, (set, epoch));
             return Ok(());
         }
+        if !has_all_epochs && !is_planted("an older leader is trusted") {
+            let streams = unproven_under_older_leader(ends, storage);
+            storage.partitions.note_unproven(set, &streams);
+        }
         if let Err(error) = truncate_logs(set, ends, storage) {
             self.on_log_error(set, error)?;
             self.refuse(from, (set, epoch));
@@ -432,6 +436,28 @@ fn check_truncation(
 fn may_be_forgotten(history: &History, epoch: LeaderEpoch) -> bool {
     let last = history.epochs.last();
     last.is_some_and(|(last, _)| epoch.0.abs_diff(last.0) as usize >= RELEASED_EPOCHS_MAX)
+}
+
+/// Returns the partitions whose records must be set aside under a leader that sends no
+/// `Frame::Unproven`, although no high watermark may show that they are committed.
+///
+/// Such a leader truncates a whole log if it has forgotten its epochs, and scrubs nothing first. A
+/// follower cannot tell that from the refill of a compacted log. After a crash it cannot tell a
+/// tail from committed records either. Other tails go: rolling upgrades leave them, and a copy
+/// would prevent the downgrade.
+fn unproven_under_older_leader(
+    ends: &[(StreamId, Offset, Offset)],
+    storage: &ShardStorage<'_>,
+) -> Vec<StreamId> {
+    let (partitions, journal) = (&*storage.partitions, &*storage.journal);
+    let unproven = ends.iter().filter(|(stream, start, end)| {
+        let range = journal.range(*stream);
+        let is_whole = range.is_some_and(|(first, _)| *end <= first.into());
+        let from = *start.max(end);
+        is_whole && partitions.has_shown(*stream, from)
+            || !journal.was_closed() && partitions.has_found(*stream, from)
+    });
+    unproven.map(|(stream, ..)| *stream).collect()
 }
 
 /// Truncates a set's logs to these start and end offsets. It is idempotent, so it can be retried.

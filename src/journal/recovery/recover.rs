@@ -33,6 +33,8 @@ pub struct Recovered {
     pub catalog: Catalog,
     pub tail: Tail,
     pub superblock: Superblock,
+    /// Whether the last process has closed the journal.
+    pub was_closed: bool,
     /// The write group since which every stream has been checkpointed.
     pub saved_from: Sequence,
     pub damage: Vec<Damage>,
@@ -110,6 +112,7 @@ pub fn recover(
 ) -> Result<Recovered, JournalError> {
     let mut recovery = Recovery::new(settings, directory, pool)?;
     let mut superblock = recovery.superblock()?;
+    let was_closed = superblock.clean;
     let mut log = recovery.find_log(&mut superblock)?;
     let buffered = read_write_buffer(recovery.directory, &settings, &log.items, &log.verdict)?;
     let Rebuilt {
@@ -126,6 +129,7 @@ pub fn recover(
         catalog,
         tail,
         superblock,
+        was_closed,
         saved_from: recovery.saved_from,
         damage,
         lost_indexes,
