@@ -62,7 +62,7 @@ pub use index::changes::{ChangedStreams, Generation};
 pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts};
 pub use journal::Journal;
 pub use requests::{
-    Extent, FIRST_COPY, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest,
+    Extent, FIRST_COPY, READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest,
     Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
 };
 pub use rewritable::Reach;

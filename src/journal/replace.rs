@@ -15,7 +15,7 @@ use super::damage::LostRange;
 use super::entry::{Index, Placed, Slice, StreamId};
 use super::error::JournalError;
 use super::journal::Journal;
-use super::requests::{ROWS_ONLY, ReadDone, ReadRequest, Snapshots, VERIFY};
+use super::requests::{READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, Snapshots, VERIFY};
 use super::scrub::{ScrubRange, Scrubbed};
 
 /// The maximum number of rows that one `read_rows` returns.
@@ -49,6 +49,12 @@ impl Journal {
             first_whole: true,
             entries_max: 1,
         })
+    }
+
+    /// Like `verify`, for the next entries of a range, and with the token `READ_BACK`.
+    pub fn read_back(&mut self, range: ScrubRange) -> Option<ReadDone> {
+        self.reads.unwritten_from = self.writer.unwritten_from();
+        self.read(range.read_request(READ_BACK, u64::MAX))
     }
 
     /// Starts to scrub `ranges` in order, until the device has read about `bytes_max`.

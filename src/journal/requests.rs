@@ -100,6 +100,9 @@ pub const FIRST_COPY: ReadToken = ReadToken(1 << 62);
 /// The token of `Journal::verify`.
 pub const VERIFY: ReadToken = ReadToken(u64::MAX - 16);
 
+/// The token of `Journal::read_back`.
+pub const READ_BACK: ReadToken = ReadToken(u64::MAX - 20);
+
 /// The token of `Journal::read_rows`.
 pub const ROWS_ONLY: ReadToken = ReadToken(u64::MAX - 17);
 

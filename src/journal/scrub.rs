@@ -20,7 +20,7 @@ use thalweg_base::{ByteCount, Now, Span, Ticks};
 
 use super::entry::{Index, Slice, StreamId};
 use super::error::JournalError;
-use super::requests::{ReadRequest, SCRUB, ScrubSettings};
+use super::requests::{ReadRequest, ReadToken, SCRUB, ScrubSettings};
 
 /// Limits of one scrub read.
 const READ_BYTES: ByteCount = ByteCount::mib(1);
@@ -88,15 +88,24 @@ impl ScrubRange {
     fn next_read(self, catalog: &Catalog, bytes_max: u64) -> Option<ReadRequest> {
         let stream = catalog.streams.get(self.stream)?;
         let (from, until) = (self.from.max(stream.first), self.until.min(stream.end));
-        (from < until).then_some(ReadRequest {
-            token: SCRUB,
-            stream: self.stream,
+        let rest = Self {
             from,
             until,
+            ..self
+        };
+        (from < until).then(|| rest.read_request(SCRUB, bytes_max))
+    }
+
+    pub(super) fn read_request(self, token: ReadToken, bytes_max: u64) -> ReadRequest {
+        ReadRequest {
+            token,
+            stream: self.stream,
+            from: self.from,
+            until: self.until,
             bytes_max: ByteCount(bytes_max.min(READ_BYTES.0)),
             first_whole: true,
             entries_max: READ_ENTRIES_MAX,
-        })
+        }
     }
 }
 

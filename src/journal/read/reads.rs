@@ -10,7 +10,9 @@ use crate::index::cache::{PageCache, ReadView};
 use crate::index::catalog::{Catalog, page_batch_range, pin, unpin};
 use crate::index::rescan::Rescan;
 use crate::index::unfold::{FoldId, Unfolded, Unfolding};
-use crate::requests::{CLEANING, PEEK, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY};
+use crate::requests::{
+    CLEANING, PEEK, READ_BACK, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY,
+};
 use crate::scheduler::{Read, Scheduler};
 use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
 use thalweg_base::{ByteCount, IdMap, Position};
@@ -126,7 +128,7 @@ impl Reads {
         let token = query.token();
         let mut horizon = view.horizon;
         if token == ROWS_ONLY
-            || !view.open.is_empty() && !matches!(token, CLEANING | VERIFY | SCRUB)
+            || !view.open.is_empty() && !matches!(token, CLEANING | VERIFY | READ_BACK | SCRUB)
         {
             // The rows of the open group are in the index already.
             horizon.at = u32::MAX;
@@ -142,7 +144,7 @@ impl Reads {
                 Ok(entries) => match token {
                     ROWS_ONLY => Ok(entries.iter().map(LocatedRow::without_payload).collect()),
                     PEEK => Ok(Vec::new()),
-                    VERIFY | SCRUB => return self.fetch_from_device(view, token, entries),
+                    VERIFY | READ_BACK | SCRUB => return self.fetch_from_device(view, token, entries),
                     _ => return self.fetch(view, token, entries),
                 },
                 Err(PlanError::Lost(lost)) => {

@@ -30,7 +30,7 @@ use crate::message::{Message, Outbox, ShardMoveMessage};
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
-use thalweg_journal::{FIRST_COPY, Journal, JournalError, ReadDone, ReadToken, StreamId};
+use thalweg_journal::{FIRST_COPY, Journal, JournalError, READ_BACK, ReadDone, ReadToken, StreamId};
 use thalweg_log::{
     AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions, Round,
     SET_ASIDE_READ, Settled, WatchToken,
@@ -206,7 +206,9 @@ impl Owner {
                 self.compactor.read_ended(done);
                 continue;
             }
-            if done.token.0 >= FIRST_READ {
+            if done.token == READ_BACK {
+                turn.send_shard_move(turn.shard_id, ShardMoveMessage::ReadBack(done))
+            } else if done.token.0 >= FIRST_READ {
                 self.follower_reads.push(done)
             } else if done.token == COPY_READ {
                 turn.send_shard_move(turn.shard_id, ShardMoveMessage::Read(done))

@@ -6,8 +6,9 @@
 //!
 //! One move runs at a time. Shard 0 plans it (`scheduler`), and has the target shard create future
 //! replicas (`target`). The source shard copies the records, freezes its replicas, and proposes the
-//! switch once the copies are flushed (`source`). `thalweg_cluster::shard_moves` explains why that
-//! is safe, and `switch_count` checks a start. Start reading at `ShardMoveMessage`.
+//! switch once the copies are flushed and read back (`source`). `thalweg_cluster::shard_moves`
+//! explains why that is safe, and `switch_count` checks a start. Start reading at
+//! `ShardMoveMessage`.
 
 pub mod protocol;
 
@@ -36,6 +37,8 @@ pub struct ShardMoves {
     scheduler: Option<Scheduler>,
     source: Option<Source>,
     target: Option<Target>,
+    /// Whether a read of a released target is in flight. The next one would take it for its own.
+    has_stale_read: bool,
 }
 
 impl ShardMoves {
@@ -77,7 +80,7 @@ impl Shard {
         self.schedule_shard_move();
         self.with_source(Source::on_timer);
         if let Some(target) = &mut self.shard_moves.target {
-            target.on_timer(&self.owner.journal, &mut self.turn);
+            target.on_timer(&mut self.owner.journal, &mut self.turn);
         }
     }
 
@@ -97,6 +100,10 @@ impl Shard {
                     self.metadata.log_reports.note_truncation(&owner.journal);
                 }
             }
+            ShardMoveMessage::ReadBack(done) => match &mut self.shard_moves.target {
+                Some(target) => target.on_read_back(done, &mut self.owner.journal, &mut self.turn),
+                None => self.shard_moves.has_stale_read = false,
+            },
             ShardMoveMessage::Stored(job, result) => {
                 self.with_source(|it, at| it.on_stored(&job, result, at))
             }
@@ -105,6 +112,7 @@ impl Shard {
                 // The switch may be among the queued changes.
                 self.apply_changes(usize::MAX);
                 if let Some(target) = self.shard_moves.target.take() {
+                    self.shard_moves.has_stale_read = target.is_reading();
                     target.release(&mut self.owner);
                     self.empty_former_replicas();
                 }
@@ -150,7 +158,8 @@ impl Shard {
         self.apply_changes(usize::MAX);
         let known = self.metadata.known();
         let is_current = known.is_some_and(|it| it.shard_switch(&job.what).is_some());
-        let target = is_current.then(|| Target::prepare(job.clone(), &mut self.owner));
+        let is_ready = is_current && !self.shard_moves.has_stale_read;
+        let target = is_ready.then(|| Target::prepare(job.clone(), &mut self.owner));
         self.shard_moves.target = target.flatten();
         let (to, message) = match self.shard_moves.target {
             Some(_) => (job.what.from, ShardMoveMessage::Start(job)),

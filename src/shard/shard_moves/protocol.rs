@@ -27,7 +27,9 @@ pub enum ShardMoveMessage {
     Read(ReadDone),
     /// From the source to the target. One is outstanding at a time, but it may outlive its move.
     Store(Arc<Job>, CopyPart),
-    /// The response to `Store`. For `CopyPart::States` it follows the flush.
+    /// A completed read of the copy from the device, from the target to itself.
+    ReadBack(ReadDone),
+    /// The response to `Store`. For `CopyPart::States` it follows the flush and the read-back.
     Stored(Arc<Job>, Result<(), MoveError>),
     /// To shard 0, once the switch is committed or never will be.
     Ended(Result<(), MoveError>),

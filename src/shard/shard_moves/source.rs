@@ -1,8 +1,8 @@
 //! The source shard's part in a move: copies its replicas in rounds, and proposes the switch.
 //!
 //! The first round copies the existing records, at a limited rate. Each further round copies those
-//! that have arrived during the one before. A round ends when the target has flushed it. After a
-//! small round the replicas are frozen, and a last one follows.
+//! that have arrived during the one before. A round ends when the target has flushed it and read it
+//! back. After a small round the replicas are frozen, and a last one follows.
 
 use std::sync::Arc;
 

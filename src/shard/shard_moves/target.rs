@@ -1,4 +1,7 @@
 //! The target shard's part in a move: stores the copies in future replicas.
+//!
+//! The originals are deleted after the switch, and may be the only other copy. So each round is
+//! read back from the device before it counts as stored.
 
 use std::sync::Arc;
 
@@ -7,7 +10,7 @@ use crate::config::ShardConfig;
 use crate::partitions::Owner;
 use crate::turn::Turn;
 use thalweg_base::{ByteCount, Span, is_planted};
-use thalweg_journal::{Journal, JournalError, Sequence};
+use thalweg_journal::{Index, Journal, JournalError, ReadDone, ScrubRange, Sequence};
 
 /// The time between two checks for the flush of a round.
 const FLUSH_CHECK_INTERVAL: Span = Span::millis(1);
@@ -15,8 +18,12 @@ const FLUSH_CHECK_INTERVAL: Span = Span::millis(1);
 #[derive(Debug)]
 pub struct Target {
     job: Arc<Job>,
-    /// The write group that ends a round, until it is flushed.
+    /// The write group that ends a round, until the round is flushed and read back.
     last_group: Option<Sequence>,
+    /// For each of the job's streams, the index below which it was read back.
+    verified: Vec<Index>,
+    /// The position in `verified` of the stream whose read is in flight.
+    reading: Option<usize>,
 }
 
 impl Target {
@@ -28,8 +35,12 @@ impl Target {
         for stream in job.streams.iter().copied() {
             owner.partitions.create_future(&mut owner.journal, stream);
         }
-        let last_group = None;
-        Some(Self { job, last_group })
+        Some(Self {
+            verified: vec![Index(0); job.streams.len()],
+            job,
+            last_group: None,
+            reading: None,
+        })
     }
 
     /// Stores a part of the copy. Returns true if it was the last.
@@ -66,19 +77,65 @@ impl Target {
         !states.is_empty()
     }
 
-    /// Responds to the source once a round is flushed.
-    pub fn on_timer(&mut self, journal: &Journal, turn: &mut Turn) {
-        let Some(group) = self.last_group.take() else {
+    /// Reads the round back once it is flushed, and then responds to the source.
+    pub fn on_timer(&mut self, journal: &mut Journal, turn: &mut Turn) {
+        let Some(group) = self.last_group.filter(|_| self.reading.is_none()) else {
             return;
         };
         if journal.failure().is_some() {
-            self.respond(Err(MoveError::Log(JournalError::Stopped.into())), turn);
-        } else if group <= journal.flushed() || is_planted("a shard switches before the flush") {
-            self.respond(Ok(()), turn);
-        } else {
-            self.last_group = Some(group);
+            self.end_round(Err(JournalError::Stopped), turn);
+        } else if is_planted("a shard switches before the flush") {
+            self.end_round(Ok(()), turn);
+        } else if group > journal.flushed() {
             turn.wake_shard_moves_after(FLUSH_CHECK_INTERVAL);
+        } else if let Some((position, range)) = self.next_unverified(journal) {
+            self.reading = Some(position);
+            if let Some(done) = journal.read_back(range) {
+                turn.send_shard_move(turn.shard_id, ShardMoveMessage::ReadBack(done));
+            }
+        } else {
+            self.end_round(Ok(()), turn);
         }
+    }
+
+    fn next_unverified(&self, journal: &Journal) -> Option<(usize, ScrubRange)> {
+        let mut streams = self.job.streams.iter().copied().enumerate();
+        let next = streams.find_map(|(position, stream)| {
+            let (first, until) = journal.range(stream)?;
+            let from = first.max(self.verified[position]);
+            let range = ScrubRange {
+                stream,
+                from,
+                until,
+            };
+            (from < until).then_some((position, range))
+        });
+        next.filter(|_| !is_planted("a shard's copy is not read back"))
+    }
+
+    pub fn on_read_back(&mut self, done: ReadDone, journal: &mut Journal, turn: &mut Turn) {
+        let Some(position) = self.reading.take() else {
+            return;
+        };
+        match done.result.map(|it| it.last().map(|last| last.head.end())) {
+            Ok(Some(end)) => {
+                self.verified[position] = end;
+                self.on_timer(journal, turn);
+            }
+            // The entries are being relocated.
+            Ok(None) => _ = turn.wake_shard_moves_after(FLUSH_CHECK_INTERVAL),
+            Err(error) => self.end_round(Err(error), turn),
+        }
+    }
+
+    /// Returns true while a read is in flight.
+    pub fn is_reading(&self) -> bool {
+        self.reading.is_some()
+    }
+
+    fn end_round(&mut self, result: Result<(), JournalError>, turn: &mut Turn) {
+        self.last_group = None;
+        self.respond(result.map_err(|it| MoveError::Log(it.into())), turn);
     }
 
     fn respond(&self, result: Result<(), MoveError>, turn: &mut Turn) {
