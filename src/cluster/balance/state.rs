@@ -20,6 +20,9 @@ pub enum BalanceCommand {
     Uncordon(NodeId),
     /// Sets `Roster::move_rate`.
     Throttle(Option<u64>),
+    /// Ends the balancer's delay. It changes no metadata, and is a command so that it has a
+    /// deadline: see `QuorumLog::take_balance_start`. Needs `LAST_COPY_VERSION`.
+    Start,
 }
 
 impl ReplicaSet {
@@ -40,6 +43,7 @@ impl Metadata {
             }
             BalanceCommand::Uncordon(node) => drop(roster.cordoned.remove(&node)),
             BalanceCommand::Throttle(rate) => roster.move_rate = rate,
+            BalanceCommand::Start => {}
         }
         if roster == *self.roster() {
             return Err(Refusal::Unchanged);

@@ -1,6 +1,7 @@
 //! The controller's decisions: it validates each command, and proposes the change to Raft.
 
 use super::{Change, Command, In, NodeId, OF_CLIENT, Origin, Out, QuorumLog, Verdict};
+use crate::balance::BalanceCommand;
 use crate::encode::encode_change_after;
 use crate::metadata::Metadata;
 use thalweg_base::is_planted;
@@ -14,6 +15,11 @@ impl QuorumLog {
     /// Counts the commands with which clients have placed replicas through this controller.
     pub fn placements(&self) -> u64 {
         self.placements
+    }
+
+    /// Returns true once after this controller has decided on a `BalanceCommand::Start`.
+    pub fn take_balance_start(&mut self) -> bool {
+        std::mem::take(&mut self.has_balance_start)
     }
 
     /// Proposes a command that originates in the controller, such as fencing. It is not retried
@@ -55,6 +61,7 @@ impl QuorumLog {
             }
             return;
         };
+        self.has_balance_start |= matches!(command, Command::Balance(BalanceCommand::Start));
         let change = match speculative.decide(command) {
             Ok(change) => change,
             Err(refusal) => return self.on_refusal(origin, command, &refusal),

@@ -142,6 +142,7 @@ pub struct QuorumLog {
     settled: Vec<Settlement>,
     is_replaced: bool,
     placements: u64,
+    has_balance_start: bool,
 }
 
 impl QuorumLog {
@@ -235,6 +236,7 @@ impl QuorumLog {
             settled: Vec::new(),
             is_replaced: false,
             placements: 0,
+            has_balance_start: false,
         }
     }
 

@@ -13,7 +13,7 @@ use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
 use crate::api::shares::groups::ShareGroupCall;
 use crate::api::metadata::removal_check::RemovalCheck;
-use crate::api::topics::balance::{BalanceCall, CordonCall};
+use crate::api::topics::balance::{BalanceCall, BalanceCommandCall};
 use crate::api::topics::create_partitions::CreatePartitionsCall;
 use crate::api::topics::create_topics::CreateTopicsCall;
 use crate::api::topics::delete_topics::DeleteTopicsCall;
@@ -62,8 +62,8 @@ pub enum Call {
     Election,
     /// An UnregisterBroker, AddRaftVoter or RemoveRaftVoter request.
     Member(Box<MemberCall>),
-    /// A request to cordon a node, or to end that.
-    Cordon(Box<CordonCall>),
+    /// A request to cordon a node, to end that, or to start the balancer.
+    BalanceCommand(Box<BalanceCommandCall>),
     /// An UpdateFeatures request.
     Features(Box<RequestContext>),
     /// A change of users, ACLs or quotas.
@@ -102,7 +102,7 @@ impl Call {
             | Self::Registration
             | Self::Election
             | Self::Member(_)
-            | Self::Cordon(_)
+            | Self::BalanceCommand(_)
             | Self::Features(_)
             | Self::Security(_)
             | Self::ListenerUpdate
@@ -264,7 +264,7 @@ impl Shard {
             Some(Call::Registration) => self.registered(&outcomes),
             Some(Call::Election) => self.leaders_elected(&outcomes),
             Some(Call::Member(call)) => self.on_member_decided(*call, &outcomes),
-            Some(Call::Cordon(call)) => self.on_cordon_decided(*call, &outcomes),
+            Some(Call::BalanceCommand(call)) => self.on_balance_command_decided(*call, &outcomes),
             Some(Call::Metadata(call)) => self.topics_auto_created(*call, &outcomes),
             Some(Call::CreateTopics(call)) => {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))

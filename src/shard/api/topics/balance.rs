@@ -11,8 +11,9 @@ use super::balancer;
 use crate::api::calls::Call;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use thalweg_base::is_planted;
 use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse, Hold, Report};
-use thalweg_cluster::{Command, ELASTIC_VERSION, Refusal};
+use thalweg_cluster::{Command, ELASTIC_VERSION, LAST_COPY_VERSION, Refusal};
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
     AlterPartitionReassignmentsResponse, ListPartitionReassignmentsResponse,
@@ -26,9 +27,10 @@ pub struct BalanceCall {
     may_alter: bool,
 }
 
-/// A request that changes the metadata. It is proposed here, so that it has a deadline.
+/// A request that changes the metadata or starts the balancer. It is proposed here, so that it has
+/// a deadline.
 #[derive(Debug)]
-pub struct CordonCall {
+pub struct BalanceCommandCall {
     pub balance: BalanceCall,
     command: Command,
 }
@@ -62,6 +64,8 @@ impl Shard {
         };
         let version = self.view().cluster().map(|it| it.metadata_version());
         let is_supported = version.map(|version| version >= ELASTIC_VERSION);
+        let has_start_command =
+            version >= Some(LAST_COPY_VERSION) && !is_planted("a start has no deadline");
         let response = match (request, is_supported, self.metadata.quorum.leader) {
             (None, ..) => refused("the request is malformed, or not allowed in this API"),
             (Some(BalanceRequest::Plan(_)), None, _) => report(None),
@@ -71,10 +75,13 @@ impl Shard {
                 refused("some nodes run a version that does not know this")
             }
             (Some(BalanceRequest::Cordon(node)), Some(true), _) => {
-                return self.propose_cordon(call, BalanceCommand::Cordon(node));
+                return self.propose_balance_command(call, BalanceCommand::Cordon(node));
             }
             (Some(BalanceRequest::Uncordon(node)), Some(true), _) => {
-                return self.propose_cordon(call, BalanceCommand::Uncordon(node));
+                return self.propose_balance_command(call, BalanceCommand::Uncordon(node));
+            }
+            (Some(BalanceRequest::Start), Some(true), _) if has_start_command => {
+                return self.propose_balance_command(call, BalanceCommand::Start);
             }
             (Some(_), Some(true), None) => BalanceResponse::Unavailable,
             (Some(request), Some(true), Some(controller)) => {
@@ -86,16 +93,16 @@ impl Shard {
         self.respond_to_balance_call(call, &response);
     }
 
-    fn propose_cordon(&mut self, balance: BalanceCall, command: BalanceCommand) {
+    fn propose_balance_command(&mut self, balance: BalanceCall, command: BalanceCommand) {
         let command = Command::Balance(command);
         let commands = vec![command.clone()];
         self.propose(
             commands,
-            Call::Cordon(Box::new(CordonCall { balance, command })),
+            Call::BalanceCommand(Box::new(BalanceCommandCall { balance, command })),
         );
     }
 
-    pub(in crate::api) fn on_cordon_decided(&mut self, call: CordonCall, outcomes: &[Outcome]) {
+    pub(in crate::api) fn on_balance_command_decided(&mut self, call: BalanceCommandCall, outcomes: &[Outcome]) {
         let response = match outcomes {
             [Ok(_)] => {
                 balancer::log(&call.command);

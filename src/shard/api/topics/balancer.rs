@@ -37,7 +37,9 @@ impl Shard {
         &mut self,
         call: impl FnOnce(&mut Balancer, Context<'_>) -> T,
     ) -> Option<T> {
-        let (nodes, quorum) = (self.nodes.as_mut()?, self.controller.as_ref()?.quorum_ref());
+        let (nodes, controller) = (self.nodes.as_mut()?, self.controller.as_mut()?);
+        let is_started = (controller.quorum()).is_some_and(QuorumLog::take_balance_start);
+        let quorum = controller.quorum_ref();
         let Some((quorum, metadata)) = quorum.zip(quorum.and_then(QuorumLog::proposed)) else {
             nodes.balancer = None;
             return None;
@@ -49,7 +51,11 @@ impl Shard {
             placements: quorum.placements(),
             now: self.turn.now.ticks,
         };
-        Some(call(nodes.balancer.get_or_insert_default(), context))
+        let balancer = nodes.balancer.get_or_insert_default();
+        if is_started {
+            balancer.start(context);
+        }
+        Some(call(balancer, context))
     }
 
     fn query_sizes(&mut self) {
