@@ -17,6 +17,7 @@ use super::inspect::Nothing;
 use super::{Failure, paths, print_line};
 use thalweg_base::{NodeId, Now};
 use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
+use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
 use thalweg_journal::{Journal, StreamId};
 use thalweg_runtime::BlockPool;
@@ -152,7 +153,10 @@ fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd), Failure> {
     let opened = opened.map_err(|it| unreadable(&it))?;
     let term = opened.as_ref().map_or(0, |quorum| quorum.end().term);
     let archive = match opened {
-        Ok(quorum) => quorum.into_archive(&mut journal),
+        Ok(quorum) => quorum.into_archive_at_boot(&mut BootJournal {
+            journal: &mut journal,
+            directory: Some(&mut shadow),
+        }),
         Err(archive) => Ok(archive),
     };
     let archive = archive.map_err(|it| unreadable(&it))?;

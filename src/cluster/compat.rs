@@ -63,13 +63,16 @@ pub mod topic {
 mod associated_items {
     use crate::Command;
     use crate::Metadata;
+    use crate::MetadataError;
     use crate::MetadataLog;
     use crate::MetadataOwner;
     use crate::QuorumLog;
     use crate::QuorumMessage;
+    use crate::Recovery;
     use crate::ReplicaSet;
     use crate::quorum::MessageError;
     use crate::quorum::Quorum;
+    use crate::quorum_log::BootJournal;
     use thalweg_base::NodeId;
     use thalweg_base::ShardId;
     use thalweg_base::WallMs;
@@ -122,6 +125,27 @@ mod associated_items {
             fn hear(self: &mut Self, a: NodeId, b: &[u8]) -> Result<(), MessageError> = on_message;
             fn letters(self: &mut Self) -> Vec<QuorumMessage> = take_messages;
             fn reached(self: &Self, a: NodeId) -> Option<u64> = match_index;
+        }
+
+        #[doc(hidden)]
+        #[deprecated(note = "use `into_archive_at_boot`")]
+        pub fn into_archive(self, journal: &mut Journal) -> Result<MetadataLog, MetadataError> {
+            let directory = None;
+            self.into_archive_at_boot(&mut BootJournal { journal, directory })
+        }
+
+        #[doc(hidden)]
+        #[deprecated(note = "use `recover_at_boot`")]
+        pub fn recover(
+            node: NodeId,
+            log: MetadataLog,
+            recovery: &Recovery,
+            (journal, at): (&mut Journal, WallMs),
+            seed: u64,
+        ) -> Result<Self, MetadataError> {
+            let directory = None;
+            let mut to = BootJournal { journal, directory };
+            Self::recover_at_boot(node, log, recovery, (&mut to, at), seed)
         }
     }
 

@@ -18,6 +18,7 @@ use thalweg_base::plant::is_planted;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::metadata_log::MetadataError;
+use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, MetadataOwner, QuorumLog, Recovery};
 use thalweg_journal::{
     EntryHead, Index, Journal, JournalError, LostRange, Replay, Settings, StreamId,
@@ -243,17 +244,16 @@ fn apply_recovery(
         return Ok(Err(MetadataLog::lost(journal)));
     }
     thalweg_base::warn!(?recovery, "this node re-creates the cluster, as ordered");
-    // The open segment may be full, and no turn has prepared the next one yet.
-    if !is_planted("a recovery meets a busy journal")
-        && let Err(error) = journal.prepare_at_boot(boot.directory)
-    {
-        thalweg_base::warn!(?error, "cannot create a journal segment for the recovery");
-    }
+    let may_prepare = !is_planted("a recovery meets a busy journal");
+    let mut to = BootJournal {
+        journal,
+        directory: may_prepare.then_some(&mut *boot.directory),
+    };
     let archive = match log {
-        Ok(quorum) => quorum.into_archive(journal)?,
+        Ok(quorum) => quorum.into_archive_at_boot(&mut to)?,
         Err(archive) => archive,
     };
-    QuorumLog::recover(node, archive, recovery, (journal, boot.now.wall), boot.seed).map(Ok)
+    QuorumLog::recover_at_boot(node, archive, recovery, (&mut to, boot.now.wall), boot.seed).map(Ok)
 }
 
 /// Opens the journal and replays its streams into `partitions`.

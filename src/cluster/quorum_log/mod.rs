@@ -23,6 +23,8 @@ mod storage;
 
 use std::collections::{BTreeMap, VecDeque};
 
+pub use self::recover::BootJournal;
+
 use self::forward::PendingCommand;
 use self::held::{Held, Probe};
 use self::recent::{CommandId, RecentChanges};
