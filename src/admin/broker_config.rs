@@ -27,6 +27,8 @@ pub struct BrokerConfig {
     pub(crate) derived: BTreeSet<&'static str>,
     /// The values of the security keys, which none of the methods here lists or returns.
     pub security: SecurityValues,
+    /// Whether `CLUSTER_ID` is set, so that an empty disk would get the same id again.
+    pub is_cluster_id_fixed: bool,
 }
 
 /// The reason a config value is rejected.

@@ -223,6 +223,7 @@ impl Startup<'_> {
         // Set `node.id` even if it was not configured, so that DescribeConfigs shows it.
         let node = config_file::set(&mut broker, "node.id", &manifest.node.0.to_string());
         node.expect("the manifest's node id is valid");
+        broker.is_cluster_id_fixed = self.settings.cluster_id.is_some();
         let (broker, security) = (Arc::new(broker), self.security.config());
         let homes = self.homes().into_iter();
         let parent = |home: ShardHome| display(home.directory.parent().unwrap_or(&home.directory));
@@ -242,7 +243,6 @@ impl Startup<'_> {
                 self.addresses.clone(),
                 journal,
             );
-            config.is_cluster_id_fixed = self.settings.cluster_id.is_some();
             config.log_dirs = log_dirs.clone();
             config.clock_accepted = manifest.clock_accepted;
             config.has_added_shards = manifest.has_added_shards;

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::balance::BalanceCommand;
 use super::edit::ConfigEdit;
 use super::election::{FlushMark, LogReport};
+use super::election_by_partition::LogDetail;
 use super::members::{Findings, Registration, Replicas};
 use super::reassignment::ReassignedPartitions;
 use super::replicas::{SetId, SetKind};
@@ -187,6 +188,13 @@ pub enum Command {
         mark: FlushMark,
         started: u64,
         reports: Vec<LogReport>,
+    },
+    /// Like `ReportLogs`, with a detail for each report. Needs `LAST_COPY_VERSION`.
+    ReportLogDetails {
+        mark: FlushMark,
+        started: u64,
+        reports: Vec<LogReport>,
+        details: Vec<LogDetail>,
     },
     /// Elects leaders in these sets without waiting longer for log reports from the ELR.
     ElectReported {

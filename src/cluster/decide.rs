@@ -132,6 +132,7 @@ impl Metadata {
             | Command::TransferLeadership { .. }
             | Command::PreferLeaders { .. } => self.decide_membership(command),
             Command::ReportLogs { .. }
+            | Command::ReportLogDetails { .. }
             | Command::ElectReported { .. }
             | Command::ElectByPartition { .. }
             | Command::ElectUnclean { .. } => self.decide_election(command),
@@ -167,7 +168,13 @@ impl Metadata {
                 mark,
                 started,
                 reports,
-            } => self.report_logs(mark, *started, reports),
+            } => self.report_logs(mark, *started, reports, &[]),
+            Command::ReportLogDetails {
+                mark,
+                started,
+                reports,
+                details,
+            } => self.report_logs(mark, *started, reports, details),
             Command::ElectReported { overdue } => self.elect_reported(overdue),
             Command::ElectByPartition {
                 id,

@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
-use super::election_by_partition::LogPositions;
+use super::election_by_partition::LogDetail;
 use super::members::{Membership, NodeState};
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
@@ -48,18 +48,12 @@ pub struct Candidates {
     /// The log ends that live replicas have reported. Empty while the set has a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logs: Vec<(NodeId, LogEnd)>,
-    /// The position of each partition, for those of `logs` that an election has needed it from.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub positions: Vec<(NodeId, LogPositions)>,
-    /// Whether `cluster recover` has filled the ELR, with replicas that may lack committed records.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub are_survivors: bool,
 }
 
 /// One replica's log end, aggregated over all partitions of a replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
-    /// How many partitions were counted: see `LogEnd::applies_to`.
+    /// How many partitions were counted: see `ReplicaSet::has_report`.
     pub partitions: u32,
     /// The highest leader epoch that has records.
     pub epoch: LeaderEpoch,
@@ -68,20 +62,14 @@ pub struct LogEnd {
     /// The sum of the log start offsets. A rollback may have undone only a deletion of records.
     #[serde(default)]
     pub starts: u64,
-    /// `LogPositions::digest`, from `LAST_COPY_VERSION` on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub digest: Option<u64>,
 }
 
 /// A replica's report of its log end, for a set that has no leader in this epoch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
     pub set: SetId,
     pub epoch: LeaderEpoch,
     pub end: LogEnd,
-    /// Sent only while `Metadata::awaits_positions`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub positions: Option<LogPositions>,
 }
 
 /// The last reported flushed position of one shard's journal.
@@ -117,13 +105,6 @@ impl Candidates {
         let found = self.logs.iter().find(|(reporter, _)| *reporter == node);
         found.map(|(_, end)| *end)
     }
-
-    /// Keeps only the reports that pass the test.
-    pub(super) fn retain_reports(&mut self, is_kept: impl Fn(NodeId, &LogEnd) -> bool) {
-        self.logs.retain(|(node, end)| is_kept(*node, end));
-        let has_log = |node: NodeId| self.logs.iter().any(|it| it.0 == node);
-        self.positions.retain(|(node, _)| has_log(*node));
-    }
 }
 
 impl LogEnd {
@@ -137,14 +118,7 @@ impl LogEnd {
             epoch: epochs.map(|(epoch, _)| *epoch).max().unwrap_or_default(),
             offsets: ends.fold(0, u64::saturating_add),
             starts: starts.fold(0, u64::saturating_add),
-            digest: None,
         }
-    }
-
-    /// Returns true if the report can be used for a set that has `partitions` partitions now. With
-    /// a digest it stays valid when partitions leave, so an election can proceed in steps.
-    pub fn applies_to(self, partitions: u32) -> bool {
-        self.partitions == partitions || self.digest.is_some() && self.partitions > partitions
     }
 
     fn length(self) -> (LeaderEpoch, u64) {
@@ -153,6 +127,29 @@ impl LogEnd {
 }
 
 impl ReplicaSet {
+    /// Returns true if `node` has a report that can be used while the set has `partitions`
+    /// partitions. With a digest it stays valid when partitions leave, so an election can proceed
+    /// in steps.
+    pub fn has_report(&self, node: NodeId, partitions: u32) -> bool {
+        self.candidates.log_of(node).is_some_and(|end| {
+            end.partitions == partitions
+                || end.partitions > partitions && self.digest_of(node).is_some()
+        })
+    }
+
+    /// Drops the reports of the nodes that pass the test.
+    pub(super) fn drop_reports(&mut self, is_dropped: impl Fn(&Self, NodeId) -> bool) {
+        let mut kept = self.candidates.logs.clone();
+        kept.retain(|(node, _)| !is_dropped(self, *node));
+        (self.comparison.details).retain(|(node, _)| kept.iter().any(|it| it.0 == *node));
+        self.candidates.logs = kept;
+    }
+
+    /// Forgets all about the replicas outside the ISR and the ELR, and all reports.
+    pub(super) fn clear_candidates(&mut self) {
+        (self.candidates, self.comparison) = Default::default();
+    }
+
     /// Chooses among restarted or suspect replicas, once all that could be better have reported.
     pub(super) fn compared_leader(&self, is_live: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let leader = self.longest_of_all(self.compared_pool()?);
@@ -213,9 +210,9 @@ impl ReplicaSet {
         if !self.may_lead(leader) || may_have_lost {
             self.unclean_epoch = Some(epoch);
         }
-        let end = self.candidates.log_of(leader);
+        let report = |node| (self.candidates.log_of(node), self.digest_of(node));
         let mut equals = self.reported_eligible();
-        equals.retain(|node| self.candidates.log_of(*node) == end);
+        equals.retain(|node| report(*node) == report(leader));
         for node in [leader].into_iter().chain(equals) {
             if !self.is_in_sync(node) {
                 self.add_to_isr(node);
@@ -224,27 +221,23 @@ impl ReplicaSet {
         // A survivor that has lost the comparison must truncate. While it is eligible, it would
         // have the leader replaced instead.
         for node in self.reported_eligible() {
-            let digest = self.candidates.log_of(node).and_then(|end| end.digest);
-            if self.candidates.are_survivors && digest.is_some() {
+            if self.comparison.are_survivors && self.digest_of(node).is_some() {
                 self.mark_suspect(node);
             }
         }
-        self.candidates.retain_reports(|_, _| false);
+        self.drop_reports(|_, _| true);
         self.leader = Some(leader);
         self.epoch = epoch;
     }
 
     /// Stores the first report of a replica, and the first with positions.
-    fn add_report(&mut self, node: NodeId, report: &LogReport) {
-        let candidates = &mut self.candidates;
-        if let Some(positions) = &report.positions
-            && candidates.positions_of(node).is_none()
-        {
-            candidates.retain_reports(|reporter, _| reporter != node);
-            candidates.positions.push((node, positions.clone()));
+    fn add_report(&mut self, node: NodeId, end: LogEnd, detail: Option<&LogDetail>) {
+        if detail.is_some_and(|it| it.positions.is_some()) && self.positions_of(node).is_none() {
+            self.drop_reports(|_, reporter| reporter == node);
         }
-        if candidates.log_of(node).is_none() {
-            candidates.logs.push((node, report.end));
+        if self.candidates.log_of(node).is_none() {
+            self.candidates.logs.push((node, end));
+            (self.comparison.details).extend(detail.map(|it| (node, it.clone())));
         }
     }
 
@@ -253,8 +246,8 @@ impl ReplicaSet {
         if self.leader == Some(node) {
             self.leader = None;
         }
+        self.drop_reports(|_, reporter| reporter == node);
         let candidates = &mut self.candidates;
-        candidates.retain_reports(|reporter, _| reporter != node);
         if has_data && self.eligible.contains(&node) && !candidates.restarted.contains(&node) {
             candidates.restarted.push(node);
         }
@@ -262,12 +255,13 @@ impl ReplicaSet {
 
     /// Drops the reports of stopped replicas, and those that no longer apply.
     pub(super) fn drop_stale_reports(&mut self, partitions: u32, is_live: impl Fn(NodeId) -> bool) {
-        (self.candidates).retain_reports(|node, end| is_live(node) && end.applies_to(partitions));
+        self.drop_reports(|set, node| !is_live(node) || !set.has_report(node, partitions));
     }
 
     /// Falls back to the rules of a version that cannot report its logs.
     pub(super) fn skip_comparison(&mut self) {
-        let suspect = std::mem::take(&mut self.candidates).suspect;
+        let suspect = std::mem::take(&mut self.candidates.suspect);
+        self.clear_candidates();
         if self.in_sync.is_empty() && self.eligible.is_empty() {
             self.eligible = suspect;
         }
@@ -292,12 +286,14 @@ impl Metadata {
     }
 
     /// Stores a shard's reports, and elects where they were the last ones missing. The first report
-    /// of a process shows whether its journal was rolled back.
+    /// of a process shows whether its journal was rolled back. `details` is empty, or has one for
+    /// each report.
     pub(super) fn report_logs(
         &self,
         mark: &FlushMark,
         started: u64,
         reports: &[LogReport],
+        details: &[LogDetail],
     ) -> Result<ChangeKind, Refusal> {
         self.require_metadata_version(REPAIR_VERSION)?;
         let node = mark.node;
@@ -313,11 +309,11 @@ impl Metadata {
             if is_rolled_back && set.candidates.restarted.contains(&node) {
                 set.mark_suspect(node);
             }
-            let is_current = |it: &&LogReport| it.set == set.id && it.epoch == set.epoch;
-            if let Some(report) = reports.iter().find(is_current)
+            let is_current = |it: &LogReport| it.set == set.id && it.epoch == set.epoch;
+            if let Some(index) = reports.iter().position(is_current)
                 && set.leader.is_none()
             {
-                set.add_report(node, report);
+                set.add_report(node, reports[index].end, details.get(index));
             }
         };
         let sets = self.changed_sets(|node| self.is_live(node), change);
@@ -406,7 +402,7 @@ impl Metadata {
                 // would refuse to truncate to it.
                 set.in_sync.clear();
                 set.eligible.clear();
-                set.candidates = Candidates::default();
+                set.clear_candidates();
             }
             self.replace_shards(set, |replica| replica.node == leader);
         })

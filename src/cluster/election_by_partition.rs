@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
-use super::election::{Candidates, LogEnd};
+use super::election::LogEnd;
 use super::metadata::Metadata;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
@@ -30,6 +30,27 @@ use thalweg_base::NodeId;
 use thalweg_base::random::Random;
 use thalweg_journal::StreamId;
 use thalweg_log::{History, LeaderEpoch};
+
+/// What a set's election by partition needs besides its `Candidates`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// The details of those of `Candidates::logs` that have any.
+    pub details: Vec<(NodeId, LogDetail)>,
+    /// Whether `cluster recover` has filled the ELR, with replicas that may lack committed records.
+    pub are_survivors: bool,
+}
+
+/// What a replica reports besides its `LogEnd`, from `LAST_COPY_VERSION` on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogDetail {
+    /// `LogPositions::digest`.
+    pub digest: u64,
+    /// Sent only while `Metadata::awaits_positions`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub positions: Option<LogPositions>,
+}
 
 /// Where one replica's logs of a set start and end. Empty logs at offset 0 are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,41 +98,52 @@ impl LogPositions {
     }
 }
 
-impl Candidates {
-    /// Returns the positions that `node` has reported.
-    pub fn positions_of(&self, node: NodeId) -> Option<&LogPositions> {
-        let found = self.positions.iter().find(|it| it.0 == node);
-        found.map(|(_, positions)| positions)
+impl Comparison {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 }
 
 impl ReplicaSet {
+    fn detail_of(&self, node: NodeId) -> Option<&LogDetail> {
+        let found = self.comparison.details.iter().find(|it| it.0 == node);
+        found.map(|(_, detail)| detail)
+    }
+
+    pub(super) fn digest_of(&self, node: NodeId) -> Option<u64> {
+        self.detail_of(node).map(|it| it.digest)
+    }
+
+    /// Returns the positions that `node` has reported.
+    pub fn positions_of(&self, node: NodeId) -> Option<&LogPositions> {
+        self.detail_of(node)?.positions.as_ref()
+    }
+
     /// Returns true if the reports so far show that sums cannot choose a leader from `pool`.
     pub(super) fn needs_positions(&self, pool: &[NodeId]) -> bool {
-        let report = |node: &NodeId| Some((*node, self.candidates.log_of(*node)?));
-        let reports = pool.iter().filter_map(report);
-        let mut reports = reports.filter(|(_, end)| end.digest.is_some());
-        let Some((_, first)) = reports.clone().next() else {
+        let mut reports = pool.iter().filter_map(|node| {
+            Some((*node, self.candidates.log_of(*node)?, self.digest_of(*node)?))
+        });
+        let Some((_, first, first_digest)) = reports.clone().next() else {
             return false;
         };
-        let is_complete = |(node, end): (NodeId, LogEnd)| {
+        let is_complete = |(node, end, _): (NodeId, LogEnd, u64)| {
             // A sum that includes partitions which have left the set says nothing.
             self.may_lead(node) && end.partitions == first.partitions
         };
-        let is_trusted = !self.is_relaxed && !self.candidates.are_survivors;
+        let is_trusted = !self.is_relaxed && !self.comparison.are_survivors;
         let sums_suffice = is_trusted && reports.clone().all(is_complete)
-            || reports.clone().all(|(_, end)| end.partitions <= 1);
-        !sums_suffice && reports.any(|(_, end)| end.digest != first.digest)
+            || reports.clone().all(|(_, end, _)| end.partitions <= 1);
+        !sums_suffice && reports.any(|(.., digest)| digest != first_digest)
     }
 
     /// Returns true if the choice from `pool` is made by positions. All of it must have reported.
     fn uses_positions(&self, pool: &[NodeId]) -> bool {
-        let digest = |node: &NodeId| self.candidates.log_of(*node)?.digest;
-        pool.iter().all(|node| digest(node).is_some()) && self.needs_positions(pool)
+        pool.iter().all(|node| self.digest_of(*node).is_some()) && self.needs_positions(pool)
     }
 
     fn positions_in(&self, pool: &[NodeId]) -> Option<Vec<&LogPositions>> {
-        let positions = |node: &NodeId| self.candidates.positions_of(*node);
+        let positions = |node: &NodeId| self.positions_of(*node);
         pool.iter().map(positions).collect()
     }
 
@@ -135,7 +167,7 @@ impl ReplicaSet {
         }
         let mut best = None;
         for node in pool {
-            let (epoch, end, start) = self.candidates.positions_of(*node)?.get(stream);
+            let (epoch, end, start) = self.positions_of(*node)?.get(stream);
             let preference = Reverse(self.nodes.iter().position(|it| it == node));
             let rank = (epoch, end, self.standing(*node), start, preference);
             best = best.max(Some((rank, *node)));
@@ -160,10 +192,9 @@ impl Metadata {
     pub fn awaits_positions(&self, set: &ReplicaSet, node: NodeId) -> bool {
         // The pool of an automatic election is a part of this one.
         let pool = self.unclean_pool(set);
-        let has_digest = (set.candidates.log_of(node)).is_some_and(|end| end.digest.is_some());
-        has_digest
+        set.digest_of(node).is_some()
             && pool.contains(&node)
-            && set.candidates.positions_of(node).is_none()
+            && set.positions_of(node).is_none()
             && set.needs_positions(&pool)
     }
 
@@ -176,7 +207,7 @@ impl Metadata {
         };
         let mut commands = Vec::new();
         let sets = self.sets_with_partitions();
-        for set in sets.filter(|set| !set.candidates.positions.is_empty()) {
+        for set in sets.filter(|set| !set.comparison.details.is_empty()) {
             let is_overdue = overdue.contains(&set.id);
             if set.divided_pool(is_overdue).is_none() {
                 continue;

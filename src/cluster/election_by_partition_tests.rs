@@ -59,12 +59,12 @@ impl World {
                 epochs: Vec::from_iter((*end > 0).then_some((LeaderEpoch(*epoch), Offset(0)))),
             }));
             let positions = LogPositions::of(&logs);
-            let end = LogEnd {
-                digest: Some(positions.digest()),
-                ..LogEnd::of(logs.len() as u32, &logs)
+            let detail = LogDetail {
+                digest: positions.digest(),
+                positions: (self.metadata.awaits_positions(set, *node)).then_some(positions),
             };
-            let is_awaited = self.metadata.awaits_positions(set, *node);
-            self.report_with(*node, set, end, is_awaited.then_some(positions));
+            let end = LogEnd::of(logs.len() as u32, &logs);
+            self.report_with(*node, set, end, Some(detail));
         }
     }
 
@@ -157,10 +157,8 @@ fn complete_replicas_and_equal_logs_report_no_positions() {
         (0..2).for_each(|_| world.report_logs(&logs));
 
         let set = world.set("t", 0);
-        assert_eq!(
-            (set.candidates.logs.len(), set.candidates.positions.len()),
-            (2, 0)
-        );
+        assert_eq!(set.candidates.logs.len(), 2);
+        assert_eq!([B, C].map(|node| set.positions_of(node)), [None; 2]);
         assert!(world.metadata.unclean_candidate(world.place(0)).is_ok());
     }
 }

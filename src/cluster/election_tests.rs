@@ -142,7 +142,6 @@ fn a_replica_that_lacks_only_a_deletion_of_records_neither_leads_nor_enters_the_
         epoch: LeaderEpoch(1),
         offsets: 33,
         starts,
-        digest: None,
     };
     set.candidates.logs = vec![(A, log(0)), (B, log(13)), (C, log(13))];
 

@@ -78,7 +78,7 @@ pub use command::{BrokerScope, Command, Placement};
 pub use decide::{PRODUCER_IDS_PER_BLOCK, Refusal};
 pub use edit::{ConfigEdit, Edit, edited};
 pub use election::{Candidates, FlushMark, LogEnd, LogReport, NoCandidate};
-pub use election_by_partition::LogPositions;
+pub use election_by_partition::{Comparison, LogDetail, LogPositions};
 pub use members::{Findings, ListenerAddress, Membership, NodeState, Registration, Replicas};
 pub use metadata::Metadata;
 pub use metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};

@@ -10,7 +10,7 @@ use super::decide::Refusal;
 use super::election::FlushMark;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::REPAIR_VERSION;
+use super::replicate::{LAST_COPY_VERSION, REPAIR_VERSION};
 use super::roster::Roster;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::LeaderEpoch;
@@ -300,6 +300,7 @@ impl Metadata {
     ) -> Vec<ReplicaSet> {
         let epoch = self.next_epoch();
         let can_compare = self.metadata_version() >= REPAIR_VERSION;
+        let has_details = self.metadata_version() >= LAST_COPY_VERSION;
         let mut sets = Vec::new();
         for before in self.sets() {
             let mut set = ReplicaSet::clone(before);
@@ -309,6 +310,10 @@ impl Metadata {
             }
             if !can_compare {
                 set.skip_comparison();
+            }
+            if !has_details {
+                // No replica would send the positions that these digests ask for.
+                set.comparison.details.clear();
             }
             set.drop_stale_reports(partitions, &is_live);
             change(&mut set);

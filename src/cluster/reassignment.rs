@@ -238,7 +238,7 @@ impl Metadata {
     /// That takes one turn, as does the completion of its move, so a large set takes no more.
     pub(super) fn target_set(&self, mut wanted: ReplicaSet, sets: &mut Vec<ReplicaSet>) -> SetId {
         // The reports are about the partitions of the former set.
-        wanted.candidates.retain_reports(|_, _| false);
+        wanted.drop_reports(|_, _| true);
         let is_compatible = |set: &ReplicaSet| {
             set.shard == wanted.shard
                 && set.other_shards == wanted.other_shards
@@ -258,7 +258,7 @@ impl Metadata {
                 && are_same(&set.eligible, &wanted.eligible)
                 && are_same(&set.candidates.restarted, &wanted.candidates.restarted)
                 && are_same(&set.candidates.suspect, &wanted.candidates.suspect)
-                && set.candidates.are_survivors == wanted.candidates.are_survivors
+                && set.comparison.are_survivors == wanted.comparison.are_survivors
         };
         if let Some(set) = sets.iter_mut().find(|set| is_match(set)) {
             set.unclean_epoch = set.unclean_epoch.max(wanted.unclean_epoch);

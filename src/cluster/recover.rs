@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
 use super::decide::PRODUCER_IDS_SKIPPED;
-use super::election::{Candidates, FlushMark};
+use super::election::FlushMark;
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
@@ -156,13 +156,13 @@ impl ReplicaSet {
         if best.is_empty() {
             return;
         }
-        self.candidates = Candidates::default();
+        self.clear_candidates();
         (self.in_sync, self.eligible) = match best.len() {
             1 => (best, Vec::new()),
             _ => (Vec::new(), best),
         };
         self.candidates.restarted.clone_from(&self.eligible);
-        self.candidates.are_survivors = compares_partitions && !self.eligible.is_empty();
+        self.comparison.are_survivors = compares_partitions && !self.eligible.is_empty();
     }
 }
 

@@ -8,6 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::election::Candidates;
+use super::election_by_partition::Comparison;
 use super::mixed_shards::NodeShard;
 use super::moves::Move;
 use thalweg_base::{NodeId, ShardId, is_planted};
@@ -70,6 +71,9 @@ pub struct ReplicaSet {
     /// The state for a leader election with an empty ISR.
     #[serde(default, skip_serializing_if = "Candidates::is_empty")]
     pub candidates: Candidates,
+    /// The rest of that state. Older releases ignore this field.
+    #[serde(default, skip_serializing_if = "Comparison::is_empty")]
+    pub comparison: Comparison,
     /// The replicas that a reassignment adds, or `None` once all replicas are in the ISR.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joining: Option<Joining>,
@@ -98,6 +102,7 @@ impl ReplicaSet {
             in_sync: nodes.clone(),
             eligible: Vec::new(),
             candidates: Candidates::default(),
+            comparison: Comparison::default(),
             joining: None,
             moving: None,
             is_relaxed: false,
@@ -210,7 +215,7 @@ impl ReplicaSet {
 
     /// Resets a set without partitions: whatever its replicas have lost, it can take new ones.
     pub(super) fn reset_unused(&mut self, is_live: impl Fn(NodeId) -> bool) {
-        self.candidates = Candidates::default();
+        self.clear_candidates();
         if self.is_lost() {
             let nodes = self.nodes.iter().copied();
             self.in_sync = nodes.filter(|node| is_live(*node)).collect();
@@ -234,7 +239,7 @@ impl ReplicaSet {
     pub(super) fn maybe_clear_elr(&mut self) {
         if self.has_min_isr() {
             self.eligible.clear();
-            self.candidates = Candidates::default();
+            self.clear_candidates();
         }
     }
 

@@ -10,7 +10,6 @@ use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
 use super::decide::Refusal;
-use super::election::Candidates;
 use super::metadata::Metadata;
 use super::replicas::{SetId, SetKind};
 use super::topic::Topic;
@@ -128,7 +127,7 @@ impl Metadata {
                 let set = Arc::make_mut(set);
                 set.in_sync = set.leader.into_iter().collect();
                 set.eligible.clear();
-                set.candidates = Candidates::default();
+                set.clear_candidates();
                 set.epoch = self.highest_epoch;
                 set.version += 1;
             }

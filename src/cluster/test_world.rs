@@ -130,7 +130,6 @@ impl World {
             epoch: LeaderEpoch(epoch),
             offsets,
             starts: 0,
-            digest: None,
         };
         self.report_with(node, set, end, None);
     }
@@ -140,7 +139,7 @@ impl World {
         node: NodeId,
         set: &ReplicaSet,
         end: LogEnd,
-        positions: Option<LogPositions>,
+        detail: Option<LogDetail>,
     ) {
         let (shard, set, epoch) = (set.shard_on(node), set.id, set.epoch);
         let group = self.flushed.get(&(node, shard)).copied().unwrap_or(0);
@@ -152,15 +151,11 @@ impl World {
             journal: facts.journals[usize::from(shard.0)],
             group,
         };
-        let reported = self.metadata.apply(&Command::ReportLogs {
+        let reported = self.metadata.apply(&Command::ReportLogDetails {
             mark,
             started: group,
-            reports: vec![LogReport {
-                set,
-                epoch,
-                end,
-                positions,
-            }],
+            reports: vec![LogReport { set, epoch, end }],
+            details: Vec::from_iter(detail),
         });
         assert!(matches!(reported, Ok(_) | Err(Refusal::Unchanged)));
     }

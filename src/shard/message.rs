@@ -76,11 +76,16 @@ pub enum Message {
     /// Instructs a shard to accept connections. Broadcast once every shard has joined.
     Listen,
 
-    /// Proposes metadata commands to shard 0, in order. Those of a client have a deadline.
+    /// Proposes metadata commands to shard 0, in order.
     Propose {
         token: Token,
         commands: Vec<Command>,
-        deadline: Option<Deadline>,
+    },
+    /// Like `Propose`, for the commands of a client.
+    ProposeUntil {
+        token: Token,
+        commands: Vec<Command>,
+        deadline: Deadline,
     },
     /// The response to `Propose`, with one outcome per command. Sent once every shard has applied
     /// the changes.

@@ -335,7 +335,7 @@ impl Shard {
 fn name_of_new_cluster(config: &ShardConfig, peers: &Peers, was_standalone: bool) -> String {
     let (id, cluster) = (&config.cluster_id, peers.config());
     let is_combined_list = cluster.role == Role::Combined && cluster.peers.len() > 1;
-    let may_downgrade = (was_standalone || is_combined_list) && !config.is_cluster_id_fixed;
+    let may_downgrade = (was_standalone || is_combined_list) && !config.broker.is_cluster_id_fixed;
     let has_older_node = (peers.contacts()).any(|(node, _)| peers.has_legacy_link(node));
     if may_downgrade || has_older_node || is_planted("a cluster is named by its id") {
         return id.clone();

@@ -30,11 +30,12 @@ impl Shard {
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),
-            Message::Propose {
+            Message::Propose { token, commands } => self.proposal_received((from, token), commands, None),
+            Message::ProposeUntil {
                 token,
                 commands,
                 deadline,
-            } => self.proposal_received((from, token), commands, deadline),
+            } => self.proposal_received((from, token), commands, Some(deadline)),
             Message::Proposed { token, outcomes } => self.on_proposal_decided(token, outcomes),
             Message::Changes { changes } => self.changes_received(changes),
             Message::Applied { version } => self.applied(from, version),

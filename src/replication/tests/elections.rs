@@ -42,15 +42,9 @@ impl Cluster {
                 epoch: LeaderEpoch(set.candidates.suspect.contains(&node).into()),
                 offsets: behind as u64,
                 starts: 0,
-                digest: None,
             };
             let (set, epoch) = (set.id, set.epoch);
-            Some(LogReport {
-                set,
-                epoch,
-                end,
-                positions: None,
-            })
+            Some(LogReport { set, epoch, end })
         });
         let reports: Vec<LogReport> = reports.collect();
         let mark = FlushMark {

@@ -170,14 +170,15 @@ impl Calls {
         turn: &mut Turn,
     ) {
         let token = self.start(call, turn);
-        turn.send(
-            ShardId::ZERO,
-            Message::Propose {
+        let message = match deadline {
+            Some(deadline) => Message::ProposeUntil {
                 token,
                 commands,
                 deadline,
             },
-        );
+            None => Message::Propose { token, commands },
+        };
+        turn.send(ShardId::ZERO, message);
     }
 
     pub fn get_mut(&mut self, token: Token) -> Option<&mut Call> {

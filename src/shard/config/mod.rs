@@ -49,8 +49,6 @@ pub struct ShardConfig {
     pub node: NodeId,
     /// The cluster id to store at the first start. Later starts use the one in the metadata.
     pub cluster_id: String,
-    /// Whether `CLUSTER_ID` is set, so that an empty disk would get the same id again.
-    pub is_cluster_id_fixed: bool,
     /// Every shard of the manifest, in order.
     pub shards: Vec<ShardId>,
     /// Whether shards were ever added, so that existing replicas are spread over them.
@@ -152,7 +150,6 @@ impl ShardConfig {
         Self {
             node,
             cluster_id,
-            is_cluster_id_fixed: false,
             log_dirs: vec![LOG_DIR.to_owned(); shards.len()],
             shards,
             has_added_shards: false,

@@ -10,7 +10,7 @@ use crate::config::ShardConfig;
 use crate::turn::Turn;
 use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::{
-    Command, FlushMark, LAST_COPY_VERSION, LogEnd, LogPositions, LogReport, Metadata,
+    Command, FlushMark, LAST_COPY_VERSION, LogDetail, LogEnd, LogPositions, LogReport, Metadata,
     REPAIR_VERSION, ReplicaSet, SetId,
 };
 use thalweg_journal::{Journal, Sequence};
@@ -59,11 +59,21 @@ impl MetadataCopy {
         }
         let logs = (partitions, journal.flushed());
         let reports = state.due((mark.node, mark.shard), known, logs, turn.now.ticks)?;
-        let started = state.started.group.0;
-        Some(Command::ReportLogs {
-            mark,
-            started,
-            reports,
+        let ((reports, details), started) = (reports.into_iter().unzip(), state.started.group.0);
+        let has_details = known.metadata_version() >= LAST_COPY_VERSION
+            && !is_planted("elections compare only sums");
+        Some(match has_details {
+            true => Command::ReportLogDetails {
+                mark,
+                started,
+                reports,
+                details,
+            },
+            false => Command::ReportLogs {
+                mark,
+                started,
+                reports,
+            },
         })
     }
 
@@ -122,7 +132,7 @@ impl LogReports {
         known: &Metadata,
         (partitions, flushed): (&Partitions, Sequence),
         now: Ticks,
-    ) -> Option<Vec<LogReport>> {
+    ) -> Option<Vec<(LogReport, LogDetail)>> {
         if !known.is_live(node) {
             // The controller rejects a fenced node's proposals, so everything must be reported
             // again.
@@ -135,21 +145,19 @@ impl LogReports {
         let report = |set: &ReplicaSet| {
             let logs = partitions.stored_histories(set.id);
             let positions = LogPositions::of(&logs);
-            let has_digest = known.metadata_version() >= LAST_COPY_VERSION
-                && !is_planted("elections compare only sums");
-            let is_awaited = known.awaits_positions(set, node);
-            LogReport {
+            let report = LogReport {
                 set: set.id,
                 epoch: set.epoch,
-                end: LogEnd {
-                    digest: (has_digest || is_awaited).then(|| positions.digest()),
-                    ..LogEnd::of(known.set_load(set.id), &logs)
-                },
-                positions: is_awaited.then_some(positions),
-            }
+                end: LogEnd::of(known.set_load(set.id), &logs),
+            };
+            let detail = LogDetail {
+                digest: positions.digest(),
+                positions: known.awaits_positions(set, node).then_some(positions),
+            };
+            (report, detail)
         };
         let unreported = self.unreported(&sets, (known, node), now).into_iter();
-        let reports: Vec<LogReport> = unreported.map(report).collect();
+        let reports = Vec::from_iter(unreported.map(report));
         let has_shrunk = self.has_isr_shrunk(&sets);
         let is_due = self.sent.is_none_or(|(sent, at)| {
             sent != flushed && (has_shrunk || now.since(at) >= FLUSHED_INTERVAL)
@@ -180,9 +188,7 @@ impl LogReports {
         let mut unreported = Vec::new();
         for set in sets.iter().filter(|set| set.leader.is_none()) {
             let count = known.set_load(set.id);
-            let stored = set.candidates.log_of(node);
-            if stored.is_some_and(|end| end.applies_to(count)) && !known.awaits_positions(set, node)
-            {
+            if set.has_report(node, count) && !known.awaits_positions(set, node) {
                 continue;
             }
             let state = (set.version, count);

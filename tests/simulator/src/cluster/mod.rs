@@ -273,13 +273,13 @@ impl Cluster {
             let mut config = config(cores as u16);
             config.node = NodeId(node as u16);
             config.cluster_id = cluster_id.clone();
-            config.is_cluster_id_fixed = has_fixed_id;
             config.addresses = Addresses::of_one(&format!("node-{machine}"), 9092);
             config.journal = journal;
             config.has_added_shards = has_added_shards;
             if let Some(broker) = &broker {
                 config.apply(broker.clone());
             }
+            Arc::make_mut(&mut config.broker).is_cluster_id_fixed = has_fixed_id;
             config.security = security.clone();
             if is_clustered {
                 config.cluster = Some(cluster.clone());
