@@ -62,6 +62,15 @@ impl Cluster {
         found
     }
 
+    /// Makes all topics compacted, which a new epoch of the partition applies.
+    fn compact_all(&mut self, stream: StreamId) {
+        for node in &mut self.nodes {
+            node.config = config(&[("cleanup.policy", "compact")]);
+        }
+        self.renew_epoch(stream);
+        self.passes(100);
+    }
+
     fn set_id(&self, stream: StreamId) -> SetId {
         self.set_of(stream).expect("it is replicated").id
     }
@@ -214,10 +223,7 @@ fn the_copy_of_a_compacted_partition_resumes_after_each_interruption() {
         let (stream, set) = (roles.stream, cluster.set_id(roles.stream));
         cluster.write(roles.leader, stream, 100);
         cluster.crash(roles.one);
-        for node in &mut cluster.nodes {
-            node.config = config(&[("cleanup.policy", "compact")]);
-        }
-        cluster.renew_epoch(stream);
+        cluster.compact_all(stream);
         let world = &mut cluster.nodes[roles.leader].world;
         world.partitions.filled(set);
         assert_eq!(
@@ -228,4 +234,31 @@ fn the_copy_of_a_compacted_partition_resumes_after_each_interruption() {
         cluster.refill_with_interruptions(roles);
     }
     run_scenario(scenario, &["a refill starts again"]);
+}
+
+/// The first leader may have sent a value whose tombstone the second has dropped.
+#[test]
+fn the_copy_of_a_compacted_partition_resumes_under_a_new_leader_that_has_dropped_no_tombstone() {
+    let starts_again = |has_dropped: bool| {
+        let mut cluster = Cluster::new(1);
+        let roles = cluster.roles(cluster.streams()[0]);
+        let (stream, set) = (roles.stream, cluster.set_id(roles.stream));
+        cluster.write(roles.leader, stream, 100);
+        cluster.until("all have it", Cluster::has_converged);
+        cluster.crash(roles.one);
+        cluster.compact_all(stream);
+        if has_dropped {
+            cluster.nodes[roles.other].world.partitions.filled(set);
+        }
+        cluster.wipe(roles.one);
+        cluster.start(roles.one);
+        cluster.until("the copy begins", |it| it.nodes[roles.one].world.end(stream) > 0);
+
+        cluster.begin_epoch(set, roles.other);
+        cluster.heal_and_check();
+
+        cluster.nodes[roles.one].world.partitions.truncated > 0
+    };
+
+    assert_eq!([false, true].map(starts_again), [false, true]);
 }
