@@ -122,7 +122,11 @@ impl ReplicaSet {
     /// Returns true if the reports so far show that sums cannot choose a leader from `pool`.
     pub(super) fn needs_positions(&self, pool: &[NodeId]) -> bool {
         let mut reports = pool.iter().filter_map(|node| {
-            Some((*node, self.candidates.log_of(*node)?, self.digest_of(*node)?))
+            Some((
+                *node,
+                self.candidates.log_of(*node)?,
+                self.digest_of(*node)?,
+            ))
         });
         let Some((_, first, first_digest)) = reports.clone().next() else {
             return false;

@@ -62,8 +62,8 @@ pub use index::changes::{ChangedStreams, Generation};
 pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts};
 pub use journal::Journal;
 pub use requests::{
-    Extent, FIRST_COPY, READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay, RewriteRequest,
-    Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
+    Extent, FIRST_COPY, READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay,
+    RewriteRequest, Rewriting, ScrubSettings, SearchRequest, Settings, Snapshots, UNCACHED, VERIFY,
 };
 pub use rewritable::Reach;
 pub use scrub::{ScrubRange, Scrubbed};

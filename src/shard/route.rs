@@ -30,7 +30,9 @@ impl Shard {
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),
-            Message::Propose { token, commands } => self.proposal_received((from, token), commands, None),
+            Message::Propose { token, commands } => {
+                self.proposal_received((from, token), commands, None)
+            }
             Message::ProposeUntil {
                 token,
                 commands,

@@ -176,7 +176,10 @@ impl Removal<'_> {
             return Ok(());
         }
         let other = client.connect_other(|_| NodeId(node).broker_id());
-        obstacles::check_listing(node, other.and_then(|mut it| set_aside::listing_of(&mut it)))
+        obstacles::check_listing(
+            node,
+            other.and_then(|mut it| set_aside::listing_of(&mut it)),
+        )
     }
 
     fn unregister(&mut self, id: i32, client: &mut Client) -> Result<Progress, Failure> {

@@ -50,7 +50,10 @@ impl QuorumLog {
     ///
     /// # Errors
     /// An entry needs a newer release, or the journal rejects the write.
-    pub fn into_archive_at_boot(self, to: &mut BootJournal<'_>) -> Result<MetadataLog, MetadataError> {
+    pub fn into_archive_at_boot(
+        self,
+        to: &mut BootJournal<'_>,
+    ) -> Result<MetadataLog, MetadataError> {
         let mut applied_log = self.applied_log;
         for entry in self.quorum.rest() {
             let at = Index(entry.index as i64);
@@ -102,13 +105,15 @@ mod tests {
     #[test]
     fn a_recovery_writes_changes_that_fill_several_segments() {
         let large_changes = |may_prepare: bool| {
-            let (mut world, mut shard) = (World::new(3, 1), thalweg_log::test_world::World::empty());
+            let (mut world, mut shard) =
+                (World::new(3, 1), thalweg_log::test_world::World::empty());
             for node in (1..=3).map(NodeId) {
                 world.fence(&[node]);
                 world.start_with(node, |it| it.peer = "x".repeat(400_000));
             }
             let mut directory = shard.disk.directory(BlockPool::default(), None);
-            let mut log = MetadataLog::open(&mut shard.journal, &mut directory).expect("it is empty");
+            let mut log =
+                MetadataLog::open(&mut shard.journal, &mut directory).expect("it is empty");
             let recovery = Recovery {
                 from: world.metadata.cluster_id().to_owned(),
                 to: "new".to_owned(),
@@ -128,7 +133,12 @@ mod tests {
             let mut directory = shard.disk.directory(BlockPool::default(), None);
             let records = read_records(&mut shard.journal, &mut directory, StreamId::METADATA);
             let records = records.expect("they are readable");
-            Some(records.iter().filter(|it| it.payload.len() > 400_000).count())
+            Some(
+                records
+                    .iter()
+                    .filter(|it| it.payload.len() > 400_000)
+                    .count(),
+            )
         };
 
         assert_eq!([true, false].map(large_changes), [Some(3), None]);

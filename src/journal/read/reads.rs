@@ -144,7 +144,9 @@ impl Reads {
                 Ok(entries) => match token {
                     ROWS_ONLY => Ok(entries.iter().map(LocatedRow::without_payload).collect()),
                     PEEK => Ok(Vec::new()),
-                    VERIFY | READ_BACK | SCRUB => return self.fetch_from_device(view, token, entries),
+                    VERIFY | READ_BACK | SCRUB => {
+                        return self.fetch_from_device(view, token, entries);
+                    }
                     _ => return self.fetch(view, token, entries),
                 },
                 Err(PlanError::Lost(lost)) => {

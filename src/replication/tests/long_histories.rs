@@ -252,7 +252,9 @@ fn the_copy_of_a_compacted_partition_resumes_under_a_new_leader_that_has_dropped
         }
         cluster.wipe(roles.one);
         cluster.start(roles.one);
-        cluster.until("the copy begins", |it| it.nodes[roles.one].world.end(stream) > 0);
+        cluster.until("the copy begins", |it| {
+            it.nodes[roles.one].world.end(stream) > 0
+        });
 
         cluster.begin_epoch(set, roles.other);
         cluster.heal_and_check();

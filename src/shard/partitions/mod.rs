@@ -30,7 +30,9 @@ use crate::message::{Message, Outbox, ShardMoveMessage};
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
-use thalweg_journal::{FIRST_COPY, Journal, JournalError, READ_BACK, ReadDone, ReadToken, StreamId};
+use thalweg_journal::{
+    FIRST_COPY, Journal, JournalError, READ_BACK, ReadDone, ReadToken, StreamId,
+};
 use thalweg_log::{
     AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LogError, Partitions, Round,
     SET_ASIDE_READ, Settled, WatchToken,

@@ -27,9 +27,9 @@ pub struct RemovalCheck {
 /// Returns true if the node runs a release that sets records aside, and has this shard.
 fn must_ask(known: &Metadata, node: NodeId, shard: ShardId) -> bool {
     let member = known.member(node).filter(|it| it.state != NodeState::Gone);
-    member.is_some_and(|it| {
-        it.level >= LAST_COPY_VERSION && usize::from(shard.0) < it.journals.len()
-    }) && !is_planted("a removal ignores copies")
+    member
+        .is_some_and(|it| it.level >= LAST_COPY_VERSION && usize::from(shard.0) < it.journals.len())
+        && !is_planted("a removal ignores copies")
 }
 
 impl Shard {

@@ -102,7 +102,11 @@ impl Shard {
         );
     }
 
-    pub(in crate::api) fn on_balance_command_decided(&mut self, call: BalanceCommandCall, outcomes: &[Outcome]) {
+    pub(in crate::api) fn on_balance_command_decided(
+        &mut self,
+        call: BalanceCommandCall,
+        outcomes: &[Outcome],
+    ) {
         let response = match outcomes {
             [Ok(_)] => {
                 balancer::log(&call.command);

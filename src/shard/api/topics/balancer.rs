@@ -67,7 +67,12 @@ impl Shard {
     }
 
     /// Sends a request to any node, which may be this one. `on_balance_response` always follows.
-    pub(in crate::api) fn send_balance_request(&mut self, to: NodeId, token: Token, it: BalanceRequest) {
+    pub(in crate::api) fn send_balance_request(
+        &mut self,
+        to: NodeId,
+        token: Token,
+        it: BalanceRequest,
+    ) {
         let id = (token, PartIndex(0));
         if to == self.config.node {
             self.route_balance_request(id, it)

@@ -12,7 +12,7 @@ use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::LAST_COPY_VERSION;
-use thalweg_wire::batch::BatchBuilder;
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
 use thalweg_wire::messages::BrokerId;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 
@@ -120,7 +120,12 @@ fn copies_under_an_older_leader(policy: &str, leave: fn(&mut Cluster, usize)) ->
     cluster.create(&request).expect("it is new");
     let others = create_others(&mut cluster, 40, &[2, 1]);
     let write = |cluster: &mut Cluster| {
-        let batch = BatchBuilder::new().record(0, Some(b"key"), Some(b"value"), &[]);
+        let batch = BatchBuilder::new().record(NewRecord {
+            timestamp: 1_760_000_000_000,
+            key: Some(b"key"),
+            value: None,
+            headers: &[],
+        });
         let request = produce_of(TOPIC, 0, -1, batch.build());
         cluster.until("a record is acknowledged", |it| {
             code_of(&it.call(1, &request, 9)).is_none()

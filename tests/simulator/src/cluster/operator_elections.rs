@@ -245,7 +245,13 @@ fn scattered_partitions_are_elected_in_steps_that_share_the_reports_of_their_rep
     kill_and_wait(&mut cluster, 2);
     cluster.boot(4);
     cluster.until("the replicas are compared", |it| {
-        set_of(it, 0).is_some_and(|set| set.nodes.iter().filter_map(|it| set.positions_of(*it)).count() == 2)
+        set_of(it, 0).is_some_and(|set| {
+            set.nodes
+                .iter()
+                .filter_map(|it| set.positions_of(*it))
+                .count()
+                == 2
+        })
     });
 
     check_few_changes(&mut cluster, |cluster| {
