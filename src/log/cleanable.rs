@@ -245,11 +245,11 @@ impl Partitions {
 
     /// Records that this replica has caught up from one that may have removed any tombstone.
     pub fn filled(&mut self, set: SetId) {
-        for partition in self.slots.iter().flatten() {
-            if partition.set() == Some(set)
-                && let Some(compacted) = self.compacted.get_mut(&partition.stream)
-            {
-                compacted.forgotten = partition.end;
+        let members = self.members(set);
+        let compacted = members.filter(|it| self.compacted.contains_key(&it.stream));
+        for (stream, end) in Vec::from_iter(compacted.map(|it| (it.stream, it.end))) {
+            if let Some(compacted) = self.compacted.get_mut(&stream) {
+                compacted.forgotten = end;
                 compacted.refill.is_copying = false;
             }
         }

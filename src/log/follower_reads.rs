@@ -28,21 +28,19 @@ impl Partitions {
             return;
         }
         let ended = self.readable.extract_if(.., |set, _| !sets.contains(set));
-        let ended: BTreeSet<SetId> = ended.map(|(set, _)| set).collect();
-        let new = sets.iter().filter(|set| !self.readable.contains_key(set));
-        let mut new: ReadableSets = new.map(|set| (*set, StreamMap::default())).collect();
-        for partition in self.slots.iter().flatten() {
-            let Some(set) = partition.set() else { continue };
-            if ended.contains(&set) {
-                self.waiters.wake_all(partition.stream);
-                self.watches.changed(partition.stream);
-            } else if partition.high_watermark < partition.end
-                && let Some(ends) = new.get_mut(&set)
-            {
-                ends.insert(partition.stream, partition.end);
+        for set in Vec::from_iter(ended.map(|(set, _)| set)) {
+            for stream in Vec::from_iter(self.members(set).map(|it| it.stream)) {
+                self.waiters.wake_all(stream);
+                self.watches.changed(stream);
             }
         }
-        self.readable.append(&mut new);
+        for set in sets {
+            if !self.readable.contains_key(set) {
+                let hidden = self.members(*set).filter(|it| it.high_watermark < it.end);
+                let ends = hidden.map(|it| (it.stream, it.end)).collect();
+                self.readable.insert(*set, ends);
+            }
+        }
     }
 
     /// Like `plan_read`, for a consumer that may read from a follower.
