@@ -217,6 +217,11 @@ impl Partitions {
         if records.is_empty() || is_planted("records are removed without proof") {
             return Ok(Proof::NoRecords);
         }
+        // A decision to keep records stands, whatever the next reason for their removal is.
+        let reason = match self.set_aside.has_job(stream) {
+            true => Reason::Unproven,
+            false => reason,
+        };
         let removal = Removal {
             reason,
             others,

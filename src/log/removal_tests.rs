@@ -174,6 +174,21 @@ fn a_former_replica_waits_for_a_leader_and_is_set_aside_if_the_partition_is_lost
 }
 
 #[test]
+fn a_move_does_not_delete_records_that_wait_to_be_set_aside() {
+    let mut world = follower(&[], 5, 5);
+    assert_eq!(world.truncate(0, 4), Err(LogError::RemovalUnproven));
+
+    world.partitions.give_up([P]);
+    let mut turns = 0..1_000;
+    while world.remove_former(COMPLETE) == 0 {
+        turns.next().expect("the copy ends");
+        world.copy_for_one_turn();
+    }
+
+    assert_eq!(world.copied_offsets(), vec![0..10]);
+}
+
+#[test]
 fn an_idle_former_replica_needs_no_copy_if_it_was_reconciled_after_the_unclean_election() {
     let unclean_epoch = Some(LeaderEpoch(2));
     for (is_reconciled, others, removed) in [

@@ -105,6 +105,11 @@ impl SetAside {
         job.is_some_and(|job| job.is_done && job.covers(records))
     }
 
+    /// Returns true if records of the partition are being set aside, or wait for that.
+    pub fn has_job(&self, stream: StreamId) -> bool {
+        self.jobs.contains_key(&stream)
+    }
+
     /// Starts to copy these records, unless a job has them already.
     pub fn request(&mut self, stream: StreamId, records: Range<Offset>) {
         if self.jobs.get(&stream).is_some_and(|it| it.covers(&records)) {

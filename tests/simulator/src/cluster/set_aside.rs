@@ -2,12 +2,12 @@
 //!
 //! Their records are set aside until an operator restores or deletes them.
 
-use super::Cluster;
-use super::elections::{check, kill_and_wait, leader, with_configs, write};
+use super::{Cluster, planted};
+use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
 use super::placement::MIN_ISR;
 use crate::broker::{batch_of, fetch_of, name, produce_of, values_in};
 use thalweg_base::plant::plant;
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_runtime::sim::SimDisk;
 use thalweg_shard::set_aside::{ListedCopy, Listing, ListingCursor, encode_tag};
 use thalweg_wire::ErrorCode;
@@ -324,4 +324,59 @@ fn a_tail_is_set_aside_only_if_the_leader_that_lacks_it_has_restarted_since() {
     assert!(kept(false).is_empty());
     let _planted = plant("a restarted leader has all records");
     assert!(kept(true).is_empty());
+}
+
+/// Writes "new" after a snapshot of node 2 that is newer than its flush mark, kills nodes 2 and 3,
+/// and lets node 2 lead on that snapshot.
+fn roll_back_the_leader(cluster: &mut Cluster) {
+    cluster.advance(Span::seconds(1));
+    let snapshot = cluster.snapshot_disk(2);
+    write(cluster, 0, "new");
+    [2, 3].into_iter().for_each(|node| cluster.kill(node));
+    cluster.net.heal();
+    [2, 3].into_iter().for_each(|it| cluster.until_fenced(it));
+    *cluster.net.world(2).disk(ShardId::ZERO) = snapshot;
+    cluster.boot(2);
+    cluster.until("node 2 leads", |it| leader(it, 0) == Some(2));
+}
+
+fn has_new_record_aside(cluster: &mut Cluster) -> bool {
+    let values = cluster.values_set_aside_on(3).concat();
+    values.iter().any(|it| it == "new")
+}
+
+#[test]
+fn a_replica_that_has_moved_away_from_a_rolled_back_leader_is_set_aside() {
+    planted::check("a restarted leader has all records", [true, false], || {
+        let mut cluster = with_configs(8, 1, &[&[2, 3]], &[(MIN_ISR, "1")]);
+        write(&mut cluster, 0, "old");
+        roll_back_the_leader(&mut cluster);
+
+        cluster.move_all(TOPIC, &[2, 4]);
+        cluster.boot_and_serve(3);
+        cluster.until("the replica is gone", |it| !it.has_former_replica());
+
+        has_new_record_aside(&mut cluster)
+    });
+}
+
+#[test]
+fn a_follower_that_has_caught_up_from_a_rolled_back_leader_proves_nothing() {
+    planted::check("a restarted leader has all records", [true, false], || {
+        let mut cluster = with_configs(9, 1, &[&[2, 3, 4]], &[(MIN_ISR, "2")]);
+        write(&mut cluster, 0, "old");
+        cluster.isolate(4);
+        cluster.until_fenced(4);
+        roll_back_the_leader(&mut cluster);
+        let is_in_sync = |cluster: &mut Cluster, node| {
+            set_of(cluster, 0).is_some_and(|set| set.is_in_sync(NodeId(node)))
+        };
+        cluster.until("node 4 has caught up", |it| is_in_sync(it, 4));
+        kill_and_wait(&mut cluster, 2);
+
+        cluster.boot_and_serve(3);
+        cluster.until("node 3 has caught up", |it| is_in_sync(it, 3));
+
+        has_new_record_aside(&mut cluster)
+    });
 }
