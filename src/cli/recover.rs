@@ -50,8 +50,9 @@ pub struct Recover {
 /// Reports what would be recovered and, with `--execute`, schedules the recovery.
 pub fn run(options: &Recover) -> Result<u8, Failure> {
     let mut dir = data_dir::hold(&options.data_dir)?;
-    let (metadata, end) = read_metadata(&dir)?;
+    let (metadata, end, committed) = read_metadata(&dir)?;
     let recovery = plan_recovery(options, &metadata, end)?;
+    check_same_history(&recovery, committed)?;
     let report = RecoveryReport::of((&metadata, end), dir.manifest.node, &recovery.survivors);
     if options.execute {
         let mut manifest = dir.manifest.clone();
@@ -102,6 +103,21 @@ fn plan_recovery(
     })
 }
 
+/// Refuses a join if this node has applied the version `committed`, and the first survivor's log
+/// ends before it. Its higher term then comes from a start on a backup.
+fn check_same_history(recovery: &Recovery, committed: u64) -> Result<(), Failure> {
+    let first = MetadataEnd::of_first_survivor(&recovery.from, &recovery.to);
+    match first.filter(|first| first.version < committed) {
+        None => Ok(()),
+        Some(first) => Err(Failure::failed(format!(
+            "--join: this node has committed metadata up to version {committed}, which the first \
+             survivor ({first}) lacks, so that one was restored from a backup. A join would delete \
+             the topics that it does not know. Nothing was changed. Recover from this node \
+             instead; then copy the other's directory, and start it with an empty one"
+        ))),
+    }
+}
+
 /// Returns the brokers of a cluster with separate controllers. The loss of controllers takes none
 /// of their records, so they survive without being named. One that has lost its disk as well leaves
 /// the ISRs when it registers.
@@ -128,8 +144,9 @@ fn explain(refusal: JoinRefusal, end: MetadataEnd) -> String {
     }
 }
 
-/// Reads the node's copy of the cluster metadata without writing anything.
-fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd), Failure> {
+/// Reads the node's copy of the cluster metadata without writing anything. Also returns its end,
+/// and the version up to which it is known to be committed.
+fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd, u64), Failure> {
     let shard = &dir.manifest.shards[0];
     let path = dir.path.join(&shard.directory);
     let unreadable = |error: &dyn std::fmt::Debug| {
@@ -149,6 +166,7 @@ fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd), Failure> {
         )));
     }
     let log = MetadataLog::open(&mut journal, &mut shadow).map_err(|it| unreadable(&it))?;
+    let committed = log.metadata().version();
     let opened = QuorumLog::open(dir.manifest.node, log, &mut journal, &mut shadow, 0);
     let opened = opened.map_err(|it| unreadable(&it))?;
     let term = opened.as_ref().map_or(0, |quorum| quorum.end().term);
@@ -161,7 +179,11 @@ fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd), Failure> {
     };
     let archive = archive.map_err(|it| unreadable(&it))?;
     let version = archive.metadata().version();
-    Ok((archive.metadata().clone(), MetadataEnd { term, version }))
+    Ok((
+        archive.metadata().clone(),
+        MetadataEnd { term, version },
+        committed,
+    ))
 }
 
 /// A summary of the data that the surviving nodes hold.
@@ -347,6 +369,21 @@ mod tests {
         let recovery = plan_recovery(&options, &metadata, end).expect("it is valid");
         let report = RecoveryReport::of((&metadata, end), NodeId(1), &recovery.survivors);
         (recovery.survivors, report.to_text(&options, &recovery.to))
+    }
+
+    #[test]
+    fn a_survivor_joins_none_whose_log_ends_before_its_committed_changes() {
+        let (term, version) = (2_311, 24);
+        let recovery = Recovery {
+            from: "old".to_owned(),
+            to: MetadataEnd { term, version }.recovered_id("old", 7),
+            survivors: Vec::new(),
+            joins: true,
+        };
+
+        let may_join = [24, 25].map(|committed| check_same_history(&recovery, committed).is_ok());
+
+        assert_eq!(may_join, [true, false]);
     }
 
     #[test]

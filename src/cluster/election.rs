@@ -32,7 +32,7 @@ use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::REPAIR_VERSION;
 use super::topic::PartitionLocation;
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_log::{History, LeaderEpoch};
 
 /// The election state of replicas outside the ISR. Empty below `REPAIR_VERSION`.

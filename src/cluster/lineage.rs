@@ -56,19 +56,22 @@ impl MetadataEnd {
     /// # Errors
     /// The id does not come from `recovered_id` for that cluster, or comes from older metadata.
     pub fn check_join(self, from: &str, id: &str) -> Result<(), JoinRefusal> {
+        let first = Self::of_first_survivor(from, id).ok_or(JoinRefusal::UnknownId)?;
+        match self.is_newer_than(first) {
+            true => Err(JoinRefusal::Newer(first)),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the end of the metadata from which the cluster `from` was recovered as `id`.
+    pub fn of_first_survivor(from: &str, id: &str) -> Option<Self> {
         let mut digits = id.bytes().map(|it| DIGITS.iter().position(|d| *d == it));
         let [_, term, version, random] = WIDTHS.map(|width| {
             let part = digits.by_ref().take(width as usize);
             part.fold(0, |sum, digit| sum * 64 + digit.unwrap_or(0) as u64)
         });
         let first = Self { term, version };
-        if first.recovered_id(from, random) != id {
-            return Err(JoinRefusal::UnknownId);
-        }
-        if self.is_newer_than(first) {
-            return Err(JoinRefusal::Newer(first));
-        }
-        Ok(())
+        (first.recovered_id(from, random) == id).then_some(first)
     }
 
     /// Compares logs as Raft does: a longer one of an older term may lack committed changes.

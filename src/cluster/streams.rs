@@ -1,10 +1,11 @@
-//! Finds partitions by their streams, and tells a former replica what is known of the others.
+//! Finds partitions by their streams, compares the streams of two copies of the metadata, and tells
+//! a former replica what is known of the others.
 
 use std::collections::BTreeSet;
 
 use super::metadata::Metadata;
 use super::topic::{PartitionLocation, Topic};
-use thalweg_base::NodeId;
+use thalweg_base::{NodeId, is_planted};
 use thalweg_journal::StreamId;
 use thalweg_log::OtherReplicas;
 
@@ -23,6 +24,31 @@ impl Metadata {
             });
             indexes.filter_map(move |index| Some((&**topic, topic.partition(index)?)))
         })
+    }
+
+    /// Returns true if this metadata and `other`, of the same cluster, cannot be from one history,
+    /// because a stream is never given twice. A node that took one for the other would delete the
+    /// records of a topic, or serve them as another's.
+    pub(super) fn has_diverged_from(&self, other: &Self) -> bool {
+        let is_checked = self.cluster_name() == other.cluster_name()
+            && !is_planted("a snapshot is not compared");
+        let has_fewer_streams = |later: &Self, earlier: &Self| {
+            later.version() >= earlier.version() && later.next_stream() < earlier.next_stream()
+        };
+        let topics = self.topics().chain(other.topics());
+        let ranges = topics.flat_map(|it| it.stream_ranges().map(|at| (at.start, at.end, it.id)));
+        let mut ranges = Vec::from_iter(ranges);
+        ranges.sort_unstable();
+        // The ranges of one metadata are disjoint, so of those before a range only the one that
+        // ends last can overlap it.
+        let mut last = None;
+        let is_given_twice = ranges.into_iter().any(|(start, end, id)| {
+            let overlaps = last.is_some_and(|(until, owner)| start < until && owner != id);
+            last = last.max(Some((end, id)));
+            overlaps
+        });
+        is_checked
+            && (is_given_twice || has_fewer_streams(self, other) || has_fewer_streams(other, self))
     }
 
     /// Returns what is known of a partition's replicas, for a shard that has none of them.

@@ -88,7 +88,7 @@ impl Shard {
             lag: None,
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, (random, secrets)),
-            nodes: ClusterState::new(&config, boot.shard, boot.pool.clone()),
+            nodes: open_cluster_state(&boot, &config, controller.as_ref()),
             clients: Clients::new(&config, boot.pool),
             requests: Requests::new(config.defaults.fetch_sessions),
             owner: Owner::new(journal, partitions),
@@ -107,6 +107,17 @@ impl Shard {
         }
         Ok(shard)
     }
+}
+
+fn open_cluster_state(
+    boot: &Boot<'_>,
+    config: &ShardConfig,
+    controller: Option<&Controller>,
+) -> Option<Box<ClusterState>> {
+    let mut nodes = ClusterState::new(config, boot.shard, boot.pool.clone())?;
+    nodes.peers.has_lost_metadata = controller.is_some_and(Controller::has_lost)
+        && !is_planted("a node without metadata counts as empty");
+    Some(nodes)
 }
 
 /// Opens the controller and returns it with its committed metadata. Returns `None` except on shard

@@ -38,8 +38,8 @@ use thalweg_base::{NodeId, is_planted};
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
 const FAST_ATTEMPTS: u8 = 4;
 const FAST_TICK: usize = 4;
-/// The limit of the terms that the only voter skips at a start. A recovered cluster's id has 30
-/// bits for the term, which then suffice for half a million starts.
+/// The limit of the terms that a voter skips after its start. A recovered cluster's id has 30
+/// bits for the term, which then suffice for 300,000 starts.
 const SKIPPED_TERMS_MAX: u64 = 4_096;
 /// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
@@ -142,9 +142,9 @@ impl Quorum {
         Self::restored_with_seed(local_node, records, applied, 0)
     }
 
-    /// As `restored`, but the only voter skips a number of terms that depends on the random `seed`.
-    /// On a rolled-back disk it would otherwise write other entries with the same term and index,
-    /// and its learners could not detect that their logs have diverged.
+    /// As `restored`, but the first election skips a number of terms that depends on the random
+    /// `seed`. Voters on rolled-back disks would otherwise write other entries with the same term
+    /// and index, and the other nodes could not detect that their logs have diverged.
     pub fn restored_with_seed(
         local_node: NodeId,
         records: &[&[u8]],
@@ -165,7 +165,9 @@ impl Quorum {
             storage.hard.term += skipped;
             storage.hard.vote = raft::INVALID_ID;
         }
-        Some(Self::with(local_node, storage, applied))
+        let mut quorum = Self::with(local_node, storage, applied);
+        quorum.vote_guard.skipped = skipped;
+        Some(quorum)
     }
 
     fn with(local_node: NodeId, storage: RaftStorage, applied: u64) -> Self {
@@ -356,6 +358,16 @@ impl Quorum {
 
     /// Validates and handles a Raft message from another node.
     pub fn on_message(&mut self, from: NodeId, message: &[u8]) -> Result<(), MessageError> {
+        self.on_message_with(from, message, &|_| false)
+    }
+
+    /// Like `on_message`. `has_diverged` tests the data of a snapshot before it is installed.
+    pub(crate) fn on_message_with(
+        &mut self,
+        from: NodeId,
+        message: &[u8],
+        has_diverged: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), MessageError> {
         let mut message = decode(message).ok_or(MessageError::Malformed)?;
         // An empty node must not vote, because it may have voted before it lost its log.
         let is_vote = matches!(
@@ -370,7 +382,7 @@ impl Quorum {
         if self.last() == 0 && (is_vote || assumes_log || self.is_voter_in_snapshot(&message)) {
             return Ok(());
         }
-        self.check(&message)?;
+        self.check(&message, has_diverged)?;
         message.from = raft_id(from);
         message.to = raft_id(self.local_node);
         let is_transfer = message.get_msg_type() == MessageType::MsgTimeoutNow;

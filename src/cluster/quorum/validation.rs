@@ -9,7 +9,11 @@ const NUMBER_MAX: u64 = 1 << 60;
 
 impl Quorum {
     /// Rejects messages that no correct node sends, because the crate would panic on them.
-    pub(super) fn check(&self, message: &Message) -> Result<(), MessageError> {
+    pub(super) fn check(
+        &self,
+        message: &Message,
+        has_diverged: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), MessageError> {
         let log = &self.node.raft.raft_log;
         let numbers = [
             message.term,
@@ -52,7 +56,13 @@ impl Quorum {
             MessageType::MsgSnapshot => {
                 let header = message.get_snapshot().get_metadata();
                 let is_valid = header.index > 0 && !header.get_conf_state().voters.is_empty();
-                is_valid.then_some(()).ok_or(MessageError::Malformed)
+                match is_valid {
+                    false => Err(MessageError::Malformed),
+                    true if has_diverged(&message.get_snapshot().data) => {
+                        Err(MessageError::Diverged)
+                    }
+                    true => Ok(()),
+                }
             }
             _ => Ok(()),
         }

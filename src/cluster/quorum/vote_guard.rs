@@ -24,6 +24,8 @@ pub struct VoteGuard {
     term: u64,
     /// Voters that have sent no message since startup.
     unreported: BTreeSet<NodeId>,
+    /// The further terms to skip, until a leader is known: see `Quorum::restored_with_seed`.
+    pub skipped: u64,
     /// Outgoing messages that do not come from the `raft` crate.
     pub unsent: Messages,
 }
@@ -48,9 +50,9 @@ impl VoteGuard {
         if is_planted("stored vote trusted") {
             0
         } else if voters.all().any(|node| self.unreported.contains(&node)) {
-            self.term + TERMS_FORGOTTEN_MAX
+            self.term + TERMS_FORGOTTEN_MAX + self.skipped
         } else {
-            self.term
+            self.term + self.skipped
         }
     }
 }
@@ -97,6 +99,9 @@ impl Quorum {
         let is_pre_vote = kind == MessageType::MsgRequestPreVote;
         let term = message.term - u64::from(is_pre_vote);
         self.vote_guard.on_peer_term(from, term);
+        if self.leader().is_some() || is_planted("voters skip no random term") {
+            self.vote_guard.skipped = 0;
+        }
         let last = self.vote_guard.last_unsafe_term(self.voters());
         match kind {
             // The candidate retries with a term above `last`.

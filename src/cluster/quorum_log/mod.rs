@@ -347,7 +347,14 @@ impl QuorumLog {
         let (kind, rest) = message.split_first().ok_or(MessageError::Malformed)?;
         let mut bytes = In(rest);
         let handled = match *kind {
-            RAFT => return self.quorum.on_message(from, rest),
+            RAFT => {
+                let known = self.applied_log.metadata();
+                let has_diverged = |data: &[u8]| {
+                    known.topic_count() > 0
+                        && snapshot::from_bytes(data).is_ok_and(|it| it.has_diverged_from(known))
+                };
+                return self.quorum.on_message_with(from, rest, &has_diverged);
+            }
             PROPOSE => self.on_command(from, bytes),
             PROPOSE_FOR_CLIENT => self.on_client_command(from, bytes),
             PROBE => Probe::read(&mut bytes).map(|probe| self.on_probe(from, probe)),

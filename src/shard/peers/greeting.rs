@@ -250,6 +250,17 @@ impl Peers {
                  and see `thalweg cluster recover`",
             );
         }
+        if self.has_lost_metadata && self.cluster.is_empty() {
+            // Empty nodes create a cluster only once they are linked to all listed nodes.
+            let order = self.config.recovery.as_ref().filter(|it| it.joins);
+            if !remote.has_quorum || order.is_some_and(|it| it.to != remote.cluster) {
+                return Err(
+                    "it lacks the metadata that this node waits for, and a new cluster would \
+                     delete this node's records: start a node that has it, or see `thalweg \
+                     cluster recover`",
+                );
+            }
+        }
         if remote.to != self.local_node || !self.contacts.contains_key(&remote.from) {
             return Err(
                 "it is not in the list of nodes, or expects another node at this address: a new \

@@ -87,6 +87,8 @@ pub struct Peers {
     /// `Metadata::cluster_name`, once this node belongs to a cluster.
     pub cluster: String,
     pub has_quorum: bool,
+    /// Whether this node has started as a former member without metadata. Only shard 0 knows.
+    pub has_lost_metadata: bool,
     /// The version of this shard's copy of the metadata.
     version: u64,
     /// The highest version reported by a peer as of the last tick, or `None` if this node was
@@ -134,6 +136,7 @@ impl Peers {
             pool,
             cluster: String::new(),
             has_quorum: false,
+            has_lost_metadata: false,
             version: 0,
             due_version: None,
             connections: IdMap::default(),

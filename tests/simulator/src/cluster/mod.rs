@@ -51,6 +51,7 @@ mod repair;
 mod replacement;
 mod replicas;
 mod replication;
+mod restored_voters;
 mod roster;
 mod scale;
 mod scripted;

@@ -2,9 +2,9 @@
 //!
 //! Their records are set aside until an operator restores or deletes them.
 
-use super::{Cluster, planted};
 use super::elections::{check, kill_and_wait, leader, set_of, with_configs, write};
 use super::placement::MIN_ISR;
+use super::{Cluster, planted};
 use crate::broker::{batch_of, fetch_of, name, produce_of, values_in};
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};

@@ -26,7 +26,12 @@ impl Run {
         for node in (2..self.sim.cluster.nodes).rev() {
             self.sim.cluster.may_exit.push(node);
             self.until("a node without replicas cannot be removed", |run| {
-                run.call(0, &unregistration(node), 0);
+                let response = run.call(0, &unregistration(node), 0);
+                let message = response.and_then(|it| it.error_message);
+                if message.is_some_and(|it| it.contains("set aside")) {
+                    // Only a node that is down can be removed with its copies.
+                    run.sim.cluster.kill(node);
+                }
                 run.sim
                     .metadata
                     .roster()
