@@ -170,7 +170,8 @@ fn a_running_node_is_unregistered_only_once_its_former_replicas_have_a_leader() 
     write(&mut cluster, 0, "one");
     kill_and_wait(&mut cluster, 3);
     cluster.move_all(TOPIC, &[2]);
-    kill_and_wait(&mut cluster, 2);
+    cluster.isolate(2);
+    cluster.until_fenced(2);
     cluster.boot_and_serve(3);
     assert!(cluster.listing_on(3).has_former_replicas);
 
@@ -178,7 +179,7 @@ fn a_running_node_is_unregistered_only_once_its_former_replicas_have_a_leader() 
 
     assert_eq!(code, ErrorCode::RequestTimedOut.code());
     assert!(message.contains("have moved away"), "{message}");
-    cluster.boot(2);
+    cluster.net.heal();
     assert_eq!(cluster.unregister(0, 3).0, 0);
 }
 
@@ -221,15 +222,18 @@ fn a_former_replica_is_set_aside_if_its_successor_has_lost_its_disk_and_deleted_
         write(&mut cluster, 0, "one");
         kill_and_wait(&mut cluster, 3);
         cluster.move_all(TOPIC, &[2]);
-        kill_and_wait(&mut cluster, 2);
+        cluster.isolate(2);
+        cluster.until_fenced(2);
         cluster.boot_and_serve(3);
         cluster.advance(Span::seconds(2));
         assert!(cluster.has_former_replica(), "node 2 may never return");
 
         if is_lost {
+            cluster.kill(2);
             cluster.wipe(2);
+            cluster.boot(2);
         }
-        cluster.boot(2);
+        cluster.net.heal();
         cluster.until("the replica is gone", |it| !it.has_former_replica());
 
         let expected = vec![["one"]; usize::from(is_lost)];
