@@ -25,7 +25,7 @@ pub struct RemovalCheck {
 }
 
 /// Returns true if the node runs a release that sets records aside, and has this shard.
-fn must_ask(known: &Metadata, node: NodeId, shard: ShardId) -> bool {
+fn is_checked(known: &Metadata, node: NodeId, shard: ShardId) -> bool {
     let member = known.member(node).filter(|it| it.state != NodeState::Gone);
     member
         .is_some_and(|it| it.level >= LAST_COPY_VERSION && usize::from(shard.0) < it.journals.len())
@@ -40,7 +40,7 @@ impl Shard {
     /// Asks a shard of the node, or proposes the removal if none is left.
     fn check_shard(&mut self, call: MemberCall, shard: ShardId, has_replicas: bool) {
         let (node, known) = (call.node, self.metadata.known());
-        if !known.is_some_and(|known| must_ask(known, node, shard)) {
+        if !known.is_some_and(|known| is_checked(known, node, shard)) {
             return self.propose_member_call(call);
         }
         let check = RemovalCheck {

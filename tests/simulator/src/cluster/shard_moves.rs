@@ -166,7 +166,7 @@ fn a_copy_that_the_new_shards_disk_has_damaged_does_not_replace_the_original() {
         cluster.kill(0);
         cluster.enlarge(0, 2);
         cluster.boot_as(0, false);
-        cluster.until("the copy is under way", |it| {
+        cluster.until("the copy has begun", |it| {
             let machine = it.net.world(0).machine(ShardId(1)).expect("it runs");
             machine.parts().owner.partitions.count() > 0
         });
