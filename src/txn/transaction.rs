@@ -257,7 +257,9 @@ impl Transaction {
     ) -> Result<Transition, TxnError> {
         let current = self.producer;
         let has_new_id = producer.id == self.last_id && producer.epoch == EPOCH_MAX;
-        if producer.id != current.id && !(has_new_id && current.epoch == 0) {
+        // The response to the last EndTxn may have named a new id, which is not current yet.
+        let is_next = producer == self.next_producer();
+        if producer.id != current.id && !is_next && !(has_new_id && current.epoch == 0) {
             return Err(TxnError::InvalidMapping);
         }
         let is_current = producer == current;
@@ -270,9 +272,7 @@ impl Transaction {
             State::Empty | State::Ongoing => is_current,
             // EndTxn is acknowledged before the markers are written, so the producer may already be
             // aborting its next transaction.
-            State::PrepareCommit | State::PrepareAbort => {
-                is_retry || producer == self.next_producer()
-            }
+            State::PrepareCommit | State::PrepareAbort => is_retry || is_next,
             State::CompleteCommit | State::CompleteAbort => is_current || is_retry,
         };
         if !is_known {

@@ -116,6 +116,24 @@ fn end_txn_returns_a_new_producer_id_when_the_epoch_is_exhausted() {
 }
 
 #[test]
+fn an_abort_with_a_new_producer_id_waits_for_the_markers_of_the_former_one() {
+    let mut world = World::start();
+    let mut last = world.init(None).expect("it is new");
+    while !last.is_epoch_exhausted() {
+        last = world.end_and_bump(last, false).expect("the next");
+    }
+    world.add(last, &[0]);
+    let next = world.end_and_bump(last, true).expect("with another id");
+
+    let abort = world.send(end_v2_request(next, false));
+
+    assert_eq!(world.response(abort), None, "the markers are missing");
+    world.confirm_markers();
+    let aborted = TxnResponse::Ended(Ok(bumped(next, 1)));
+    assert_eq!(world.response(abort), Some(&aborted));
+}
+
+#[test]
 fn a_retried_end_txn_returns_the_same_new_producer_id() {
     let mut world = World::start();
     let mut last = world.init(None).expect("it is new");
