@@ -27,6 +27,24 @@ pub mod reading {
     }
 }
 
+pub mod scale {
+    pub use crate::scale::*;
+
+    #[doc(hidden)]
+    #[deprecated = "use `Limit::scaled`"]
+    pub fn scaled<T>(production: T, small: T) -> T {
+        let is_small = Limit::ALL.iter().any(|it| it.scaled(false, true));
+        if is_small { small } else { production }
+    }
+
+    #[doc(hidden)]
+    #[deprecated = "use `Limit::scaled_in_tests`"]
+    pub fn scaled_in_tests<T>(production: T, small: T) -> T {
+        let is_small = Limit::ALL.iter().any(|it| it.scaled_in_tests(false, true));
+        if is_small { small } else { production }
+    }
+}
+
 pub mod time {
     pub use crate::time::*;
 

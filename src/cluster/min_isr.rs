@@ -16,12 +16,12 @@ use super::reassignment::moved;
 use super::replicas::{MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
 use super::replicate::REPAIR_VERSION;
 use super::topic::Topic;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 
 /// Returns how many topics move to other replica sets at a time. The rest follow once these are
 /// applied.
 pub(super) fn topics_moved_max() -> usize {
-    scaled(64, 1)
+    Limit::TopicsMoved.scaled(64, 1)
 }
 
 impl Topic {

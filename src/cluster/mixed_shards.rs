@@ -22,7 +22,7 @@ use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::MIXED_SHARDS_VERSION;
 use super::topic::{PartitionLocation, Topic};
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::{NodeId, ShardId, is_planted};
 
 /// The partitions by which a shard may be fuller than another, for the sake of a direct link.
 const IMBALANCE_TOLERATED: u32 = 8;
@@ -203,9 +203,10 @@ impl Metadata {
     /// Returns true if a running node lacks its replica's shard, and nothing counts on its records.
     /// Without a complete replica elsewhere it stays on that shard, whose disk may still return.
     fn has_lost_shard(&self, set: &ReplicaSet, NodeShard { node, shard }: NodeShard) -> bool {
+        let has_complete_replica = !(set.in_sync.is_empty() && set.eligible.is_empty());
         usize::from(shard.0) >= self.shard_count(node)
             && self.is_live(node)
-            && !(set.in_sync.is_empty() && set.eligible.is_empty())
+            && (has_complete_replica || is_planted("a lost replica changes its shard"))
             && !set.may_lead(node)
             && !set.candidates.suspect.contains(&node)
     }

@@ -13,7 +13,7 @@ use super::quorum::{Change, Voters};
 use super::replicate::ELASTIC_VERSION;
 use super::roster::Roster;
 use super::voter_racks::{self, InRack};
-use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
 /// Learners are promoted only while there are fewer voters. More would slow every commit.
@@ -121,7 +121,7 @@ impl Voting {
             return Some(Step::Change(change));
         }
         ready().next()?;
-        let timeout = scaled_in_tests(VOTER_TIMEOUT, Span::seconds(2));
+        let timeout = Limit::VoterTimeout.scaled_in_tests(VOTER_TIMEOUT, Span::seconds(2));
         let mut down = self.down_since.iter();
         let (node, _) =
             down.find(|(node, at)| now.since(**at) >= timeout && view.can_spare(**node))?;

@@ -20,6 +20,7 @@ use super::partitions::Partitions;
 use super::replicated::SetId;
 use super::resync::{CompactionState, Resync};
 use super::set_aside::CopyId;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Position, Ticks, is_planted};
 use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
 use thalweg_runtime::FileId;
@@ -148,10 +149,12 @@ impl Damage {
         let known = self.range_at(stream, first);
         let known = known.filter(|known| !known.is_intact());
         let is_known = known.is_some_and(|known| lost.row.is_none() || known.row.is_some());
-        let is_full = known.is_none() && self.ranges.len() >= RANGES_MAX;
         let is_replicated = !stream.is_internal() && CopyId::of(stream).is_none();
-        if is_known || is_full || !self.is_tracked || !is_replicated {
+        if is_known || !self.is_tracked || !is_replicated {
             return;
+        }
+        if known.is_none() && self.ranges.len() >= Limit::DamagedRanges.scaled(RANGES_MAX, 1) {
+            return Limit::DamagedRanges.note_overflow();
         }
         let mut end = Offset::from(lost.end);
         if let Some(next) = self

@@ -8,12 +8,12 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::SetId;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_journal::StreamId;
 
 /// Returns how many epochs of a partition a follower reports at once.
 fn reported_epochs_max() -> usize {
-    scaled(32, 2)
+    Limit::ReportedEpochs.scaled(32, 2)
 }
 
 /// A replica's offset range and leader epochs for one partition, used in log reconciliation.

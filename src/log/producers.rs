@@ -12,6 +12,7 @@ use thalweg_base::limits::{
     PRODUCER_BATCHES_KEPT, PRODUCERS_PER_PARTITION_MAX, PRODUCERS_PER_PARTITION_MIN,
     PRODUCERS_PER_SHARD,
 };
+use thalweg_base::scale::Limit;
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::batch::Marker;
 
@@ -290,8 +291,10 @@ impl Producers {
     }
 
     fn enforce_limit(&mut self) {
-        if self.list.len() > PRODUCERS_PER_PARTITION_MAX {
-            self.evict_oldest(PRODUCERS_PER_PARTITION_MAX);
+        let max = Limit::Producers.scaled(PRODUCERS_PER_PARTITION_MAX, 6);
+        if self.list.len() > max {
+            Limit::Producers.note_overflow();
+            self.evict_oldest(max);
         }
     }
 

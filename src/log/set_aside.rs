@@ -15,7 +15,7 @@ use super::offset::{AckToken, LeaderEpoch, Offset};
 use super::partitions::{Partitions, partition_at};
 use super::pending::Pending;
 use super::replicated::{Followed, SetId, pending};
-use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::scale::Limit;
 use thalweg_base::{ByteCount, Now};
 use thalweg_journal::{
     Entry, FIRST_COPY, Index, Journal, JournalError, ReadDone, ReadRequest, ReadToken, Sequence,
@@ -182,9 +182,9 @@ impl Partitions {
                 stream,
                 from: unread.start.into(),
                 until: unread.end.into(),
-                bytes_max: ByteCount(scaled_in_tests(512 << 10, 300)),
+                bytes_max: ByteCount(Limit::SetAsideReads.scaled_in_tests(512 << 10, 300)),
                 first_whole: true,
-                entries_max: scaled_in_tests(4_096, 3),
+                entries_max: Limit::SetAsideReads.scaled_in_tests(4_096, 3),
             }),
         };
         match done {

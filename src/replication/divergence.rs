@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::frame::HISTORIES_MAX;
 use super::replicator::ShardStorage;
 use thalweg_base::is_planted;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_journal::StreamId;
 use thalweg_log::{History, LeaderEpoch, Offset, Overlap, Partitions, RefillStart};
 
@@ -82,7 +82,9 @@ impl Reported {
             let is_new = self.requested.insert(history.stream);
             (is_new && !is_planted("no earlier epochs")).then_some((history.stream, end))
         });
-        needed.take(scaled(HISTORIES_MAX, 2)).collect()
+        needed
+            .take(Limit::ReportedPartitions.scaled(HISTORIES_MAX, 2))
+            .collect()
     }
 
     /// Computes where the follower must truncate and catch up. `may_lead` is true if it is in the

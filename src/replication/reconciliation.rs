@@ -6,7 +6,7 @@ use super::follower::FrameError;
 use super::frame::{Frame, HISTORIES_MAX};
 use super::leader::Phase;
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::{Metadata, NodeShard, SetId};
 use thalweg_journal::{Sequence, StreamId};
@@ -178,7 +178,7 @@ impl Replicator {
 
     fn send_histories(&mut self, to: NodeShard, (set, epoch, round): Request, all: &[History]) {
         let mut parts: Vec<Vec<History>> = all
-            .chunks(scaled(HISTORIES_MAX, 2))
+            .chunks(Limit::ReportedPartitions.scaled(HISTORIES_MAX, 2))
             .map(<[_]>::to_vec)
             .collect();
         let last = parts.pop().unwrap_or_default();

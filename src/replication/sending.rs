@@ -6,7 +6,7 @@ use super::frame::{Entries, Frame};
 use super::leader::{CatchUpPriority, Phase, Sending};
 use super::links::Outgoing;
 use super::replicator::{Link, Replicator, Role, ShardStorage};
-use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::scale::Limit;
 use thalweg_base::{ByteCount, Now, is_planted};
 use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{
@@ -16,7 +16,7 @@ use thalweg_log::{LeaderEpoch, Offset};
 
 /// Returns how many bytes may be unacknowledged on a link before the leader stops sending.
 pub(super) fn unacknowledged_bytes_max() -> usize {
-    scaled_in_tests(32 << 20, 2_000)
+    Limit::UnacknowledgedBytes.scaled_in_tests(32 << 20, 2_000)
 }
 
 impl Replicator {
@@ -183,7 +183,12 @@ impl Replicator {
     ) -> Option<(SetId, Option<(StreamId, Offset)>)> {
         let sending = &self.links.get(&peer)?.sending;
         let is_open = sending.catch_up.is_open();
-        let ready = sending.catch_up_positions().filter_map(|(set, next)| {
+        let considered = match is_planted("catch-up stops at a throttled set") {
+            true => 1,
+            false => usize::MAX,
+        };
+        let positions = sending.catch_up_positions().take(considered);
+        let ready = positions.filter_map(|(set, next)| {
             let Some((stream, from)) = next else {
                 return Some((None, set, None));
             };
@@ -321,9 +326,9 @@ fn read_for_catch_up(
         stream,
         from: from.into(),
         until: damage.unwrap_or(end).into(),
-        bytes_max: ByteCount(scaled_in_tests(512 << 10, 300)),
+        bytes_max: ByteCount(Limit::CatchUpReads.scaled_in_tests(512 << 10, 300)),
         first_whole: true,
-        entries_max: scaled_in_tests(4_096, 3),
+        entries_max: Limit::CatchUpReads.scaled_in_tests(4_096, 3),
     })
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::set_index::SetIndex;
 use super::throttled_replicas::{Side, ThrottledReplicas};
-use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::{BrokerScope, Metadata, ReplicaSet};
 use thalweg_journal::StreamId;
@@ -25,7 +25,7 @@ const MOVES_QUEUE_DELAY_MAX: Span = Span::millis(4);
 const WINDOW_BYTES_MAX: usize = 16 << 20;
 
 fn window_bytes_min() -> usize {
-    scaled_in_tests(256 << 10, 1_500)
+    Limit::CatchUpWindow.scaled_in_tests(256 << 10, 1_500)
 }
 
 /// The catch-up frames in flight on one link.

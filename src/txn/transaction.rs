@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::error::TxnError;
 use super::request::{InitProducerId, Producer, TopicPartition};
 use thalweg_base::WallMs;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 
 const EPOCH_MAX: i16 = Producer::EPOCH_MAX;
 
@@ -97,7 +97,7 @@ impl Transaction {
             producer: Producer {
                 id: request.fresh,
                 // With small limits, a few transactions use up the epochs of the first producer id.
-                epoch: scaled(0, EPOCH_MAX - 2),
+                epoch: Limit::ProducerEpochs.scaled(0, EPOCH_MAX - 2),
             },
             last_epoch: -1,
             last_id: -1,

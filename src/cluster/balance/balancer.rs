@@ -17,7 +17,7 @@ use super::survey::Goal;
 use crate::command::Command;
 use crate::metadata::Metadata;
 use crate::replicas::ReplicaSet;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Span, Ticks};
 
 /// The wait after a failed query of sizes, or after a plan that could empty nothing.
@@ -27,7 +27,7 @@ const REPORTED_MOVES_MAX: usize = 1_000;
 
 /// Returns how long emptying waits for another node that is down, which may only be restarting.
 fn restart_wait() -> Span {
-    scaled(Span::seconds(30), Span::seconds(1))
+    Limit::RestartWait.scaled(Span::seconds(30), Span::seconds(1))
 }
 
 /// The balancer's broker configs.

@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::scale::Limit;
 
 /// A load within this fraction of its share needs no further move. Balancing begins only at twice
 /// the distance, so that sizes which drift do not cause a move at each check.
@@ -225,7 +225,9 @@ impl Loads {
     /// Returns how far a host's load may be from its share.
     pub(super) fn tolerance(&self, host: usize, measure: Measure) -> f64 {
         let least = match measure {
-            Measure::Bytes | Measure::LedBytes => scaled_in_tests(256.0 * 1024.0, 1024.0),
+            Measure::Bytes | Measure::LedBytes => {
+                Limit::BalanceTolerance.scaled_in_tests(256.0 * 1024.0, 1024.0)
+            }
             Measure::Replicas | Measure::Leaders => 0.0,
         };
         (self.share(host, measure) * TOLERANCE).max(least)

@@ -31,7 +31,7 @@ use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
 use thalweg_base::liveness::{ELECTION_TICKS, HEARTBEAT_TICKS};
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, is_planted};
 
 /// After the leader is known to have exited, a node runs this many pre-vote rounds with each tick
@@ -161,7 +161,8 @@ impl Quorum {
         storage.replay_voters(applied);
         storage.hard.commit = storage.hard.commit.clamp(applied, storage.last());
         let skipped = seed % SKIPPED_TERMS_MAX;
-        if skipped > 0 && storage.voters.voters == [local_node] {
+        let is_only_voter = storage.voters.voters == [local_node];
+        if skipped > 0 && is_only_voter && !is_planted("the only voter repeats its term") {
             storage.hard.term += skipped;
             storage.hard.vote = raft::INVALID_ID;
         }
@@ -179,7 +180,7 @@ impl Quorum {
             min_election_tick: ELECTION_TICKS,
             max_election_tick: ELECTION_TICKS + 1,
             applied,
-            max_size_per_msg: scaled(MESSAGE_BYTES_MAX, 2_000),
+            max_size_per_msg: Limit::RaftMessageBytes.scaled(MESSAGE_BYTES_MAX, 2_000),
             max_inflight_msgs: MESSAGES_IN_FLIGHT_MAX,
             check_quorum: true,
             pre_vote: true,

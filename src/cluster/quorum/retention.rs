@@ -1,6 +1,6 @@
 //! Retention of applied Raft entries in memory, for lagging followers.
 
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 
 /// A follower that lags by more entries than this gets a snapshot.
 const ENTRIES_KEPT: u64 = 10_000;
@@ -27,7 +27,7 @@ impl Retention {
 
     /// Returns the last entry that may be discarded.
     pub fn discardable(&self, applied: u64) -> u64 {
-        let old = applied.saturating_sub(scaled(ENTRIES_KEPT, 4));
+        let old = applied.saturating_sub(Limit::RaftEntries.scaled(ENTRIES_KEPT, 4));
         if self.ticks_left > 0 {
             old.min(self.snapshot_index)
         } else {

@@ -1,7 +1,7 @@
 //! Stores a node's Raft state in the quorum stream, compacts it, and discards it after data loss.
 
 use super::{Quorum, QuorumLog, UnflushedStep};
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_journal::{Journal, JournalError, Sequence, StreamId};
 
 /// The size at which the quorum stream is compacted.
@@ -66,7 +66,7 @@ impl QuorumLog {
     pub(super) fn maybe_compact(&mut self, journal: &mut Journal) {
         let is_idle = self.unflushed.is_empty() && self.committed.is_empty();
         let is_durable = self.applied_log.is_durable(journal);
-        let bytes_max = scaled(RECORDS_BYTES_MAX, 16 << 10);
+        let bytes_max = Limit::RaftLogBytes.scaled(RECORDS_BYTES_MAX, 16 << 10);
         let is_due = self.records_bytes >= bytes_max || self.has_stale_records;
         // A checkpoint record cannot represent joint consensus.
         let is_idle = is_idle && self.quorum.voters().joining.is_none();

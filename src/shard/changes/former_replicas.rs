@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
+use thalweg_base::is_planted;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
 use thalweg_cluster::Metadata;
 use thalweg_journal::StreamId;
@@ -35,8 +36,11 @@ impl Shard {
         };
         let located = known.locate(&streams);
         let linked = &self.metadata.quorum.linked;
-        let is_running =
-            |node, process| node == self.config.node || linked.contains(&(node, process));
+        let is_running = |node, process| {
+            node == self.config.node
+                || linked.contains(&(node, process))
+                || is_planted("a leader runs until it is fenced")
+        };
         let others = located.map(|(_, it)| (it.stream, known.other_replicas(it, is_running)));
         let others = BTreeMap::from_iter(others);
         // The deletion of a topic, which is applied in slices, removes its former replicas.

@@ -27,7 +27,7 @@ use crate::partitions::Owner;
 use crate::turn::Progress;
 use thalweg_admin::group_config::GroupValues;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::{Change, ChangeKind, Metadata, PartitionLocation, Topic, TopicChange};
 use thalweg_journal::JournalError;
@@ -46,7 +46,7 @@ impl Shard {
 
     /// Applies one turn's slice of the queued metadata changes.
     pub(crate) fn continue_changes(&mut self) {
-        self.apply_changes(scaled(PARTITIONS_CHANGED_PER_TURN_MAX, 2));
+        self.apply_changes(Limit::PartitionsPerTurn.scaled(PARTITIONS_CHANGED_PER_TURN_MAX, 2));
     }
 
     /// Applies queued changes until they have touched `partitions` partitions.

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_base::limits::REFUSALS_MAX;
+use thalweg_base::scale::Limit;
 use thalweg_base::{Span, Ticks};
 use thalweg_journal::{JournalError, StreamId};
 use thalweg_log::{LeaderEpoch, LogError};
@@ -107,7 +108,9 @@ impl Refusals {
     }
 
     fn insert(&mut self, batch: &Batch, error: LogError, now: Ticks) {
-        if self.oldest.len() >= REFUSALS_MAX && !self.oldest.contains_key(&batch.key()) {
+        let max = Limit::Refusals.scaled(REFUSALS_MAX, 2);
+        if self.oldest.len() >= max && !self.oldest.contains_key(&batch.key()) {
+            Limit::Refusals.note_overflow();
             self.oldest.pop_first();
         }
         let refusal = Refusal {

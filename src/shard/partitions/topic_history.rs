@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use thalweg_base::limits::TOPIC_HISTORY_MAX;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_journal::StreamId;
 
 /// The deletions of topics that a shard has seen since it started, or since it last forgot them.
@@ -62,7 +62,9 @@ impl TopicHistory {
     }
 
     fn enforce_limit(&mut self) {
-        if self.deleted.len() + self.recreated.len() > scaled(TOPIC_HISTORY_MAX, 1) {
+        if self.deleted.len() + self.recreated.len()
+            > Limit::DeletedTopics.scaled(TOPIC_HISTORY_MAX, 1)
+        {
             self.clear();
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::protocol::{Job, MoveError};
 use crate::turn::Turn;
-use thalweg_base::scale::scaled;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::balance::Settings;
@@ -22,7 +22,7 @@ const BACKOFF_MAX: Span = Span::seconds(3_600);
 
 /// Returns the most partitions of one move. In a cluster each move starts a leader epoch.
 fn partitions_per_move_max() -> usize {
-    scaled(64, 2)
+    Limit::ShardMovePartitions.scaled(64, 2)
 }
 
 /// What shard 0 is to do.

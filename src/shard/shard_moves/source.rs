@@ -11,7 +11,7 @@ use crate::message::Outcome;
 use crate::partitions::{COPY_READ, Owner};
 use crate::turn::Turn;
 use thalweg_admin::InForce;
-use thalweg_base::scale::scaled_in_tests;
+use thalweg_base::scale::Limit;
 use thalweg_base::{ByteCount, Span, Ticks, is_planted};
 use thalweg_cluster::shard_moves::ShardSwitch;
 use thalweg_cluster::{Metadata, Refusal};
@@ -195,7 +195,9 @@ impl Source {
         if self.rounds == ROUNDS_MAX {
             return Err(MoveError::TooSlow);
         }
-        if self.rounds > 0 && self.round_bytes <= scaled_in_tests(SMALL_ROUND_BYTES, 20_000) {
+        if self.rounds > 0
+            && self.round_bytes <= Limit::ShardMoveReads.scaled_in_tests(SMALL_ROUND_BYTES, 20_000)
+        {
             self.frozen = Some((switch.clone(), at.turn.wake_shard_moves_after(FREEZE_MAX)));
             if !is_planted("a moving replica is not frozen") {
                 self.set_copy_state(owner, CopyState::Frozen);
@@ -216,9 +218,9 @@ impl Source {
             stream: rest.stream,
             from: rest.from.into(),
             until: rest.until.into(),
-            bytes_max: ByteCount(scaled_in_tests(256 << 10, 2_000)),
+            bytes_max: ByteCount(Limit::ShardMoveReads.scaled_in_tests(256 << 10, 2_000)),
             first_whole: true,
-            entries_max: scaled_in_tests(4_096, 10),
+            entries_max: Limit::ShardMoveReads.scaled_in_tests(4_096, 10),
         });
         match done {
             Some(done) if done.result.as_ref().is_ok_and(Vec::is_empty) => {

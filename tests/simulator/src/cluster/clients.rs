@@ -7,14 +7,11 @@ use kafka_protocol::protocol::Request;
 use super::logins::APPLICATION;
 use super::{ClientSocket, Cluster, Reply, SentRequest, after};
 use crate::broker::{fetch_of, name, produce_of, text, values_in};
+use crate::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::random::Random;
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use thalweg_wire::messages::*;
 
 /// The request timeout, after which a client closes its connection.
@@ -344,17 +341,7 @@ impl Committer {
     }
 
     fn commit(&mut self, cluster: &mut Cluster) {
-        let request = || {
-            let part =
-                OffsetCommitRequestPartition::default().with_committed_offset(self.acked + 1);
-            let topic = OffsetCommitRequestTopic::default()
-                .with_name(name(&self.topic))
-                .with_partitions(vec![part]);
-            OffsetCommitRequest::default()
-                .with_group_id(GroupId(text(&self.group)))
-                .with_generation_id_or_member_epoch(-1)
-                .with_topics(vec![topic])
-        };
+        let request = || offset_commit(&self.group, &self.topic, self.acked + 1);
         if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 7) {
             match response.topics[0].partitions[0].error_code {
                 0 => {
@@ -370,14 +357,7 @@ impl Committer {
     }
 
     fn check(&mut self, cluster: &mut Cluster) {
-        let request = || {
-            let topic = OffsetFetchRequestTopic::default()
-                .with_name(name(&self.topic))
-                .with_partition_indexes(vec![0]);
-            OffsetFetchRequest::default()
-                .with_group_id(GroupId(text(&self.group)))
-                .with_topics(Some(vec![topic]))
-        };
+        let request = || offset_fetch(&self.group, &self.topic);
         if let RequestState::Received(response) = self.channel.poll_request(cluster, request, 5) {
             if response.error_code != 0 {
                 assert_retriable(response.error_code, &response);

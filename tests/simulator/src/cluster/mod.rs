@@ -412,30 +412,35 @@ impl Cluster {
 
     /// Returns true if all nodes are live, all ISRs are full, and all nodes have the same metadata.
     pub fn is_healthy(&mut self) -> bool {
-        let mut all = Vec::new();
-        for node in 0..self.nodes {
-            let is_ready = self.serves(node);
-            let Some(metadata) = self.metadata(node).filter(|_| is_ready) else {
-                return false;
-            };
-            all.push(metadata.clone());
-        }
-        if all.iter().all(|it| it.version() == all[0].version()) {
-            all.iter_mut().for_each(|it| it.localize(NodeId(0)));
-        }
-        let nodes = self.nodes - self.deployment.controllers;
-        if !(0..self.nodes).all(|node| self.has_all_voters(node)) {
+        let version = self.metadata(0).map(Metadata::version);
+        let is_ready = (0..self.nodes).all(|node| {
+            self.serves(node)
+                && self.metadata(node).map(Metadata::version) == version
+                && self.has_all_voters(node)
+        });
+        let (nodes, brokers) = (self.nodes, self.nodes - self.deployment.controllers);
+        let Some(first) = self.metadata(0).filter(|_| is_ready) else {
             return false;
-        }
-        let is_same = all.iter().all(|metadata| *metadata == all[0]);
-        let are_live = (0..self.nodes).all(|node| all[0].is_live(NodeId(node as u16)));
+        };
+        let are_live = (0..nodes).all(|node| first.is_live(NodeId(node as u16)));
         // A planned leader change would make the next request fail.
-        let in_sync = (all[0].sets()).all(|set| set.has_full_isr() && !all[0].is_transfer_due(set));
+        let in_sync = (first.sets()).all(|set| set.has_full_isr() && !first.is_transfer_due(set));
         // A node that is cordoned as soon as it has joined is in no set.
-        let uncordoned = nodes.saturating_sub(all[0].roster().cordoned.len());
-        let factors = uncordoned.min(NODES)..=nodes.min(NODES);
-        let has_sets = all[0].sets().any(|set| factors.contains(&set.nodes.len()));
-        is_same && are_live && in_sync && has_sets
+        let uncordoned = brokers.saturating_sub(first.roster().cordoned.len());
+        let factors = uncordoned.min(NODES)..=brokers.min(NODES);
+        let has_sets = first.sets().any(|set| factors.contains(&set.nodes.len()));
+        // This comparison is slow, and tests poll for health.
+        are_live && in_sync && has_sets && self.has_same_metadata()
+    }
+
+    fn has_same_metadata(&mut self) -> bool {
+        let mut all = (0..self.nodes).map(|node| {
+            let mut metadata = self.metadata(node)?.clone();
+            metadata.localize(NodeId(0));
+            Some(metadata)
+        });
+        let first = all.next();
+        all.all(|metadata| Some(metadata) == first)
     }
 
     /// Returns a partition's shard, stream and replica set.
@@ -497,14 +502,7 @@ impl Cluster {
     }
 
     fn take_frame(&mut self, end: ClientSocket) -> Option<Bytes> {
-        let received = self.received.get_mut(&end)?;
-        let length = i32::from_be_bytes(*received.first_chunk()?) as usize;
-        if received.len() < 4 + length {
-            return None;
-        }
-        let rest = received.split_off(4 + length);
-        let frame = std::mem::replace(received, rest);
-        Some(Bytes::from(frame).slice(4..))
+        crate::clients::take_frame(self.received.get_mut(&end)?)
     }
 
     /// Resets a client connection.

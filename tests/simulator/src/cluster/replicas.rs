@@ -12,6 +12,7 @@ use super::{Cluster, NODES};
 use crate::broker::{produce_of, values_in};
 use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
+use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Now, ShardId, Span};
 use thalweg_cluster::{Metadata, PartitionLocation};
 use thalweg_groups::OFFSETS_TOPIC;
@@ -196,6 +197,8 @@ impl Cluster {
             let [first, other] = nodes.map(|node| self.stable_end(node, place));
             return assert_eq!(first, other, "other transaction state: {which}");
         }
+        // Which producers a full table evicts also depends on truncated and compacted batches.
+        let has_evicted = Limit::Producers.has_overflowed();
         if partition.is_compacted {
             assert_eq!(first.newest(), other.newest(), "other records: {which}");
         } else {
@@ -205,7 +208,7 @@ impl Cluster {
             }
             let [first, other] = nodes.map(|node| ParsedSnapshot::of(&self.snapshot(node, place)));
             assert!(
-                first.agrees_with(&other),
+                has_evicted || first.agrees_with(&other),
                 "other producer state or epochs: {which}\n{first:?}\n{other:?}"
             );
         }
@@ -214,7 +217,7 @@ impl Cluster {
         let [first, other] = histories;
         assert_eq!(first, other, "other offsets or epochs: {which}");
         let running = self.producers(nodes[1], place);
-        for stored in stored {
+        for stored in stored.into_iter().filter(|_| !has_evicted) {
             let found = Some(&stored.producers);
             assert_eq!(
                 running.as_ref(),

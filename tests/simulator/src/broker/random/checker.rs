@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_base::Ticks;
-
 use super::damage::{Anomaly, KnownDamage};
 use super::history::{History, Outcome, Tp};
 use super::value::ValueId;
+use crate::clients::order::{self, Disorder, Placed};
 
 /// Checks the history after the final read. `ends` holds the log end offsets; all logs start at 0,
 /// since nothing expires. `gaps` holds the ranges for which the broker returned errors, which is
@@ -24,9 +23,14 @@ pub fn check(
         let seen = history.seen.get(tp).unwrap_or(&empty);
         holes(*tp, *end, seen, gaps, &mut found);
         past_end(*tp, *end, seen, &mut claims);
-        duplicates(*tp, seen, &mut claims);
-        producer_order(*tp, seen, history, &mut found);
-        real_time_order(*tp, seen, history, &mut found);
+        for (disorder, first, second) in order::violations(placed(seen, history)) {
+            let (one, other) = (seen[&first], seen[&second]);
+            let what = format!("{disorder:?} in {tp:?}: {one:?} at {first}, {other:?} at {second}");
+            match disorder {
+                Disorder::Duplicate => claims.push((Anomaly::Producers(*tp), what)),
+                Disorder::ProducerOrder | Disorder::RealTimeOrder => found.push(what),
+            }
+        }
     }
     unreadable(history, gaps, damage, &mut found);
     lost(history, ends, gaps, &mut claims);
@@ -80,65 +84,23 @@ fn past_end(tp: Tp, end: i64, seen: &BTreeMap<i64, ValueId>, claims: &mut Claims
     }
 }
 
-/// Checks that no record appears twice. Only idempotent producers retry.
-fn duplicates(tp: Tp, seen: &BTreeMap<i64, ValueId>, claims: &mut Claims) {
-    let mut offsets = BTreeMap::new();
-    for (offset, id) in seen {
-        if let Some(earlier) = offsets.insert(*id, *offset) {
-            let what = format!("duplicate: {id:?} at {tp:?} {earlier} and {offset}");
-            claims.push((Anomaly::Producers(tp), what));
-        }
-    }
-}
-
-fn producer_order(
-    tp: Tp,
+fn placed(
     seen: &BTreeMap<i64, ValueId>,
     history: &History,
-    found: &mut Vec<String>,
-) {
-    let mut last: BTreeMap<(u32, u64), u32> = BTreeMap::new();
-    for (offset, id) in seen {
-        let Some(written) = history.written.get(id) else {
-            continue;
-        };
-        let earlier = last.insert(written.lane, id.number);
-        if let Some(earlier) = earlier.filter(|earlier| *earlier > id.number) {
-            found.push(format!(
-                "producer order broken in {tp:?}: {id:?} at {offset} follows number {earlier}"
-            ));
-        }
-    }
-}
-
-/// Checks that a record acknowledged before another was sent has the lower offset.
-fn real_time_order(
-    tp: Tp,
-    seen: &BTreeMap<i64, ValueId>,
-    history: &History,
-    found: &mut Vec<String>,
-) {
-    let mut earliest: Option<(Ticks, ValueId)> = None;
-    for (offset, id) in seen.iter().rev() {
-        let Some(written) = history.written.get(id) else {
-            continue;
-        };
-        if let Some((at, later)) = earliest.filter(|(at, _)| *at < written.sent) {
-            found.push(format!(
-                "real-time order broken in {tp:?}: {id:?} at {offset} was sent at {:?}, after \
-                 {later:?}, which is behind it, was acknowledged at {at:?}",
-                written.sent
-            ));
-        }
-        if let Outcome::Acked { at } = written.outcome {
-            let is_earlier = earliest.is_none_or(|(earliest, _)| at < earliest);
-            earliest = if is_earlier {
-                Some((at, *id))
-            } else {
-                earliest
-            };
-        }
-    }
+) -> impl Iterator<Item = Placed<ValueId, (u32, u64)>> {
+    seen.iter().filter_map(|(offset, id)| {
+        let written = history.written.get(id)?;
+        Some(Placed {
+            offset: *offset,
+            id: *id,
+            lane: Some(written.lane),
+            created: written.sent,
+            acknowledged: match written.outcome {
+                Outcome::Acked { at } => Some(at),
+                Outcome::Unknown => None,
+            },
+        })
+    })
 }
 
 /// Checks that every acknowledged or previously read record is readable, unless it was damaged.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 use thalweg_base::{Span, Ticks};
 use thalweg_runtime::sim::SocketId;
@@ -10,6 +10,7 @@ use thalweg_wire::client;
 
 use super::broker::World;
 use super::history::History;
+use crate::clients::take_frame;
 
 /// A request that awaits its reply.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub struct Call<T> {
 pub struct Connection<T> {
     name: String,
     pub socket: Option<SocketId>,
-    inbox: BytesMut,
+    inbox: Vec<u8>,
     next_id: i32,
     pub in_flight: VecDeque<Call<T>>,
     /// The number of connections opened so far.
@@ -41,7 +42,7 @@ impl<T> Connection<T> {
         Self {
             name,
             socket: None,
-            inbox: BytesMut::new(),
+            inbox: Vec::new(),
             next_id: 0,
             in_flight: VecDeque::new(),
             connections: 0,
@@ -105,13 +106,7 @@ impl<T> Connection<T> {
         }
         self.inbox.extend_from_slice(&bytes);
         let mut replies = Vec::new();
-        while let Some(length) = self.inbox.first_chunk::<4>() {
-            let length = u32::from_be_bytes(*length) as usize;
-            if self.inbox.len() < 4 + length {
-                break;
-            }
-            self.inbox.advance(4);
-            let frame = self.inbox.split_to(length).freeze();
+        while let Some(frame) = take_frame(&mut self.inbox) {
             let id = client::correlation_id(&frame);
             match self.in_flight.pop_front() {
                 Some(call) if Some(call.id) == id => replies.push((call, frame)),

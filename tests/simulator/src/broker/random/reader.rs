@@ -9,9 +9,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_base::crc::crc32c;
 use thalweg_base::random::Random;
-use thalweg_wire::batch::{BatchHeader, records};
 use thalweg_wire::{ErrorCode, client};
 
 use super::broker::World;
@@ -21,6 +19,7 @@ use super::gaps::Gaps;
 use super::history::{History, Tp};
 use super::producer::error_name;
 use super::value;
+use crate::clients::fetched::{self, Offsets};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
@@ -265,6 +264,9 @@ impl Reader {
             return;
         }
         let high = part.high_watermark;
+        if high < 0 {
+            return history.violate(format!("{tp:?}: a single broker lacks its high watermark"));
+        }
         if high < floor.end {
             let what = format!(
                 "{tp:?}: high watermark {high}, though {} was acknowledged or shown before",
@@ -278,9 +280,7 @@ impl Reader {
             let what = format!("{tp:?} begins at {start}, and nothing may expire");
             history.report_anomaly(Anomaly::Record(tp, start - 1), what);
         }
-        let bytes = part.records.clone().unwrap_or_default();
-        let read = self.read_batches(tp, floor.position, high, bytes, history);
-        if let Err(what) = read {
+        if let Err(what) = self.read_batches(tp, floor.position, part, history) {
             history.violate(format!("{tp:?} from {}: {what}", floor.position));
         }
     }
@@ -336,46 +336,19 @@ impl Reader {
         &mut self,
         tp: Tp,
         from: i64,
-        high: i64,
-        mut bytes: Bytes,
+        part: &PartitionData,
         history: &mut History,
     ) -> Result<(), String> {
-        let mut next = from;
-        let mut is_first = true;
-        while !bytes.is_empty() {
-            let header = BatchHeader::parse(&bytes).map_err(|error| format!("{error:?}"))?;
-            let size = header.size().filter(|size| *size <= bytes.len());
-            let batch = bytes.split_to(size.ok_or("a batch that is cut off")?);
-            if crc32c(&batch[21..]) != header.crc {
-                return Err(format!("corrupt data served at {}", header.base_offset));
+        let fetched = fetched::read(part, from, Offsets::Consecutive)?;
+        for record in fetched.records {
+            let (id, written_to) = value::decode(&record.value.unwrap_or_default())
+                .ok_or("corrupt data served: a value that nobody wrote")?;
+            if written_to != tp {
+                return Err(format!("{id:?} of {written_to:?} was served"));
             }
-            let fits = if is_first {
-                header.base_offset <= next && next <= header.last_offset()
-            } else {
-                header.base_offset == next
-            };
-            if !fits {
-                let (first, last) = (header.base_offset, header.last_offset());
-                return Err(format!(
-                    "the poll skips or goes back: {first}-{last} for {next}"
-                ));
-            }
-            is_first = false;
-            if header.last_offset() >= high {
-                return Err(format!("{} was shown above {high}", header.last_offset()));
-            }
-            for record in records(&batch, 1 << 26).map_err(|error| format!("{error:?}"))? {
-                let record = record.map_err(|error| format!("{error:?}"))?;
-                let value = record.value.unwrap_or_default();
-                let (id, written_to) = value::decode(&value)
-                    .ok_or("corrupt data served: a value that nobody wrote")?;
-                if written_to != tp {
-                    return Err(format!("{id:?} of {written_to:?} was served"));
-                }
-                history.saw(tp, record.offset, id);
-            }
-            next = header.last_offset() + 1;
+            history.saw(tp, record.offset, id);
         }
+        let next = fetched.next;
         let back = (next > from).then(|| self.gaps.read(tp, from)).flatten();
         self.positions.insert(tp, back.unwrap_or(next));
         Ok(())

@@ -15,6 +15,7 @@ use super::tombstones::Tombstones;
 use crate::broker::configs::{TOPIC, describe_of};
 use crate::broker::group_lag::ACCURATE_WITHIN;
 use crate::broker::{create_topic_request, name, text};
+use crate::clients::order::{self, Disorder, Placed};
 use thalweg_base::Span;
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_shard::testing::EXIT_REMOVED;
@@ -390,23 +391,33 @@ fn described_minimum(sim: &mut Sim, node: usize, topic: &str) -> Option<usize> {
 
 /// Checks that each producer's records are in the log once, in the order in which they were sent.
 fn check_order(sim: &mut Sim, consumer: &Consumer) {
-    let name = sim.ledger.name(consumer.partition);
-    let mut offsets = BTreeMap::new();
-    let mut last = BTreeMap::new();
+    let (ledger, name) = (&sim.ledger, sim.ledger.name(consumer.partition));
     // Every record that was ever seen counts, also one that is deleted or compacted by now.
-    for (offset, record) in sim.ledger.partitions[&consumer.partition].records.clone() {
-        let detail = || format!("{name}: record {record} at {offset}");
-        let entry = &sim.ledger.records[record];
-        assert_eq!(entry.partition, consumer.partition, "{}", detail());
+    let log = ledger.partitions[&consumer.partition].records.clone();
+    let placed = log.iter().map(|(offset, id)| {
+        let record = &ledger.records[*id];
+        assert_eq!(record.partition, consumer.partition, "{name} at {offset}");
         // A batch of an aborted transaction may arrive late.
-        let is_aborted = |it: usize| sim.ledger.transactions[it] == Transaction::NotCommitted;
-        if offsets.insert(record, offset).is_some() {
-            sim.violate("a record is written twice", detail());
-        } else if !entry.transaction.is_some_and(is_aborted)
-            && last.insert(entry.producer, record) > Some(record)
-        {
-            sim.violate("records are out of order", detail());
+        let is_aborted = |it: usize| ledger.transactions[it] == Transaction::NotCommitted;
+        Placed {
+            offset: *offset,
+            id: *id,
+            lane: (!record.transaction.is_some_and(is_aborted)).then_some(record.producer),
+            created: record.created,
+            acknowledged: record.acknowledged_at,
         }
+    });
+    for (disorder, first, second) in order::violations(placed) {
+        let check = match disorder {
+            Disorder::Duplicate => "a record is written twice",
+            Disorder::ProducerOrder => "records are out of order",
+            Disorder::RealTimeOrder => "a record precedes one that was acknowledged before",
+        };
+        let (one, other) = (log[&first], log[&second]);
+        sim.violate(
+            check,
+            format!("{name}: record {one} at {first}, {other} at {second}"),
+        );
     }
 }
 

@@ -1,13 +1,12 @@
 //! A simulated consumer of one partition, which checks every Fetch response.
 
-use std::collections::BTreeSet;
-
 use super::super::clients::{ClientChannel, RequestState};
 use super::ledger::{PartitionId, RecordId, Transaction, record_in};
+use super::outline::DiskLoss;
 use super::racks::{ABORTED_READ, InRack, SENT_BACK, UNREACHABLE};
 use super::sim::{Leader, Sim};
 use crate::broker::{fetch_of, text};
-use thalweg_wire::batch::{BatchHeader, Marker, records};
+use crate::clients::fetched::{self, Offsets};
 use thalweg_wire::messages::fetch_response::PartitionData;
 use thalweg_wire::messages::{FetchRequest, FetchResponse};
 
@@ -159,33 +158,26 @@ impl Consumer {
     }
 
     fn read_batches(&mut self, sim: &mut Sim, data: &PartitionData, name: &str) {
-        let mut aborted = data.aborted_transactions.clone().unwrap_or_default();
-        let mut aborting = BTreeSet::new();
-        let mut rest = data.records.clone().unwrap_or_default();
-        while let Ok(header) = BatchHeader::parse(&rest) {
-            let batch = rest.split_to(header.size().expect("a size"));
-            let begun = aborted.extract_if(.., |it| it.first_offset <= header.last_offset());
-            aborting.extend(begun.map(|it| it.producer_id.0));
-            let from = self.position;
-            self.position = from.max(header.last_offset() + 1);
-            if header.is_control() {
-                if let Some(marker) = Marker::read(&batch) {
-                    aborting.remove(&marker.producer_id);
-                }
-                continue;
+        let is_compacted = sim.ledger.partitions[&self.partition].is_compacted;
+        let offsets = match is_compacted || sim.scenario.disk_loss != DiskLoss::None {
+            true => Offsets::WithGaps,
+            false => Offsets::Consecutive,
+        };
+        let from = self.position;
+        let fetched = match fetched::read(data, from, offsets) {
+            Ok(fetched) => fetched,
+            Err(what) => return sim.violate("a fetch is wrong", format!("{name}: {what}")),
+        };
+        self.position = fetched.next;
+        for record in fetched.records {
+            let id = record.value.as_deref().and_then(record_in);
+            let id = id.unwrap_or_else(|| panic!("{name}: a corrupt value: {record:?}"));
+            if self.is_at_follower() {
+                sim.on_follower_read(self.partition, record.offset, id);
             }
-            let is_skipped = header.is_transactional() && aborting.contains(&header.producer_id);
-            for record in records(&batch, 64 << 20).expect("a whole batch") {
-                let record = record.expect("a whole record");
-                let id = record.value.as_deref().and_then(record_in);
-                let id = id.unwrap_or_else(|| panic!("{name}: a corrupt value: {record:?}"));
-                if self.is_at_follower() {
-                    sim.on_follower_read(self.partition, record.offset, id);
-                }
-                sim.observe(self.partition, record.offset, id);
-                if record.offset >= from && !is_skipped {
-                    self.on_record(sim, record.offset, id, name);
-                }
+            sim.observe(self.partition, record.offset, id);
+            if record.offset >= from && !record.is_aborted {
+                self.on_record(sim, record.offset, id, name);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Checks that a node deletes its copy of a committed record only if another intact copy exists.
-//! Records that the operator has deleted, or whose loss a command has announced, are exempt.
+//! Records that the operator has deleted, or whose loss a command has announced, are exempt. A copy
+//! that the node has set aside is not deleted.
 //!
 //! The check compares the offsets in each journal after every step, so it fails at the deletion and
 //! not only when a consumer misses the record. Compacted partitions are left to `tombstones`.
@@ -39,6 +40,31 @@ impl Sim {
         all.unwrap_or(0..0)
     }
 
+    /// Returns the offsets of each copy that a running node has set aside.
+    fn offsets_set_aside(&mut self, node: usize, stream: StreamId) -> Vec<Range<i64>> {
+        let world = self.cluster.net.world(node);
+        let mut all = Vec::new();
+        for shard in (0..).map_while(|shard| world.machine(ShardId(shard))) {
+            let owner = shard.parts().owner;
+            let copies = (owner.partitions).set_aside_after(&owner.journal, StreamId(0));
+            let copies = copies.filter(|copy| copy.id.original == stream);
+            all.extend(copies.map(|copy| copy.offsets.start.0..copy.offsets.end.0));
+        }
+        all
+    }
+
+    /// Checks that a running node has each record of a partition, in its log or set aside. No
+    /// offset may have been written again.
+    pub fn check_kept(&mut self, node: usize, id: PartitionId, stream: StreamId) {
+        let mut kept = self.offsets_set_aside(node, stream);
+        kept.push(self.stored_offsets(node, stream));
+        let mut offsets = self.ledger.partitions[&id].records.keys();
+        if let Some(offset) = offsets.find(|it| !kept.iter().any(|range| range.contains(it))) {
+            let detail = format!("node {node}, {} at {offset}", self.ledger.name(id));
+            self.violate(LAST_COPY_DELETED, detail);
+        }
+    }
+
     pub fn check_copies(&mut self) {
         let partitions = self.ledger.partitions.iter();
         let kept = partitions.filter(|(_, it)| !it.may_be_deleted && !it.is_compacted);
@@ -53,12 +79,14 @@ impl Sim {
                 let key = (id, self.directory_of(node));
                 let before = self.copies.0.insert(key, now.clone()).unwrap_or(0..0);
                 if !before.is_empty() && (now.start > before.start || now.end < before.end) {
-                    deleted.push((node, id, before, now));
+                    let mut kept = self.offsets_set_aside(node, stream);
+                    kept.push(now);
+                    deleted.push((node, id, before, kept));
                 }
             }
         }
-        for (node, id, before, now) in deleted {
-            self.check_deletion(node, id, before, &now);
+        for (node, id, before, kept) in deleted {
+            self.check_deletion(node, id, before, &kept);
         }
     }
 
@@ -67,11 +95,12 @@ impl Sim {
         node: usize,
         id: PartitionId,
         before: Range<i64>,
-        now: &Range<i64>,
+        kept: &[Range<i64>],
     ) {
         let partition = &self.ledger.partitions[&id];
-        let is_gone =
-            |offset: i64| offset >= partition.deletion_requested && !now.contains(&offset);
+        let is_gone = |offset: i64| {
+            offset >= partition.deletion_requested && !kept.iter().any(|it| it.contains(&offset))
+        };
         let gone = partition.records.range(before).filter(|it| is_gone(*it.0));
         let mut gone = Vec::from_iter(gone.map(|(offset, record)| (*offset, *record)));
         self.tally.add(CHECKED, u64::from(!gone.is_empty()));

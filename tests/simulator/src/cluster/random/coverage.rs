@@ -2,10 +2,18 @@
 
 use super::{balance, copies, members, mixed_shards, moves, operator, racks, restored_metadata};
 use super::{secured, separate, shard_moves, upgrade};
+use thalweg_base::scale::Limit;
 use thalweg_runtime::sim::Tally;
 
 /// A run of fewer seeds need not reach any event.
 pub const SEEDS_MIN: u64 = 500;
+
+/// The tables of `Limit::TABLES`, each with the event of a run in which it has overflowed.
+pub const OVERFLOWS: [(Limit, &str); 3] = [
+    (Limit::Producers, "overflow: producers"),
+    (Limit::Refusals, "overflow: refused batches"),
+    (Limit::DamagedRanges, "overflow: damaged ranges"),
+];
 
 /// The faults and events that no feature's module lists.
 const EVENTS: &[&str] = &[
@@ -37,7 +45,6 @@ const EVENTS: &[&str] = &[
     "cluster: grown from one node",
     "cluster: joined with fewer shards",
     "cluster: secured",
-    "cluster: small limits",
     "cluster: unequal shards",
     "event: record compacted away",
     "event: records lost by an unclean election",
@@ -99,6 +106,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         EVENTS,
         RELAXED_EVENTS,
         FOCUSED_EVENTS,
+        &OVERFLOWS.map(|(_, event)| event),
         balance::EVENTS,
         members::EVENTS,
         &[mixed_shards::MIXED, copies::CHECKED, upgrade::UPGRADED],

@@ -19,8 +19,8 @@ pub enum Feature {
     SeparateControllers,
     /// The nodes claim the metadata version of the last release. Half of these runs upgrade them.
     LastRelease,
-    /// The limits of `thalweg_base::scale` are small.
-    SmallLimits,
+    /// A journal folds the parts of a stream early. `Outline` has the other small limits.
+    FewParts,
     /// Metadata records are stored in small fragments. Otherwise only one run in hundreds has a
     /// record that exceeds a segment.
     Fragments,
@@ -73,12 +73,18 @@ pub enum Feature {
     ScatteredElection,
     /// A node starts on an empty directory, and then on its former one.
     EmptyDirectory,
+    /// A leader starts on a backup while its follower is down.
+    OldDirectory,
+    /// A former replica returns while its leader is dead and not yet fenced.
+    DeadLeader,
     /// A node is replaced by an empty machine with any number of shards.
     ReplacedMachine,
     /// All nodes but two are removed.
     ShrinkToTwo,
     /// The cluster is recovered from one node.
     Recovery,
+    /// The only voter starts on a backup. `Scenario` drops this from runs with more voters.
+    RestoredVoter,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -89,7 +95,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::UnequalNodes, 15),
     (Feature::SeparateControllers, 25),
     (Feature::LastRelease, 15),
-    (Feature::SmallLimits, 50),
+    (Feature::FewParts, 50),
     (Feature::Fragments, 25),
     (Feature::Sweeps, 80),
     (Feature::DiskFaults, 25),
@@ -115,9 +121,12 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::HiddenFault, 15),
     (Feature::ScatteredElection, 15),
     (Feature::EmptyDirectory, 15),
+    (Feature::OldDirectory, 15),
+    (Feature::DeadLeader, 12),
     (Feature::ReplacedMachine, 25),
     (Feature::ShrinkToTwo, 15),
     (Feature::Recovery, 30),
+    (Feature::RestoredVoter, 40),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -147,7 +156,7 @@ impl Feature {
             }
             Self::UnequalNodes => !has_huge_batch && outline.focus != Some(Focus::FewerShards),
             Self::SeparateControllers => nodes >= 3 && is_unfocused && !outline.has(Self::Growth),
-            Self::SmallLimits | Self::SlowLinks => !has_huge_batch,
+            Self::FewParts | Self::SlowLinks => !has_huge_batch,
             Self::DiskFaults | Self::Members | Self::Balancing => nodes > 1 && is_unfocused,
             Self::LastRelease | Self::Encryption | Self::Tombstones | Self::Racks | Self::Moves => {
                 nodes > 1
@@ -160,8 +169,12 @@ impl Feature {
             | Self::LongHistory
             | Self::HiddenFault
             | Self::EmptyDirectory
-            | Self::ReplacedMachine => nodes > 1 && is_undamaged,
-            Self::CutOffCoordinator | Self::ScatteredElection => nodes >= 3 && is_undamaged,
+            | Self::ReplacedMachine
+            | Self::RestoredVoter => nodes > 1 && is_undamaged,
+            Self::CutOffCoordinator
+            | Self::ScatteredElection
+            | Self::OldDirectory
+            | Self::DeadLeader => nodes >= 3 && is_undamaged,
             Self::ShrinkToTwo => nodes >= 3 && is_undamaged && is_combined,
             // Empty nodes find the survivor only by their lists.
             Self::Recovery => {

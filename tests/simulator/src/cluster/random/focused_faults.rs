@@ -98,12 +98,7 @@ impl Run {
             }
             let first = sim.ledger.records.len();
             let end = first + pick(&mut sim.random, &[1, 100, 300]);
-            let record = Record {
-                partition,
-                producer: usize::MAX,
-                transaction: None,
-                acknowledged: None,
-            };
+            let record = Record::new(partition, sim.now());
             sim.ledger.records.resize(end, record);
             let records: Vec<_> = (first..end).map(|id| (id, 0)).collect();
             let batch = batch_of(BatchBuilder::new(), &records);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::operator::TOPIC_PREFIX;
+use thalweg_base::Ticks;
 use thalweg_cluster::Uuid;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
@@ -28,8 +29,24 @@ pub struct Record {
     pub producer: usize,
     /// The record's transaction, as an index into `Ledger::transactions`.
     pub transaction: Option<usize>,
+    pub created: Ticks,
     /// The record's acknowledged offset, or the lowest possible one if the response had none.
     pub acknowledged: Option<i64>,
+    pub acknowledged_at: Option<Ticks>,
+}
+
+impl Record {
+    /// Creates a record that belongs to no transaction, and to none of the numbered producers.
+    pub fn new(partition: PartitionId, created: Ticks) -> Self {
+        Self {
+            partition,
+            producer: usize::MAX,
+            transaction: None,
+            created,
+            acknowledged: None,
+            acknowledged_at: None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

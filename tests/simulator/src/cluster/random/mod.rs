@@ -92,7 +92,7 @@ fn random_clusters_keep_their_promises() {
     let first = env_number("THALWEG_SIM_FIRST").unwrap_or(0);
     let count = env_number("THALWEG_SIM_SEEDS").unwrap_or(4);
 
-    let (mut tally, mut failed, mut runs) = (Tally::default(), Vec::new(), 0);
+    let (mut tally, mut failures, mut runs) = (Tally::default(), Vec::new(), 0);
     for scenario in (first..first + count)
         .map(Scenario::draw)
         .filter(is_selected)
@@ -102,15 +102,20 @@ fn random_clusters_keep_their_promises() {
         let outcome = run(scenario);
         for (check, detail) in &outcome.violations {
             let detail: String = detail.chars().take(300).collect();
-            println!("seed {seed}: {check}: {}", detail.replace('\n', " "));
+            let failure = format!("seed {seed}: {check}: {}", detail.replace('\n', " "));
+            println!("{failure}");
+            failures.push(failure);
         }
-        failed.extend((!outcome.violations.is_empty()).then_some(seed));
         tally.merge(&outcome.tally);
         runs += 1;
     }
 
     println!("{runs} seeds\n{tally}");
-    assert!(failed.is_empty(), "THALWEG_SIM_SEED = one of {failed:?}");
+    let failures = failures.join("\n");
+    assert!(
+        failures.is_empty(),
+        "THALWEG_SIM_SEED repeats one of these:\n{failures}"
+    );
     if runs == count && runs >= coverage::SEEDS_MIN {
         let missed = coverage::missed_events(&tally);
         assert!(missed.is_empty(), "never occurred: {missed:?}");

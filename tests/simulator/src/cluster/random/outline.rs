@@ -8,6 +8,7 @@ use super::features::{FEATURES, Feature, stream};
 use super::focus::Focus;
 use super::scenario::pick;
 use thalweg_base::random::Random;
+use thalweg_base::scale::Limit;
 
 /// How disks lose data in a run. Each kind leaves one good copy of every record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +33,7 @@ pub struct Outline {
     /// The faults that come and go at random.
     pub faults: BTreeSet<Fault>,
     pub features: BTreeSet<Feature>,
+    pub small_limits: BTreeSet<Limit>,
 }
 
 impl Outline {
@@ -43,6 +45,7 @@ impl Outline {
             focus: None,
             faults: Fault::WEIGHTED.iter().copied().collect(),
             features: BTreeSet::new(),
+            small_limits: BTreeSet::new(),
         }
     }
 
@@ -76,6 +79,18 @@ impl Outline {
         self
     }
 
+    pub fn with_small(mut self, limits: &[Limit]) -> Self {
+        self.small_limits.extend(limits);
+        self
+    }
+
+    /// Makes all limits small whose overflow gives up no guarantee.
+    pub fn with_small_limits(self) -> Self {
+        let mut limits = Limit::ALL.to_vec();
+        limits.retain(|it| !Limit::TABLES.contains(it));
+        self.with(&[Feature::FewParts]).with_small(&limits)
+    }
+
     pub fn with_faults(self, faults: &[Fault]) -> Self {
         let faults = faults.iter().copied().collect();
         Self { faults, ..self }
@@ -104,12 +119,21 @@ impl Outline {
                 outline.features.insert(*feature);
             }
         }
+        if !outline.has(Feature::HugeBatch) {
+            // A table that overflows excuses some violations, so few runs have one.
+            let one_in = |limit| if Limit::TABLES.contains(limit) { 6 } else { 2 };
+            let is_small = |limit| stream(seed, &format!("small {limit:?}")).one_in(one_in(limit));
+            (outline.small_limits).extend(Limit::ALL.iter().filter(|limit| is_small(*limit)));
+        }
         outline
     }
 
     fn draw_nodes(random: &mut Random) -> Self {
         let nodes = pick(random, &[1, 2, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5, 6, 7]);
-        let max = pick(random, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 8]);
+        let mut draw_shards = || pick(random, &[1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 8]);
+        // The largest clusters cost as much as several others, so they must be drawn twice.
+        let max = Some(draw_shards()).filter(|max| nodes * max <= 16);
+        let max = max.unwrap_or_else(draw_shards);
         let is_unequal = random.one_in(3);
         let shards = (0..nodes).map(|_| max - u64::from(is_unequal) * random.below(max));
         let shards = Vec::from_iter(shards.map(|it| it as u16));
@@ -153,6 +177,19 @@ fn any_two_features_that_allow_each_other_are_drawn_together() {
             let is_drawn = outlines.iter().any(|it| it.has(*first) && it.has(*second));
             let is_allowed = second.is_allowed_in(&outline);
             assert_eq!(is_drawn, is_allowed, "{first:?} and {second:?}");
+        }
+    }
+}
+
+#[test]
+fn each_limit_is_drawn_with_and_without_any_other() {
+    let outlines = Vec::from_iter((0..1_000).map(Outline::draw));
+
+    for first in Limit::ALL {
+        for second in Limit::ALL.iter().filter(|it| *it != first) {
+            let small = outlines.iter().filter(|it| it.small_limits.contains(first));
+            let with_second = BTreeSet::from_iter(small.map(|it| it.small_limits.contains(second)));
+            assert_eq!(with_second.len(), 2, "{first:?} and {second:?}");
         }
     }
 }

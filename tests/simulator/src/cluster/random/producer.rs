@@ -6,6 +6,7 @@ use super::ledger::PartitionId;
 use super::scenario::HUGE_BATCH_BYTES;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
+use thalweg_base::scale::Limit;
 use thalweg_base::{LogThrottle, Span};
 use thalweg_wire::messages::InitProducerIdRequest;
 
@@ -80,7 +81,10 @@ impl Producer {
                 continue;
             };
             let name = sim.ledger.name(sender.partition);
-            if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
+            if code == OUT_OF_ORDER_SEQUENCE_NUMBER && Limit::Refusals.has_overflowed() {
+                // The leader may have forgotten that it refused an earlier batch. Java retries.
+                sim.tally.hit("producer: refusal forgotten");
+            } else if code == OUT_OF_ORDER_SEQUENCE_NUMBER {
                 let detail = format!("producer {} on {name}", self.number);
                 sim.violate(OUT_OF_ORDER, detail);
                 needs_epoch = true;

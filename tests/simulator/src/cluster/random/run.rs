@@ -9,6 +9,7 @@ use super::super::consumer_group::SimGroup;
 use super::admin::{Admin, FIRST_TOPIC, draw_topic};
 use super::balance::Operator;
 use super::consumer::Consumer;
+use super::coverage::OVERFLOWS;
 use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
 use super::features::{Feature, stream};
@@ -23,7 +24,7 @@ use super::outline::DiskLoss;
 use super::producer::Producer;
 use super::scenario::{Scenario, restore_limits};
 use super::secured::Security;
-use super::sim::{Sim, is_logged};
+use super::sim::{Noticed, Sim, is_logged};
 use super::tombstones::Tombstones;
 use super::transactions::Transactor;
 use super::unclean::{UncleanPartition, elect_after_last_disk_is_lost};
@@ -88,10 +89,18 @@ pub struct Run {
 }
 
 pub fn run(scenario: Scenario) -> Outcome {
+    run_until(scenario, None)
+}
+
+/// Runs a scenario, but ends it at the first violation of `last_check`.
+pub fn run_until(scenario: Scenario, last_check: Option<&'static str>) -> Outcome {
     scenario.apply_limits();
     let mut run = Run::new(scenario);
+    run.sim.last_check = last_check;
     let mut act = || {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run())) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run.run()))
+            && !panic.is::<Noticed>()
+        {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied());
             run.sim.violate("panic", text.unwrap_or("").to_owned());
@@ -103,8 +112,12 @@ pub fn run(scenario: Scenario) -> Outcome {
     } else {
         log = logged(act);
     }
-    restore_limits();
     let mut sim = run.sim;
+    sim.last_check = None;
+    for (limit, event) in OVERFLOWS {
+        sim.tally.add(event, limit.has_overflowed().into());
+    }
+    restore_limits();
     for line in log.iter().take_while(|it| !it.contains(DAMAGE_BEGINS)) {
         if line.contains(" ERROR ") && sim.scenario.has_healthy_disks() {
             sim.violate(ERROR_LOGGED, line.clone());
@@ -139,6 +152,7 @@ impl Run {
             tally: Tally::default(),
             events: Vec::new(),
             violations: BTreeMap::new(),
+            last_check: None,
         };
         let members = sim.scenario.stream_of(Feature::Members);
         let members = members.map(|random| Members::new(random, &sim.cluster));
@@ -264,7 +278,6 @@ impl Run {
                 scenario.has(Feature::Growth) && shards.iter().any(|it| *it < shards[0]),
                 "cluster: joined with fewer shards",
             ),
-            (scenario.has(Feature::SmallLimits), "cluster: small limits"),
         ] {
             self.sim.tally.add(kind, u64::from(condition));
         }

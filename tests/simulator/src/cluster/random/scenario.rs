@@ -10,7 +10,9 @@ use super::outline::{DiskLoss, Outline};
 use super::secured::Secured;
 use super::upgrade::RELEASED_VERSION;
 use thalweg_base::random::Random;
-use thalweg_base::scale::{scale_down, set_fragment_bytes, set_sweep_interval};
+use thalweg_base::scale::{
+    Limit, scale_down, scale_down_only, set_fragment_bytes, set_sweep_interval,
+};
 use thalweg_base::{ByteCount, Span};
 use thalweg_journal::Settings;
 use thalweg_runtime::sim::LinkSpeed;
@@ -39,6 +41,7 @@ pub struct Relaxed {
 pub struct Scenario {
     pub seed: u64,
     pub features: BTreeSet<Feature>,
+    pub small_limits: BTreeSet<Limit>,
     pub faults: BTreeSet<Fault>,
     pub focus: Option<Focus>,
     pub disk_loss: DiskLoss,
@@ -86,6 +89,7 @@ impl Scenario {
         let mut scenario = Self {
             seed,
             features: outline.features,
+            small_limits: outline.small_limits,
             faults: outline.faults,
             focus: outline.focus,
             disk_loss: outline.disk_loss,
@@ -116,6 +120,10 @@ impl Scenario {
         }
         super::mixed_shards::resize(&mut scenario);
         super::separate::add_controllers(&mut scenario);
+        if scenario.nodes() != 2 && scenario.controllers != 1 && !scenario.has(Feature::ShrinkToTwo)
+        {
+            scenario.features.remove(&Feature::RestoredVoter);
+        }
         scenario.racks = super::racks::draw(&scenario).unwrap_or_default();
         scenario.enlargements = scenario
             .pick_for(Feature::AddedShards, &[1, 3])
@@ -141,7 +149,7 @@ impl Scenario {
 
     /// Sets the limits of the brokers that run on this thread.
     pub fn apply_limits(&self) {
-        scale_down(Some(self.has(Feature::SmallLimits)));
+        scale_down_only(self.small_limits.iter().copied());
         set_fragment_bytes(self.pick_for(Feature::Fragments, &[200, 1_000]));
         set_sweep_interval(
             self.pick_for(Feature::Sweeps, &[100, 300])
@@ -239,7 +247,7 @@ impl Scenario {
             journal.chunk_bytes = ByteCount::kib(64);
             journal.cache_bytes = ByteCount::kib(pick(random, &[256, 16_384]));
         }
-        if self.has(Feature::SmallLimits) {
+        if self.has(Feature::FewParts) {
             journal.parts_max = 6;
         }
     }

@@ -92,10 +92,9 @@ impl Sender {
     /// Queues a batch with values of these sizes.
     pub fn queue(&mut self, sim: &mut Sim, owner: (usize, Option<usize>), sizes: &[usize]) {
         let record = Record {
-            partition: self.partition,
             producer: owner.0,
             transaction: owner.1,
-            acknowledged: None,
+            ..Record::new(self.partition, sim.now())
         };
         let records = (sim.ledger.records.len()..).zip(sizes.iter().copied());
         self.batches.push_back(Batch {
@@ -226,6 +225,7 @@ impl Sender {
         for (offset, (record, _)) in (base_offset.unwrap_or(0)..).zip(&self.batches[index].records)
         {
             sim.ledger.records[*record].acknowledged = Some(offset);
+            sim.ledger.records[*record].acknowledged_at = Some(sim.now());
             if base_offset.is_some() {
                 sim.observe(self.partition, offset, *record);
             }

@@ -54,7 +54,12 @@ pub struct Sim {
     pub events: Vec<String>,
     /// The first violation of each check. A run continues, so that one bug does not hide another.
     pub violations: BTreeMap<&'static str, String>,
+    /// The check whose violation ends the run, because a test has waited for it.
+    pub last_check: Option<&'static str>,
 }
+
+/// The payload of the unwinding that ends a run at `Sim::last_check`.
+pub struct Noticed;
 
 /// True if events and the brokers' logs are printed as they occur.
 pub fn is_logged() -> bool {
@@ -122,6 +127,9 @@ impl Sim {
             let time = self.now().0 / 1_000_000;
             self.violations
                 .insert(check, format!("{time} ms: {detail}"));
+        }
+        if self.last_check == Some(check) {
+            std::panic::resume_unwind(Box::new(Noticed));
         }
     }
 

@@ -4,26 +4,34 @@
 //! No test depends on one seed, because any change of the broker's timing changes what a seed does.
 //! Each runs seeds until its case has occurred, which takes a few.
 
+use super::coverage::OVERFLOWS;
 use super::faults::Fault;
 use super::features::{Feature, stream};
 use super::focus::Focus;
 use super::outline::{DiskLoss, Outline};
-use super::run::{Outcome, run};
+use super::run::{Outcome, run_until};
 use super::scenario::Scenario;
 use super::{
     balance, consumer, copies, flushed, lag, members, mixed_shards, moves, racks,
     restored_metadata, secured, separate, shard_moves, tombstones,
 };
 use thalweg_base::plant::plant;
+use thalweg_base::scale::Limit;
 use thalweg_runtime::sim::Tally;
 
 /// The number of seeds within which a stored scenario must reach its case.
 const SEEDS_MAX: u64 = 100;
 
-fn outcomes(outline: &Outline) -> impl Iterator<Item = (u64, Outcome)> {
-    (0..SEEDS_MAX).map(|seed| {
+fn outcomes(
+    outline: &Outline,
+    last_check: Option<&'static str>,
+) -> impl Iterator<Item = (u64, Outcome)> {
+    (0..SEEDS_MAX).map(move |seed| {
         println!("seed {seed}");
-        (seed, run(Scenario::of(seed, outline.clone())))
+        (
+            seed,
+            run_until(Scenario::of(seed, outline.clone()), last_check),
+        )
     })
 }
 
@@ -31,7 +39,7 @@ fn outcomes(outline: &Outline) -> impl Iterator<Item = (u64, Outcome)> {
 #[track_caller]
 pub fn check_reached(outline: &Outline, events: &[&str]) {
     let mut tally = Tally::default();
-    for (seed, outcome) in outcomes(outline) {
+    for (seed, outcome) in outcomes(outline, None) {
         let (violations, log) = (outcome.violations, outcome.events.join("\n"));
         assert!(violations.is_empty(), "{log}\nseed {seed}: {violations:?}");
         tally.merge(&outcome.tally);
@@ -45,9 +53,10 @@ pub fn check_reached(outline: &Outline, events: &[&str]) {
 
 /// Runs seeds with `bug` planted until one violates `check`.
 #[track_caller]
-pub fn check_noticed(outline: &Outline, bug: &'static str, check: &str) {
+pub fn check_noticed(outline: &Outline, bug: &'static str, check: &'static str) {
     let _planted = plant(bug);
-    let is_noticed = outcomes(outline).any(|(_, it)| it.violations.contains_key(check));
+    let is_noticed =
+        outcomes(outline, Some(check)).any(|(_, it)| it.violations.contains_key(check));
     assert!(is_noticed, "not noticed: {bug}");
 }
 
@@ -97,14 +106,21 @@ fn runs_with_racks_notice_a_follower_that_serves_what_is_not_committed() {
 
 #[test]
 fn a_run_stores_its_metadata_in_fragments() {
-    let outline = three_nodes(&[Feature::Fragments, Feature::SmallLimits]);
+    let outline = three_nodes(&[Feature::Fragments]).with_small_limits();
     check_reached(&outline, &["event: snapshot on a running node"]);
 }
 
 #[test]
 fn transactional_producers_outlive_the_epochs_of_their_producer_ids() {
-    let outline = three_nodes(&[Feature::SmallLimits]);
+    let outline = three_nodes(&[]).with_small(&[Limit::ProducerEpochs]);
     check_reached(&outline, &["transaction: epochs used up"]);
+}
+
+#[test]
+fn a_few_runs_overflow_the_tables_of_producers_refusals_and_damaged_ranges() {
+    let outline = three_nodes(&[]).losing(DiskLoss::RecordBits);
+    let events = OVERFLOWS.map(|(_, event)| event);
+    check_reached(&outline.with_small(&Limit::TABLES), &events);
 }
 
 #[test]
@@ -130,7 +146,7 @@ fn runs_with_moves_notice_a_replica_that_is_dropped_early() {
 
 #[test]
 fn random_runs_notice_the_deletion_of_a_last_copy() {
-    let outline = three_nodes(&[Feature::SmallLimits, Feature::ScatteredElection]);
+    let outline = three_nodes(&[Feature::ScatteredElection]).with_small_limits();
     let bugs = "elections compare only sums + records are removed without proof";
     check_noticed(&outline.with_faults(&[]), bugs, copies::LAST_COPY_DELETED);
 }
@@ -173,9 +189,9 @@ fn a_few_runs_move_replicas_between_the_shards_of_a_node() {
 fn random_runs_notice_a_replica_that_is_written_during_its_switch() {
     let _planted = plant("a moving replica is not frozen");
 
-    let outline = single_node(&[Feature::AddedShards, Feature::SmallLimits]);
+    let outline = single_node(&[Feature::AddedShards]).with_small_limits();
 
-    assert!(outcomes(&outline).any(|(_, it)| !it.violations.is_empty()));
+    assert!(outcomes(&outline, None).any(|(_, it)| !it.violations.is_empty()));
 }
 
 #[test]
@@ -234,4 +250,46 @@ fn random_runs_notice_a_deleted_key_that_returns_with_a_repair() {
     let outline = outline.losing(DiskLoss::RecordBits);
     let bug = "compacted records are not resynced";
     check_noticed(&outline, bug, tombstones::KEY_IS_BACK);
+}
+
+#[track_caller]
+fn check_focus(focus: Focus, events: &[&str]) {
+    check_reached(&Outline::focused(focus, &mut stream(0, "stored")), events);
+}
+
+#[test]
+fn transactions_end_although_a_coordinator_gets_the_metadata_late() {
+    check_focus(
+        Focus::LateMetadata,
+        &["fault: metadata delayed", "admin: topic created"],
+    );
+}
+
+#[test]
+fn messages_that_overtake_each_other_cost_no_record() {
+    check_focus(
+        Focus::UnevenConnections,
+        &["admin: preferred leaders elected"],
+    );
+}
+
+#[test]
+fn divergent_logs_are_truncated_while_records_are_deleted() {
+    check_focus(
+        Focus::DivergentLogs,
+        &["event: records truncated", "admin: records deleted"],
+    );
+}
+
+#[test]
+fn rolled_back_disks_that_return_last_cost_no_record() {
+    check_focus(Focus::LateReturns, &["fault: disk rolled back"]);
+}
+
+#[test]
+fn a_node_that_returns_with_fewer_shards_answers_every_request() {
+    check_focus(
+        Focus::FewerShards,
+        &["fault: node returns with fewer shards"],
+    );
 }

@@ -8,13 +8,11 @@ use super::run::{DAMAGE_BEGINS, GROUP, Run};
 use super::scenario::pairs;
 use super::sim::Sim;
 use crate::broker::configs::{SET, TOPIC, edit_of};
-use crate::broker::{name, text};
+use crate::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::{NodeId, Span};
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_runtime::sim::LinkSpeed;
-use thalweg_wire::messages::offset_commit_request::*;
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use thalweg_wire::messages::{ElectLeadersRequest, GroupId, OffsetFetchRequest};
+use thalweg_wire::messages::ElectLeadersRequest;
 
 /// A batch size of which five occupy a saturated link for two seconds.
 const BATCH_BYTES: usize = 40_000;
@@ -125,14 +123,7 @@ fn commit_last_offset(sim: &mut Sim, client: &mut ClientChannel) -> bool {
         client.find_coordinator(&mut sim.cluster, GROUP, 0);
         return false;
     }
-    let partition = OffsetCommitRequestPartition::default().with_committed_offset(LAST_OFFSET);
-    let topic = OffsetCommitRequestTopic::default()
-        .with_name(name(FIRST_TOPIC))
-        .with_partitions(vec![partition]);
-    let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(text(GROUP)))
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(vec![topic]);
+    let request = offset_commit(GROUP, FIRST_TOPIC, LAST_OFFSET);
     let RequestState::Received(response) = client.poll_request(&mut sim.cluster, || request, 7)
     else {
         return false;
@@ -145,12 +136,7 @@ fn commit_last_offset(sim: &mut Sim, client: &mut ClientChannel) -> bool {
 }
 
 fn check_last_offset(sim: &mut Sim, client: &mut ClientChannel) {
-    let topic = OffsetFetchRequestTopic::default()
-        .with_name(name(FIRST_TOPIC))
-        .with_partition_indexes(vec![0]);
-    let request = OffsetFetchRequest::default()
-        .with_group_id(GroupId(text(GROUP)))
-        .with_topics(Some(vec![topic]));
+    let request = offset_fetch(GROUP, FIRST_TOPIC);
     if let RequestState::Received(response) = client.poll_request(&mut sim.cluster, || request, 5)
         && response.error_code == 0
     {

@@ -6,21 +6,15 @@
 use super::super::clients::{ClientChannel, RequestState};
 use super::admin::FIRST_TOPIC;
 use super::ledger::Transaction;
-use super::sender::Identity;
 use super::sim::Sim;
-use crate::broker::{name, text};
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use thalweg_wire::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
-use thalweg_wire::messages::*;
+use crate::clients::requests::{TxnProducer, offset_fetch};
 
 pub const WENT_BACK: &str = "the offset of a committed transaction went back";
 
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 pub struct TransactionalOffsets {
-    pub group: GroupId,
+    pub group: String,
     coordinator: ClientChannel,
     /// The offset of the last transaction whose commit was confirmed, or that was fetched.
     pub committed: i64,
@@ -29,7 +23,7 @@ pub struct TransactionalOffsets {
 impl TransactionalOffsets {
     pub fn new(sim: &mut Sim, number: usize) -> Self {
         Self {
-            group: GroupId(text(&format!("copiers-{number}"))),
+            group: format!("copiers-{number}"),
             coordinator: sim.client(),
             committed: -1,
         }
@@ -43,28 +37,19 @@ impl TransactionalOffsets {
         self.coordinator.node.is_some()
     }
 
-    /// Sends TxnOffsetCommit in `producer.version`, and returns the error code.
+    /// Sends TxnOffsetCommit, and returns the error code.
     pub fn commit(
         &mut self,
         sim: &mut Sim,
-        producer: Identity<'_>,
+        producer: &TxnProducer,
         offset: i64,
     ) -> RequestState<i16> {
         if !self.has_coordinator(sim) {
             return RequestState::Pending;
         }
-        let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(name(FIRST_TOPIC))
-            .with_partitions(vec![partition]);
-        let id = producer.transactional_id.expect("it is transactional");
-        let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(TransactionalId(text(id)))
-            .with_group_id(self.group.clone())
-            .with_producer_id(producer.id.into())
-            .with_producer_epoch(producer.epoch)
-            .with_topics(vec![topic]);
-        match (self.coordinator).poll_request(&mut sim.cluster, || request, producer.version) {
+        let request = || producer.offset_commit(&self.group, FIRST_TOPIC, offset);
+        match (self.coordinator).poll_request(&mut sim.cluster, request, producer.commit_version())
+        {
             RequestState::Pending => RequestState::Pending,
             RequestState::Failed => RequestState::Failed,
             RequestState::Received(response) => {
@@ -83,16 +68,9 @@ impl TransactionalOffsets {
         if !self.has_coordinator(sim) {
             return false;
         }
-        let topic = OffsetFetchRequestTopic::default()
-            .with_name(name(FIRST_TOPIC))
-            .with_partition_indexes(vec![0]);
-        let request = OffsetFetchRequest::default()
-            .with_group_id(self.group.clone())
-            .with_topics(Some(vec![topic]))
-            .with_require_stable(true);
+        let request = || offset_fetch(&self.group, FIRST_TOPIC).with_require_stable(true);
         let RequestState::Received(response) =
-            self.coordinator
-                .poll_request(&mut sim.cluster, || request, 7)
+            self.coordinator.poll_request(&mut sim.cluster, request, 7)
         else {
             return false;
         };

@@ -8,9 +8,10 @@ use super::scenario::pick;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
 use super::transactional_offsets::TransactionalOffsets;
-use crate::broker::{name, text};
+use crate::broker::text;
+use crate::clients::requests::TxnProducer;
+use thalweg_base::scale::Limit;
 use thalweg_base::{Span, Ticks};
-use thalweg_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use thalweg_wire::messages::*;
 
 const TIMEOUT_MS: i32 = 10_000;
@@ -102,6 +103,15 @@ impl Transactor {
         TransactionalId(text(&self.transactional_id))
     }
 
+    fn producer(&self) -> TxnProducer {
+        TxnProducer {
+            transactional_id: self.id(),
+            id: self.identity.0,
+            epoch: self.identity.1,
+            is_protocol_2: self.is_protocol_2,
+        }
+    }
+
     /// Returns true if the coordinator's response is a success.
     fn on_response(&mut self, sim: &mut Sim, api: &str, code: i16) -> bool {
         if code != 0 && !self.on_error(sim, api, code) {
@@ -117,7 +127,8 @@ impl Transactor {
         // In protocol 2 an abort succeeds after a timeout too, and gives the next epoch.
         let abort = State::End { commits: false };
         let may_fail = may_be_late && !(self.is_protocol_2 && self.state == abort)
-            || code == OUT_OF_ORDER_SEQUENCE_NUMBER && self.may_be_unknown_to_leader(sim);
+            || code == OUT_OF_ORDER_SEQUENCE_NUMBER
+                && (self.may_be_unknown_to_leader(sim) || Limit::Refusals.has_overflowed());
         // 55: another partition of the request had an error.
         if !(has_failed && may_fail || code == CONCURRENT_TRANSACTIONS || code == 55) {
             sim.expect_retriable(api, code, &self.transactional_id);
@@ -206,21 +217,9 @@ impl Transactor {
     }
 
     fn add_partitions(&mut self, sim: &mut Sim) {
-        let mut topics: Vec<AddPartitionsToTxnTopic> = Vec::new();
-        for ids in self
-            .partitions
-            .chunk_by(|one, next| one.topic == next.topic)
-        {
-            let topic = AddPartitionsToTxnTopic::default()
-                .with_name(name(&sim.ledger.partitions[&ids[0]].topic))
-                .with_partitions(ids.iter().map(|id| id.index).collect());
-            topics.push(topic);
-        }
-        let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(self.id())
-            .with_v3_and_below_producer_id(self.identity.0.into())
-            .with_v3_and_below_producer_epoch(self.identity.1)
-            .with_v3_and_below_topics(topics);
+        let named = |id: &PartitionId| (sim.ledger.partitions[id].topic.as_str(), id.index);
+        let partitions = Vec::from_iter(self.partitions.iter().map(named));
+        let request = self.producer().add_partitions(&partitions);
         if let RequestState::Received(response) =
             self.coordinator
                 .poll_request(&mut sim.cluster, || request, 3)
@@ -259,7 +258,7 @@ impl Transactor {
             id: self.identity.0,
             epoch: self.identity.1,
             transactional_id: Some(&transactional_id),
-            version: if self.is_protocol_2 { 12 } else { 9 },
+            version: self.producer().produce_version(),
         };
         for index in 0..self.senders.len() {
             if let Some(code) = self.senders[index].step(sim, identity)
@@ -283,11 +282,7 @@ impl Transactor {
     }
 
     fn add_offsets(&mut self, sim: &mut Sim) {
-        let request = AddOffsetsToTxnRequest::default()
-            .with_transactional_id(self.id())
-            .with_producer_id(self.identity.0.into())
-            .with_producer_epoch(self.identity.1)
-            .with_group_id(self.offsets.group.clone());
+        let request = self.producer().add_offsets(&self.offsets.group);
         if let RequestState::Received(response) =
             self.coordinator
                 .poll_request(&mut sim.cluster, || request, 3)
@@ -298,13 +293,8 @@ impl Transactor {
     }
 
     fn commit_offsets(&mut self, sim: &mut Sim) {
-        let identity = Identity {
-            id: self.identity.0,
-            epoch: self.identity.1,
-            transactional_id: Some(&self.transactional_id),
-            version: if self.is_protocol_2 { 5 } else { 3 },
-        };
-        match self.offsets.commit(sim, identity, self.transaction as i64) {
+        let producer = self.producer();
+        match self.offsets.commit(sim, &producer, self.transaction as i64) {
             RequestState::Received(0) => {
                 self.has_offsets = true;
                 self.decide(sim);
@@ -326,12 +316,8 @@ impl Transactor {
     }
 
     fn end(&mut self, sim: &mut Sim, commits: bool) {
-        let request = EndTxnRequest::default()
-            .with_transactional_id(self.id())
-            .with_producer_id(self.identity.0.into())
-            .with_producer_epoch(self.identity.1)
-            .with_committed(commits);
-        let version = if self.is_protocol_2 { 5 } else { 3 };
+        let producer = self.producer();
+        let (request, version) = (producer.end(commits), producer.commit_version());
         let response = match self
             .coordinator
             .poll_request(&mut sim.cluster, || request, version)

@@ -1,14 +1,12 @@
 //! A consumer of committed records.
 
-use std::collections::BTreeSet;
-
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use thalweg_wire::batch::{BatchHeader, Marker, records};
 
 use super::model::{Found, TopicPartition};
 use super::{Simulation, TOPICS, name};
+use crate::clients::fetched::{self, Offsets};
 
 /// The records that a read_committed consumer gets from a partition.
 #[derive(Default)]
@@ -28,7 +26,17 @@ impl Simulation {
                 read.is_complete = from == part.high_watermark;
                 return Some(read);
             }
-            from = collect_committed(part, &mut read.found);
+            let offsets = [Offsets::Consecutive, Offsets::WithGaps][tp.0];
+            let fetched = fetched::read(&part, from, offsets);
+            let fetched = fetched.map_err(|what| self.model.violate(what)).ok()?;
+            let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
+            let committed = fetched.records.into_iter().filter(|it| !it.is_aborted);
+            read.found.extend(committed.map(|record| Found {
+                offset: record.offset,
+                key: record.key.map(text).unwrap_or_default(),
+                value: record.value.map(text),
+            }));
+            from = fetched.next;
         }
     }
 
@@ -50,38 +58,4 @@ impl Simulation {
         let part = reply.responses.first_mut()?.partitions.remove(0);
         (part.error_code == 0).then_some(part)
     }
-}
-
-/// Appends the committed records to `found`, processing aborted transactions in response order as
-/// clients do. Returns the next fetch offset.
-fn collect_committed(part: PartitionData, found: &mut Vec<Found>) -> i64 {
-    let aborted = part.aborted_transactions.unwrap_or_default();
-    let mut aborted = aborted.into_iter().peekable();
-    let mut skipped = BTreeSet::new();
-    let mut rest = part.records.unwrap_or_default();
-    let mut next = 0;
-    while !rest.is_empty() {
-        let header = BatchHeader::parse(&rest).expect("a batch");
-        let batch = rest.split_to(header.size().expect("a size").min(rest.len()));
-        next = header.last_offset() + 1;
-        while let Some(one) = aborted.next_if(|one| one.first_offset < next) {
-            skipped.insert(one.producer_id.0);
-        }
-        if let Some(marker) = Marker::read(&batch) {
-            if !marker.commits {
-                skipped.remove(&marker.producer_id);
-            }
-        } else if !skipped.contains(&header.producer_id) {
-            for record in records(&batch, 1 << 20).expect("records") {
-                let record = record.expect("a record");
-                let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
-                found.push(Found {
-                    offset: record.offset,
-                    key: record.key.map(text).unwrap_or_default(),
-                    value: record.value.map(text),
-                });
-            }
-        }
-    }
-    next
 }

@@ -1,20 +1,15 @@
 //! Transactional and plain offset commits, including those of zombie members.
 
 use bytes::Bytes;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
-use kafka_protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 
 use super::producing::OpenTxn;
 use super::{BACKOFF, CLIENTS, Simulation, TOPICS, TRIES_MAX, is_retriable, name, text};
+use crate::clients::requests::offset_commit;
 
 /// A member of a group: its id and generation.
 pub type Member = (StrBytes, i32);
@@ -55,15 +50,9 @@ impl Simulation {
     }
 
     fn send_plainly(&mut self, group: usize, member: Member, offset: i64) -> Option<i16> {
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(name(TOPICS[0].0))
-            .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(Self::group(group))
+        let request = offset_commit(&Self::group(group), TOPICS[0].0, offset)
             .with_member_id(member.0)
-            .with_generation_id_or_member_epoch(member.1)
-            .with_topics(vec![topic]);
+            .with_generation_id_or_member_epoch(member.1);
         let reply = self.call(&request, 8)?;
         Some(reply.topics[0].partitions[0].error_code)
     }
@@ -72,36 +61,22 @@ impl Simulation {
     fn send_offset(
         &mut self,
         (client, group): (usize, usize),
-        (id, epoch): (i64, i16),
+        identity: (i64, i16),
         member: Option<Member>,
         offset: i64,
     ) -> Option<i16> {
-        let is_v2 = self.clients[client].is_v2;
-        if !is_v2 {
-            let request = AddOffsetsToTxnRequest::default()
-                .with_transactional_id(Self::id(client))
-                .with_producer_id(id.into())
-                .with_producer_epoch(epoch)
-                .with_group_id(Self::group(group));
-            let code = self.call(&request, 3)?.error_code;
+        let (producer, group) = (self.producer(client, identity), Self::group(group));
+        if !producer.is_protocol_2 {
+            let code = self.call(&producer.add_offsets(&group), 3)?.error_code;
             if code != 0 {
                 return Some(code);
             }
         }
         let (member, generation) = member.unwrap_or_else(no_member);
-        let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(name(TOPICS[0].0))
-            .with_partitions(vec![partition]);
-        let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(Self::id(client))
-            .with_group_id(Self::group(group))
-            .with_producer_id(id.into())
-            .with_producer_epoch(epoch)
+        let request = (producer.offset_commit(&group, TOPICS[0].0, offset))
             .with_member_id(member)
-            .with_generation_id(generation)
-            .with_topics(vec![topic]);
-        let reply = self.call(&request, if is_v2 { 5 } else { 3 })?;
+            .with_generation_id(generation);
+        let reply = self.call(&request, producer.commit_version())?;
         Some(reply.topics[0].partitions[0].error_code)
     }
 

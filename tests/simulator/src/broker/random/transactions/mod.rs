@@ -16,13 +16,12 @@ mod producing;
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::Request;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Span};
 use thalweg_runtime::sim::{DiskFaults, Notice, SocketId};
@@ -30,6 +29,8 @@ use thalweg_shard::ShardConfig;
 use thalweg_wire::{ErrorCode, client};
 
 use super::broker::{self, World};
+use crate::broker::{name, text};
+use crate::clients::take_frame;
 use model::{Model, TopicPartition};
 use owners::Owner;
 use producing::Client;
@@ -59,14 +60,6 @@ pub struct Simulation {
     pub model: Model,
     pub kills: u32,
     is_healed: bool,
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
-fn name(topic: &str) -> TopicName {
-    TopicName(text(topic))
 }
 
 /// Returns whether an error code is retriable.
@@ -231,7 +224,7 @@ impl Simulation {
         let frame = client::encode(request, version, self.next_id, "trial").expect("it encodes");
         self.world.send(socket, frame);
         let until = self.world.now() + REQUEST_TIMEOUT;
-        let mut inbox = BytesMut::new();
+        let mut inbox = Vec::new();
         while self.world.now() < until && self.socket == Some(socket) {
             match self.world.next(until) {
                 Some(Notice::Readable(at)) if at == socket => {
@@ -241,10 +234,7 @@ impl Simulation {
                 Some(Notice::Timer(KILL)) => self.crash(),
                 _ => {}
             }
-            if let Some(length) = inbox.first_chunk::<4>()
-                && inbox.len() >= 4 + u32::from_be_bytes(*length) as usize
-            {
-                let frame = inbox.split_off(4).freeze();
+            if let Some(frame) = take_frame(&mut inbox) {
                 let (_, reply) = client::decode::<R>(version, frame).expect("it decodes");
                 return Some(reply);
             }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::*;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
@@ -10,6 +9,7 @@ use thalweg_wire::batch::{BatchBuilder, NewRecord};
 use super::groups::Member;
 use super::model::{TopicPartition, TxnState, Written};
 use super::{BACKOFF, Simulation, TOPICS, TRIES_MAX, all_partitions, is_retriable, name, text};
+use crate::clients::requests::TxnProducer;
 
 /// The number of distinct record keys.
 const KEYS: u64 = 4;
@@ -66,6 +66,15 @@ impl Client {
 impl Simulation {
     pub(super) fn id(client: usize) -> TransactionalId {
         TransactionalId(text(&format!("tx-{client}")))
+    }
+
+    pub(super) fn producer(&self, client: usize, (id, epoch): (i64, i16)) -> TxnProducer {
+        TxnProducer {
+            transactional_id: Self::id(client),
+            id,
+            epoch,
+            is_protocol_2: self.clients[client].is_v2,
+        }
     }
 
     pub(super) fn step(&mut self, client: usize) {
@@ -157,7 +166,10 @@ impl Simulation {
             .with_acks(-1)
             .with_timeout_ms(5_000)
             .with_topic_data(vec![topic]);
-        let reply = self.call(&request, if is_v2 { 12 } else { 9 });
+        let reply = self.call(
+            &request,
+            self.producer(client, (id, epoch)).produce_version(),
+        );
         let part = reply.map(|mut it| it.responses.remove(0).partition_responses.remove(0));
         let Some(part) = part.filter(|part| part.error_code == 0) else {
             return self.abandon(client);
@@ -171,15 +183,8 @@ impl Simulation {
         }
     }
 
-    fn add(&mut self, client: usize, (id, epoch): (i64, i16), tp: TopicPartition) -> bool {
-        let topic = AddPartitionsToTxnTopic::default()
-            .with_name(name(TOPICS[tp.0].0))
-            .with_partitions(vec![tp.1]);
-        let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(Self::id(client))
-            .with_v3_and_below_producer_id(id.into())
-            .with_v3_and_below_producer_epoch(epoch)
-            .with_v3_and_below_topics(vec![topic]);
+    fn add(&mut self, client: usize, identity: (i64, i16), tp: TopicPartition) -> bool {
+        let request = (self.producer(client, identity)).add_partitions(&[(TOPICS[tp.0].0, tp.1)]);
         let code = |it: AddPartitionsToTxnResponse| {
             it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         };
@@ -197,18 +202,14 @@ impl Simulation {
     }
 
     /// Sends EndTxn for the decided outcome. This may be a retry of one that succeeded.
-    fn end(&mut self, client: usize, (id, epoch): (i64, i16)) {
+    fn end(&mut self, client: usize, identity: (i64, i16)) {
         let state = &self.clients[client];
         let (is_v2, open) = (state.is_v2, state.open.as_ref());
         let Some((number, commits)) = open.and_then(|it| Some((it.number, it.commits?))) else {
             return;
         };
-        let request = EndTxnRequest::default()
-            .with_transactional_id(Self::id(client))
-            .with_producer_id(id.into())
-            .with_producer_epoch(epoch)
-            .with_committed(commits);
-        let Some(reply) = self.call(&request, if is_v2 { 5 } else { 3 }) else {
+        let producer = self.producer(client, identity);
+        let Some(reply) = self.call(&producer.end(commits), producer.commit_version()) else {
             return;
         };
         match reply.error_code {

@@ -4,12 +4,11 @@ use super::super::admin::FIRST_TOPIC;
 use super::super::features::Feature;
 use super::super::run::Run;
 use super::super::stored::{check_noticed, check_reached, three_nodes};
-use crate::broker::{name, text};
+use crate::broker::text;
+use crate::clients::requests::{offset_commit, offset_fetch};
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_wire::messages::offset_commit_request::*;
-use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use thalweg_wire::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
+use thalweg_wire::messages::FindCoordinatorRequest;
 
 const OLD_OFFSET: &str = "a former coordinator returns an overwritten offset";
 
@@ -21,14 +20,7 @@ const GROUP: &str = "operator-group";
 impl Run {
     /// Commits an offset at any of these nodes, and returns the one that has accepted it.
     fn commit_at(&mut self, nodes: &[usize], offset: i64) -> Option<usize> {
-        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(name(FIRST_TOPIC))
-            .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(GROUP)))
-            .with_generation_id_or_member_epoch(-1)
-            .with_topics(vec![topic]);
+        let request = offset_commit(GROUP, FIRST_TOPIC, offset);
         nodes.iter().copied().find(|node| {
             let response = self.call(*node, &request, 7);
             response.is_some_and(|it| it.topics[0].partitions[0].error_code == 0)
@@ -64,11 +56,7 @@ impl Run {
             }
         }
 
-        let topic = OffsetFetchRequestTopic::default().with_name(name(FIRST_TOPIC));
-        let request = OffsetFetchRequest::default()
-            .with_group_id(GroupId(text(GROUP)))
-            .with_topics(Some(vec![topic.with_partition_indexes(vec![0])]));
-        let response = self.call(former, &request, 5);
+        let response = self.call(former, &offset_fetch(GROUP, FIRST_TOPIC), 5);
         self.sim.tally.hit(REPLACED);
         if response.is_some_and(|it| it.error_code == 0) {
             self.sim.violate(OLD_OFFSET, format!("node {former}"));

@@ -1,13 +1,14 @@
 //! Nodes that start on an empty data directory, with another number of shards: by mistake before
 //! their disk is mounted, or on a new machine.
 
+use super::super::copies::LAST_COPY_DELETED;
 use super::super::faults::restart;
 use super::super::features::Feature;
 use super::super::ledger::PartitionId;
 use super::super::outline::Outline;
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::stored::check_reached;
+use super::super::stored::{check_noticed, check_reached};
 use super::TOPIC_PREFIX;
 use thalweg_base::Span;
 use thalweg_base::random::Random;
@@ -15,7 +16,7 @@ use thalweg_base::random::Random;
 const BORN_OFFLINE: &str = "a new topic on a running node has no leader";
 const SHOWN_AS_LED: &str = "a lost partition is shown with a leader";
 
-const DISK_RETURNS: &str = "operator: the real disk returns after a start with fewer shards";
+const DISK_RETURNS: &str = "operator: the real disk returns with a last copy on a missing shard";
 const SMALLER_MACHINE: &str =
     "operator: a smaller machine replaces the only replica of a partition";
 const FOUNDER_REPLACED: &str = "operator: the founder of a grown cluster is replaced";
@@ -49,25 +50,24 @@ impl Run {
     pub fn start_on_empty_directory(&mut self, random: &mut Random) -> Option<()> {
         let node = self.sim.brokers_with_victim(random)[0];
         let ids = self.create_unreplicated("unmounted", node)?;
-        let cluster = &mut self.sim.cluster;
-        cluster.kill(node);
-        let disks = Vec::from_iter(cluster.net.world(node).disks().map(|it| it.clone()));
-        let directory = cluster.wiped[node];
+        let places = ids.iter().filter_map(|id| self.sim.place(*id));
+        let last_shard = places.map(|it| self.sim.shard_on(node, it).0).max()?;
+        self.sim.cluster.kill(node);
+        let real = self.sim.copy_directory(node);
 
-        let was_smaller = self.start_empty(node, random)?;
+        self.start_empty(node, random)?;
 
-        let cluster = &mut self.sim.cluster;
-        cluster.kill(node);
-        cluster.wiped[node] = directory;
-        let (cores, shards) = (cluster.shards(node).len() as u16, disks.len() as u16);
-        cluster.net.world(node).set_shards(shards);
-        (cluster.net.world(node).disks().zip(disks)).for_each(|(disk, real)| *disk = real);
-        if cores > shards {
+        self.sim.cluster.kill(node);
+        let cores = self.sim.cluster.shards(node).len() as u16;
+        self.sim.mount(node, real);
+        if usize::from(cores) > self.sim.cluster.shards(node).len() {
             // A data directory gets a shard for each further core.
-            cluster.enlarge(node, cores);
+            self.sim.cluster.enlarge(node, cores);
         }
         self.sim.event("operator: start on the real disk", node);
-        self.sim.tally.add(DISK_RETURNS, u64::from(was_smaller));
+        self.sim
+            .tally
+            .add(DISK_RETURNS, u64::from(last_shard >= cores));
         restart(&mut self.sim, node);
         self.until_registered(node)?;
         self.advance(Span::seconds(1));
@@ -132,7 +132,10 @@ impl Run {
 #[test]
 fn a_start_on_an_empty_directory_with_fewer_shards_costs_the_real_disk_nothing() {
     let outline = Outline::of(&[2; 3]).with(&[Feature::EmptyDirectory]);
-    check_reached(&outline.with_faults(&[]), &[DISK_RETURNS]);
+    let outline = outline.with_faults(&[]);
+    check_reached(&outline, &[DISK_RETURNS]);
+    let bugs = "a lost replica changes its shard + records are removed without proof";
+    check_noticed(&outline, bugs, LAST_COPY_DELETED);
 }
 
 #[test]

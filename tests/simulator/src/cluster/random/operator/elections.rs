@@ -134,7 +134,7 @@ impl Run {
 
 #[test]
 fn an_unclean_election_gives_each_partition_the_longest_running_log() {
-    let outline = three_nodes(&[Feature::SmallLimits, Feature::ScatteredElection]);
+    let outline = three_nodes(&[Feature::ScatteredElection]).with_small_limits();
     check_reached(&outline.with_faults(&[]), &[SCATTERED]);
 }
 

@@ -7,11 +7,11 @@ use super::super::features::Feature;
 use super::super::ledger::{PartitionId, label_of};
 use super::super::run::Run;
 use super::super::scenario::pick;
-use super::super::stored::{check_reached, three_nodes};
+use super::super::stored::{check_noticed, check_reached, three_nodes};
 use crate::broker::configs::{BROKER, TOPIC};
-use thalweg_base::Span;
 use thalweg_base::random::Random;
-use thalweg_cluster::MIN_ISR_KEY;
+use thalweg_base::{NodeId, Span};
+use thalweg_cluster::{MIN_ISR_KEY, ReplicaSet};
 use thalweg_replication::{FOLLOWER_RATE, LEADER_RATE};
 use thalweg_runtime::sim::LinkSpeed;
 
@@ -20,7 +20,7 @@ const BLOCKED: &str = "a throttled move keeps another partition unwritable";
 
 const LONG_ABSENCE: &str = "history: a follower returns after more than 32 epochs";
 const INTERRUPTED: &str = "history: the copy of a long history is interrupted";
-const OVERTAKEN: &str = "history: a replica rejoins the ISR during a throttled move";
+const OVERTAKEN: &str = "history: a replica set overtakes a throttled one on the same link";
 pub const EVENTS: &[&str] = &[LONG_ABSENCE, INTERRUPTED, OVERTAKEN];
 
 /// How long a node that has nothing to copy may need to rejoin an ISR.
@@ -130,12 +130,13 @@ impl Run {
             (MIN_ISR_KEY, "1"),
         ];
         let moved = self.create_on("throttled", &[&[leader]], &configs)?[0];
-        self.write(moved, 30, 10_000)?;
+        // The throttle admits the first read, which has up to 512 KiB.
+        self.write(moved, 16, 40_000)?;
         let rate = pick(random, &[LEADER_RATE, FOLLOWER_RATE]);
         self.set_config(BROKER, "", rate, "2000")?;
         self.reassign(&[moved], pick(random, &[&[leader, target][..], &[target]]))?;
         let needed = self.create_on("unthrottled", &[&[leader, target]], &[(MIN_ISR_KEY, "2")])?[0];
-        self.write(needed, 1, 0)?;
+        self.try_write(needed, 0);
 
         self.sim.cluster.kill(target);
         self.until_fenced(target)?;
@@ -151,8 +152,13 @@ impl Run {
             }
             self.advance(Span::millis(50));
         }
-        let is_moving = self.sim.set(moved).is_some_and(|set| set.is_reassigning());
-        self.sim.tally.add(OVERTAKEN, u64::from(is_moving));
+        // Each link serves the replica sets of equal priority in the order of their ids.
+        let (first, second) = (self.sim.set(moved)?, self.sim.set(needed)?);
+        let link_of = |set: &ReplicaSet| [leader, target].map(|it| set.shard_on(NodeId(it as u16)));
+        let was_ahead = first.id < second.id && link_of(&first) == link_of(&second);
+        let stream = self.sim.place(moved)?.stream;
+        let ends = [target, leader].map(|node| self.sim.stored_offsets(node, stream).end);
+        (self.sim.tally).add(OVERTAKEN, u64::from(was_ahead && ends[0] < ends[1]));
         self.set_config(BROKER, "", rate, "1000000000")?;
         self.heal()?;
         self.read_back(moved)
@@ -161,14 +167,13 @@ impl Run {
 
 #[test]
 fn a_long_history_costs_no_record_and_no_second_copy() {
-    let outline = three_nodes(&[Feature::SmallLimits, Feature::LongHistory]).with_faults(&[]);
-    check_reached(&outline, &[LONG_ABSENCE, INTERRUPTED]);
+    let outline = three_nodes(&[Feature::LongHistory]).with_small_limits();
+    check_reached(&outline.with_faults(&[]), &[LONG_ABSENCE, INTERRUPTED]);
 }
 
 #[test]
 fn a_throttled_move_delays_no_other_partition() {
-    check_reached(
-        &three_nodes(&[Feature::ThrottledMove]).with_faults(&[]),
-        &[OVERTAKEN],
-    );
+    let outline = three_nodes(&[Feature::ThrottledMove]).with_faults(&[]);
+    check_reached(&outline, &[OVERTAKEN]);
+    check_noticed(&outline, "catch-up stops at a throttled set", BLOCKED);
 }

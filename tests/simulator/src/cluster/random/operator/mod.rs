@@ -5,8 +5,10 @@
 //! its nodes, sizes and waits, and heals the cluster again. `tools` has what they share.
 
 mod acks_one;
+mod backups;
 mod commands;
 mod coordinator;
+mod dead_leader;
 mod disks;
 mod elections;
 mod history;
@@ -36,7 +38,7 @@ const UNDER_LOAD: &[(Feature, Procedure)] = &[
 ];
 
 /// The procedures that may damage disks or lose partitions of the workload. They come after all
-/// other checks. The last two leave a cluster that the others do not expect.
+/// other checks. The last three leave a cluster that the others do not expect.
 const FINAL: &[(Feature, Procedure)] = &[
     (
         Feature::ThrottledMove,
@@ -47,16 +49,21 @@ const FINAL: &[(Feature, Procedure)] = &[
     (Feature::HiddenFault, Run::check_status_during_fault),
     (Feature::ScatteredElection, Run::elect_scattered_partitions),
     (Feature::EmptyDirectory, Run::start_on_empty_directory),
+    (Feature::OldDirectory, Run::start_leader_on_backup),
+    (Feature::DeadLeader, Run::return_to_dead_leader),
     (Feature::ReplacedMachine, Run::replace_machine),
     (Feature::ShrinkToTwo, Run::shrink_to_two_nodes),
     (Feature::Recovery, Run::recover_from_one_node),
+    (Feature::RestoredVoter, Run::start_only_voter_on_backup),
 ];
 
 /// The events that a long range of seeds must reach.
 pub const EVENTS: &[&[&str]] = &[
     acks_one::EVENTS,
+    backups::EVENTS,
     commands::EVENTS,
     coordinator::EVENTS,
+    dead_leader::EVENTS,
     disks::EVENTS,
     elections::EVENTS,
     history::EVENTS,

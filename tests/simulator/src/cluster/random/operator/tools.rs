@@ -14,6 +14,7 @@ use crate::broker::{create_topic_request, fetch_of, name, produce_of, values_in}
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::PartitionLocation;
+use thalweg_runtime::sim::SimDisk;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
@@ -29,7 +30,29 @@ pub fn broker_ids(nodes: &[usize]) -> Vec<i32> {
     Vec::from_iter(nodes.iter().map(|it| NodeId(*it as u16).broker_id()))
 }
 
+/// A node's data directory: the number by which `copies` knows it, and the disk of each shard.
+pub struct DataDirectory {
+    number: u64,
+    disks: Vec<SimDisk>,
+}
+
 impl Sim {
+    /// Copies a node's data directory, as a kill would leave it now.
+    pub fn copy_directory(&mut self, node: usize) -> DataDirectory {
+        let mut disks = Vec::from_iter(self.cluster.net.world(node).disks().map(|it| it.clone()));
+        disks.iter_mut().for_each(SimDisk::kill);
+        let number = self.cluster.wiped[node];
+        DataDirectory { number, disks }
+    }
+
+    /// Gives this data directory to a node that is down.
+    pub fn mount(&mut self, node: usize, directory: DataDirectory) {
+        self.cluster.wiped[node] = directory.number;
+        let world = self.cluster.net.world(node);
+        world.set_shards(directory.disks.len() as u16);
+        (world.disks().zip(directory.disks)).for_each(|(disk, mounted)| *disk = mounted);
+    }
+
     /// Returns the nodes that have replicas, in random order.
     pub fn shuffled_brokers(&self, random: &mut Random) -> Vec<usize> {
         let mut all = Vec::from_iter(self.scenario.controllers..self.cluster.nodes);
@@ -64,12 +87,7 @@ impl Sim {
     /// Adds a record to the ledger, and returns it with a request that writes it.
     pub fn new_record(&mut self, id: PartitionId, bytes: usize) -> (RecordId, ProduceRequest) {
         let record = self.ledger.records.len();
-        self.ledger.records.push(Record {
-            partition: id,
-            producer: usize::MAX,
-            transaction: None,
-            acknowledged: None,
-        });
+        self.ledger.records.push(Record::new(id, self.now()));
         let batch = batch_of(BatchBuilder::new(), &[(record, bytes)]);
         let request = produce_of(&self.ledger.partitions[&id].topic, id.index, -1, batch);
         (record, request.with_timeout_ms(1_000))
@@ -263,6 +281,15 @@ impl Run {
             self.sim.violate(LOST, detail);
         }
         Some(())
+    }
+
+    /// Steps until the condition holds, but for at most `span`. Returns true if it holds.
+    pub fn wait_for(&mut self, span: Span, mut condition: impl FnMut(&mut Sim) -> bool) -> bool {
+        let end = self.sim.now() + span;
+        while self.sim.now() < end && !condition(&mut self.sim) {
+            self.step();
+        }
+        condition(&mut self.sim)
     }
 
     pub fn until_fenced(&mut self, node: usize) -> Option<()> {
