@@ -15,7 +15,7 @@ use thalweg_base::random::Random;
 use thalweg_base::scale::Limit;
 use thalweg_cluster::MIN_ISR_KEY;
 
-const DIVERGED: &str = "a node applies changes to metadata that has diverged from the voter's";
+const DIVERGED: &str = "a node follows a voter whose metadata has diverged from its own";
 
 const AFTER_CRASH: &str = "backup: a leader lacks records of a follower that has crashed";
 const COMPACTED: &str = "backup: a leader lacks all records of a compacted follower";
@@ -115,7 +115,7 @@ impl Run {
         restart(&mut self.sim, learner);
         self.advance(Span::seconds(3));
         let known = self.sim.cluster.metadata(learner);
-        if known.is_some_and(|it| it.version() > version && it.topic_by_id(id.topic).is_some()) {
+        if known.is_some_and(|it| it.version() > version) {
             self.sim.violate(DIVERGED, format!("node {learner}"));
         }
         self.sim.check_kept(learner, id, stream);
@@ -149,5 +149,5 @@ fn a_learner_refuses_a_snapshot_from_the_backup_of_the_only_voter() {
     let outline = Outline::of(&[1; 2]).with(&[Feature::RestoredVoter]);
     let outline = outline.with_faults(&[]).with_small(&[Limit::RaftEntries]);
     check_reached(&outline, &[STREAM_REUSED]);
-    check_noticed(&outline, "every snapshot is accepted", LAST_COPY_DELETED);
+    check_noticed(&outline, "a snapshot is not compared", DIVERGED);
 }
