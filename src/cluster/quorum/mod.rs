@@ -160,9 +160,9 @@ impl Quorum {
         }
         storage.replay_voters(applied);
         storage.hard.commit = storage.hard.commit.clamp(applied, storage.last());
-        let skipped = seed % SKIPPED_TERMS_MAX;
-        let is_only_voter = storage.voters.voters == [local_node];
-        if skipped > 0 && is_only_voter && !is_planted("the only voter repeats its term") {
+        let is_random = !is_planted("the only voter repeats its term");
+        let skipped = seed % SKIPPED_TERMS_MAX * u64::from(is_random);
+        if skipped > 0 && storage.voters.voters == [local_node] {
             storage.hard.term += skipped;
             storage.hard.vote = raft::INVALID_ID;
         }
