@@ -33,6 +33,8 @@ pub struct World {
     pub acked: BTreeSet<u64>,
     pub woken: Vec<u64>,
     next_token: u64,
+    /// The finished reads that `await_read` has taken from the journal for other readers.
+    finished: Vec<ReadDone>,
 }
 
 fn settings() -> Settings {
@@ -74,6 +76,7 @@ impl World {
             acked: BTreeSet::new(),
             woken: Vec::new(),
             next_token: 0,
+            finished: Vec::new(),
         }
     }
 
@@ -166,6 +169,7 @@ impl World {
     /// Simulates a power cut and a restart.
     pub fn crash(&mut self) {
         self.disk.cut_power();
+        self.finished.clear();
         (self.journal, self.partitions) = open(&mut self.disk, self.now);
     }
 
@@ -255,23 +259,32 @@ impl World {
     }
 
     fn run_read(&mut self, request: ReadRequest) -> ReadDone {
+        let token = request.token;
         let done = self.journal.read(request);
-        done.unwrap_or_else(|| self.await_read())
+        done.unwrap_or_else(|| self.await_read(token))
     }
 
     fn run_search(&mut self, request: SearchRequest) -> ReadDone {
+        let token = request.token;
         let done = self.journal.search(request);
-        done.unwrap_or_else(|| self.await_read())
+        done.unwrap_or_else(|| self.await_read(token))
     }
 
-    fn await_read(&mut self) -> ReadDone {
+    fn await_read(&mut self, token: ReadToken) -> ReadDone {
         for _ in 0..100 {
             self.step();
-            if let Some(done) = self.journal.take_finished().pop() {
-                return done;
+            self.finished.extend(self.journal.take_finished());
+            if let Some(index) = self.finished.iter().position(|it| it.token == token) {
+                return self.finished.remove(index);
             }
         }
         panic!("the read does not end");
+    }
+
+    /// Like `Journal::take_finished`, with the reads that have ended while a test awaited its own.
+    pub fn take_finished(&mut self) -> Vec<ReadDone> {
+        self.finished.extend(self.journal.take_finished());
+        std::mem::take(&mut self.finished)
     }
 }
 

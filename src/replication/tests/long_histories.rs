@@ -255,8 +255,12 @@ fn the_copy_of_a_compacted_partition_resumes_under_a_new_leader_that_has_dropped
         cluster.until("the copy begins", |it| {
             it.nodes[roles.one].world.end(stream) > 0
         });
+        cluster.cut(NODES[roles.leader], NODES[roles.one]);
+        let ends = [roles.one, roles.other].map(|it| cluster.nodes[it].world.end(stream));
+        assert!(ends[0] < ends[1], "the copy has ended: {ends:?}");
 
         cluster.begin_epoch(set, roles.other);
+        cluster.passes(200);
         cluster.heal_and_check();
 
         cluster.nodes[roles.one].world.partitions.truncated > 0

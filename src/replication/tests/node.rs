@@ -53,7 +53,7 @@ impl Node {
 
     /// Advances the repairer. Returns the finished journal reads that are not its own.
     pub fn repair(&mut self, metadata: &Metadata) -> Vec<ReadDone> {
-        let mut reads = self.world.journal.take_finished();
+        let mut reads = self.world.take_finished();
         let is_copied = |done: &mut ReadDone| done.token == thalweg_log::SET_ASIDE_READ;
         let (copied, world) = (reads.extract_if(.., is_copied).next(), &mut self.world);
         (world.partitions).continue_set_aside(&mut world.journal, copied, world.now);
