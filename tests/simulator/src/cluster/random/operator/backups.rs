@@ -28,7 +28,7 @@ const ELECTION_WAIT: Span = Span::seconds(7);
 impl Run {
     /// Starts a leader on a backup while its follower is down. The controller may not notice that.
     pub fn start_leader_on_backup(&mut self, random: &mut Random) -> Option<()> {
-        let brokers = self.sim.brokers_with_victim(random);
+        let brokers = self.sim.brokers_with_victim(random)?;
         let (follower, leader) = (brokers[0], brokers[1]);
         if !self.sim.can_spare(leader) {
             return Some(());

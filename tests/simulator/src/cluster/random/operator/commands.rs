@@ -283,7 +283,7 @@ impl Run {
     /// Sends commands to a node that is cut off, gives up, and sends newer ones to another node.
     /// The cut ends after the deadlines of some or all.
     pub fn command_a_cut_off_node(&mut self, random: &mut Random) -> Option<()> {
-        let brokers = self.sim.brokers_with_victim(random);
+        let brokers = self.sim.brokers_with_victim(random)?;
         let (victim, other) = (brokers[0], brokers[1]);
         let mut first = 0;
         for (node, is_cut) in [(other, false), (victim, true), (other, false)] {

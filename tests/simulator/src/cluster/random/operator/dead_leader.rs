@@ -17,7 +17,7 @@ impl Run {
     /// Moves a partition away from a node that is down, and starts that node in a power cut of the
     /// only other replica. The latter returns later, with its disk or without.
     pub fn return_to_dead_leader(&mut self, random: &mut Random) -> Option<()> {
-        let brokers = self.sim.brokers_with_victim(random);
+        let brokers = self.sim.brokers_with_victim(random)?;
         let (former, leader) = (brokers[0], brokers[1]);
         if !self.sim.can_spare(leader) {
             return Some(());

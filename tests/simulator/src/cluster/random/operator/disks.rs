@@ -48,7 +48,7 @@ impl Run {
 
     /// Starts a node once before its disk is mounted, and then on that disk. No record may be lost.
     pub fn start_on_empty_directory(&mut self, random: &mut Random) -> Option<()> {
-        let node = self.sim.brokers_with_victim(random)[0];
+        let node = self.sim.brokers_with_victim(random)?[0];
         let ids = self.create_unreplicated("unmounted", node)?;
         let places = ids.iter().filter_map(|id| self.sim.place(*id));
         let last_shard = places.map(|it| self.sim.shard_on(node, it).0).max()?;
@@ -83,7 +83,7 @@ impl Run {
         let node = if is_founder {
             0
         } else {
-            self.sim.brokers_with_victim(random)[0]
+            self.sim.brokers_with_victim(random)?[0]
         };
         self.create_unreplicated("replaced", node)?;
         let mut lost = self.sim.only_on(node);

@@ -21,7 +21,7 @@ impl Run {
     /// Kills a leader whose old follower is behind, and whose new one has only a part of its logs.
     /// Each partition must then get the longer of their two logs.
     pub fn elect_scattered_partitions(&mut self, random: &mut Random) -> Option<()> {
-        let brokers = self.sim.brokers_with_victim(random);
+        let brokers = self.sim.brokers_with_victim(random)?;
         let (leader, old, new) = (brokers[0], brokers[1], brokers[2]);
         let replicas = [leader, old];
         let lists = vec![&replicas[..]; pick(random, &[4, 8])];

@@ -30,7 +30,7 @@ impl Run {
     /// Lets a follower miss many leader epochs that have records. The leader's copy of an old
     /// record is then damaged, so that the follower has the only good one.
     pub fn outlive_many_epochs(&mut self, random: &mut Random) -> Option<()> {
-        let brokers = self.sim.brokers_with_victim(random);
+        let brokers = self.sim.brokers_with_victim(random)?;
         let (follower, leader) = (brokers[0], brokers[1]);
         let id = self.create_on("history", &[&[leader, follower]], &[(MIN_ISR_KEY, "2")])?[0];
         self.write(id, 3, 0)?;
@@ -120,7 +120,7 @@ impl Run {
     /// Restarts the target of a throttled move. It is also needed for another partition, of which
     /// it lacks nothing.
     pub fn restart_target_of_throttled_move(&mut self, random: &mut Random) -> Option<()> {
-        let brokers = self.sim.brokers_with_victim(random);
+        let brokers = self.sim.brokers_with_victim(random)?;
         let (target, leader) = (brokers[0], brokers[1]);
         let listed =
             ["leader", "follower"].map(|it| format!("{it}.replication.throttled.replicas"));

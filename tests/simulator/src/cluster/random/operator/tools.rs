@@ -68,11 +68,12 @@ impl Sim {
         voters.len() >= 3 || !voters.contains(&(node as u16))
     }
 
-    /// Returns the brokers in random order, the first of which can be spared.
-    pub fn brokers_with_victim(&mut self, random: &mut Random) -> Vec<usize> {
+    /// Returns the brokers in random order, the first of which can be spared. Returns `None` if
+    /// there are only two voters, which an operator can choose and which tolerate no failure.
+    pub fn brokers_with_victim(&mut self, random: &mut Random) -> Option<Vec<usize>> {
         let mut all = self.shuffled_brokers(random);
         all.sort_by_key(|node| !self.can_spare(*node));
-        all
+        self.can_spare(all[0]).then_some(all)
     }
 
     pub fn leader(&self, id: PartitionId) -> Option<usize> {
