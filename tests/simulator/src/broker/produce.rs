@@ -71,10 +71,10 @@ fn acks_0_gets_no_reply_and_is_appended_all_the_same() {
             7,
         );
     }
-    let produced = broker.produce(socket, "t", 0, b"loud");
+    let produced = [0, 1].map(|partition| broker.produce(socket, "t", partition, b"later"));
 
-    assert_eq!(produced.base_offset, 1);
-    assert_eq!(broker.values(socket, "t", 1), [b"quiet"]);
+    assert_eq!(produced.map(|it| it.base_offset), [1, 1]);
+    assert_eq!(broker.values(socket, "t", 1), [b"quiet", b"later"]);
     assert!(!broker.is_closed(socket));
 }
 

@@ -356,15 +356,20 @@ fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
             );
         }
 
-        cluster.until("the first batch's resync begins", |cluster| {
-            for offset in [0, 3] {
-                let read = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
-                let read = read.with_replica_id(DEBUGGING_REPLICA_ID.into());
-                cluster.send_request(victim, &read, 12);
-            }
+        let damage_at = |cluster: &mut Cluster, offset| {
+            let read = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
+            let read = read.with_replica_id(DEBUGGING_REPLICA_ID.into());
+            cluster.send_request(victim, &read, 12);
             let shard = cluster.owner_of(victim, place).expect("it is up");
-            let damage = |at| (shard.parts().owner.partitions).damaged_at(place.stream, Offset(at));
-            damage(3).is_some() && damage(0).is_some_and(|range| range.resync.is_some())
+            (shard.parts().owner.partitions).damaged_at(place.stream, Offset(offset))
+        };
+        // The first batch needs a resync only if the repair of the later one has begun before.
+        cluster.until("the later batch is damaged", |it| {
+            damage_at(it, 3).is_some()
+        });
+        cluster.advance(Span::millis(10));
+        cluster.until("the first batch's resync begins", |it| {
+            damage_at(it, 3).is_some() && damage_at(it, 0).is_some_and(|it| it.resync.is_some())
         });
         flip(&mut cluster, &mut batch);
         cluster.until_repaired();

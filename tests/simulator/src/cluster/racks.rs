@@ -308,7 +308,12 @@ fn a_follower_that_is_catching_up_outside_the_isr_sends_consumers_back() {
 #[test]
 fn a_follower_with_a_hung_disk_keeps_no_consumer_waiting() {
     let mut it = Fixture::new(712);
-    it.cluster.set_faults(it.near, 0, HANGS);
+    // With `HANGS` itself, the follower's next write may end before it counts as stalled.
+    let hangs = thalweg_runtime::sim::DiskFaults {
+        latency_max: Span::seconds(3_600),
+        ..HANGS
+    };
+    it.cluster.set_faults(it.near, 0, hangs);
 
     it.produce("two");
     it.cluster.advance(Span::seconds(2));

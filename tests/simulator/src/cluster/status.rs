@@ -295,7 +295,10 @@ fn describe_quorum_shows_lag_only_for_the_voter_that_is_down() {
     cluster.until_fenced(2);
     (0..10).for_each(|number| cluster.create_topic(0, &format!("t{number}"), 1));
     let controller = cluster.controller_node();
-    assert_eq!(lagging_voters(&mut cluster, controller), [2000], "at once");
+    // A running voter reports what it has applied every 200 ms, so it may appear to lag until then.
+    assert!(lagging_voters(&mut cluster, controller).contains(&2000));
+    cluster.advance(Span::millis(250));
+    assert_eq!(lagging_voters(&mut cluster, controller), [2000]);
     cluster.advance(Span::seconds(1));
 
     for node in 0..2 {
