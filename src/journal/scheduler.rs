@@ -95,8 +95,8 @@ impl Scheduler {
         self.queue.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Submits a background write or flush at once, and makes reads wait for it. A footer cannot
-    /// queue because checkpoints depend on it, nor can zeroes because write groups may.
+    /// Submits a background write or flush at once, and makes reads wait for it. These writes are
+    /// never queued: checkpoints wait for footers, and write groups wait for overlapping zeroes.
     pub fn submit_write(&mut self, op: DiskOp, disk: &mut Vec<DiskOp>) {
         let bytes = match &op {
             DiskOp::Write { data, .. } => data.len() as u64,

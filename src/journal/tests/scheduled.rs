@@ -14,7 +14,8 @@ const PRODUCED: u64 = 17;
 const ENTRIES: usize = 400;
 const LENGTH: usize = 60_000;
 
-/// Returns the time that the device takes for so many bytes: 100 us, and 1 GB/s.
+/// Returns how long the modelled device takes for one operation: a fixed 100 us, plus the time to
+/// transfer `bytes` at 1 GB/s.
 fn service(bytes: u64) -> Span {
     Span(Span::micros(100).0 + bytes)
 }

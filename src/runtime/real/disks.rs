@@ -54,8 +54,11 @@ const RETRY_BACKOFF: Span = Span::millis(5);
 const RETRIES_MAX: u32 = 1_000;
 
 impl InFlight {
-    /// Returns true if the operation is not issued inline. Even a small write can wait for the lock
-    /// of its file's extents, which is not worth it for a group that nobody waits for.
+    /// Returns true if a kernel worker issues the operation, so that it cannot block the core.
+    ///
+    /// That applies above 64 KiB, and to every journal write that is not durable by itself. Even a
+    /// small write can block on its file's extent lock. Only durable writes accept that risk,
+    /// because producers always wait for them and a worker would add latency.
     fn is_for_worker(&self) -> bool {
         match &self.kind {
             Kind::Write { durable: false, .. } if self.file != FileId::WRITE_BUFFER => true,
