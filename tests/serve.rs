@@ -259,7 +259,18 @@ fn check_idle(driver: &str) {
         client.try_metadata().expect("an answer");
     }
 
-    // The broker is still preparing segments in the first seconds after startup.
+    // Each shard prepares a second segment at its start, and removes it once it has been idle for
+    // ten seconds. Neither is work of an idle broker.
+    let segments = |shard: u16| {
+        let files = std::fs::read_dir(scratch.path("data").join(format!("shard-{shard}")));
+        let sizes = (files.expect("it is there").flatten()).filter_map(|it| it.metadata().ok());
+        sizes.filter(|it| it.len() >= 1 << 20).count()
+    };
+    for count in [2, 1] {
+        wait_for("the second segments come and go", || {
+            (segments(0) == count && segments(1) == count).then_some(())
+        });
+    }
     let share = wait_for("a quiet broker", || {
         let share = cpu_percent(broker.pid(), WINDOW);
         (share < CPU_PERCENT_MAX).then_some(share)
