@@ -290,7 +290,8 @@ fn only_the_known_places_truncate_or_drop_a_stream() {
 
     found.sort();
     let known = [
-        "src/log/damage.rs", // a lost tail, which has no records
+        "src/cluster/history.rs", // a stream without entries
+        "src/log/damage.rs",      // a lost tail, which has no records
         "src/log/removal.rs",
         "src/log/replicated.rs", // an empty log
         "src/log/set_aside.rs",  // a copy that the operator deletes

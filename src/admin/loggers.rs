@@ -77,6 +77,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.boot",
     "thalweg.shard.changes",
     "thalweg.shard.changes.former_replicas",
+    "thalweg.shard.changes.history",
     "thalweg.shard.clients",
     "thalweg.shard.clients.connections",
     "thalweg.shard.clients.listeners",

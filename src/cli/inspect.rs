@@ -79,6 +79,8 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
         (StreamId::STARTS, "(starts)".to_owned()),
         (StreamId::SWITCHES, "(switches)".to_owned()),
         (StreamId::SET_ASIDE_COUNT, "(set-aside count)".to_owned()),
+        (StreamId::HISTORY, "(history)".to_owned()),
+        (StreamId::MISSING_SEGMENTS, "(missing segments)".to_owned()),
     ]);
     for topic in metadata.topics() {
         for partition in topic.partitions() {

@@ -5,6 +5,7 @@
 //! manifest. The next startup applies the request as a normal metadata change (`cluster::recover`).
 //! A stale request is ignored.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -16,13 +17,16 @@ use super::data_dir::{self, DataDir};
 use super::inspect::Nothing;
 use super::{Failure, paths, print_line};
 use thalweg_base::{NodeId, Now};
+use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
 use thalweg_journal::{Journal, StreamId};
+use thalweg_log::CopyId;
 use thalweg_runtime::BlockPool;
 use thalweg_runtime::real::FileDirectory;
 use thalweg_runtime::shadow::Shadow;
+use thalweg_shard::ShardPlace;
 
 /// Maximum number of partitions listed in text output. JSON lists all.
 const NAMED_MAX: usize = 20;
@@ -53,7 +57,8 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     let (metadata, end, committed) = read_metadata(&dir)?;
     let recovery = plan_recovery(options, &metadata, end)?;
     check_same_history(&recovery, committed)?;
-    let report = RecoveryReport::of((&metadata, end), dir.manifest.node, &recovery.survivors);
+    let mut report = RecoveryReport::of((&metadata, end), dir.manifest.node, &recovery.survivors);
+    report.unknown = count_unknown_partitions(&dir, &metadata);
     if options.execute {
         let mut manifest = dir.manifest.clone();
         manifest.recovery = Some(recovery.clone());
@@ -64,7 +69,55 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
         Output::Text => print_line(report.to_text(options, &recovery.to))?,
         Output::Json => print_line(report.to_json(options.execute.then_some(&recovery.to)))?,
     }
+    if report.unknown > 0 && !recovery.joins && options.output == Output::Text {
+        print_line(format!(
+            "WARNING: the recovery also deletes the records of {} partitions on this node, which \
+             its metadata does not know. The directory of shard 0 may be older than the others: \
+             copy the data directory first.",
+            report.unknown
+        ))?;
+    }
     Ok(0)
+}
+
+/// Counts the partitions with records that were created after the last change of `metadata`.
+fn count_unknown_partitions(dir: &DataDir, metadata: &Metadata) -> usize {
+    let mut count = 0;
+    for shard in &dir.manifest.shards[1..] {
+        // A shard that cannot be read must not prevent the recovery of the others.
+        let Ok((journal, _)) = open_journal(dir, shard) else {
+            continue;
+        };
+        let is_foreign = HistoryPosition::stored_in(&journal).is_some_and(|it| metadata.lacks(it));
+        let streams = journal.streams().into_iter();
+        let streams = streams.filter(|it| !it.stream.is_internal() && it.first < it.end);
+        let streams = BTreeSet::from_iter(streams.map(|it| it.stream));
+        let newer = streams.range(metadata.next_stream()..);
+        count += match is_foreign {
+            true => streams.len() - metadata.locate(&streams).count(),
+            false => newer.filter(|it| CopyId::of(**it).is_none()).count(),
+        };
+    }
+    count
+}
+
+/// Opens a shard's journal without writing anything.
+fn open_journal(
+    dir: &DataDir,
+    shard: &ShardPlace,
+) -> Result<(Journal, Shadow<FileDirectory>), Failure> {
+    let (path, pool) = (dir.path.join(&shard.directory), BlockPool::default());
+    let files = FileDirectory::open(&path, pool.clone(), true);
+    let files = files.map_err(|it| unreadable(dir, shard, &it))?;
+    let mut shadow = Shadow::over(files, pool.clone());
+    let settings = dir.manifest.journal_of(shard);
+    let journal = Journal::open(settings, &mut shadow, pool, Now::default(), &mut Nothing);
+    Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
+}
+
+fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn std::fmt::Debug) -> Failure {
+    let path = dir.path.join(&shard.directory);
+    Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))
 }
 
 /// Validates the flags against the node's metadata, and returns the recovery request.
@@ -148,17 +201,8 @@ fn explain(refusal: JoinRefusal, end: MetadataEnd) -> String {
 /// and the version up to which it is known to be committed.
 fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd, u64), Failure> {
     let shard = &dir.manifest.shards[0];
-    let path = dir.path.join(&shard.directory);
-    let unreadable = |error: &dyn std::fmt::Debug| {
-        let path = path.display();
-        Failure::data_dir(format!("{path} cannot be read: {error:?}"))
-    };
-    let pool = BlockPool::default();
-    let files = FileDirectory::open(&path, pool.clone(), true).map_err(|it| unreadable(&it))?;
-    let mut shadow = Shadow::over(files, pool.clone());
-    let settings = dir.manifest.journal_of(shard);
-    let journal = Journal::open(settings, &mut shadow, pool, Now::default(), &mut Nothing);
-    let mut journal = journal.map_err(|it| unreadable(&it))?;
+    let (mut journal, mut shadow) = open_journal(dir, shard)?;
+    let unreadable = |error: &dyn std::fmt::Debug| unreadable(dir, shard, error);
     if journal.range(StreamId::QUORUM).is_none() {
         return Err(Failure::data_dir(format!(
             "{} was never part of a cluster: start it normally",
@@ -202,6 +246,8 @@ struct RecoveryReport {
     older: Vec<String>,
     /// Partitions without a surviving replica.
     lost: Vec<String>,
+    /// The number of partitions with records on this node that its metadata does not know.
+    unknown: usize,
 }
 
 impl RecoveryReport {
@@ -230,6 +276,7 @@ impl RecoveryReport {
             in_sync,
             older,
             lost,
+            unknown: 0,
         }
     }
 
@@ -245,6 +292,7 @@ impl RecoveryReport {
             "in_sync": self.in_sync,
             "older": self.older,
             "lost": self.lost,
+            "unknown_to_metadata": self.unknown,
             "executed": new_id.is_some(),
             "new_cluster_id": new_id,
         })

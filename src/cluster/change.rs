@@ -67,7 +67,11 @@ pub enum ChangeKind {
     RetentionClock {
         at: WallMs,
     },
-    /// The Raft leader or the voter set has changed. This only advances `Metadata::version`.
+    /// The Raft leader or the voter set has changed, and the changes from here on are of this term.
+    ControllerEpoch {
+        term: u64,
+    },
+    /// The same, as an earlier release has stored it: without the term.
     QuorumMoved,
     /// A node's registration has changed, or the leader or ISR of some replica sets.
     Membership(Arc<Membership>),

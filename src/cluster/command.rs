@@ -38,6 +38,11 @@ pub enum Command {
     ElectLeaders {
         after: LeaderEpoch,
     },
+    /// Begins a controller epoch at the start of a standalone node, which has no Raft terms. `term`
+    /// is random, so that a start on a backup begins another history.
+    BeginEpoch {
+        term: u64,
+    },
     /// Creates a topic and validates its configs. `id` is a random UUID from the proposer.
     CreateTopic {
         name: String,
@@ -181,6 +186,11 @@ pub enum Command {
     TransferLeadership {
         set: SetId,
         version: u32,
+    },
+    /// Reports that no reachable replica of the set has some of its records. Needs
+    /// `LAST_COPY_VERSION`.
+    ReportLostRecords {
+        set: SetId,
     },
     /// Reports a journal's flushed position, its last write group when the process `started`, and
     /// its log ends in leaderless sets.

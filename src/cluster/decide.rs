@@ -98,6 +98,7 @@ impl Metadata {
             Command::RegisterNode { node, shards } => self.register(*node, shards),
             Command::Roster(node, command) => self.decide_roster(*node, command),
             Command::ElectLeaders { after } => self.elect_leaders(*after),
+            Command::BeginEpoch { term } => Ok(ChangeKind::ControllerEpoch { term: *term }),
             Command::CreateTopic {
                 name,
                 id,
@@ -130,6 +131,7 @@ impl Metadata {
             | Command::LeaveInSync { .. }
             | Command::ReplicateTopic { .. }
             | Command::TransferLeadership { .. }
+            | Command::ReportLostRecords { .. }
             | Command::PreferLeaders { .. } => self.decide_membership(command),
             Command::ReportLogs { .. }
             | Command::ReportLogDetails { .. }
@@ -252,6 +254,7 @@ impl Metadata {
             Command::TransferLeadership { set, version } => {
                 self.transfer_leadership(*set, *version)
             }
+            Command::ReportLostRecords { set } => self.note_lost_records(*set),
             // `decide` handles all other commands.
             _ => Err(Refusal::Unchanged),
         }

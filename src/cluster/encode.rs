@@ -43,6 +43,9 @@ pub(super) enum Logged<'a> {
 pub(super) struct ChangeRecord {
     pub version: u64,
     change: KindRecord,
+    /// The term of a `ControllerEpoch`. Earlier releases ignore it, and read `QuorumMoved`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    term: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -161,6 +164,10 @@ pub(super) fn encode_change(change: &Change) -> Vec<u8> {
     let record = ChangeRecord {
         version: change.version,
         change: kind_record(&change.kind),
+        term: match change.kind {
+            ChangeKind::ControllerEpoch { term } => Some(term),
+            _ => None,
+        },
     };
     let mut out = vec![KIND_CHANGE, FORMAT];
     write_json(&record, &mut out);
@@ -230,7 +237,10 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
         KindRecord::RetentionClock { at_ms } => ChangeKind::RetentionClock { at: WallMs(at_ms) },
         KindRecord::Membership(membership) => ChangeKind::Membership(Arc::new(membership)),
         KindRecord::Roster(change) => ChangeKind::Roster(change),
-        KindRecord::QuorumMoved => ChangeKind::QuorumMoved,
+        KindRecord::QuorumMoved => match record.term {
+            Some(term) => ChangeKind::ControllerEpoch { term },
+            None => ChangeKind::QuorumMoved,
+        },
         KindRecord::Access(change) => ChangeKind::Access(change),
     };
     let version = record.version;
@@ -283,7 +293,7 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
         ChangeKind::RetentionClock { at } => KindRecord::RetentionClock { at_ms: at.0 },
         ChangeKind::Membership(membership) => KindRecord::Membership(Membership::clone(membership)),
         ChangeKind::Roster(change) => KindRecord::Roster(change.clone()),
-        ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
+        ChangeKind::ControllerEpoch { .. } | ChangeKind::QuorumMoved => KindRecord::QuorumMoved,
         ChangeKind::Access(change) => KindRecord::Access(change.clone()),
     }
 }

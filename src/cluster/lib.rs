@@ -28,6 +28,7 @@ pub mod decide;
 pub mod edit;
 pub mod election;
 pub mod growth;
+pub mod history;
 pub mod lineage;
 pub mod members;
 pub mod metadata;

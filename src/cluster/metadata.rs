@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::change::{Change, ChangeKind, TopicChange};
 use super::command::BrokerScope;
+use super::history::History;
 use super::lineage;
 use super::members::{Members, Membership, NodeState, Registration};
 use super::name::collision_key;
@@ -62,6 +63,7 @@ pub struct Metadata {
     pub(super) has_removed_replicas: bool,
     /// The number of changes that have moved partitions to another shard of a single node.
     pub(super) shard_switches: u32,
+    pub(super) history: History,
 }
 
 impl Default for Metadata {
@@ -90,6 +92,7 @@ impl Default for Metadata {
             access: AccessState::default(),
             has_removed_replicas: false,
             shard_switches: 0,
+            history: History::default(),
         }
     }
 }
@@ -102,7 +105,10 @@ impl Metadata {
         self.version = due;
         self.has_removed_replicas = self.has_removed_replicas || self.removes_replica(&change.kind);
         match &change.kind {
-            ChangeKind::ClusterNamed { cluster_id } => self.cluster_id = cluster_id.clone(),
+            ChangeKind::ClusterNamed { cluster_id } => {
+                self.cluster_id = cluster_id.clone();
+                self.history.begin_epoch(due, cluster_id, 0);
+            }
             ChangeKind::NodeRegistered { node, shards } => {
                 self.founder.get_or_insert(*node);
                 self.nodes.insert(*node, shards.clone());
@@ -141,7 +147,10 @@ impl Metadata {
             }
             ChangeKind::RetentionClock { at } => self.retention_clock = Some(*at),
             ChangeKind::Access(change) => self.access.apply(change),
-            ChangeKind::QuorumMoved => {}
+            ChangeKind::ControllerEpoch { term } => {
+                self.history.begin_epoch(due, &self.cluster_id, *term);
+            }
+            ChangeKind::QuorumMoved => self.history = History::default(),
         }
     }
 

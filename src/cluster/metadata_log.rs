@@ -6,11 +6,13 @@ use super::change::Change;
 use super::command::Command;
 use super::decide::Refusal;
 use super::encode::{NEWER, encode_change_after};
+use super::history::HistoryPosition;
 use super::metadata::Metadata;
 use super::ownership::MetadataOwner;
 use super::record_stream::{RecordStream, read_records};
 use super::replay::{Replayed, replay};
-use super::snapshot::Writer;
+use super::snapshot::{self, Writer};
+use thalweg_base::is_planted;
 use thalweg_journal::{Index, Journal, JournalError, Sequence, StreamId};
 use thalweg_runtime::Directory;
 
@@ -74,6 +76,8 @@ pub struct MetadataLog {
     replaces: bool,
     /// Whether the log was lost to disk damage, and has not been replaced.
     is_lost: bool,
+    /// The position of the metadata that this node has lost or discarded. Its records depend on it.
+    discarded: Option<HistoryPosition>,
     /// The owner of the metadata, if the stored Raft log does not match it.
     pub(super) owner: Option<MetadataOwner>,
 }
@@ -97,8 +101,37 @@ impl MetadataLog {
     pub fn lost(journal: &Journal) -> Self {
         Self {
             is_lost: true,
+            discarded: HistoryPosition::stored_in(journal),
             ..Self::new(Replayed::default(), journal)
         }
+    }
+
+    /// Like `lost`, for a survivor that joins a recovered cluster. The metadata of that cluster
+    /// must have all changes of `discarded`.
+    pub fn discarding(discarded: &Metadata, journal: &Journal) -> Self {
+        let mut log = Self::lost(journal);
+        log.discarded = discarded.history_position().or(log.discarded);
+        log
+    }
+
+    /// Records the term of the last applied entry, if an earlier release has not recorded it.
+    pub(super) fn begin_history(&mut self, term: u64) {
+        let known = &mut self.latest;
+        if known.history.is_empty() && term > 0 {
+            (known.history).begin_epoch(known.version, &known.cluster_id, term);
+        }
+    }
+
+    /// Returns true if a snapshot from the quorum has another history than this node's records.
+    pub(super) fn must_refuse(&self, snapshot: &[u8]) -> bool {
+        let has_records = self.latest.topic_count() > 0 || self.discarded.is_some();
+        let has_diverged = |other: Metadata| match self.discarded {
+            Some(position) => other.lacks(position),
+            None => other.has_diverged_from(&self.latest),
+        };
+        has_records
+            && !is_planted("a snapshot is not compared")
+            && snapshot::from_bytes(snapshot).is_ok_and(has_diverged)
     }
 
     /// Returns true if this node has lost a cluster's metadata, and must not bootstrap a new
@@ -118,6 +151,7 @@ impl MetadataLog {
             last_appended: Sequence(0),
             replaces: false,
             is_lost: false,
+            discarded: None,
             owner: None,
         }
     }
@@ -230,7 +264,7 @@ impl MetadataLog {
 
     /// Replaces the local state with a snapshot from the quorum, and starts to persist it.
     pub(super) fn replace(&mut self, metadata: Metadata) {
-        self.latest = metadata;
+        (self.latest, self.discarded) = (metadata, None);
         self.snapshot = Some(Writer::new(&self.latest, self.stream.trim_point()));
         self.change_bytes = 0;
         self.replaces = true;

@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::change::{ChangeKind, TopicChange};
 use super::decide::PRODUCER_IDS_SKIPPED;
 use super::election::FlushMark;
+use super::history;
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
@@ -105,7 +106,10 @@ impl Metadata {
                 flushed: std::mem::take(&mut marks),
             }))
         });
-        let mut changes: Vec<ChangeKind> = memberships.collect();
+        // The lost nodes may have used the versions of these changes for others.
+        let term = history::hash(&recovery.to, 0);
+        let mut changes = vec![ChangeKind::ControllerEpoch { term }];
+        changes.extend(memberships);
         changes.push(ChangeKind::ProducerIds {
             first: self.next_producer_id,
             count: PRODUCER_IDS_SKIPPED,

@@ -12,6 +12,7 @@ use super::encode::{
     BrokerConfigRecord, GroupConfigRecord, KIND_SNAPSHOT, Logged, TopicRecord, Unreadable, decode,
     topic_of, topic_record, write_json,
 };
+use super::history::History;
 use super::members::Membership;
 use super::metadata::Metadata;
 use super::roster::Roster;
@@ -73,6 +74,8 @@ struct HeadRecord {
     has_removed_replicas: bool,
     #[serde(default, skip_serializing_if = "is_zero")]
     shard_switches: u32,
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    history: History,
 }
 
 fn is_zero<N: Default + PartialEq>(number: &N) -> bool {
@@ -122,6 +125,7 @@ impl Writer {
             next_set: metadata.next_set,
             has_removed_replicas: metadata.has_removed_replicas,
             shard_switches: metadata.shard_switches,
+            history: metadata.history.clone(),
             epochs_drawn: if metadata.highest_epoch == metadata.leader_epoch {
                 0
             } else {
@@ -255,6 +259,7 @@ impl<'a> Part<'a> {
                 metadata.next_set = head.next_set;
                 metadata.has_removed_replicas = head.has_removed_replicas;
                 metadata.shard_switches = head.shard_switches;
+                metadata.history = head.history;
                 for membership in &head.members {
                     metadata.apply_membership(membership);
                 }

@@ -3,7 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use super::change::ChangeKind;
+use super::decide::Refusal;
+use super::members::membership;
 use super::metadata::Metadata;
+use super::replicas::{ReplicaSet, SetId};
+use super::replicate::LAST_COPY_VERSION;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, is_planted};
 use thalweg_journal::StreamId;
@@ -26,12 +31,23 @@ impl Metadata {
         })
     }
 
-    /// Returns true if this metadata and `other`, of the same cluster, cannot be from one history,
-    /// because a stream is never given twice. A node that took one for the other would delete the
-    /// records of a topic, or serve them as another's.
+    /// Returns true if this metadata and `other` cannot be from one history. A node that took one
+    /// for the other would delete the records of a topic, or serve them as another's.
     pub(super) fn has_diverged_from(&self, other: &Self) -> bool {
-        let is_checked = self.cluster_name() == other.cluster_name()
-            && !is_planted("a snapshot is not compared");
+        let (earlier, later) = match self.version() <= other.version() {
+            true => (self, other),
+            false => (other, self),
+        };
+        let lacks_earlier = (earlier.history_position()).is_some_and(|it| later.lacks(it))
+            && !is_planted("only the streams of a snapshot are compared");
+        self.cluster_name() != other.cluster_name()
+            || lacks_earlier
+            || self.has_conflicting_streams(other)
+    }
+
+    /// Returns true if the two have given a stream twice. This also shows a divergence in epochs
+    /// that an earlier release has not recorded.
+    fn has_conflicting_streams(&self, other: &Self) -> bool {
         let has_fewer_streams = |later: &Self, earlier: &Self| {
             later.version() >= earlier.version() && later.next_stream() < earlier.next_stream()
         };
@@ -47,8 +63,7 @@ impl Metadata {
             last = last.max(Some((end, id)));
             overlaps
         });
-        is_checked
-            && (is_given_twice || has_fewer_streams(self, other) || has_fewer_streams(other, self))
+        is_given_twice || has_fewer_streams(self, other) || has_fewer_streams(other, self)
     }
 
     /// Returns what is known of a partition's replicas, for a shard that has none of them.
@@ -70,6 +85,18 @@ impl Metadata {
                 unclean_epoch: set.and_then(|set| set.unclean_epoch),
             },
         }
+    }
+
+    /// Records that a replica of the set has lost records which no other one is known to have. A
+    /// former replica may still have them, and then sets its log aside instead of deleting it.
+    pub(super) fn note_lost_records(&self, id: SetId) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(LAST_COPY_VERSION)?;
+        let mut set = ReplicaSet::clone(self.set(id).ok_or(Refusal::Outdated)?);
+        if set.unclean_epoch.replace(set.epoch) == Some(set.epoch) {
+            return Err(Refusal::Unchanged);
+        }
+        set.version += 1;
+        Ok(membership(None, vec![set]))
     }
 }
 
@@ -100,6 +127,30 @@ mod tests {
 
         let found = Vec::from_iter(found.map(|(topic, it)| (&*topic.name, it.partition)));
         assert_eq!(found, wanted);
+    }
+
+    #[test]
+    fn the_start_of_the_founder_counts_as_an_unclean_election_of_its_unreplicated_partitions() {
+        let mut world = World::new(3, 1);
+        world.apply(&Command::CreateTopic {
+            name: "t".into(),
+            id: uuid::Uuid::from_u128(7 << 64),
+            partitions: 1,
+            placement: Placement::Spread,
+            configs: Default::default(),
+        });
+        let after = world.metadata.highest_epoch;
+        world.apply(&Command::ElectLeaders { after });
+        let started = world.metadata.leader_epoch;
+
+        world.apply(&Command::Reassign {
+            id: world.id("t"),
+            first: 0,
+            replicas: vec![Some(vec![NodeId(2)])],
+            kind: kind(1),
+        });
+
+        assert_eq!(world.set("t", 0).unclean_epoch, Some(started));
     }
 
     #[test]

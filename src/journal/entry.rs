@@ -29,6 +29,11 @@ impl StreamId {
     /// A stream without entries, whose first index counts the copies of records that were set
     /// aside.
     pub const SET_ASIDE_COUNT: Self = Self(6);
+    /// A stream without entries, whose first index is the position of a cluster's metadata that
+    /// this shard's records depend on.
+    pub const HISTORY: Self = Self(7);
+    /// A stream without entries, whose first index encodes the segments that a start has missed.
+    pub const MISSING_SEGMENTS: Self = Self(8);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 

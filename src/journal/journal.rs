@@ -138,6 +138,17 @@ impl Journal {
         }
     }
 
+    /// Stores which segments this start has missed, so that their files are kept if they return.
+    /// Call before `accept_damage`.
+    ///
+    /// # Errors
+    /// The journal takes no write now.
+    pub fn note_missing_segments(&mut self) -> Result<(), JournalError> {
+        let index = crate::recovery::returned::index_of_missed(&self.writer.catalog, &self.damage);
+        let stored = index.map(|index| self.trim(StreamId::MISSING_SEGMENTS, index));
+        stored.transpose().map(drop)
+    }
+
     /// Allows checkpoints after damage. Call once after `reconcile`, when startup is certain to
     /// proceed: checkpoints hide the loss from later restarts, which might be able to read the data
     /// again.

@@ -25,7 +25,8 @@ use thalweg_base::{NodeId, Position, Ticks, is_planted};
 use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
 use thalweg_runtime::FileId;
 
-/// Damaged ranges that one shard keeps track of. Further ones are found again by a later read.
+/// Damaged ranges that one shard keeps for repair. Further ones are found again by a later read.
+/// As many confirmed gaps are kept besides, so that they cannot hold up all further repairs.
 const RANGES_MAX: usize = 100_000;
 
 /// The status of the search for an intact copy of a damaged range.
@@ -62,7 +63,7 @@ pub(super) struct Damage {
     /// Whether every node of the cluster supports gap markers.
     pub may_send_gaps: bool,
     /// The damaged ranges by stream and first offset. Those of one stream do not overlap.
-    ranges: BTreeMap<(StreamId, Offset), DamagedRange>,
+    pub ranges: BTreeMap<(StreamId, Offset), DamagedRange>,
     /// Pairs of a damaged range's key and a replica that reported having no copy of it.
     lacking: BTreeSet<((StreamId, Offset), NodeId)>,
     /// The end of the stored records in each partition with a lost tail.
@@ -72,13 +73,15 @@ pub(super) struct Damage {
     /// For each partition, the offset below which records may have been rewritten before startup.
     pub rewritten_at_start: BTreeMap<StreamId, Offset>,
     /// The log end offset of each partition at startup.
-    ends_at_start: BTreeMap<StreamId, Offset>,
+    pub ends_at_start: BTreeMap<StreamId, Offset>,
     /// Partitions whose producer and transaction state is being rebuilt (see `rebuild`).
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
     /// Partitions whose oldest leader epochs are being restored, or could not be.
     pub epoch_scans: BTreeMap<StreamId, EpochScan>,
     /// The offset below which each moving partition was read from the device (see `scrubbed`).
     pub scrubbed: BTreeMap<StreamId, Offset>,
+    /// Partitions with damage that did not fit into `ranges`, and that no scrub has passed since.
+    pub unlisted: BTreeSet<StreamId>,
 }
 
 impl DamagedRange {
@@ -117,6 +120,7 @@ impl Damage {
         self.rewritten_at_start.remove(&stream);
         self.ends_at_start.remove(&stream);
         self.rebuilds.remove(&stream);
+        self.unlisted.remove(&stream);
         self.on_replaced(stream, Offset(0));
     }
 
@@ -153,7 +157,8 @@ impl Damage {
         if is_known || !self.is_tracked || !is_replicated {
             return;
         }
-        if known.is_none() && self.ranges.len() >= Limit::DamagedRanges.scaled(RANGES_MAX, 1) {
+        if known.is_none() && self.is_full() {
+            self.note_unlisted(stream, first, lost.end.into());
             return Limit::DamagedRanges.note_overflow();
         }
         let mut end = Offset::from(lost.end);
@@ -166,6 +171,13 @@ impl Damage {
         self.remove(stream, first, end);
         let range = DamagedRange { end, ..lost.into() };
         self.ranges.insert((stream, first), range);
+    }
+
+    fn is_full(&self) -> bool {
+        let ranges_max = Limit::DamagedRanges.scaled(RANGES_MAX, 1);
+        let open = || (self.ranges.values()).filter(|it| it.status != RepairStatus::Gap);
+        let len = self.ranges.len();
+        len >= 2 * RANGES_MAX || len >= ranges_max && open().count() >= ranges_max
     }
 
     pub fn range_mut(&mut self, stream: StreamId, first: Offset) -> Option<&mut DamagedRange> {

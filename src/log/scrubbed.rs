@@ -1,11 +1,25 @@
 //! How far the scrub for a move has read each partition. The position belongs to the partition, so
 //! it outlasts the leader epochs of its replica set.
 
+use super::damage::{Damage, RepairStatus};
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::Partitions;
 use super::replicated::SetId;
+use thalweg_base::Ticks;
 use thalweg_journal::{ScrubRange, StreamId};
+
+impl Damage {
+    /// Makes the scrub of a move read a damaged range again, because the table could not take it.
+    pub fn note_unlisted(&mut self, stream: StreamId, first: Offset, end: Offset) {
+        self.unlisted.insert(stream);
+        if let Some(until) = self.scrubbed.get_mut(&stream) {
+            *until = first.min(*until);
+        }
+        let forgotten = self.ends_at_start.entry(stream).or_default();
+        *forgotten = end.max(*forgotten);
+    }
+}
 
 impl Partitions {
     /// Returns the log end offset of each partition in the set that has records left to scrub.
@@ -33,6 +47,8 @@ impl Partitions {
     /// Advances the partition's position by a range that was read, if that continues it.
     pub fn note_scrubbed(&mut self, range: ScrubRange) {
         let known = self.find(range.stream).map(|it| self.scrubbed_until(it));
+        // The range may have that damage, and is then read again.
+        let known = known.filter(|_| !self.damage.unlisted.remove(&range.stream));
         if known.is_some_and(|known| (range.from..range.until).contains(&known.into())) {
             self.damage
                 .scrubbed
@@ -45,6 +61,25 @@ impl Partitions {
         let mut scrubbed = std::mem::take(&mut self.damage.scrubbed);
         scrubbed.retain(|stream, _| self.set_of(*stream).is_some_and(&is_kept));
         self.damage.scrubbed = scrubbed;
+    }
+
+    /// Makes the next attempt to repair the set's gaps due at once.
+    pub fn retry_gaps(&mut self, set: SetId) {
+        let mut ranges = std::mem::take(&mut self.damage.ranges);
+        for ((stream, _), range) in &mut ranges {
+            if range.status == RepairStatus::Gap && self.set_of(*stream) == Some(set) {
+                range.retry_at = Ticks(0);
+            }
+        }
+        self.damage.ranges = ranges;
+    }
+
+    /// Returns true until the attempts that `retry_gaps` has made due have ended.
+    pub fn has_gaps_to_retry(&self, set: SetId) -> bool {
+        self.damage.ranges.iter().any(|((stream, _), range)| {
+            (range.status, range.retry_at) == (RepairStatus::Gap, Ticks(0))
+                && self.set_of(*stream) == Some(set)
+        })
     }
 
     fn scrubbed_until(&self, partition: &Partition) -> Offset {

@@ -53,6 +53,8 @@ pub struct LeaderState {
     pub is_refused: bool,
     /// The time at which the completion of the set's move was last requested, for this version.
     pub completion_requested: Option<Ticks>,
+    /// Whether the replicas were asked again for the gaps, before the completion of the move.
+    pub has_retried_gaps: bool,
     /// The scrub that precedes the next request to complete the set's move.
     pub scrub: Option<Pass>,
 }
@@ -78,6 +80,7 @@ impl LeaderState {
             proposed_version: None,
             is_refused: false,
             completion_requested: None,
+            has_retried_gaps: false,
             scrub: None,
         }
     }
@@ -92,7 +95,7 @@ impl LeaderState {
             self.transfer_after = None;
             self.proposed_version = None;
             self.is_refused = false;
-            self.completion_requested = None;
+            (self.completion_requested, self.has_retried_gaps) = (None, false);
             self.set = set.clone();
         }
     }

@@ -54,6 +54,7 @@ impl Replicator {
         for set in &ready {
             if let Some(Role::Leads(state)) = self.roles.get_mut(set)
                 && (is_planted("a move does not scrub") || self.move_scrub.poll(state, storage))
+                && are_gaps_confirmed(state, storage)
             {
                 state.completion_requested = Some(now);
                 commands.extend(metadata.move_completions(&state.set));
@@ -86,4 +87,13 @@ impl Replicator {
             }
         }
     }
+}
+
+/// Asks the replicas once more for the set's gaps, and returns true when they have answered. One
+/// that had an empty disk at the last attempt may have its real one now.
+fn are_gaps_confirmed(state: &mut LeaderState, storage: &mut ShardStorage<'_>) -> bool {
+    if !std::mem::replace(&mut state.has_retried_gaps, true) {
+        storage.partitions.retry_gaps(state.set.id);
+    }
+    !storage.partitions.has_gaps_to_retry(state.set.id)
 }

@@ -52,7 +52,8 @@ impl ChangedSets {
                 what: TopicChange::Replicated,
                 ..
             } => return *self = Self::ALL,
-            ChangeKind::QuorumMoved
+            ChangeKind::ControllerEpoch { .. }
+            | ChangeKind::QuorumMoved
             | ChangeKind::ProducerIds { .. }
             | ChangeKind::RetentionClock { .. } => return,
             ChangeKind::ClusterNamed { .. }

@@ -252,7 +252,7 @@ fn apply_recovery(
             ?recovery,
             "this node joins the recovered cluster, as ordered"
         );
-        return Ok(Err(MetadataLog::lost(journal)));
+        return Ok(Err(MetadataLog::discarding(known, journal)));
     }
     thalweg_base::warn!(?recovery, "this node re-creates the cluster, as ordered");
     let may_prepare = !is_planted("a recovery meets a busy journal");

@@ -193,7 +193,14 @@ impl ClusterState {
     }
 
     /// Advances local repairs and serves other replicas' repair requests, once per turn.
-    pub(super) fn repair(&mut self, owner: &mut Owner, metadata: &MetadataCopy, now: Now) {
+    /// Returns the reports for the controller.
+    pub(super) fn repair(
+        &mut self,
+        owner: &mut Owner,
+        metadata: &MetadataCopy,
+        now: Now,
+    ) -> Vec<Command> {
+        let mut reports = Vec::new();
         match metadata.known().filter(|_| metadata.is_current) {
             Some(metadata) => {
                 let mut context = RepairContext {
@@ -205,7 +212,11 @@ impl ClusterState {
                 };
                 self.repairer
                     .advance(&mut owner.follower_reads, &mut context);
-                report_repairs(&self.repairer.take_events(), metadata);
+                let events = self.repairer.take_events();
+                if !events.is_empty() {
+                    report_repairs(&events, metadata);
+                    reports = owner.lost_record_reports(&events, metadata);
+                }
             }
             None => self.repairer.decline_requests(),
         }
@@ -217,6 +228,7 @@ impl ClusterState {
                 self.relayed_repairs.push((peer, message));
             }
         }
+        reports
     }
 
     /// Sends the console's summary to each node whose link has capacity for it.
@@ -550,8 +562,9 @@ fn on_raft_error(
         MessageError::Diverged if peers.may_warn(from, now.ticks) => thalweg_base::error!(
             "this node and node {} have diverging metadata logs, so one of them stays \
              disconnected and keeps its data. This happens when most disks of a cluster are put \
-             back to an older state. Put all back to the same state; or give the one that \
-             `thalweg cluster status` does not show an empty disk, and its newer records are lost",
+             back to an older state, or this node has run alone or in another cluster. Put all \
+             back to the same state; or give the one that `thalweg cluster status` does not show \
+             an empty disk, and its newer records are lost",
             from.0,
         ),
         MessageError::Diverged => {}

@@ -393,7 +393,8 @@ impl Shard {
             .continue_compaction(&self.metadata, &self.config, self.turn.now);
         self.settle_metadata();
         if let Some(nodes) = &mut self.nodes {
-            nodes.repair(&mut self.owner, &self.metadata, self.turn.now);
+            let reports = nodes.repair(&mut self.owner, &self.metadata, self.turn.now);
+            self.propose_detached(reports);
             self.report_flushed();
             self.run_controller_if_needed();
             self.listen_if_registered();

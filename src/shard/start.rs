@@ -207,13 +207,18 @@ impl Shard {
         let local = self.owner.partitions.latest_epoch();
         let after = local.max(controller.latest_epoch());
         // The other shards follow in `start_listening`.
-        self.owner.journal.accept_damage();
+        self.accept_damage();
         let founder = self.metadata.known().and_then(Metadata::founder);
         if self.nodes.is_some() && founder != Some(self.config.node) {
             // Only the founder has unreplicated partitions.
             return self.leaders_elected(&[]);
         }
-        self.propose(vec![Command::ElectLeaders { after }], Call::Election);
+        let mut commands = vec![Command::ElectLeaders { after }];
+        if self.nodes.is_none() {
+            let term = u64::from_le_bytes(self.turn.secrets.bytes());
+            commands.push(Command::BeginEpoch { term });
+        }
+        self.propose(commands, Call::Election);
     }
 
     /// Continues startup after every shard has applied the new leader epoch.
@@ -252,7 +257,7 @@ impl Shard {
     pub(super) fn start_listening(&mut self) {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
-            self.owner.journal.accept_damage();
+            self.accept_damage();
             self.empty_former_replicas();
             self.report_kept_copies();
             if self.id == ShardId::ZERO {
@@ -262,9 +267,15 @@ impl Shard {
         }
     }
 
+    fn accept_damage(&mut self) {
+        // A journal that takes no write cannot write the checkpoints that forget a segment either.
+        let _ = self.owner.journal.note_missing_segments();
+        self.owner.journal.accept_damage();
+    }
+
     /// Opens this shard's partitions as listed in the metadata.
     pub(super) fn open_partitions(&mut self) -> Result<(), Exiting> {
-        if self.has_lost_switches() {
+        if self.has_lost_switches() || self.has_other_history() {
             return Err(self.abort_start());
         }
         let Some(metadata) = &self.metadata.known else {
@@ -307,6 +318,7 @@ impl Shard {
             }
         }
         drop(wanted);
+        self.owner.are_partitions_open = true;
         self.give_up_replicas(former);
         self.delete_copies_of_deleted_topics();
         Ok(())

@@ -5,6 +5,8 @@
 Only Thalweg's own commands are used.
 """
 
+import contextlib
+import filecmp
 import json
 import os
 import shutil
@@ -23,9 +25,29 @@ class OperatedCluster(Cluster):
         os.mkdir(folder)
         super().__init__(thalweg, folder, 3, ["--override", "auto.balance.enable=false"])
         self.shards = dict.fromkeys(self.nodes, 2)
+        self.is_alone = False
 
     def node_options(self, node):
-        return [*super().node_options(node), "--shards", str(self.shards[node])]
+        options = super().node_options(node)
+        return [*options[:-2 if self.is_alone else None], "--shards", str(self.shards[node])]
+
+    def begin_alone(self):
+        """Replaces the cluster by node 1 with an empty directory, and without --peers."""
+        self.end(self.nodes, signal.SIGKILL)
+        for node in self.nodes:
+            shutil.rmtree(self.data(node))
+        self.is_alone = True
+        self.start_serving(1)
+
+    def start_serving(self, node):
+        self.start(node)
+        self.await_serving(node)
+
+    @contextlib.contextmanager
+    def stopped(self, node):
+        self.end([node], signal.SIGTERM)
+        yield self.data(node)
+        self.start_serving(node)
 
     def attempt(self, *words, stdin=""):
         servers = ",".join(self.addresses[node] for node in self.processes)
@@ -155,8 +177,77 @@ def start_without_the_disk(cluster):
     assert sorted(cluster.values()) == list("012345")
 
 
+def segment_put_back(cluster):
+    cluster.shards[1] = 1
+    cluster.begin_alone()
+    cluster.run("topic", "create", TOPIC, "--partitions", 1)
+    cluster.run("produce", TOPIC, stdin=f"{'x' * 100_000}\n" * 600)
+    away = f"{cluster.folder}/away"
+    with cluster.stopped(1) as data:
+        segment = f"{data}/shard-0/00000002.journal"
+        os.rename(segment, away)
+    with cluster.stopped(1):
+        shutil.copy(away, segment)
+
+    cluster.run("produce", TOPIC, stdin=f"{'y' * 100_000}\n" * 600)
+    cluster.end([1], signal.SIGTERM)
+
+    assert filecmp.cmp(away, segment, shallow=False)
+    assert any("neither served nor deleted" in line for line in cluster.log(1))
+
+
+def backup_that_ran_alone(cluster):
+    cluster.begin_alone()
+    backup = f"{cluster.folder}/backup"
+    with cluster.stopped(1) as data:
+        shutil.copytree(data, backup)
+    for number in range(10):
+        cluster.run("topic", "create", f"deleted-{number}", "--partitions", 1)
+        cluster.run("topic", "delete", f"deleted-{number}")
+    with cluster.stopped(1):
+        cluster.is_alone = False
+        cluster.start(2)
+        cluster.start(3)
+    cluster.await_healthy()
+    with cluster.stopped(1) as data:
+        shutil.rmtree(data)
+        os.rename(backup, data)
+        cluster.is_alone = True
+    server = ["--bootstrap-server", cluster.addresses[1]]
+    subprocess.run([cluster.thalweg, "produce", "only-here", *server], input=b"one\n", check=True)
+    cluster.end([1], signal.SIGTERM)
+
+    cluster.is_alone = False
+    cluster.start(1)
+    cluster.until("it is refused", lambda: any(
+        "diverging metadata" in line for node in cluster.nodes for line in cluster.log(node)))
+    cluster.end([1], signal.SIGKILL)
+
+    stored = subprocess.run([cluster.thalweg, "inspect", data], capture_output=True, check=False)
+    assert b"only-here-0" in stored.stdout, stored
+
+
+def older_shard_zero(cluster):
+    backup = f"{cluster.folder}/backup"
+    with cluster.stopped(1) as data:
+        shutil.copytree(f"{data}/shard-0", backup)
+    cluster.await_healthy()
+    cluster.run("topic", "create", TOPIC, "--partitions", 6, "--replication-factor", 3)
+    for partition in range(6):
+        cluster.run("produce", TOPIC, "--partition", partition, stdin=f"{partition}\n")
+    cluster.end(cluster.nodes, signal.SIGTERM)
+    shutil.rmtree(f"{data}/shard-0")
+    os.rename(backup, f"{data}/shard-0")
+
+    line = [cluster.thalweg, "cluster", "recover", "--data-dir", data]
+    dry_run = subprocess.run(line, capture_output=True, text=True, check=True)
+
+    assert "also deletes the records of 3 partitions" in dry_run.stdout, dry_run.stdout
+
+
 def main(thalweg, folder):
-    for story in (unclean_election, start_without_the_disk):
+    for story in (unclean_election, start_without_the_disk, segment_put_back,
+                  backup_that_ran_alone, older_shard_zero):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()
             story(cluster)

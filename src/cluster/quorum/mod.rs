@@ -11,6 +11,7 @@ mod bytes;
 mod codec;
 mod longest;
 mod retention;
+mod start;
 mod storage;
 mod validation;
 mod vote_guard;
@@ -38,9 +39,6 @@ use thalweg_base::{NodeId, is_planted};
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
 const FAST_ATTEMPTS: u8 = 4;
 const FAST_TICK: usize = 4;
-/// The limit of the terms that a voter skips after its start. A recovered cluster's id has 30
-/// bits for the term, which then suffice for 300,000 starts.
-const SKIPPED_TERMS_MAX: u64 = 4_096;
 /// Maximum bytes of entries per Raft message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
@@ -111,66 +109,6 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Bootstraps a quorum with `local_node` as the only voter and `version` as the commit index.
-    /// `version` must be positive, so that other nodes start from a snapshot, which lists the
-    /// voters. The caller must persist the returned record first.
-    pub fn bootstrap(local_node: NodeId, version: u64) -> (Self, Vec<u8>) {
-        assert!(
-            version > 0,
-            "the cluster id must be set before the bootstrap"
-        );
-        let mut storage = RaftStorage::default();
-        let voters = Voters {
-            voters: vec![local_node],
-            ..Voters::default()
-        };
-        storage.hard.term = 1;
-        storage.hard.commit = version;
-        storage.reset((version, 1), voters.clone());
-        let record = storage.checkpoint_record(version, &voters);
-        (Self::with(local_node, storage, version), record)
-    }
-
-    /// Creates an empty node, which waits for a leader to add it.
-    pub fn joining(local_node: NodeId) -> Self {
-        Self::with(local_node, RaftStorage::default(), 0)
-    }
-
-    /// Restores the state from persisted records. `applied` is the index up to which the metadata
-    /// log is applied. Returns `None` if the records are inconsistent or incomplete.
-    pub fn restored(local_node: NodeId, records: &[&[u8]], applied: u64) -> Option<Self> {
-        Self::restored_with_seed(local_node, records, applied, 0)
-    }
-
-    /// As `restored`, but the first election skips a number of terms that depends on the random
-    /// `seed`. Voters on rolled-back disks would otherwise write other entries with the same term
-    /// and index, and the other nodes could not detect that their logs have diverged.
-    pub fn restored_with_seed(
-        local_node: NodeId,
-        records: &[&[u8]],
-        applied: u64,
-        seed: u64,
-    ) -> Option<Self> {
-        let mut storage = RaftStorage::default();
-        for record in records {
-            storage.replay(record)?;
-        }
-        if !(storage.before.0..=storage.last()).contains(&applied) {
-            return None;
-        }
-        storage.replay_voters(applied);
-        storage.hard.commit = storage.hard.commit.clamp(applied, storage.last());
-        let is_random = !is_planted("the only voter repeats its term");
-        let skipped = seed % SKIPPED_TERMS_MAX * u64::from(is_random);
-        if skipped > 0 && storage.voters.voters == [local_node] {
-            storage.hard.term += skipped;
-            storage.hard.vote = raft::INVALID_ID;
-        }
-        let mut quorum = Self::with(local_node, storage, applied);
-        quorum.vote_guard.skipped = skipped;
-        Some(quorum)
-    }
-
     fn with(local_node: NodeId, storage: RaftStorage, applied: u64) -> Self {
         let config = Config {
             id: raft_id(local_node),
@@ -524,12 +462,6 @@ impl Quorum {
     /// Returns the index of the last entry that `step` has returned as committed.
     pub fn applied(&self) -> u64 {
         self.applied
-    }
-
-    /// Returns the entries after the applied index, which may be uncommitted.
-    pub fn rest(&self) -> Vec<CommittedEntry> {
-        let entries = self.node.store().between(self.applied, self.last());
-        entries.iter().map(to_committed).collect()
     }
 
     /// Returns the term of the last applied entry.

@@ -43,7 +43,8 @@ impl QuorumLog {
                 return Err((error, Box::new(applied_log)));
             }
         }
-        let (quorum, record) = Quorum::bootstrap(local_node, applied_log.metadata().version());
+        let version = applied_log.metadata().version();
+        let (quorum, record) = Quorum::bootstrap_with_seed(local_node, version, seed);
         let mut log = Self::new(local_node, quorum, applied_log, journal, seed);
         match log.stage(journal, &record) {
             Ok(_) => Ok(log),

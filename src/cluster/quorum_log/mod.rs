@@ -184,6 +184,7 @@ impl QuorumLog {
             });
             return Ok(Err(applied_log));
         };
+        applied_log.begin_history(quorum.applied_term());
         let mut log = Self::new(local_node, quorum, applied_log, journal, seed);
         log.records_bytes = records.iter().map(|record| record.len() as u64).sum();
         log.has_stale_records = false;
@@ -312,7 +313,8 @@ impl QuorumLog {
         if changed {
             // The voter change occupies a Raft index, and so advances `Metadata::version`.
             let version = speculative.version() + 1;
-            let kind = ChangeKind::QuorumMoved;
+            let term = self.quorum.term();
+            let kind = ChangeKind::ControllerEpoch { term };
             speculative.apply_change(&Change { version, kind });
         }
         changed
@@ -348,11 +350,7 @@ impl QuorumLog {
         let mut bytes = In(rest);
         let handled = match *kind {
             RAFT => {
-                let known = self.applied_log.metadata();
-                let has_diverged = |data: &[u8]| {
-                    known.topic_count() > 0
-                        && snapshot::from_bytes(data).is_ok_and(|it| it.has_diverged_from(known))
-                };
+                let has_diverged = |data: &[u8]| self.applied_log.must_refuse(data);
                 return self.quorum.on_message_with(from, rest, &has_diverged);
             }
             PROPOSE => self.on_command(from, bytes),
@@ -555,7 +553,7 @@ fn decode_entry(
 ) -> Result<(Option<Proposer>, Change), &'static str> {
     let Some(data) = &entry.data else {
         let version = entry.index;
-        let kind = ChangeKind::QuorumMoved;
+        let kind = ChangeKind::ControllerEpoch { term: entry.term };
         return Ok((None, Change { version, kind }));
     };
     let mut bytes = In(data);

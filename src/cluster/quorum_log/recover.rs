@@ -41,7 +41,7 @@ impl BootJournal<'_> {
 impl QuorumLog {
     /// Returns the end of the metadata that `into_archive_at_boot` would return.
     pub fn end(&self) -> MetadataEnd {
-        let (term, version) = self.quorum.log_end();
+        let (term, version) = self.quorum.stored_end();
         MetadataEnd { term, version }
     }
 
@@ -78,7 +78,7 @@ impl QuorumLog {
         let metadata = applied_log.metadata();
         let kinds = metadata.recovery_changes(local_node, recovery, at);
         let version = metadata.version() + kinds.len() as u64;
-        let (quorum, record) = Quorum::bootstrap(local_node, version);
+        let (quorum, record) = Quorum::bootstrap_with_seed(local_node, version, seed);
         let mut log = Self::new(local_node, quorum, applied_log, to.journal, seed);
         log.has_stale_records = true;
         // The record precedes the changes. If only some of them persist, the record does not match

@@ -13,6 +13,7 @@ pub mod losses;
 pub mod numbering;
 pub mod rebuild;
 pub mod recover;
+pub mod returned;
 pub mod scan;
 pub mod slots;
 pub mod sources;

@@ -23,6 +23,7 @@ use thalweg_runtime::{BlockPool, Directory, FileId};
 use super::buffered::{BufferedEntries, read_write_buffer};
 use super::numbering::{HEAD_WINDOW_BYTES, number_files, number_fronts};
 use super::rebuild::Rebuild;
+use super::returned::missed_segments;
 use super::scan::{Item, Reader, ScanFilter, group_at, scan};
 use super::slots;
 use super::sources::{FooterReader, MissingSegment, Source};
@@ -69,6 +70,8 @@ pub struct Recovery<'a> {
     /// A file number higher than any found.
     pub next_file: u32,
     pub spare: Vec<FileId>,
+    /// The spare files that hold a segment which the table does not list, with its number.
+    unlisted: Vec<(u32, FileId)>,
 }
 
 /// The result of the read-only scan of the journal's files.
@@ -120,6 +123,7 @@ pub fn recover(
         damage,
         lost_indexes,
     } = recovery.rebuild(&mut log, buffered.as_ref(), replay)?;
+    recovery.keep_returned_files(&catalog, &damage);
     let (tail, superblock) = recovery.end_log(&log, superblock, &mut catalog)?;
     Ok(Recovered {
         footers_due: footers_due(&catalog, &tail),
@@ -164,6 +168,7 @@ impl<'a> Recovery<'a> {
             freed_below: u32::MAX,
             next_segment: 1,
             spare: Vec::new(),
+            unlisted: Vec::new(),
         })
     }
 
@@ -214,6 +219,24 @@ impl<'a> Recovery<'a> {
         })
     }
 
+    /// Keeps the files of missing segments, and their names, out of use: see `returned`.
+    fn keep_returned_files(&mut self, catalog: &Catalog, damage: &[Damage]) {
+        let gone = damage.iter().filter(|it| it.gone);
+        self.next_file = gone.fold(self.next_file, |next, it| next.max(it.file.0 + 1));
+        let missed = missed_segments(catalog);
+        for (number, file) in &self.unlisted {
+            if missed.as_ref().is_some_and(|it| it.contains(number)) {
+                thalweg_base::error!(
+                    file = file.name(),
+                    "this file may be that of a segment which an earlier start has missed; it is \
+                     neither served nor deleted. To get its records back, restore the whole data \
+                     directory from a backup; to free its space, delete it"
+                );
+                self.spare.retain(|spare| spare != file);
+            }
+        }
+    }
+
     /// Loads the superblock or creates one. If it is missing, either nothing was ever acknowledged,
     /// or it was lost and the state is derived from the segments.
     fn superblock(&mut self) -> Result<Superblock, JournalError> {
@@ -248,7 +271,7 @@ impl<'a> Recovery<'a> {
         let number = if closed { number_fronts } else { number_files };
         let numbered = number(self.directory, &self.files, self.settings.incarnation)?;
         self.segments = numbered.segments;
-        self.spare = numbered.spare;
+        (self.spare, self.unlisted) = (numbered.spare, Vec::new());
         self.next_segment = self.next_segment.max(numbered.last + 1);
         Ok(())
     }
@@ -274,7 +297,7 @@ impl<'a> Recovery<'a> {
             return Ok(());
         };
         let table = &self.table;
-        let spare = &mut self.spare;
+        let (spare, unlisted) = (&mut self.spare, &mut self.unlisted);
         self.segments.retain(|number, found| {
             let known = table
                 .get(number)
@@ -282,6 +305,7 @@ impl<'a> Recovery<'a> {
             let live = *number >= newest || known;
             if !live {
                 spare.push(found.file);
+                unlisted.push((*number, found.file));
             }
             live
         });

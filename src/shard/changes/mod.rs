@@ -11,6 +11,7 @@
 //! `snapshot`.
 
 mod former_replicas;
+mod history;
 mod moves;
 mod snapshot;
 
@@ -71,6 +72,7 @@ impl Shard {
         if let Some(version) = applied {
             self.sets_changed(&changed);
             self.report_logs();
+            self.store_history_position();
             self.turn.send(ShardId::ZERO, Message::Applied { version });
         }
     }
@@ -151,6 +153,7 @@ impl Shard {
             | ChangeKind::Moved { .. }
             | ChangeKind::ClusterNamed { .. }
             | ChangeKind::NodeRegistered { .. }
+            | ChangeKind::ControllerEpoch { .. }
             | ChangeKind::QuorumMoved
             | ChangeKind::Roster(_)
             | ChangeKind::Membership(_) => {}

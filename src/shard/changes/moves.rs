@@ -94,6 +94,7 @@ impl Shard {
     pub(crate) fn advance_moves(&mut self) {
         self.empty_former_replicas();
         self.report_set_aside();
+        self.store_history_position();
         let known = self.metadata.known.as_ref();
         if let (Some(nodes), Some(known)) = (&mut self.nodes, known) {
             let (storage, now) = (&mut self.owner.storage(), self.turn.now.ticks);

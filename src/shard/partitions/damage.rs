@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::Metadata;
+use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_cluster::{Command, LAST_COPY_VERSION, Metadata};
 use thalweg_journal::{Damage, JournalError, LostRange, StreamId};
 use thalweg_log::LogError;
 use thalweg_replication::RepairEvent;
@@ -60,6 +60,23 @@ impl Owner {
         }
     }
 
+    /// Returns a report for each replica set with records that could not be repaired.
+    pub fn lost_record_reports(&self, events: &[RepairEvent], known: &Metadata) -> Vec<Command> {
+        let is_reported = known.metadata_version() >= LAST_COPY_VERSION
+            && !is_planted("lost records are not reported");
+        let sets = events.iter().filter_map(|event| match event {
+            RepairEvent::Waiting { stream, .. }
+            | RepairEvent::Gap { stream, .. }
+            | RepairEvent::EndUnconfirmed { stream, .. } => self.partitions.set_of(*stream),
+            RepairEvent::Repaired { .. } => None,
+        });
+        let sets = BTreeSet::from_iter(sets.filter(|_| is_reported));
+        Vec::from_iter(
+            sets.into_iter()
+                .map(|set| Command::ReportLostRecords { set }),
+        )
+    }
+
     /// Logs the damaged range that a fetch ran into, once per range.
     pub fn report_damaged_fetch(&mut self, topic: &str, partition: i32, error: &LogError) {
         let LogError::Journal(JournalError::Lost {
@@ -89,9 +106,6 @@ impl Owner {
 
 /// Logs the outcomes of repairs.
 pub fn report_repairs(events: &[RepairEvent], metadata: &Metadata) {
-    if events.is_empty() {
-        return;
-    }
     let names = names(metadata);
     for event in events {
         match event {

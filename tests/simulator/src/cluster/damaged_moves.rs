@@ -4,6 +4,7 @@ use super::Cluster;
 use super::moves::cluster_with;
 use super::scripted::TOPIC;
 use thalweg_base::plant::plant;
+use thalweg_base::scale::{Limit, scale_down_only};
 use thalweg_base::{ShardId, Span};
 
 const VALUE: &str = "a rare value";
@@ -95,4 +96,70 @@ fn a_move_stops_waiting_for_a_lost_copy_when_its_node_returns_with_an_empty_disk
     cluster.boot(2);
 
     cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+}
+
+#[test]
+fn a_former_replica_sets_its_log_aside_if_the_leader_has_lost_a_record_since_the_move() {
+    super::planted::check("lost records are not reported", [1, 0], || {
+        let mut cluster = cluster_with(5_217, 5, &[1, 2], &[("min.insync.replicas", "1")]);
+        cluster.produce(VALUE);
+        stop(&mut cluster, 2);
+        cluster.reassign_all(TOPIC, Some(&[1]));
+        cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+        // These records evict the first one from the cache.
+        for _ in 0..600 {
+            cluster.produce(&"x".repeat(30_000));
+        }
+        let disk = cluster.net.world(1).disk(ShardId::ZERO);
+        assert!(disk.rot_bytes(VALUE.as_bytes()));
+        // The copy to a new replica finds the damage.
+        cluster.reassign_all(TOPIC, Some(&[1, 3]));
+        cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1, 3]));
+
+        cluster.boot(2);
+        cluster.advance(Span::seconds(10));
+
+        cluster.set_aside_on(2).len()
+    });
+}
+
+#[test]
+fn a_move_reads_damage_again_that_a_full_table_could_not_record() {
+    let values = [VALUE, "intact", "another value that is rare"];
+    scale_down_only([Limit::DamagedRanges]);
+    let mut cluster = cluster_with(5_217, 5, &[1, 2], &[("min.insync.replicas", "1")]);
+    for value in values {
+        cluster.produce(value);
+    }
+    stop(&mut cluster, 2);
+    let disk = cluster.net.world(1).disk(ShardId::ZERO);
+    assert!(disk.rot_bytes(values[0].as_bytes()) && disk.rot_bytes(values[2].as_bytes()));
+
+    cluster.reassign_all(TOPIC, Some(&[1]));
+    cluster.until("it overflows", |_| Limit::DamagedRanges.has_overflowed());
+    cluster.boot(2);
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+
+    let stream = cluster.place(TOPIC, 0).stream;
+    assert_eq!(cluster.values_on_disk(1, stream), values.map(str::as_bytes));
+}
+
+#[test]
+fn a_move_retries_a_gap_that_a_start_without_the_disk_has_confirmed() {
+    let mut cluster = cluster_with_damage(5_217);
+    let (disk, number) = (cluster.snapshot_disk(2), cluster.wiped[2]);
+    cluster.wipe(2);
+    cluster.boot(2);
+    cluster.until_healthy();
+    stop(&mut cluster, 2);
+    *cluster.net.world(2).disk(ShardId::ZERO) = disk;
+    cluster.wiped[2] = number;
+    cluster.boot(2);
+    cluster.until_healthy();
+
+    cluster.reassign_all(TOPIC, Some(&[1]));
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+
+    let stream = cluster.place(TOPIC, 0).stream;
+    assert!(cluster.values_on_disk(1, stream).contains(&VALUE.into()));
 }

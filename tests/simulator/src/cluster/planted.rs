@@ -111,7 +111,8 @@ fn a_topic_creation_is_not_acknowledged_before_a_majority_has_it() {
 #[test]
 fn a_disk_keeps_records_that_the_metadata_does_not_know_yet() {
     let outcomes = [texts(&["one"]), texts(&[])];
-    check("streams dropped by stale metadata", outcomes, || {
+    let bugs = "streams dropped by stale metadata + records are not tied to a history";
+    check(bugs, outcomes, || {
         let (mut cluster, _) = with_topic(406);
         cluster.advance(Span::seconds(1));
         let former = [0, 1].map(|node| cluster.snapshot_disk(node));

@@ -4,9 +4,12 @@
 
 use super::Cluster;
 use super::planted::check;
+use super::scripted::TOPIC;
 use crate::broker::create_topic_request;
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Recovery;
+use thalweg_wire::StrBytes;
+use thalweg_wire::messages::{DeleteTopicsRequest, TopicName};
 
 /// Creates `TOPIC` with one record on this node alone.
 fn write_last_copy(cluster: &mut Cluster, node: usize) {
@@ -16,8 +19,8 @@ fn write_last_copy(cluster: &mut Cluster, node: usize) {
 }
 
 /// Restores all nodes but the last from a backup that lacks `TOPIC`, and creates this many other
-/// topics. Returns true if the last node then takes them for its own cluster's.
-fn joins_restored_voters(nodes: usize, topics: usize) -> bool {
+/// topics. The last node stays down.
+fn restore_voters(nodes: usize, topics: usize) -> Cluster {
     let (mut cluster, last) = (Cluster::elastic(6_720, &vec![1; nodes], nodes), nodes - 1);
     (0..nodes).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
@@ -42,26 +45,95 @@ fn joins_restored_voters(nodes: usize, topics: usize) -> bool {
         request.topics[0].replication_factor = 1;
         cluster.create(&request).expect("it is new");
     }
+    cluster
+}
 
+/// Starts the last node. Returns true if it takes the 60th of the others' topics for its own.
+fn joins(mut cluster: Cluster) -> bool {
+    let last = cluster.nodes - 1;
     cluster.boot(last);
     cluster.advance(Span::seconds(10));
+    (cluster.metadata(last)).is_some_and(|it| it.topic("other-59").is_some())
+}
 
-    let newest = format!("other-{}", topics - 1);
-    (cluster.metadata(last)).is_some_and(|it| it.topic(&newest).is_some())
+#[test]
+fn a_node_takes_no_snapshot_in_which_the_topic_that_reused_its_stream_is_deleted() {
+    thalweg_base::scale::scale_down(Some(true));
+    let bug = "only the streams of a snapshot are compared + records are not tied to a history";
+    check(bug, [false, true], || {
+        let mut cluster = restore_voters(2, 60);
+        let names = vec![TopicName(StrBytes::from_static_str(TOPIC))];
+        let request = DeleteTopicsRequest::default().with_topic_names(names);
+        let deleted = cluster.call(0, &request.with_timeout_ms(5_000), 5);
+        assert_eq!(deleted.responses[0].error_code, 0);
+        joins(cluster)
+    });
+}
+
+#[test]
+fn a_survivor_does_not_join_a_recovery_from_a_restored_node_with_a_higher_version() {
+    check("a snapshot is not compared", [false, true], || {
+        let mut cluster = restore_voters(2, 60);
+        let known = cluster.metadata(0).expect("it is up");
+        let order = Recovery {
+            from: known.cluster_id().to_owned(),
+            to: "recovered".to_owned(),
+            survivors: vec![NodeId(1)],
+            joins: false,
+        };
+        cluster.kill(0);
+        cluster.recovery = Some((0, order.clone()));
+        cluster.boot(0);
+        cluster.until("it serves", |it| it.serves(0));
+        let known = cluster.metadata(0).expect("it is up");
+        assert_eq!(known.topic_count(), 60, "the recovery has lost a change");
+        let joins = true;
+        cluster.recovery = Some((1, Recovery { joins, ..order }));
+        self::joins(cluster)
+    });
+}
+
+#[test]
+fn a_node_with_damaged_metadata_does_not_take_that_of_restored_voters() {
+    check("records are not tied to a history", [false, true], || {
+        let mut cluster = restore_voters(2, 60);
+        let disk = cluster.net.world(1).disk(ShardId::ZERO);
+        while disk.rot_bytes(b"topic_created") {}
+        joins(cluster)
+    });
+}
+
+/// The Raft entry of a change precedes its copy in the metadata log, so only the entry is damaged.
+#[test]
+fn a_node_without_its_raft_log_keeps_its_metadata_beside_a_new_cluster() {
+    let bug = "a snapshot is not compared + records are not tied to a history";
+    check(bug, [true, false], || {
+        let mut cluster = Cluster::formed(6_722);
+        write_last_copy(&mut cluster, 2);
+        (0..3).for_each(|node| cluster.kill(node));
+        (0..2).for_each(|node| cluster.wipe(node));
+        let disk = cluster.net.world(2).disk(ShardId::ZERO);
+        assert!(disk.rot_bytes(b"topic_created"));
+        cluster.may_exit.push(2);
+
+        (0..3).for_each(|node| cluster.boot(node));
+        cluster.advance(Span::seconds(10));
+
+        (cluster.metadata(2)).is_some_and(|it| it.topic(TOPIC).is_some())
+    });
 }
 
 #[test]
 fn a_node_takes_no_snapshot_that_gives_its_streams_to_other_topics() {
     thalweg_base::scale::scale_down(Some(true));
-    check("a snapshot is not compared", [false, true], || {
-        joins_restored_voters(2, 60)
-    });
+    let bug = "a snapshot is not compared + records are not tied to a history";
+    check(bug, [false, true], || joins(restore_voters(2, 60)));
 }
 
 #[test]
 fn two_restored_voters_do_not_repeat_the_term_in_which_the_third_has_other_changes() {
     check("voters skip no random term", [false, true], || {
-        joins_restored_voters(3, 60)
+        joins(restore_voters(3, 60))
     });
 }
 

@@ -149,5 +149,6 @@ fn a_learner_refuses_a_snapshot_from_the_backup_of_the_only_voter() {
     let outline = Outline::of(&[1; 2]).with(&[Feature::RestoredVoter]);
     let outline = outline.with_faults(&[]).with_small(&[Limit::RaftEntries]);
     check_reached(&outline, &[STREAM_REUSED]);
-    check_noticed(&outline, "a snapshot is not compared", DIVERGED);
+    let bug = "a snapshot is not compared + records are not tied to a history";
+    check_noticed(&outline, bug, DIVERGED);
 }
