@@ -359,3 +359,19 @@ fn a_started_thalweg_gets_its_own_driver_and_binary() {
     assert!(driver.contains("no-such-driver"), "{driver}");
     assert!(binary.contains("no-such-binary"), "{binary}");
 }
+
+#[test]
+fn a_run_that_outlasts_the_idle_timeout_has_its_report_and_deletes_its_topic() {
+    let scratch = Scratch::new("versus-idle");
+    let timeout = ["--override", "connections.max.idle.ms=1000"];
+    let flags = [&["--cores", "1", "--allow-buffered"][..], &timeout].concat();
+    let broker = Broker::start(&scratch.path("data"), &flags);
+    let mut command = Command::new(loadgen::program());
+    command.args(["run", "--rate", "1k", "--seconds", "3", "--warm-up", "0"]);
+    command.args(["--broker", &broker.address.to_string()]);
+
+    let output = command.output().expect("it was built");
+
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    assert_eq!(topics(broker.address), 0);
+}

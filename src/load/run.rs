@@ -188,7 +188,8 @@ pub fn run_with_scope(
             // The bootstrap broker may be down.
             with_any_broker(&brokers, delete)
         } else {
-            delete(&mut admin)
+            // The broker has closed the first connection if the run outlasted its idle timeout.
+            Admin::connect(plan.address).and_then(|mut admin| delete(&mut admin))
         };
         // The report of an aborted run matters more than a failed cleanup.
         if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
