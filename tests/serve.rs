@@ -11,6 +11,8 @@ mod cluster_status;
 mod compaction;
 #[path = "serve/configuration.rs"]
 mod configuration;
+#[path = "serve/container.rs"]
+mod container;
 #[path = "serve/disks.rs"]
 mod disks;
 #[path = "serve/drivers.rs"]
@@ -27,6 +29,8 @@ mod late_listeners;
 mod listeners;
 #[path = "serve/loggers.rs"]
 mod loggers;
+#[path = "serve/logs.rs"]
+mod logs;
 #[path = "serve/monitoring.rs"]
 mod monitoring;
 #[path = "serve/output.rs"]

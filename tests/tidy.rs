@@ -3,6 +3,8 @@
 //! Each test reads the tree as text and lists every violation with its location, so that one run is
 //! enough to fix them all. Comments and literals are blanked before code is checked.
 
+#[path = "tidy/blocking.rs"]
+mod blocking;
 #[path = "tidy/manual.rs"]
 mod manual;
 #[path = "tidy/source.rs"]

@@ -379,6 +379,37 @@ fn the_container_profile_allows_io_uring_and_nothing_that_needs_a_capability() {
     assert!(!allowed.contains("clone") && !allowed.contains("clone3"));
 }
 
+#[test]
+fn the_container_profile_allows_only_socket_families_that_dockers_default_does() {
+    let profile = profile();
+    let rules = profile["syscalls"].as_array().expect("rules").iter();
+
+    let sockets = rules.filter(|rule| rule["names"][0] == "socket");
+    let families = sockets.map(|rule| {
+        assert_eq!(rule["args"][0]["op"], "SCMP_CMP_EQ");
+        rule["args"][0]["value"].as_i64().expect("a family") as i32
+    });
+
+    let needed = [
+        libc::AF_UNIX,
+        libc::AF_INET,
+        libc::AF_INET6,
+        libc::AF_NETLINK,
+    ];
+    assert_eq!(families.collect::<Vec<_>>(), needed);
+    assert!(!allowed(&profile).contains("socket"));
+}
+
+#[test]
+fn the_image_has_the_public_cas() {
+    let text = read("Dockerfile");
+
+    let (_, last_stage) = text.rsplit_once("\nFROM ").expect("two stages");
+
+    let mut commands = last_stage.lines().filter(|line| line.starts_with("RUN "));
+    assert!(commands.any(|line| line.contains(" ca-certificates")));
+}
+
 /// Reads the system call numbers, by name, from the kernel headers.
 fn syscall_numbers() -> Option<BTreeMap<String, i64>> {
     let header = "asm/unistd_64.h";

@@ -30,6 +30,9 @@ ARG THALWEG_COMMIT
 RUN cargo build --profile dist --locked --bin thalweg
 
 FROM debian:bookworm-slim
+# The public CAs, with which OAUTHBEARER verifies the server of an identity provider's keys.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 # The user has the id of the one in Kafka's image, and may write to the same folders, so that mounts
 # made for that image work. So may the group root, in which OpenShift runs containers.
 # Testcontainers' Python module starts a ZooKeeper if it is not told otherwise; none is needed.

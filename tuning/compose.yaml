@@ -52,6 +52,8 @@ services:
         cd /etc/kafka/secrets; umask 077;
         test -s peers || { head -c 32 /dev/urandom | base64 >new; sync new; mv new peers; }
     volumes: ["secret:/etc/kafka/secrets"]
+    # In place of the anonymous volume that the image would get there.
+    tmpfs: [/data]
 
   node1:
     <<: *node

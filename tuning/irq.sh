@@ -4,7 +4,7 @@
 # Changes  the processors that serve the interrupts of one network card: those given, and no
 #          others; until the next start of the machine. Stop irqbalance first, or it moves them
 #          back. What was there before is noted under /run/thalweg-tuning.
-# Why      the broker pins one thread to each of its cores. An interrupt on such a core takes its
+# Why      the broker runs one thread on each of its cores. An interrupt on such a core takes its
 #          time from the shard that lives there, and from that one only: partitions of one shard
 #          then lag behind the rest. Leave the card's interrupts a core that `--cores` does not use;
 #          with all cores in use, spread them evenly, one queue to a core.

@@ -11,6 +11,9 @@ use thalweg_base::WallMs;
 pub trait AuditSink: Debug + Send + Sync {
     /// Queues an event without blocking. A sink that is full drops the event and counts the loss.
     fn record(&self, at: WallMs, event: AuditEvent);
+
+    /// Counts events that were dropped before they reached the sink.
+    fn record_lost(&self, _count: u64) {}
 }
 
 /// A login, a denial or an administrative request. Equal events may be folded into one line.

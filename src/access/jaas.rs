@@ -38,6 +38,41 @@ impl LoginModule {
         let options = self.options.iter();
         options.filter_map(|(key, password)| Some((key.strip_prefix("user_")?, password)))
     }
+
+    /// Replaces each `${NAME}` in the values by `property(NAME)`, as Java does in a JAAS file.
+    ///
+    /// # Errors
+    /// The name of an option that has a placeholder without a value, or that becomes empty.
+    pub fn expand(&mut self, property: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+        for (option, value) in &mut self.options {
+            if has_placeholder(value.expose()) {
+                let expanded = expand(value.expose(), property).filter(|it| !it.is_empty());
+                *value = Secret::new(expanded.ok_or_else(|| option.clone())?);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether `text` contains `${...}`.
+pub fn has_placeholder(text: &str) -> bool {
+    let start = text.split_once("${");
+    start.is_some_and(|(_, rest)| rest.contains('}'))
+}
+
+fn expand(mut rest: &str, property: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    let mut expanded = String::new();
+    while let Some((before, after)) = rest.split_once("${")
+        && let Some((name, after)) = after.split_once('}')
+    {
+        expanded.push_str(before);
+        match name {
+            "/" => expanded.push('/'),
+            _ => expanded.push_str(&property(name)?),
+        }
+        rest = after;
+    }
+    Some(expanded + rest)
 }
 
 /// Parses the value of `sasl.jaas.config`: one or more login modules.
@@ -56,6 +91,9 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Jaas
     let mut sections = BTreeMap::new();
     while parser.peek()?.is_some() {
         let name = parser.word("the name of a section, such as KafkaServer")?;
+        if sections.contains_key(&name) {
+            return parser.error("a name that no earlier section has");
+        }
         parser.require('{', "'{'")?;
         let mut modules = Vec::new();
         while !parser.skip('}')? {
@@ -229,6 +267,33 @@ mod tests {
         assert!(!error.to_string().contains("hunter2"));
         assert!(parse_modules("a.B password=\"x\";").is_err());
         assert!(parse_modules("").is_err());
+    }
+
+    #[test]
+    fn a_repeated_section_is_an_error() {
+        let error = parse_file("A { a.B required; };\nA { a.B required; };").unwrap_err();
+
+        assert_eq!(error.line, 2);
+    }
+
+    #[test]
+    fn a_placeholder_is_replaced_or_is_an_error() {
+        let expanded = |value: &str| {
+            let text = format!("a.B required v={};", quote(value));
+            let mut module = parse_modules(&text).unwrap().remove(0);
+            let result = module.expand(&|name| match name {
+                "p" => Some("real".to_owned()),
+                "empty" => Some(String::new()),
+                _ => None,
+            });
+            result.map(|()| module.options["v"].expose().to_owned())
+        };
+
+        assert_eq!(expanded("a${p}${/}${p}${").unwrap(), "areal/real${");
+        assert_eq!(expanded("$p}{").unwrap(), "$p}{");
+        for value in ["${unset}", "${empty}", "${}", "${{p}}", "${p}${env:P}"] {
+            assert_eq!(expanded(value).unwrap_err(), "v", "{value}");
+        }
     }
 
     #[test]

@@ -68,15 +68,32 @@ impl MappingRules {
                 replacement,
                 case,
             } => whole.is_match(subject).then(|| {
-                let name = pattern.replace_all(subject, replacement);
+                let name = replace_all(pattern, subject, replacement);
                 match case {
                     Some(Case::Lower) => name.to_lowercase(),
                     Some(Case::Upper) => name.to_uppercase(),
-                    None => name.into_owned(),
+                    None => name,
                 }
             }),
         })
     }
+}
+
+/// Replaces every match as Java does, which also counts an empty match directly after another one.
+fn replace_all(pattern: &Regex, subject: &str, replacement: &str) -> String {
+    let (mut name, mut copied, mut start) = (String::new(), 0, 0);
+    while start <= subject.len()
+        && let Some(groups) = pattern.captures_at(subject, start)
+        && let Some(found) = groups.get(0)
+    {
+        name.push_str(&subject[copied..found.start()]);
+        groups.expand(replacement, &mut name);
+        (copied, start) = (found.end(), found.end());
+        if found.is_empty() {
+            start += subject[start..].chars().next().map_or(1, char::len_utf8);
+        }
+    }
+    name + &subject[copied..]
 }
 
 /// Parses the rule at the start of `text`, and returns it with the remaining text.
@@ -105,9 +122,11 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
             )
         })
     };
-    let compiled = compile(pattern)?;
+    let converted = convert_pattern(pattern);
+    let compiled = compile(&converted)?;
+    check_group_names(replacement, &compiled)?;
     let rule = Rule::Replace {
-        whole: compile(&format!("^(?:{pattern})$"))?,
+        whole: compile(&format!("^(?:{converted})$"))?,
         replacement: convert_replacement(replacement, compiled.captures_len()),
         pattern: compiled,
         case,
@@ -126,6 +145,94 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
         }
     }
     None
+}
+
+/// Converts the syntax of Java's `Pattern` to that of `regex`.
+fn convert_pattern(java: &str) -> String {
+    let (mut converted, mut rest) = (String::new(), java);
+    // The number of open character classes, and whether the last item was one such as `\w`.
+    let (mut depth, mut follows_class) = (0_usize, false);
+    while let Some(letter) = rest.chars().next() {
+        rest = &rest[letter.len_utf8()..];
+        let is_range_start = !std::mem::take(&mut follows_class);
+        match letter {
+            '\\' => {
+                follows_class = rest.starts_with(|it: char| "dDsSwWpP".contains(it));
+                let (escape, after) = convert_escape(rest);
+                converted.push_str(&escape);
+                rest = after;
+                continue;
+            }
+            // A bracket at the start of a class is a member of it.
+            ']' if depth > 0 && opens_class(&converted) => converted.push('\\'),
+            ']' => depth = depth.saturating_sub(1),
+            '[' => depth += 1,
+            // In `regex`, `--` and `~~` are operators, and no hyphen may follow `\w`.
+            '-' if depth > 0 && (!is_range_start || converted.ends_with('-')) => {
+                converted.push('\\');
+            }
+            '~' => converted.push('\\'),
+            _ => {}
+        }
+        converted.push(letter);
+    }
+    converted
+}
+
+/// Returns whether `converted` ends with the `[` or `[^` that opens a class.
+fn opens_class(converted: &str) -> bool {
+    let start = converted.strip_suffix('^').unwrap_or(converted);
+    let before = start.strip_suffix('[');
+    before.is_some_and(|it| (it.len() - it.trim_end_matches('\\').len()).is_multiple_of(2))
+}
+
+/// Converts the escape after a backslash, and returns it with the remaining text. As in Java,
+/// `\w`, `\d`, `\s` and the POSIX classes match only ASCII.
+fn convert_escape(text: &str) -> (String, &str) {
+    const POSIX: &str = "Lower Upper ASCII Alpha Digit Alnum Punct Graph Print Blank Cntrl XDigit \
+                         Space";
+    let mut letters = text.chars();
+    let Some(letter) = letters.next() else {
+        return ("\\".to_owned(), text);
+    };
+    let rest = letters.as_str();
+    let negation = if letter.is_uppercase() { "^" } else { "" };
+    let class = |name: &str| format!("[[:{negation}{}:]]", name.to_ascii_lowercase());
+    let braced = rest.strip_prefix('{').and_then(|it| it.split_once('}'));
+    match (letter, braced) {
+        ('Q', _) => {
+            let (literal, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
+            (regex::escape(literal), rest)
+        }
+        ('p' | 'P', Some((name, rest))) if POSIX.split(' ').any(|it| it == name) => {
+            (class(name), rest)
+        }
+        ('p' | 'P', Some((name, rest))) => (format!("\\{letter}{{{name}}}"), rest),
+        ('w' | 'W', _) => (class("word"), rest),
+        ('d' | 'D', _) => (class("digit"), rest),
+        ('s' | 'S', _) => (class("space"), rest),
+        ('Z', _) => ("\\z".to_owned(), rest),
+        _ if letter.is_ascii_alphanumeric() => (format!("\\{letter}"), rest),
+        // Java quotes any other character, whereas `regex` takes `\<` for the start of a word.
+        _ => (format!("\\x{{{:x}}}", u32::from(letter)), rest),
+    }
+}
+
+/// Checks that each `${NAME}` is a group of the pattern. `regex` would replace another by nothing,
+/// which could give different subjects the same name.
+fn check_group_names(replacement: &str, pattern: &Regex) -> Result<(), String> {
+    for (start, _) in replacement.match_indices("${") {
+        let (before, after) = (&replacement[..start], &replacement[start + 2..]);
+        let name = after.split('}').next().unwrap_or_default();
+        let is_group = pattern.capture_names().flatten().any(|it| it == name)
+            || name
+                .parse()
+                .is_ok_and(|it: usize| it < pattern.captures_len());
+        if !is_group && !before.ends_with('\\') {
+            return Err(format!("the pattern has no group {}", Quoted(name)));
+        }
+    }
+    Ok(())
 }
 
 /// Converts Java's replacement syntax to that of `regex`, where `$1x` would name a group `1x`. As
@@ -188,10 +295,33 @@ mod tests {
     }
 
     #[test]
+    fn patterns_and_replacements_have_javas_meaning() {
+        for (rule, subject, name) in [
+            (r"CN=([\w-.]+).*/$1", "CN=a-b.c,O=x", Some("a-b.c")),
+            (r"CN=([a-c\d-]+)/$1", "CN=b-1", Some("b-1")),
+            (r"CN=([^]\s-]+)/$1", "CN=a]", None),
+            (r"CN=(\p{Alnum}+)\P{Alpha}/$1", "CN=a1!", Some("a1")),
+            (r"CN=(\p{L}+)/$1", "CN=é", Some("é")),
+            (r"CN=(\w+)/$1", "CN=é", None),
+            (r"CN=\Qa.b\E/ab", "CN=a.b", Some("ab")),
+            (r"CN=\Qa.b\E/ab", "CN=axb", None),
+            (r"CN=\<(.)\>\Z/$1", "CN=<a>", Some("a")),
+            (r"CN=(?<user>.+)/${user}_x", "CN=a", Some("a_x")),
+            (r".*/x", "CN=é", Some("xx")),
+            (r"(.*)/$1", "CN=a", Some("CN=a")),
+        ] {
+            let found = mapped(&format!("RULE:{rule}/"), subject);
+
+            assert_eq!(found.as_deref(), name, "{rule}");
+        }
+    }
+
+    #[test]
     fn invalid_rules_are_rejected_with_the_cause() {
         let error = |rules| MappingRules::parse(rules).expect_err(rules);
 
         assert!(error("RULE:(?=a)/b/").contains("look-around"));
+        assert!(error("RULE:(a)/${b}/").contains("no group 'b'"));
         assert!(error("RULE:a/b").contains("RULE:pattern/replacement/"));
         assert!(error("RULE:a/b/LU").contains("comma"));
         assert!(error("default").contains("neither"));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{Acl, AclFilter, Acls};
 use crate::quota::{QuotaEntity, QuotaKind, QuotaValue, QuotaValues, Quotas};
-use crate::sasl::{Mechanism, ScramCredential, ScramMechanism, Users};
+use crate::sasl::{Mechanism, PasswordScope, ScramCredential, ScramMechanism, Users};
 use thalweg_base::Quoted;
 
 /// The most ACLs that one request adds or removes, as in Kafka.
@@ -100,7 +100,8 @@ impl AccessState {
                 if self.users.len() >= ENTRIES_MAX && changes.iter().any(is_new) {
                     return Err(full);
                 }
-                Ok(AccessChange::Credentials(changes.clone()))
+                let effects = changes.iter().flat_map(|it| it.effects(&self.users));
+                Ok(AccessChange::Credentials(effects.collect()))
             }
             AccessCommand::AddInitialUsers(_) if self.has_initial_users => {
                 Err(AccessRefusal::Unchanged)
@@ -200,6 +201,37 @@ impl CredentialChange {
                 credential: Some(credential.clone()),
             })
         })
+    }
+
+    /// Returns this change with its revision, after the deletion of the user's other credential if
+    /// that would keep the old password valid without the administrator having named its mechanism.
+    fn effects(&self, users: &Users) -> Vec<Self> {
+        let mut all = users.get(&self.user).into_iter().flatten();
+        let other = all.clone().find(|(it, _)| **it != self.mechanism);
+        let (Some(new), Some((mechanism, other))) = (&self.credential, other) else {
+            return vec![self.clone()];
+        };
+        let is_other_implicit = match other.scope {
+            PasswordScope::BothMechanisms => true,
+            PasswordScope::OneMechanism => false,
+            // Earlier releases have derived credentials only in pairs.
+            PasswordScope::Unknown => {
+                all.any(|(it, old)| *it == self.mechanism && old.scope == PasswordScope::Unknown)
+            }
+        };
+        let is_outdated = is_other_implicit && new.scope == PasswordScope::OneMechanism;
+        let deletion = is_outdated.then(|| Self {
+            user: self.user.clone(),
+            mechanism: *mechanism,
+            credential: None,
+        });
+        let mut credential = ScramCredential::clone(new);
+        credential.revision = other.revision.saturating_add(1);
+        let upsertion = Self {
+            credential: Some(Arc::new(credential)),
+            ..self.clone()
+        };
+        deletion.into_iter().chain([upsertion]).collect()
     }
 
     pub fn apply(&self, users: &mut Users) {

@@ -198,12 +198,13 @@ impl BrokerKey {
 }
 
 /// Keys that Kafka does not have.
-const THALWEG_KEYS: [&str; 20] = [
+const THALWEG_KEYS: [&str; 21] = [
     "allow.buffered",
     "cache.bytes",
     "client.workarounds.enable",
     "compression.validation.enable",
     "cores",
+    "cpu.pinning.enable",
     "driver",
     "idle.poll.us",
     "index.cache.bytes",

@@ -53,7 +53,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
     key(
         "cache.bytes",
         Long,
-        "Memory for caching recent writes, over all shards. Not set: 40 % of memory.",
+        "Memory for caching recent writes, over all shards. Not set: up to 40 % of memory.",
     )
     .bounds(Between(1 << 20, i64::MAX)),
     key(
@@ -94,6 +94,11 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "Cores to run on, one thread each. Not set: the CPUs this process may use.",
     )
     .bounds(Between(1, 256)),
+    key(
+        "cpu.pinning.enable",
+        Boolean,
+        "Pin each thread to one CPU. Not set: only if the broker uses every CPU that it may.",
+    ),
     key(
         "default.replication.factor",
         Int,
@@ -540,7 +545,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "request.memory.bytes",
         Long,
         "Memory per shard for in-flight requests, and as much again for Fetch responses. Not \
-         set: the shard's share of an eighth of memory, from 104 to 256 MiB.",
+         set: the shard's share of an eighth of memory, at most 256 MiB.",
     )
     .bounds(Between(109_051_904, i64::MAX)),
     key(

@@ -63,6 +63,7 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.runtime.real.bind",
     "thalweg.runtime.real.perform",
     "thalweg.runtime.real.run",
+    "thalweg.runtime.real.stop",
     "thalweg.runtime.real.watchdog",
     "thalweg.shard",
     "thalweg.shard.api",

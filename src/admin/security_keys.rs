@@ -29,6 +29,7 @@ const OF_BROKER: &[(&str, Kind)] = &[
     ("authorizer.log.only", Boolean),
     ("java.security.auth.login.config", Text),
     ("peer.encryption.enable", Boolean),
+    ("peer.secret.stage", OneOf(&["accept", "send", "require"])),
     ("sasl.initial.users.file", Text),
     ("super.users", Text),
 ];

@@ -40,7 +40,7 @@ pub use chunked::ChunkedVec;
 pub use id::{NodeId, ShardId};
 pub use map::IdMap;
 pub use plant::is_planted;
-pub use quote::Quoted;
+pub use quote::{Quoted, is_printable};
 pub use reading::{Metric, MetricKind, Reading, ReadingValue, SpanHistogram};
 pub use time::{LogThrottle, Now, Span, Ticks, WallMs};
 pub use unit::{ByteCount, Position};

@@ -16,7 +16,7 @@ impl fmt::Display for Quoted<'_> {
         f.write_str("'")?;
         for letter in shown.chars() {
             // Bidirectional and invisible characters are escaped too.
-            if is_plain(letter) {
+            if is_printable(letter) {
                 fmt::Write::write_char(f, letter)?
             } else {
                 write!(f, "{}", letter.escape_debug())?
@@ -26,7 +26,8 @@ impl fmt::Display for Quoted<'_> {
     }
 }
 
-fn is_plain(letter: char) -> bool {
+/// Returns false for control characters, and for those that are invisible or reorder text.
+pub fn is_printable(letter: char) -> bool {
     let hidden = matches!(
         letter,
         '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'

@@ -227,7 +227,7 @@ pub struct Serve {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub shards: Option<u16>,
     /// Size of the cache of recently written records, across all shards (such as 512MiB) [default:
-    /// 40 % of memory].
+    /// up to 40 % of memory].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     pub cache_bytes: Option<u64>,
     /// Address to serve metrics and health checks on over HTTP: /metrics, /livez, /readyz.

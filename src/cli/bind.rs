@@ -1,6 +1,6 @@
 //! Binds the client listeners and derives their advertised addresses.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -50,15 +50,18 @@ pub fn bind(
     let (mut bound, mut advertised): (Vec<Listeners>, _) = (Vec::new(), Vec::new());
     let numbers = (0..).map(ListenerId);
     for ((listener, addresses), id) in settings.listeners.iter().zip(&resolved).zip(numbers) {
-        let sockets = if is_by_shard {
-            let bound = with_retry(|| Listeners::bind_each(addresses, shards));
-            bound.map_err(|error| port_range_failure(&listener.at, key, shards, &error))?
-        } else {
-            let bound = with_retry(|| Listeners::bind(addresses, cores));
-            bound.map_err(|error| {
-                Failure::unavailable(bind_error_message(&error, key, "another port"))
-            })?
+        let bind = |addresses: &[SocketAddr]| match is_by_shard {
+            true => Listeners::bind_each(addresses, shards),
+            false => Listeners::bind(addresses, cores),
         };
+        let sockets = with_retry(|| match has_ipv6_listener(listener, &resolved, ports) {
+            true => bind(addresses),
+            false => Listeners::dual_stack(addresses, bind),
+        });
+        let sockets = sockets.map_err(|error| match is_by_shard {
+            true => port_range_failure(&listener.at, key, shards, &error),
+            false => unavailable(&error, key),
+        })?;
         warn_of_absent(&listener.at.host, addresses, sockets.addresses());
         // An ephemeral port may collide with another listener's ports.
         let others = bound.iter().flat_map(Listeners::addresses);
@@ -76,6 +79,14 @@ pub fn bind(
         gateways: gateways(),
     };
     Ok((Listeners::join(bound), addresses))
+}
+
+/// Returns whether any listener has an IPv6 address on a port of `listener` (KIP-797). The wildcard
+/// `0.0.0.0` then leaves IPv6 to that one.
+fn has_ipv6_listener(listener: &ListenAt, all: &[Vec<SocketAddr>], ports: usize) -> bool {
+    let wildcard = SocketAddr::from((Ipv6Addr::UNSPECIFIED, listener.at.port));
+    let mut all = all.iter().flatten();
+    all.any(|it| it.is_ipv6() && share_a_port(it, &wildcard, ports))
 }
 
 /// Checks that clients, peers and metrics use distinct ports. The kernel lets a process bind a port
@@ -231,6 +242,9 @@ pub fn warn_if_open(listeners: &Listeners) {
 }
 
 pub(super) fn warn_if_no_secret(peers: Option<&PeerList>) {
+    if let Some(warning) = peers.and_then(PeerList::secret_warning) {
+        thalweg_base::warn!("{warning}");
+    }
     if let Some(peers) = peers.filter(|peers| peers.is_unprotected()) {
         thalweg_base::warn!(
             "all listeners are PLAINTEXT and peer.secret.file is not set: any process that reaches \

@@ -4,11 +4,13 @@ use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use thalweg_base::limits::SMALL_SEGMENT_BYTES;
 use thalweg_base::{ByteCount, NodeId};
 use thalweg_runtime::probe;
 use thalweg_shard::Manifest;
 
 use super::Failure;
+use super::volume::{Volumes, segment_bytes_for};
 
 /// The id of a node that is given none.
 pub(super) const NODE: NodeId = NodeId(1);
@@ -22,8 +24,10 @@ pub struct Wanted {
     pub shards: Option<usize>,
     /// The number of cores that will run the shards.
     pub cores: usize,
-    /// The size of each segment file.
+    /// The size of each segment file, unless the volume is too small for that.
     pub segment_bytes: ByteCount,
+    /// `message.max.bytes`, which a smaller segment must still take.
+    pub batch_bytes_max: ByteCount,
 }
 
 /// A data directory locked by this process. Dropping it releases the lock.
@@ -38,8 +42,9 @@ pub struct DataDir {
 
 impl DataDir {
     /// Locks and opens `paths`; the first holds the manifest. A new directory gets `shards` shards,
-    /// or one per core. An existing one grows to one shard per core unless `shards` is set. New
-    /// shard i is placed in directory i mod n of `paths`, which the manifest records.
+    /// or one per core. An existing one grows to one shard per core unless `shards` is set. A small
+    /// volume gets fewer. New shard i is placed in directory i mod n of `paths`, which the manifest
+    /// records.
     pub fn open(paths: &[PathBuf], new: Wanted) -> Result<Self, Failure> {
         Self::open_for(paths, new, false)
     }
@@ -67,13 +72,17 @@ impl DataDir {
         let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
         let found = read_manifest(path)?;
         let is_new = found.is_none();
+        let volumes = Volumes::of(paths);
+        let count = shard_count(found.as_ref(), shards, cores, volumes);
         let (manifest, known) = match found {
             None => {
-                let incarnations = new_incarnations(shard_count(None, shards, cores));
+                let incarnations = new_incarnations(count);
                 let node = node.unwrap_or(NODE);
                 let cluster_id = new.cluster_id.unwrap_or_else(random_id);
                 let manifest = Manifest::new(node, cluster_id, &incarnations);
-                let segment_bytes = new.segment_bytes.0;
+                let fitting = volumes.segment_bytes(count, new.segment_bytes);
+                let needed = segment_bytes_for(new.batch_bytes_max).min(new.segment_bytes);
+                let segment_bytes = fitting.max(needed).0;
                 (
                     Manifest {
                         segment_bytes,
@@ -86,8 +95,7 @@ impl DataDir {
             Some(manifest) => {
                 check_existing(path, &manifest, node)?;
                 let known = manifest.shards.len();
-                let missing = shard_count(Some(known), shards, cores) - known;
-                (manifest.with_more(&new_incarnations(missing)), known)
+                (manifest.with_more(&new_incarnations(count - known)), known)
             }
         };
         check_empty(paths, known, manifest.shards.len())?;
@@ -149,17 +157,30 @@ pub fn shards_to_be(
     cores: usize,
 ) -> Result<usize, Failure> {
     let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
-    let known = read_manifest(path)?.map(|manifest| manifest.shards.len());
-    Ok(shard_count(known, shards, cores))
+    let (found, volumes) = (read_manifest(path)?, Volumes::of(paths));
+    Ok(shard_count(found.as_ref(), shards, cores, volumes))
 }
 
-/// Returns the target shard count. `known` is the count in the manifest, if there is one.
-fn shard_count(known: Option<usize>, shards: Option<usize>, cores: usize) -> usize {
-    match known {
-        None => shards.unwrap_or(cores),
-        Some(known) if shards.is_none() => known.max(cores),
-        Some(known) => known,
+/// Returns the target shard count. `found` is the manifest, if there is one.
+fn shard_count(
+    found: Option<&Manifest>,
+    shards: Option<usize>,
+    cores: usize,
+    volumes: Volumes,
+) -> usize {
+    match found {
+        None => shards.unwrap_or_else(|| volumes.shards(cores, SMALL_SEGMENT_BYTES)),
+        Some(found) if shards.is_none() => {
+            let fitting = volumes.shards(cores, ByteCount(found.segment_bytes));
+            found.shards.len().max(fitting)
+        }
+        Some(found) => found.shards.len(),
     }
+}
+
+/// Returns the directory's segment size, or `None` if it has no readable manifest.
+pub(super) fn segment_bytes(path: &Path) -> Option<ByteCount> {
+    Some(ByteCount(read_manifest(path).ok()??.segment_bytes))
 }
 
 /// Returns true if `path` is a data directory, that is, has a manifest.
@@ -425,6 +446,7 @@ mod tests {
             shards: Some(shards),
             cores: 1,
             segment_bytes: SEGMENT_BYTES,
+            batch_bytes_max: ByteCount::mib(1),
         }
     }
 

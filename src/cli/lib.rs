@@ -30,13 +30,16 @@ pub mod driver;
 mod durability;
 mod duration;
 pub mod elect;
+mod escape;
 mod flag_compat;
 mod foreign_files;
 pub mod group;
 pub mod inspect;
 pub mod listeners;
+mod log_repeats;
 pub mod logs;
 pub mod manual;
+mod memory;
 pub mod metrics;
 pub mod monitoring;
 mod node_numbers;
@@ -62,6 +65,7 @@ pub mod topic;
 pub mod transaction;
 pub mod user;
 pub mod verify;
+mod volume;
 
 #[doc(hidden)]
 pub mod compat;
@@ -94,8 +98,9 @@ fn has_colours(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && !unwanted
 }
 
-/// Prints a line to standard output.
+/// Prints one or more lines to standard output, with control characters escaped.
 fn print_line(line: impl Display) -> Result<(), Failure> {
+    let line = escape::lines(&line.to_string());
     writeln!(std::io::stdout(), "{line}").map_err(stdout_failure)
 }
 
@@ -126,7 +131,7 @@ fn program() -> String {
 /// Prints a hint to standard error, only if that is a terminal and the user sits at it.
 fn hint(message: &str) {
     if std::io::stderr().is_terminal() && console::caller::current().is_none() {
-        eprintln!("{message}");
+        eprintln!("{}", escape::lines(message));
     }
 }
 
@@ -147,7 +152,7 @@ pub fn main() -> ExitCode {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             if failure.code != CLOSED_PIPE {
-                eprintln!("thalweg: {}", failure.message);
+                logs::print_last(&format!("thalweg: {}", escape::lines(&failure.message)));
             }
             ExitCode::from(failure.code)
         }

@@ -1,50 +1,177 @@
-//! Broker logging: initial levels from `RUST_LOG`, and level changes at runtime.
+//! Broker logging: initial levels from `RUST_LOG`, level changes at runtime, and the way of a line
+//! through `log_repeats` to the queue in `runtime::log_queue`.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io;
-use std::sync::Arc;
+use std::panic::PanicHookInfo;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use tracing::level_filters::LevelFilter;
-use tracing_subscriber::EnvFilter;
+use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
 
 use thalweg_admin::loggers::{LogLevel, LoggerEdit, Loggers, ROOT};
+use thalweg_base::{Metric, Reading};
 use thalweg_runtime::Watched;
+use thalweg_runtime::log_queue::{self, Severity};
 
 use super::arguments::LogFormat;
 use super::has_colours;
+use super::log_repeats::{Line, Repeats, Summary};
 
 /// The filter used if `RUST_LOG` is unset or invalid.
 const DEFAULT: &str = "info";
 
+static DROPPED: Metric = Metric::counter(
+    "thalweg_log_dropped_lines_total",
+    "Log lines that were dropped because standard error was not read, or a write failed.",
+);
+
+static REPEATS: LazyLock<Mutex<Repeats>> = LazyLock::new(Mutex::default);
+
 /// Starts logging to standard error. Changes to the returned loggers take effect synchronously.
+/// Another thread writes the lines, so hold a `FlushOnDrop` until the process exits.
 pub fn start(format: LogFormat) -> Arc<Watched<Loggers>> {
     let spec = std::env::var(EnvFilter::DEFAULT_ENV).ok();
     let spec = spec.filter(|spec| EnvFilter::builder().parse(spec).is_ok());
     let directives = Directives::read(spec.as_deref().unwrap_or(DEFAULT));
     let logs = tracing_subscriber::fmt()
         .with_env_filter(directives.filter(&directives.loggers))
-        .with_writer(io::stderr)
-        // With a broken pipe or a full disk, reporting the failed write would itself panic.
+        .with_writer(QueueWriter(Severity::Routine))
+        // Such errors would be written to standard error directly.
         .log_internal_errors(false);
     let loggers = directives.loggers.clone();
-    match format {
+    let loggers = match format {
         LogFormat::Text => {
             let logs = logs.with_ansi(has_colours(&io::stderr()));
             let logs = logs.with_filter_reloading();
             let handle = logs.reload_handle();
-            logs.init();
-            Arc::new(Watched::new(loggers, move |loggers| {
+            logs.finish().with(RepeatFilter).init();
+            Watched::new(loggers, move |loggers| {
                 log_reload_error(handle.reload(directives.filter(loggers)));
-            }))
+            })
         }
         LogFormat::Json => {
             let logs = logs.json().with_filter_reloading();
             let handle = logs.reload_handle();
-            logs.init();
-            Arc::new(Watched::new(loggers, move |loggers| {
+            logs.finish().with(RepeatFilter).init();
+            Watched::new(loggers, move |loggers| {
                 log_reload_error(handle.reload(directives.filter(loggers)));
-            }))
+            })
+        }
+    };
+    if let Err(error) = log_queue::start(report_left_out) {
+        thalweg_base::error!(%error, "cannot start the thread that writes the log");
+    }
+    std::panic::set_hook(Box::new(queue_panic));
+    Arc::new(loggers)
+}
+
+/// A guard that logs the pending summaries and waits for the queued lines, for a limited time.
+pub struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        let summaries = repeats().end_all(Instant::now());
+        summaries.iter().for_each(log_summary);
+        log_queue::flush();
+    }
+}
+
+/// Prints the last line of the process to standard error, after the log's lines if there is a log.
+pub(super) fn print_last(line: &str) {
+    log_queue::write(format!("{line}\n").as_bytes(), Severity::Error);
+    log_queue::flush();
+}
+
+pub(super) fn readings() -> Vec<Reading> {
+    vec![Reading::whole(&DROPPED, log_queue::dropped())]
+}
+
+/// The destination of formatted lines, each of which arrives in one write.
+struct QueueWriter(Severity);
+
+impl io::Write for QueueWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        log_queue::write(line, self.0);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl MakeWriter<'_> for QueueWriter {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> Self {
+        match *metadata.level() {
+            Level::ERROR => Self(Severity::Error),
+            _ => Self(self.0),
         }
     }
+}
+
+/// The layer that leaves out repeated lines. Whoever enables DEBUG or TRACE wants all of those.
+struct RepeatFilter;
+
+impl<S: Subscriber> Layer<S> for RepeatFilter {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        if *event.metadata().level() > Level::INFO {
+            return true;
+        }
+        let line = Line::of(event);
+        repeats().admit(line, Instant::now())
+    }
+}
+
+fn repeats() -> MutexGuard<'static, Repeats> {
+    REPEATS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Logs what the log lacks: `dropped` lines, and the repeats whose window has ended.
+fn report_left_out(dropped: u64) {
+    if dropped > 0 {
+        thalweg_base::warn!(
+            "{dropped} log lines were dropped, because standard error was not read"
+        );
+    }
+    let summaries = repeats().end_expired(Instant::now());
+    summaries.iter().for_each(log_summary);
+}
+
+fn log_summary(summary: &Summary) {
+    let (count, seconds) = (summary.count, summary.during.as_secs());
+    let (logger, text) = (summary.line.target, &summary.line.text);
+    let message = format!("left out {count} repeats in {seconds} s of: {text}");
+    match summary.line.level {
+        Level::ERROR => thalweg_base::error!(logger, "{message}"),
+        Level::WARN => thalweg_base::warn!(logger, "{message}"),
+        _ => thalweg_base::info!(logger, "{message}"),
+    }
+}
+
+/// Queues a panic's message, which the default hook would write on the thread that panics. It does
+/// not wait, because a core survives the panic of a decoder.
+fn queue_panic(panic: &PanicHookInfo<'_>) {
+    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+    let mut text = format!(
+        "thread '{}' {panic}\n",
+        thread.name().unwrap_or("<unnamed>")
+    );
+    if backtrace.status() == BacktraceStatus::Captured {
+        text += &backtrace.to_string();
+    }
+    log_queue::write(text.as_bytes(), Severity::Error);
 }
 
 /// Logs a failed filter reload, which happens only if the subscriber was dropped.
@@ -112,11 +239,11 @@ fn read_level(directive: &str) -> Option<LoggerEdit> {
 fn log_level(level: LevelFilter) -> LogLevel {
     match level.into_level() {
         None => LogLevel::Off,
-        Some(tracing::Level::ERROR) => LogLevel::Error,
-        Some(tracing::Level::WARN) => LogLevel::Warn,
-        Some(tracing::Level::INFO) => LogLevel::Info,
-        Some(tracing::Level::DEBUG) => LogLevel::Debug,
-        Some(tracing::Level::TRACE) => LogLevel::Trace,
+        Some(Level::ERROR) => LogLevel::Error,
+        Some(Level::WARN) => LogLevel::Warn,
+        Some(Level::INFO) => LogLevel::Info,
+        Some(Level::DEBUG) => LogLevel::Debug,
+        Some(Level::TRACE) => LogLevel::Trace,
     }
 }
 

@@ -3,6 +3,8 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
+use thalweg_runtime::real::listen_dual_stack;
+
 use super::Failure;
 use super::settings::Settings;
 
@@ -25,7 +27,7 @@ pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
         )));
     }
     let first = addresses[0];
-    let bound = TcpListener::bind(first).map_err(|error| {
+    let bound = listen_dual_stack(first).map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => {
                 "another process listens there; stop it, or choose another port"

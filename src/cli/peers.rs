@@ -4,6 +4,7 @@ pub mod bootstrap;
 mod controller_listener;
 pub(super) mod duplicates;
 pub(super) mod join;
+pub(super) mod secret_stage;
 pub(super) mod separate;
 pub(super) mod topology;
 
@@ -228,7 +229,7 @@ impl PeerList {
         let secrets = if may_lack_secret && needs_no_secret(broker) {
             Secrets::default()
         } else {
-            secrets(broker.given(SECRET_FILE), &peers)?
+            secrets(broker.given(SECRET_FILE), &peers)?.at_stage(broker)?
         };
         let (host, port) = (local.host.clone(), local.port);
         Ok(Self {
@@ -248,7 +249,7 @@ impl PeerList {
         if let Some(listener) = controller_listener::choose(broker, self.local.port) {
             self.listener.port = listener.port;
             // Nodes on loopback need no secret, so their port must not be opened to the network.
-            let is_private = self.secrets.own.is_empty() && !self.is_unprotected();
+            let is_private = self.secrets.accepts_none() && are_on_loopback(&self.peers);
             if !is_private || is_loopback(&listener.host) {
                 self.listener.host = listener.host;
             }
@@ -258,7 +259,12 @@ impl PeerList {
 
     /// True if the nodes connect over a network without a secret.
     pub(super) fn is_unprotected(&self) -> bool {
-        self.secrets.own.is_empty() && !are_on_loopback(&self.peers)
+        self.secrets == Secrets::default() && !are_on_loopback(&self.peers)
+    }
+
+    /// Returns a warning if the node has a secret that does not protect it.
+    pub(super) fn secret_warning(&self) -> Option<&'static str> {
+        self.secrets.warning()
     }
 
     /// Returns this node's id.

@@ -4,10 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use thalweg_base::ByteCount;
-use thalweg_base::limits::{
-    LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN, OPEN_FILES_URING_MIN, REQUEST_MEMORY_BYTES,
-    REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_PART,
-};
+use thalweg_base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN, OPEN_FILES_URING_MIN};
 use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, Limit, Processors};
 use thalweg_runtime::real::Driver;
 
@@ -24,7 +21,7 @@ pub(super) const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
 pub struct Machine {
     /// The CPUs to run on, one thread each.
     pub cores: Vec<usize>,
-    /// Whether to pin each thread to its CPU. False if there are more threads than CPUs.
+    /// Whether to pin each thread to its CPU.
     pub pin: bool,
     pub driver: Driver,
     pub memory: ByteCount,
@@ -44,27 +41,35 @@ pub struct Storage {
 }
 
 /// Checks that this machine can run a broker, and picks the cores and the driver.
-pub fn check_machine(cores: Option<u16>, driver: DriverChoice) -> Result<Machine, Failure> {
+pub fn check_machine(
+    cores: Option<u16>,
+    driver: DriverChoice,
+    pinning: Option<bool>,
+) -> Result<Machine, Failure> {
     probe::raise_limits();
     let limits = probe::limits();
     // Check this first: with too few descriptors the io_uring probe would give a wrong result.
     let mut notes = Vec::new();
     notes.extend(check_open_files(limits.open_files).map_err(Failure::unavailable)?);
     let driver = driver.settle(limits)?;
+    let memory = probe::memory();
+    let memory = ByteCount(memory.cgroup_limit.unwrap_or(memory.total));
+    super::memory::check_minimum(memory)?;
     let processors = probe::processors();
-    let (mut cores, pin, note) = choose_cores(&processors, cores);
+    let default = processors.cores().len();
+    let cores = cores.or_else(|| super::memory::fewer_cores(default, memory, &mut notes));
+    let (mut cores, note) = choose_cores(&processors, cores);
     notes.extend(note);
     notes.extend(limit_cores(&mut cores, limits.open_files));
+    let pin = is_pinned(pinning, cores.len(), &processors);
     if driver != Driver::Threads {
         notes.extend(note_locked_memory(limits.locked_memory, cores.len()));
     }
-    let memory = probe::memory();
-    let memory = memory.cgroup_limit.unwrap_or(memory.total);
     Ok(Machine {
         cores,
         pin,
         driver,
-        memory: ByteCount(memory),
+        memory,
         notes,
     })
 }
@@ -77,14 +82,8 @@ pub fn check_cache(cache: Option<ByteCount>, memory: ByteCount) -> Result<(), Fa
     };
     Err(Failure::config(format!(
         "cache.bytes is {cache}, and this machine or its cgroup has {memory} of memory in all: \
-         choose less, or leave it out for 40 % of that"
+         choose less, or leave it out for up to 40 % of that"
     )))
-}
-
-/// Returns the default per-shard `request.memory.bytes`.
-pub fn request_memory(memory: ByteCount, shards: usize) -> ByteCount {
-    let share = memory.0 / REQUEST_MEMORY_PART / shards.max(1) as u64;
-    ByteCount(share).clamp(REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_BYTES)
 }
 
 /// Probes the file systems of the existing directories `paths`. Warns if less than `free_min` is
@@ -215,8 +214,14 @@ fn limit_cores(cores: &mut Vec<usize>, limit: Limit) -> Option<String> {
     })
 }
 
-/// Returns the CPUs to run on, whether to pin threads, and an optional warning.
-fn choose_cores(cpus: &Processors, requested: Option<u16>) -> (Vec<usize>, bool, Option<String>) {
+/// Returns whether to pin `threads` threads, given `cpu.pinning.enable`. A mask with more CPUs than
+/// that is shared with other processes, and every broker in it would choose the same ones.
+fn is_pinned(pinning: Option<bool>, threads: usize, cpus: &Processors) -> bool {
+    threads <= cpus.allowed.len() && pinning.unwrap_or(threads == cpus.allowed.len())
+}
+
+/// Returns the CPUs to run on, and an optional warning.
+fn choose_cores(cpus: &Processors, requested: Option<u16>) -> (Vec<usize>, Option<String>) {
     let default = cpus.cores();
     let wanted = requested.map_or(default.len(), usize::from);
     if wanted > cpus.allowed.len() {
@@ -224,7 +229,7 @@ fn choose_cores(cpus: &Processors, requested: Option<u16>) -> (Vec<usize>, bool,
             "{wanted} cores were requested and {} are available: threads share them",
             cpus.allowed.len()
         );
-        return ((0..wanted).collect(), false, Some(note));
+        return ((0..wanted).collect(), Some(note));
     }
     let note = (wanted > default.len()).then(|| {
         format!(
@@ -233,7 +238,7 @@ fn choose_cores(cpus: &Processors, requested: Option<u16>) -> (Vec<usize>, bool,
             cpus.quota.unwrap_or_default()
         )
     });
-    (cpus.allowed[..wanted].to_vec(), true, note)
+    (cpus.allowed[..wanted].to_vec(), note)
 }
 
 #[cfg(test)]
@@ -282,27 +287,31 @@ mod tests {
     }
 
     #[test]
-    fn request_memory_shrinks_with_total_memory_but_fits_the_largest_request() {
-        let check = |mib, shards| request_memory(ByteCount::mib(mib), shards);
+    fn threads_are_pinned_only_if_they_take_the_whole_mask_or_the_key_says_so() {
+        let cpus = Processors {
+            allowed: vec![2, 5],
+            quota: None,
+        };
+        let check = |pinning| [1, 2, 3].map(|threads| is_pinned(pinning, threads, &cpus));
 
-        assert_eq!(check(24 << 10, 2), REQUEST_MEMORY_BYTES);
-        assert_eq!(check(2 << 10, 2), ByteCount::mib(128));
-        assert_eq!(check(512, 2), REQUEST_MEMORY_BYTES_MIN);
+        assert_eq!(check(None), [false, true, false]);
+        assert_eq!(check(Some(true)), [true, true, false]);
+        assert_eq!(check(Some(false)), [false, false, false]);
     }
 
     #[test]
-    fn threads_are_pinned_to_allowed_processors_only() {
+    fn cores_are_chosen_from_the_allowed_processors() {
         let cpus = Processors {
             allowed: vec![2, 5],
             quota: Some(0.5),
         };
 
-        assert_eq!(choose_cores(&cpus, None), (vec![2], true, None));
-        let (cores, pin, note) = choose_cores(&cpus, Some(2));
-        assert_eq!((cores, pin), (vec![2, 5], true));
+        assert_eq!(choose_cores(&cpus, None), (vec![2], None));
+        let (cores, note) = choose_cores(&cpus, Some(2));
+        assert_eq!(cores, [2, 5]);
         assert!(note.is_some_and(|note| note.contains("cgroup")));
-        let (cores, pin, note) = choose_cores(&cpus, Some(3));
-        assert_eq!((cores.len(), pin), (3, false));
+        let (cores, note) = choose_cores(&cpus, Some(3));
+        assert_eq!(cores.len(), 3);
         assert!(note.is_some());
     }
 }

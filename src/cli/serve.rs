@@ -24,6 +24,7 @@ use super::console::Servers;
 use super::data_dir::{self, DataDir};
 use super::disk_space::DataDisks;
 use super::foreign_files;
+use super::memory::MemoryBudget;
 use super::metrics;
 use super::peers::Peers;
 use super::requirements::{self, Machine, Storage};
@@ -41,12 +42,17 @@ const KAFKA_STARTUP_LINES: [&str; 3] = [
     "[KafkaServer id=1] started",
 ];
 
+/// The time after a stop signal at which the process exits in any case. A controlled shutdown takes
+/// at most 11 s, and Kubernetes kills a pod after 30 s.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+
 /// Runs a broker until shutdown, and returns the exit code.
 pub fn run(options: &Serve) -> Result<u8, Failure> {
     let started = Instant::now();
-    let loggers = logs::start(options.log_format);
+    Stopper::exit_on_signals();
+    let (loggers, _flush) = (logs::start(options.log_format), logs::FlushOnDrop);
     let mut settings = Settings::resolve(options)?;
-    let machine = requirements::check_machine(settings.cores, settings.driver)?;
+    let machine = requirements::check_machine(settings.cores, settings.driver, pinning(&settings))?;
     requirements::check_cache(settings.cache_bytes, machine.memory)?;
     let foreign_notes = foreign_files::check(&settings.directories, options.config.as_deref())?;
     settings.notes.extend(foreign_notes);
@@ -76,6 +82,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
         let cluster = cluster.map(|peers| Arc::new(peers.config(&addresses, &data_dir.manifest)));
         security.start(&settings.broker, &data_dir.manifest, cluster.as_deref())?;
         security.warn(&settings.broker, &addresses.listeners);
+        Security::warn_of_guards(&settings.notes);
         bind::warn_if_no_secret(settings.peers.as_ref());
         let plan = Startup {
             options,
@@ -122,7 +129,9 @@ fn join(settings: &mut Settings, cores: usize) -> Result<Option<Peers>, Failure>
 
 /// Returns the properties of the data directory, in case it is new.
 fn wanted(settings: &Settings, cores: usize) -> data_dir::Wanted {
+    let batch_bytes_max = settings.broker.number("message.max.bytes");
     data_dir::Wanted {
+        batch_bytes_max: ByteCount(batch_bytes_max.map_or(0, i64::unsigned_abs)),
         node: settings.node,
         cluster_id: settings.cluster_id.clone(),
         shards: settings.shards,
@@ -131,10 +140,38 @@ fn wanted(settings: &Settings, cores: usize) -> data_dir::Wanted {
     }
 }
 
+/// Returns `cpu.pinning.enable`, if it is set.
+fn pinning(settings: &Settings) -> Option<bool> {
+    let (broker, key) = (&settings.broker, "cpu.pinning.enable");
+    broker.given(key).map(|_| broker.is_on(key))
+}
+
+/// Returns notes on the sizes that the volume has made smaller than their defaults.
+fn note_sizes(settings: &Settings, data_dir: &DataDir, cores: usize) -> Vec<String> {
+    let mut notes = Vec::new();
+    let shards = data_dir.manifest.shards.len();
+    let segment = ByteCount(data_dir.manifest.segment_bytes);
+    if data_dir.is_new && segment < settings.segment_bytes {
+        notes.push(format!(
+            "the volume is small, so this directory has segments of {segment}, and a batch must be \
+             smaller than that; fewer --shards or a larger volume give a new directory larger ones"
+        ));
+    }
+    if settings.shards.is_none() && shards < cores {
+        notes.push(format!(
+            "the volume is too small for more shards, so {shards} of {cores} cores are used"
+        ));
+    }
+    notes
+}
+
 fn stopper(options: &Serve) -> Result<Stopper, Failure> {
-    let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
+    let stopper = Stopper::new().map_err(|error| run_failure(&error))?;
     // A second signal must not kill a broker that still has to remove its data directory.
     let ignore_repeats = options.until_input_ends;
+    if !ignore_repeats {
+        Stopper::limit_shutdown(SHUTDOWN_TIMEOUT).map_err(|error| run_failure(&error))?;
+    }
     stopper.on_signals(ignore_repeats);
     if options.until_input_ends {
         stop_with_input(stopper.clone());
@@ -191,7 +228,12 @@ impl Startup<'_> {
         report_startup(stats.clone(), self.options, start, self.next_command());
         let shards = self.shard_configs();
         let (security, disks) = (self.security.clone(), DataDisks::of(&homes, &shards));
-        let of_process = move || [security.readings(), disks.readings()].concat();
+        let memory = self.memory();
+        memory.limit_buffers();
+        let of_process = move || {
+            let (security, disks) = (security.readings(), disks.readings());
+            [security, disks, logs::readings(), memory.readings()].concat()
+        };
         let served = servers.start(stats.clone(), self.data_dir.manifest.node, of_process);
         served.map_err(|error| Failure::unavailable(format!("console and metrics: {error}")))?;
         let config = Config {
@@ -210,16 +252,18 @@ impl Startup<'_> {
         code.map_err(|error| run_failure(&error))
     }
 
-    fn cache_bytes(&self) -> ByteCount {
-        let default = ByteCount(self.machine.memory.0 / 10 * 4);
-        self.settings.cache_bytes.unwrap_or(default)
+    fn memory(&self) -> MemoryBudget {
+        let shards = self.data_dir.manifest.shards.len();
+        MemoryBudget::new(self.machine.memory, shards, &self.settings.broker)
     }
 
     fn shard_configs(&self) -> Vec<ShardConfig> {
         let manifest = &self.data_dir.manifest;
         let ids: Vec<ShardId> = manifest.shards.iter().map(|shard| shard.id).collect();
-        let cache = ByteCount(self.cache_bytes().0 / ids.len().max(1) as u64);
+        let memory = self.memory();
+        let cache = ByteCount(memory.cache.0 / ids.len().max(1) as u64);
         let mut broker = self.settings.broker.clone();
+        memory.lower_defaults(&mut broker);
         // Set `node.id` even if it was not configured, so that DescribeConfigs shows it.
         let node = config_file::set(&mut broker, "node.id", &manifest.node.0.to_string());
         node.expect("the manifest's node id is valid");
@@ -249,8 +293,8 @@ impl Startup<'_> {
             config.loggers = self.loggers.clone();
             config.cluster = self.cluster.clone();
             config.security = security.clone();
-            config.request_memory = requirements::request_memory(self.machine.memory, ids.len());
             config.apply(broker.clone());
+            memory.limit_shard(&mut config);
             config
         });
         configs.collect()
@@ -264,7 +308,9 @@ impl Startup<'_> {
         let cores = self.machine.cores.len();
         let metrics = servers.metrics_url();
         let notes = self.settings.notes.iter().chain(&self.machine.notes);
-        let notes: Vec<&String> = notes.chain(&self.storage.notes).collect();
+        let notes = notes.chain(&self.storage.notes).cloned();
+        let notes = notes.chain(note_sizes(self.settings, self.data_dir, cores));
+        let notes: Vec<String> = notes.chain(self.memory().note()).collect();
         if self.options.output == Output::Json {
             let firsts = listeners.addresses().iter().copied();
             let summary = json!({
@@ -279,7 +325,7 @@ impl Startup<'_> {
                 "driver": self.machine.driver.name(),
                 "durability": mode,
                 "devices": self.storage.devices,
-                "cache_bytes": self.cache_bytes().0,
+                "cache_bytes": self.memory().cache.0,
                 "metrics": metrics,
                 "console": servers.console_url(),
                 "console_notes": servers.remarks(),
@@ -298,7 +344,7 @@ impl Startup<'_> {
         lines.extend(self.security.summary(&self.settings.listeners));
         let devices = self.storage.devices.iter();
         lines.extend(devices.map(|device| format!("  device       {device}")));
-        lines.push(format!("  cache        {}", self.cache_bytes()));
+        lines.push(format!("  cache        {}", self.memory().cache));
         if self.settings.layout == Layout::Ports {
             lines.push(
                 "  layout       a port for each shard, which serves all connections to that port"
@@ -479,8 +525,10 @@ fn report_startup(
     });
 }
 
-/// Prints a line and ignores errors: if the parent has exited, the broker must still clean up.
+/// Prints a line after what has been logged so far. It ignores errors: if the parent has exited,
+/// the broker must still clean up.
 fn print_line(line: &str) {
+    thalweg_runtime::log_queue::flush();
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 

@@ -208,7 +208,8 @@ fn apply_flags(
 ) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
     for (key, value) in &options.overrides {
-        let note = config_file::set(broker, key, value);
+        let checked = config_file::check_resolved(key, value);
+        let note = checked.and_then(|()| config_file::set(broker, key, value));
         let note = note.map_err(|message| wrong_usage("--override", &message))?;
         notes.extend(note.map(|message| format!("--override: {message}")));
         positions.forget(key);

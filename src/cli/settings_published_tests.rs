@@ -38,6 +38,7 @@ impl Scratch {
     /// Creates a data directory of node 2.
     fn data(&self, name: &str, has_peers: bool) -> String {
         let wanted = Wanted {
+            batch_bytes_max: thalweg_base::ByteCount::mib(1),
             node: Some(NodeId(2)),
             cluster_id: None,
             shards: None,

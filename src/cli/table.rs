@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::escape;
+
 /// Rows of text under headings; every column is as wide as its widest cell.
 #[derive(Clone, Debug)]
 pub struct Table {
@@ -20,8 +22,12 @@ impl Table {
         }
     }
 
-    /// Adds a row; one with fewer cells than there are headings leaves the rest empty.
-    pub fn row(&mut self, cells: Vec<String>) {
+    /// Adds a row; one with fewer cells than there are headings leaves the rest empty. Control
+    /// characters are escaped, so that a name cannot forge or hide a row.
+    pub fn row(&mut self, mut cells: Vec<String>) {
+        for cell in &mut cells {
+            *cell = escape::name(cell);
+        }
         self.rows.push(cells);
     }
 
@@ -53,6 +59,14 @@ impl fmt::Display for Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_cannot_begin_another_row() {
+        let mut table = Table::new(&["a", "z"]);
+        table.row(vec!["b\nc".to_owned(), "d".to_owned()]);
+
+        assert_eq!(table.to_string(), "  a     z\n  b\\nc  d");
+    }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {

@@ -15,7 +15,7 @@ use super::client::{NEWEST, check, shown, text};
 use super::coordinator::{Coordinator, call_each};
 use super::retry::with_retries;
 use super::table::Table;
-use super::{Failure, print_line};
+use super::{Failure, escape, print_line};
 use hanging::HANGING;
 use thalweg_shard::TRANSACTION_CLIENT_TAG;
 use thalweg_wire::ErrorCode;
@@ -194,7 +194,7 @@ fn describe(id: &str, broker: &Broker) -> Result<(), Failure> {
     if broker.output == Output::Json {
         return print_line(found.json());
     }
-    print_line(format_args!(
+    print_line(escape::name(&format!(
         "Transactional id: {id}  State: {}  Client: {}  Began: {}  Timeout: {} ms  Producer: {}, \
          epoch {}",
         found.state,
@@ -203,7 +203,7 @@ fn describe(id: &str, broker: &Broker) -> Result<(), Failure> {
         found.timeout_ms,
         found.producer.0,
         found.producer.1
-    ))?;
+    )))?;
     let mut table = Table::new(&["topic", "partition"]);
     for (topic, partition) in &found.partitions {
         table.row(vec![topic.clone(), partition.to_string()]);
@@ -278,11 +278,11 @@ fn abort(id: &str, broker: &Broker) -> Result<(), Failure> {
         check(reply.error_code, None, &shown(id))
     })?;
     match broker.output {
-        Output::Text => print_line(format_args!(
+        Output::Text => print_line(escape::name(&format!(
             "Aborted the transaction of {id}. Its client ({}) is fenced until it initializes \
              again.",
             found.client()
-        )),
+        ))),
         Output::Json => print_line(json!({ "aborted": id })),
     }
 }

@@ -16,7 +16,7 @@ use super::console::caller;
 use super::table::Table;
 use super::{Failure, hint, paths, print_line};
 use thalweg_access::Secret;
-use thalweg_access::sasl::{ITERATIONS, Mechanism, ScramMechanism};
+use thalweg_access::sasl::{BOTH_MECHANISMS_TAG, ITERATIONS, Mechanism, ScramMechanism};
 use thalweg_runtime::read_hidden_line;
 use thalweg_tls::random_bytes;
 use thalweg_wire::ErrorCode;
@@ -69,8 +69,8 @@ pub struct AddUser {
     /// Generate a random password, and print it once.
     #[arg(long, conflicts_with = "password_file")]
     generate_password: bool,
-    /// Set the password only for SCRAM-SHA-256 or SCRAM-SHA-512, and leave the other mechanism as
-    /// it is [default: both].
+    /// Set the password only for SCRAM-SHA-256 or SCRAM-SHA-512. The other mechanism keeps its
+    /// password only if that was also set in this way [default: both].
     #[arg(long, value_name = "MECHANISM", value_parser = parse_mechanism)]
     mechanism: Option<ScramMechanism>,
     /// Rounds of the password's hash.
@@ -139,12 +139,14 @@ pub(super) fn set_password(
     for mechanism in &mechanisms {
         let salt = random_bytes::<32>();
         let salted = mechanism.salted_password(password, &salt, iterations);
-        let upsertion = ScramCredentialUpsertion::default()
+        let mut upsertion = ScramCredentialUpsertion::default()
             .with_name(text(name))
             .with_mechanism(mechanism.code())
             .with_iterations(iterations as i32)
             .with_salt(Bytes::copy_from_slice(&salt))
             .with_salted_password(salted.into());
+        let tag = only.is_none().then(|| (BOTH_MECHANISMS_TAG, Bytes::new()));
+        upsertion.unknown_tagged_fields.extend(tag);
         let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
         alter(client, &request, name)?;
     }

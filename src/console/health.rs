@@ -1,6 +1,6 @@
-//! The readiness check: whether the broker can serve, and why not.
+//! The liveness and readiness checks: whether the broker can serve, and why not.
 
-use thalweg_base::{NodeId, Reading, ReadingValue, ShardId};
+use thalweg_base::{NodeId, Reading, ReadingValue, ShardId, Span};
 use thalweg_runtime::real::ShardPhase;
 
 /// The metric that is 1 after a disk failure.
@@ -9,6 +9,15 @@ const FAILED: &str = "thalweg_journal_failed";
 const PEER_UP: &str = "thalweg_peer_up";
 /// The reading that is 1 while this node is cut off from the metadata quorum.
 const QUORUM_LOST: &str = "thalweg_quorum_lost";
+
+/// Returns a reason for each stalled shard.
+pub(super) fn not_live_reasons(stalled: &[(ShardId, Span)]) -> Vec<String> {
+    let reasons = stalled.iter().map(|(id, span)| {
+        let seconds = span.0 / Span::seconds(1).0;
+        format!("shard {id}: its core has not run its event loop for {seconds} s")
+    });
+    reasons.collect()
+}
 
 /// Returns a reason for each shard that is not ready.
 pub(super) fn not_ready_reasons(

@@ -9,8 +9,8 @@
 //! protocol, as the user who is logged in.
 //!
 //! `/metrics` reports every shard's readings, and what the `collector` has summed by topic, group
-//! and request stage. `/slowest` lists the slowest requests. `/livez` responds while the process
-//! runs. `/readyz` returns 200 while every shard is serving, and otherwise the reasons.
+//! and request stage. `/slowest` lists the slowest requests. `/livez` fails while a core is
+//! stalled. `/readyz` returns 200 while every shard is serving, and otherwise the reasons.
 //!
 //! Start reading at `api`, then `server`.
 
@@ -36,7 +36,7 @@ use thalweg_runtime::real::Stats;
 pub use figures::Figures;
 pub use server::{
     Backend, ConsoleConfig, Endpoint, Grant, TlsSource, login_required, serve_console,
-    serve_metrics,
+    serve_metrics, serve_metrics_as,
 };
 
 /// Starts the server of metrics, which runs until the process exits. Returns its address.

@@ -17,10 +17,12 @@ pub mod machine;
 
 mod allocator;
 pub mod block;
+mod buffer_limits;
 pub mod disk;
 pub mod event;
 #[cfg(any(test, feature = "faults"))]
 pub mod faults;
+pub mod log_queue;
 mod pool;
 mod prefault;
 pub mod probe;
@@ -46,6 +48,7 @@ pub mod counting;
 
 pub use allocator::Allocator;
 pub use block::{Block, BlockPool};
+pub use buffer_limits::{limit_idle_blocks, limit_unsent_socket_bytes};
 pub use disk::{Directory, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
 pub use event::{
     Actions, Bind, BindRefusal, Bound, CloseReason, ConnectionId, DetachedSocket, Dial,

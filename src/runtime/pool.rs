@@ -24,6 +24,10 @@ use thalweg_base::limits::FRAME_BYTES_MAX;
 /// request, stalling the core for 2 to 10 ms (`benches/stalls.rs`).
 const IDLE_BYTES_MAX: usize = FRAME_BYTES_MAX.as_usize() + 28 * (1 << 20);
 
+/// A pool that may keep fewer idle bytes than this has no memory to spare for the prefault thread:
+/// it exchanges no allocations, and unmaps at once instead of queueing for that thread.
+const SMALL_IDLE_BYTES: usize = 2 * SLAB_BYTES;
+
 /// Maximum number of tracked small-page allocations. The oldest are forgotten.
 const SMALL_PAGED_MAX: usize = 128;
 
@@ -36,6 +40,8 @@ pub(super) struct Pool {
     /// Memory freed by other threads, by size class.
     returned: [Stack; SIZES.len()],
     returned_bytes: AtomicUsize,
+    /// `IDLE_BYTES_MAX`, or less after `limit_idle_blocks`.
+    idle_bytes_max: usize,
     reserve: Option<Reserve>,
 }
 
@@ -89,12 +95,17 @@ impl Pool {
             lists: UnsafeCell::default(),
             returned: Default::default(),
             returned_bytes: AtomicUsize::default(),
+            idle_bytes_max: IDLE_BYTES_MAX.min(super::buffer_limits::idle_bytes_max()),
             reserve,
         }
     }
 
     pub(super) fn reserve(&self) -> Option<&Reserve> {
         self.reserve.as_ref()
+    }
+
+    fn is_small(&self) -> bool {
+        self.idle_bytes_max < SMALL_IDLE_BYTES
     }
 
     /// Returns an allocation of at least `bytes`.
@@ -127,7 +138,9 @@ impl Pool {
             (Some(used), true) => self.exchange_if_small_paged(lists, used),
             (None, true) => self.take_ready(lists).unwrap_or_else(|| {
                 let new = Raw::new(size);
-                lists.small_paged.note(new.pointer);
+                if !self.is_small() {
+                    lists.small_paged.note(new.pointer);
+                }
                 new
             }),
         }
@@ -186,14 +199,14 @@ impl Pool {
     pub(super) fn put(self: &Arc<Self>, raw: Raw) {
         let Size::Class(index) = raw.size else {
             return match &self.reserve {
-                Some(reserve) => reserve.put_spare(self, raw),
-                None => raw.free(),
+                Some(reserve) if !self.is_small() => reserve.put_spare(self, raw),
+                Some(_) | None => raw.free(),
             };
         };
         if self.owner.load(Ordering::Relaxed) == this_thread() {
             // SAFETY: as in `take`.
             let lists = unsafe { &mut *self.lists.get() };
-            if lists.bytes + SIZES[index] > IDLE_BYTES_MAX {
+            if lists.bytes + SIZES[index] > self.idle_bytes_max {
                 return self.free(raw);
             }
             lists.bytes += SIZES[index];
@@ -207,7 +220,7 @@ impl Pool {
     /// core.
     fn free(&self, raw: Raw) {
         match &self.reserve {
-            Some(reserve) if raw.size.bytes() >= HUGE => reserve.free(raw),
+            Some(reserve) if raw.size.bytes() >= HUGE && !self.is_small() => reserve.free(raw),
             Some(_) | None => raw.free(),
         }
     }
@@ -216,7 +229,7 @@ impl Pool {
         let waiting = self
             .returned_bytes
             .fetch_add(SIZES[index], Ordering::Relaxed);
-        if waiting > IDLE_BYTES_MAX {
+        if waiting > self.idle_bytes_max {
             self.returned_bytes
                 .fetch_sub(SIZES[index], Ordering::Relaxed);
             return self.free(raw);

@@ -1,9 +1,12 @@
 //! Wrappers for the system calls that std lacks.
 
+use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -270,6 +273,25 @@ pub(super) fn iovec(bytes: &[u8]) -> libc::iovec {
     }
 }
 
+/// Opens an existing file for reading and writing with the further `flags`, using only the kernel's
+/// cache of names (Linux 5.12). Fails with EAGAIN if the lookup would wait for the file system.
+pub(super) fn open_cached(path: &Path, flags: i32) -> Result<File, Errno> {
+    const RESOLVE_CACHED: u64 = 0x20;
+    let path = CString::new(path.as_os_str().as_bytes()).map_err(|_| libc::EINVAL)?;
+    // `struct open_how`: flags, mode and resolve.
+    let how = [
+        (libc::O_RDWR | libc::O_CLOEXEC | flags) as u64,
+        0,
+        RESOLVE_CACHED,
+    ];
+    let (name, size) = (path.as_ptr(), size_of_val(&how));
+    // SAFETY: `name` ends with a zero, and `how` is valid for reads of its size.
+    let fd = unsafe { libc::syscall(libc::SYS_openat2, libc::AT_FDCWD, name, how.as_ptr(), size) };
+    let fd = check(fd as isize)? as RawFd;
+    // SAFETY: a descriptor that is returned is ours alone.
+    Ok(unsafe { File::from_raw_fd(fd) })
+}
+
 /// Fills `memory` from a position. The count is short at the end of the file.
 pub(super) fn read_at(file: &File, memory: &mut [u8], at: u64) -> Result<usize, Errno> {
     let mut done = 0;
@@ -369,10 +391,13 @@ pub(super) fn space_of(file: &File) -> Result<DiskSpace, Errno> {
     })
 }
 
-/// Returns a connection's `(peer, local)` addresses.
+/// Returns a connection's `(peer, local)` addresses. Those of an IPv4 connection are IPv4, also on
+/// a dual-stack socket.
 pub(super) fn addresses_of(socket: &socket2::Socket) -> Option<(SocketAddr, SocketAddr)> {
-    let peer = socket.peer_addr().ok()?.as_socket()?;
-    let local = socket.local_addr().ok()?.as_socket()?;
+    let mut peer = socket.peer_addr().ok()?.as_socket()?;
+    let mut local = socket.local_addr().ok()?.as_socket()?;
+    peer.set_ip(peer.ip().to_canonical());
+    local.set_ip(local.ip().to_canonical());
     Some((peer, local))
 }
 

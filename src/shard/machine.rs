@@ -368,6 +368,7 @@ impl Shard {
                 Timer::StopDeadline => self.stop_deadline(),
             }
         }
+        self.resume_paused_fetches();
         self.continue_long_work();
         self.clients.budget.keep_half();
         for _ in 0..self.clients.connections.runnable_count() {
@@ -415,6 +416,11 @@ impl Shard {
         if is_reading || in_slices || has_proposals || self.owner.has_more_to_do() {
             return Some(self.turn.now.ticks);
         }
-        Ticks::earliest([self.turn.timers.next(), self.owner.journal.wake_at()])
+        let reply_memory = &self.clients.connections.reply_memory;
+        Ticks::earliest([
+            self.turn.timers.next(),
+            self.owner.journal.wake_at(),
+            reply_memory.wake_at(self.turn.now.ticks),
+        ])
     }
 }

@@ -45,6 +45,26 @@ static THROTTLES: Metric = Metric::counter(
     "thalweg_quota_throttles_total",
     "Times that a client quota has paused a connection.",
 );
+static REQUEST_MEMORY: Metric = Metric::gauge(
+    "thalweg_request_memory_bytes",
+    "Memory that is reserved for requests.",
+);
+static RESPONSE_MEMORY: Metric = Metric::gauge(
+    "thalweg_response_memory_bytes",
+    "Memory that is reserved for responses that are being read or sent.",
+);
+static LOGIN_MEMORY: Metric = Metric::gauge(
+    "thalweg_login_memory_bytes",
+    "Memory that is reserved for the requests of clients that have not logged in.",
+);
+static MEMORY_TIMEOUTS: Metric = Metric::counter(
+    "thalweg_fetch_memory_timeouts_total",
+    "Fetches that were answered without records, because the memory for responses was used up.",
+);
+static STALLED: Metric = Metric::counter(
+    "thalweg_connections_stalled_total",
+    "Connections that were closed because their unread responses held memory that others needed.",
+);
 static PARTITIONS: Metric = Metric::gauge("thalweg_partitions", "Partitions that are here.");
 static FAILED: Metric = Metric::gauge(
     "thalweg_journal_failed",
@@ -146,6 +166,12 @@ impl Shard {
         whole(&FAILED_LOGINS, self.access.counts.failed_logins);
         whole(&DENIALS, self.access.counts.denials);
         whole(&THROTTLES, self.access.counts.throttles);
+        let connections = &self.clients.connections;
+        whole(&REQUEST_MEMORY, connections.request_memory.reserved());
+        whole(&RESPONSE_MEMORY, connections.reply_memory.reserved());
+        whole(&LOGIN_MEMORY, self.clients.login_memory.reserved());
+        whole(&MEMORY_TIMEOUTS, connections.reply_memory.expired_waits);
+        whole(&STALLED, connections.reply_memory.closed_connections);
         whole(&PARTITIONS, self.owner.partitions.count() as u64);
         whole(&FAILED, u64::from(self.owner.has_failed()));
         let oldest = self

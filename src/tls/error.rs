@@ -36,7 +36,9 @@ pub fn explain(error: &Error) -> String {
         Error::NoCertificatesPresented => {
             "the client sent no certificate, but ssl.client.auth is required. Set the client's \
              ssl.keystore.location (librdkafka: ssl.certificate.location and ssl.key.location) \
-             to a certificate from a CA in the broker's trust store"
+             to a certificate from a CA in the broker's trust store. A client also sends none if \
+             its key is of a type that the broker does not support, such as P-521: use RSA, P-256, \
+             P-384 or Ed25519"
         }
         Error::PeerIncompatible(
             PeerIncompatible::NoCipherSuitesInCommon | PeerIncompatible::NoKxGroupsInCommon,
@@ -46,12 +48,19 @@ pub fn explain(error: &Error) -> String {
         }
         Error::PeerIncompatible(reason) => {
             return format!(
-                "the two sides have no TLS version or algorithm in common ({reason:?}). Allow \
-                 TLSv1.2 or TLSv1.3 in ssl.enabled.protocols on both"
+                "the two sides have no TLS version or algorithm in common ({}). Allow \
+                 TLSv1.2 or TLSv1.3 in ssl.enabled.protocols on both",
+                in_words(reason)
             );
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the other side does not speak TLS. Check security.protocol and the port"
+        }
+        Error::InvalidMessage(what) => {
+            return format!("the other side sent a corrupt message: {}", in_words(what));
+        }
+        Error::PeerMisbehaved(what) => {
+            return format!("the other side violated the protocol: {}", in_words(what));
         }
         other => return other.to_string(),
     };
@@ -60,7 +69,20 @@ pub fn explain(error: &Error) -> String {
 
 pub(crate) fn explain_certificate(error: &CertificateError) -> String {
     let text = match error {
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+        CertificateError::BadSignature => {
+            "a signature does not verify: the certificate is from an unknown CA with the name of a \
+             trusted one, or an RSA key of its chain has fewer than 2048 bits"
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "the certificate or one of its chain has an unsupported signature algorithm, such as \
+             SHA-1, or RSA-PSS with a salt of another length than its hash. Sign it again with \
+             SHA-256"
+        }
+        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "the certificate or its CA has a key of an unsupported type, such as P-521, or one \
+             that does not suit the signature's hash. Use RSA, P-256, P-384 or Ed25519"
+        }
+        CertificateError::UnknownIssuer => {
             "the certificate is from an unknown CA. Add its CA to ssl.truststore.location, or \
              complete its chain"
         }
@@ -80,19 +102,40 @@ pub(crate) fn explain_certificate(error: &CertificateError) -> String {
              with serverAuth for a broker, or clientAuth for a client"
         }
         // rustls has no variants for these errors of webpki, which it does not export.
-        CertificateError::Other(other) => match format!("{other:?}") {
-            name if name.contains("UnsupportedCertVersion") => {
-                return format!("the certificate is of X.509 version 1. {VERSION_1_REMEDY}");
-            }
-            name if name.contains("CaUsedAsEndEntity") => {
-                "the certificate is that of an unknown CA. Add it to ssl.truststore.location, or \
-                 use a certificate that a trusted CA has issued"
-            }
-            _ => return format!("the certificate is invalid: {other}"),
-        },
-        other => return format!("the certificate is invalid: {other}"),
+        CertificateError::Other(other) => return explain_webpki(&in_words(&other.0)),
+        other => return format!("the certificate is invalid: {}", in_words(other)),
     };
     text.to_owned()
+}
+
+fn explain_webpki(words: &str) -> String {
+    let text = match words {
+        "unsupported cert version" => {
+            return format!("the certificate is of X.509 version 1. {VERSION_1_REMEDY}");
+        }
+        "ca used as end entity" => {
+            "the certificate is marked as a CA (CA:TRUE), and is not itself in the trust store. \
+             Add it to ssl.truststore.location, or issue it again with CA:FALSE"
+        }
+        "unsupported critical extension" => {
+            "the certificate or one of its chain has an unsupported critical extension, such as \
+             certificatePolicies. Issue it again without marking that extension as critical"
+        }
+        _ => return format!("the certificate is invalid: {words}"),
+    };
+    text.to_owned()
+}
+
+/// Returns the name of an error's variant as lower-case words, without its fields.
+fn in_words(error: &dyn fmt::Debug) -> String {
+    let (name, mut words) = (format!("{error:?}"), String::new());
+    for letter in name.chars().take_while(char::is_ascii_alphanumeric) {
+        if letter.is_ascii_uppercase() && !words.is_empty() {
+            words.push(' ');
+        }
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
 }
 
 fn explain_alert(alert: AlertDescription) -> String {

@@ -58,15 +58,29 @@ impl KeySet {
     /// # Errors
     /// The cause, if this is no key set or no key is left.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
+        let set = Self::parse_possibly_empty(json)?;
+        if set.is_empty() {
+            return Err("the key set has no RSA, P-256, P-384 or Ed25519 signature key".to_owned());
+        }
+        Ok(set)
+    }
+
+    /// Parses a key set whose provider may have withdrawn all keys.
+    ///
+    /// # Errors
+    /// The cause, if this is no key set.
+    pub fn parse_possibly_empty(json: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(json)
             .map_err(|error| format!("the key set is not JSON: {error}"))?;
         let listed = set["keys"].as_array();
         let listed = listed.ok_or("the key set has no list named \"keys\"")?;
         let keys: Vec<Key> = listed.iter().filter_map(Key::parse).collect();
-        if keys.is_empty() {
-            return Err("the key set has no RSA, P-256, P-384 or Ed25519 signature key".to_owned());
-        }
         Ok(Self { keys })
+    }
+
+    /// Returns whether the set has no usable key, and so refuses every token.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
     }
 
     /// Verifies the signature and returns the claims, a JSON object. The caller must check the

@@ -1,10 +1,11 @@
 //! Builds the rustls configurations of listeners and clients from their settings.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use rustls::client::WantsClientCert;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::server::{NoServerSessionStorage, ProducesTickets};
+use rustls::server::{NoServerSessionStorage, ProducesTickets, ResolvesServerCert};
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
 use thalweg_base::WallMs;
 
@@ -42,6 +43,22 @@ pub struct ServerTls {
 pub(crate) struct HourlyTickets {
     pub inner: Arc<dyn ProducesTickets>,
     pub clock: fn() -> WallMs,
+    pub suspension: Arc<TicketSuspension>,
+}
+
+/// The time until which a listener accepts no ticket, because one may hold a certificate that
+/// expires before the ticket does. Its clients then make full handshakes.
+#[derive(Debug, Default)]
+pub(crate) struct TicketSuspension(AtomicI64);
+
+impl TicketSuspension {
+    /// Records that a client's chain was accepted at `now`, and is valid until `not_after`.
+    pub fn on_verified(&self, now: WallMs, not_after: WallMs) {
+        let tickets_end_ms = now.0.saturating_add(TICKET_PERIOD_MS + TICKET_MARGIN_MS);
+        if not_after.0 < tickets_end_ms {
+            self.0.fetch_max(tickets_end_ms, Ordering::Relaxed);
+        }
+    }
 }
 
 impl TlsSettings {
@@ -58,12 +75,51 @@ impl TlsSettings {
         let identity = Identity::load(key, self.chain.as_ref())?;
         let trust = self.trust.as_ref().map(Trust::load).transpose()?;
         let chain_problem = chain_problem(&identity.chain, trust.as_ref());
+        let config = self.server_config(identity.resolver(), trust, client_auth)?;
+        Ok(ServerTls {
+            config,
+            certificate: CertificateInfo::new(identity.chain, chain_problem),
+        })
+    }
+
+    /// Reads only the trust store, and combines it with the key and the certificate of `old`, so
+    /// that a CA can be withdrawn while the key store is invalid. If the store has no certificate
+    /// left, no client's certificate is trusted.
+    ///
+    /// # Errors
+    /// If the trust store is missing or unreadable.
+    pub fn server_with_key_of(
+        &self,
+        old: &ServerTls,
+        client_auth: ClientAuth,
+    ) -> Result<ServerTls, TlsError> {
+        let trust = self.trust.as_ref().map(Trust::load_possibly_empty);
+        let resolver = old.config.cert_resolver.clone();
+        Ok(ServerTls {
+            config: self.server_config(resolver, trust.transpose()?, client_auth)?,
+            certificate: old.certificate.clone(),
+        })
+    }
+
+    /// Builds a configuration with a new ticket key, so that no earlier session is resumed.
+    fn server_config(
+        &self,
+        resolver: Arc<dyn ResolvesServerCert>,
+        trust: Option<Trust>,
+        client_auth: ClientAuth,
+    ) -> Result<Arc<ServerConfig>, TlsError> {
+        let mut ticketer = ring::Ticketer::new()?;
         let builder = ServerConfig::builder_with_provider(self.provider().into());
         let builder = builder.with_protocol_versions(&self.versions)?;
         let builder = match (client_auth, trust) {
             (ClientAuth::None, _) => builder.with_no_client_auth(),
             (_, Some(trust)) => {
                 let verifier = ClientVerifier::new(trust, client_auth == ClientAuth::Required);
+                ticketer = Arc::new(HourlyTickets {
+                    inner: ticketer,
+                    clock: crate::wall_time,
+                    suspension: verifier.suspension.clone(),
+                });
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }
             // Kafka falls back to the public CAs, whose certificates anybody can get.
@@ -73,20 +129,11 @@ impl TlsSettings {
                 return Err(TlsError::new("ssl.truststore.location", cause));
             }
         };
-        let mut config = builder.with_cert_resolver(identity.resolver());
+        let mut config = builder.with_cert_resolver(resolver);
         config.ignore_client_order = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.ticketer = ring::Ticketer::new()?;
-        if client_auth != ClientAuth::None {
-            config.ticketer = Arc::new(HourlyTickets {
-                inner: config.ticketer,
-                clock: crate::wall_time,
-            });
-        }
-        Ok(ServerTls {
-            config: Arc::new(config),
-            certificate: CertificateInfo::new(identity.chain, chain_problem),
-        })
+        config.ticketer = ticketer;
+        Ok(Arc::new(config))
     }
 
     /// Reads the stores, and builds the configuration of a client. Without a trust store, it trusts
@@ -173,7 +220,11 @@ impl ProducesTickets for HourlyTickets {
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        let period = ((self.clock)().0 + TICKET_MARGIN_MS) / TICKET_PERIOD_MS;
+        let now_ms = (self.clock)().0;
+        if now_ms < self.suspension.0.load(Ordering::Relaxed) {
+            return None;
+        }
+        let period = (now_ms + TICKET_MARGIN_MS) / TICKET_PERIOD_MS;
         let stamped = self.inner.decrypt(ticket)?;
         Some(stamped.strip_prefix(&period.to_be_bytes())?.to_vec())
     }

@@ -16,9 +16,11 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
+use thalweg_base::WallMs;
 
 use crate::certificate::Certificate;
 use crate::error::{TlsError, explain};
+use crate::sessions::TicketSuspension;
 use crate::settings::{Source, provider};
 use crate::subject::format_name;
 
@@ -48,18 +50,23 @@ pub struct ClientVerifier {
     /// The names by which a client chooses among its certificates.
     hints: Vec<DistinguishedName>,
     is_required: bool,
+    pub suspension: Arc<TicketSuspension>,
 }
 
 impl Trust {
     pub fn load(source: &Source) -> Result<Self, TlsError> {
-        let entries = source.load()?.certificates.into_iter();
-        let trusted = entries.filter(|entry| entry.is_trusted);
-        let trust = Self::new(trusted.map(|entry| entry.certificate).collect());
+        let trust = Self::load_possibly_empty(source)?;
         if trust.certificates.is_empty() {
             let cause = "it has no certificate. Add that of the CA";
             return Err(TlsError::new(source, cause));
         }
         Ok(trust)
+    }
+
+    pub fn load_possibly_empty(source: &Source) -> Result<Self, TlsError> {
+        let entries = source.load()?.certificates.into_iter();
+        let trusted = entries.filter(|entry| entry.is_trusted);
+        Ok(Self::new(trusted.map(|entry| entry.certificate).collect()))
     }
 
     /// Loads the system's CAs. There may be none.
@@ -214,6 +221,7 @@ impl ClientVerifier {
             hints: subjects.map(DistinguishedName::from).collect(),
             trust,
             is_required,
+            suspension: Arc::default(),
         }
     }
 }
@@ -233,12 +241,17 @@ impl ClientCertVerifier for ClientVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.trust.lists(leaf, now)? {
-            return Ok(ClientCertVerified::assertion());
+        if !self.trust.lists(leaf, now)? {
+            let chains = self.chains.as_ref();
+            let chains = chains.ok_or(CertificateError::UnknownIssuer)?;
+            chains.verify_client_cert(leaf, issuers, now)?;
         }
-        let chains = self.chains.as_ref();
-        let chains = chains.ok_or(CertificateError::UnknownIssuer)?;
-        chains.verify_client_cert(leaf, issuers, now)
+        let now_ms = now.as_secs().cast_signed().saturating_mul(1000);
+        let end_ms = |der: &[u8]| Certificate::parse(der).map_or(now_ms, |it| it.not_after.0);
+        let ends = issuers.iter().map(|it| end_ms(it));
+        let first_end_ms = ends.fold(end_ms(leaf), i64::min);
+        (self.suspension).on_verified(WallMs(now_ms), WallMs(first_end_ms));
+        Ok(ClientCertVerified::assertion())
     }
 
     verify_signatures_with!(trust.algorithms);

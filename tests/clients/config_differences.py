@@ -45,6 +45,7 @@ OURS_ONLY = {
         "console.hosts": OWN,
         "console.read.only": OWN,
         "cores": OWN,
+        "cpu.pinning.enable": OWN,
         "driver": OWN,
         "follower.replication.throttled.rate": UNTOLD,
         "group.streams.acceptable.recovery.lag": INTERNAL,

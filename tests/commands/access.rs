@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::secured::{PASSWORD, Secured, assert_fails, sasl, write};
 use super::support::Scratch;
 use super::support::terminal::{INTERRUPT, Terminal};
-use super::{FAILED, USAGE, command, run, start};
+use super::{FAILED, USAGE, command, run, run_ok, start};
 
 fn json_of(secured: &Secured, args: &str) -> Value {
     serde_json::from_str(&secured.admin(&format!("{args} --output json"))).expect("JSON")
@@ -60,6 +60,27 @@ fn users_are_added_with_a_password_from_each_source_listed_and_removed() {
     let itself = secured.run_as("admin", "user remove admin", "");
     assert_fails(&itself, USAGE, "as another administrator");
     assert_eq!(secured.admin("user list").lines().count(), 3);
+}
+
+#[test]
+fn after_a_change_for_one_mechanism_the_old_password_is_valid_for_none() {
+    let secured = Secured::start(Scratch::new("one-mechanism"), "");
+    let set = |args: &str, password: &str| {
+        let added = secured.run_as("admin", &format!("user add {args}"), password);
+        assert_eq!(added.code, Some(0), "{added:?}");
+    };
+    let accepted = |user: &str, password: &str| {
+        ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].map(|it| logs_in(&secured, it, user, password))
+    };
+    set("ann", "old\n");
+
+    set("ann --mechanism SCRAM-SHA-512", "new\n");
+    set("admin --mechanism SCRAM-SHA-256", "new\n");
+
+    assert_eq!(accepted("ann", "old"), [false; 3]);
+    assert_eq!(accepted("ann", "new"), [true, false, true]);
+    assert_eq!(accepted("admin", PASSWORD), [false; 3]);
+    assert_eq!(accepted("admin", "new"), [true, true, false]);
 }
 
 #[test]
@@ -196,6 +217,42 @@ fn a_command_that_lacks_an_acl_names_what_it_needs() {
     // For this command, 1 would mean that replicas differ.
     let verified = secured.run_as("bob", "cluster verify --topic eu.orders", "");
     assert_fails(&verified, USAGE, "this command needs Read and");
+}
+
+#[test]
+fn verify_of_all_topics_fails_for_a_user_from_whom_some_may_be_hidden() {
+    let secured = start_with_bob("verify-hidden");
+    let verify = |flags: &str| secured.run_as("bob", &format!("cluster verify{flags}"), "");
+    assert_fails(&verify(""), USAGE, "some topics may be hidden");
+
+    secured.admin("acl grant --user bob --operation All --topic-prefix eu.");
+    assert_fails(&verify(""), USAGE, "some topics may be hidden");
+    assert_eq!(verify(" --topic eu.orders").code, Some(0));
+
+    secured.admin("acl grant --user bob --operation All --topic *");
+    assert_eq!(verify("").code, Some(0));
+}
+
+#[test]
+fn no_command_prints_the_control_characters_of_a_group_id() {
+    let scratch = Scratch::new("control-characters");
+    let (_broker, address) = start(&scratch);
+    let group = "a\x1b[2J\nforged\u{9b}";
+    run_ok(&address, "topic create t", "");
+    let reset = format!("group reset-offsets {group} --topic t --to-earliest --execute");
+    run_ok(&address, &reset, "");
+
+    for args in [
+        "group list".to_owned(),
+        "group list --output json".to_owned(),
+        format!("group describe {group}"),
+        format!("group delete {group}"),
+    ] {
+        let printed = run_ok(&address, &args, "");
+
+        assert!(printed.contains("[2J\\nforged"), "{args:?}: {printed:?}");
+        assert!(!printed.contains(['\x1b', '\u{9b}']), "{printed:?}");
+    }
 }
 
 #[test]

@@ -237,7 +237,8 @@ fn keys_and_token(audience: &str) -> (String, String) {
     let public = key.public_key().expect("its public key");
     let public = encode(&public[public.len() - 32..]);
     let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": public}]});
-    let claims = json!({"sub": "admin", "iss": "i", "aud": audience, "exp": 4_000_000_000_u64});
+    let exp = 4_000_000_000_u64;
+    let claims = json!({"sub": "admin", "iss": "i", "aud": audience, "iat": 1, "exp": exp});
     let parts = [json!({"alg": "EdDSA", "kid": "k"}), claims];
     let signed = parts.map(|it| encode(it.to_string().as_bytes())).join(".");
     let signer = key.choose_scheme(&[SignatureScheme::ED25519]);

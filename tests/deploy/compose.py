@@ -15,7 +15,7 @@ from containers import OWNED, USER, Container, Engine, Spec, check_keys, wait_fo
 from workload import Workload
 
 KEYS = """image pull_policy depends_on restart stop_grace_period read_only cap_drop security_opt
-    ulimits healthcheck network_mode command volumes hostname ports"""
+    ulimits healthcheck network_mode command volumes tmpfs hostname ports"""
 
 
 def seconds(duration):
@@ -44,6 +44,8 @@ class Project:
         for name, service in self.services.items():
             check_keys(service, KEYS)
             assert service["image"] == "thalweg", "not the image that the manual builds"
+            targets = [it.split(":")[1] for it in service["volumes"]] + service.get("tmpfs", [])
+            assert "/data" in targets, f"{name} gets an anonymous volume from the image"
             for ports in service.get("ports", []):
                 assert ports.startswith("127.0.0.1:"), f"{ports} admits other machines"
                 host, port, target = ports.split(":")

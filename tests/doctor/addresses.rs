@@ -1,6 +1,7 @@
 //! Tests `doctor` on listen and advertised addresses that do not reach the broker.
 
 use std::net::TcpListener;
+use std::process::Command;
 
 use super::support::{Broker, Scratch};
 use super::{doctor, free_port, run_doctor};
@@ -170,4 +171,33 @@ fn a_running_broker_that_advertises_a_closed_port_is_a_problem() {
     let report = run_doctor(doctor(&data_dir, &["--listen", &listen]));
 
     report.problem("listed to clients", &closed);
+}
+
+#[test]
+fn the_listeners_of_a_configuration_file_are_checked_and_its_guards_are_reported() {
+    let scratch = Scratch::new("doctor-file");
+    let (in_file, of_flag) = (free_port(), free_port());
+    let path = scratch.path("server.properties");
+    let text = format!(
+        "listeners=PLAINTEXT://127.0.0.1:{in_file}\ncreate.topic.policy.class.name=a.Policy\n"
+    );
+    std::fs::write(&path, text).expect("written");
+    let run = |flags: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_thalweg"));
+        command.args(["doctor", "--output", "json"]).args(flags);
+        command.arg("--data-dir").arg(scratch.path("data"));
+        command.arg("--config").arg(&path);
+        run_doctor(command)
+    };
+
+    let report = run(&[]);
+    let overridden = run(&["--listen", &format!("127.0.0.1:{of_flag}")]);
+
+    for (report, port) in [(&report, in_file), (&overridden, of_flag)] {
+        let (_, found, _) = report.finding("listen");
+        assert!(found.contains(&format!("127.0.0.1:{port}")), "{found}");
+    }
+    let (state, found, _) = report.finding("guard");
+    assert_eq!(state, "advice");
+    assert!(found.contains("class.name is NOT ENFORCED"), "{found}");
 }

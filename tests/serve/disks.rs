@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
-use thalweg::base::limits::RESERVE_BYTES;
+use thalweg::base::limits::{RESERVE_SEGMENTS, SMALL_SEGMENT_BYTES};
 use thalweg::runtime::probe::free_ports;
 use thalweg::wire::ErrorCode;
 use thalweg::wire::messages::DeleteTopicsRequest;
@@ -114,12 +114,17 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    const BYTES: u64 = 1_300 << 20;
+    /// Small enough for the smallest segments.
+    const BYTES: u64 = 600 << 20;
 
     fn create(scratch: &Scratch) -> Self {
+        Self::of_size(scratch, Self::BYTES)
+    }
+
+    fn of_size(scratch: &Scratch, bytes: u64) -> Self {
         let (image, point) = (scratch.path("image"), scratch.path("point"));
         let file = fs::File::create(&image).expect("an image");
-        file.set_len(Self::BYTES).expect("a sparse file");
+        file.set_len(bytes).expect("a sparse file");
         let mut make = Command::new("mkfs.ext4");
         make.args(["-q", "-F", "-m", "0"]).arg(&image);
         let made = make
@@ -208,7 +213,7 @@ fn a_full_disk_refuses_producers_before_the_reserve_and_serves_all_others() {
     let free = disk.free(&broker);
     assert!(taken > 100, "only {taken} batches fit");
     assert!(
-        free >= RESERVE_BYTES.0,
+        free >= RESERVE_SEGMENTS * SMALL_SEGMENT_BYTES.0,
         "{free} free bytes: the reserve was touched"
     );
     assert_eq!(client.read_all("small", 0), [(0, number(0))]);
@@ -308,11 +313,49 @@ fn new_shards_are_rejected_without_disk_space_and_existing_ones_still_work() {
     }
     let scratch = Scratch::new("serve-space");
     let disk = SmallDisk::create(&scratch);
-    assert_eq!(disk.start().stop().0, Some(0));
+    let broker = disk.start();
+    let second = disk
+        .seen_through(&broker)
+        .join("data/shard-0/00000002.journal");
+    wait_for("the prepared file", || {
+        let length = fs::metadata(&second).ok()?.len();
+        (length == SMALL_SEGMENT_BYTES.0).then_some(())
+    });
+    // Three more shards would need 48 MiB.
+    let length = disk.free(&broker) - (24 << 20);
+    let mut fill = Command::new("fallocate");
+    fill.arg(format!("--length={length}"));
+    let filled = fill.arg(disk.seen_through(&broker).join("other")).status();
+    assert!(filled.expect("fallocate is there").success());
+    assert_eq!(broker.stop().0, Some(0));
 
     let (code, printed) = run_failing(disk.command(&["--cores", "12"]));
 
     assert_eq!(code, Some(73), "{printed}");
     assert!(printed.contains("--shards 1"), "{printed}");
     assert_eq!(disk.start().stop().0, Some(0));
+}
+
+#[test]
+fn sixteen_cores_leave_70_percent_of_5_gib_for_records() {
+    if !skip::is_root("sixteen_cores_on_5_gib", "mount file systems") {
+        return;
+    }
+    let scratch = Scratch::new("serve-volume");
+    let disk = SmallDisk::of_size(&scratch, 5 << 30);
+    let metrics = free_ports(1).expect("one is free")[0];
+    let flags = ["--cores", "16", "--metrics", &metrics.to_string()];
+
+    let broker = Broker::start_command(&disk.point, disk.command(&flags));
+
+    let banner = broker.banner();
+    assert!(banner.contains("16 on 16 cores"), "{banner}");
+    let (_, page) = get(metrics, "/metrics").expect("it responds");
+    let mut lines = page.lines();
+    let reserve = lines.find(|it| it.starts_with("thalweg_disk_reserve_bytes{"));
+    let reserve = reserve.and_then(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
+    // Each shard may still have to prepare its second segment.
+    let unusable = reserve.expect("a sample") + 16 * SMALL_SEGMENT_BYTES.0;
+    let usable = disk.free(&broker).saturating_sub(unusable);
+    assert!(usable >= (5 << 30) * 7 / 10, "{usable} bytes");
 }

@@ -158,7 +158,7 @@ fn a_container_advertises_localhost_to_its_gateway_and_its_address_to_others() {
     let host = thread::spawn(|| {
         system::unshare_network();
         let four = ["--listen", "0.0.0.0:9092"];
-        check(".dockerenv", &four, &[0], Some("localhost"));
+        check(".dockerenv", &four, &[0, 1], Some("localhost"));
         let both = ["--listen", "[::]:9092"];
         check("run/.containerenv", &both, &[0, 1], Some("localhost"));
         // Without a container marker, the gateway gets no special treatment.

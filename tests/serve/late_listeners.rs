@@ -29,14 +29,14 @@ fn text_of(output: &Output) -> String {
     String::from_utf8_lossy(&both).into_owned()
 }
 
-/// Returns the most recent address of the listener EXTRA, from the log.
+/// Returns the address of the listener EXTRA, once the log has its current one.
 fn extra(broker: &Broker) -> SocketAddr {
-    let log = broker.log();
-    let (_, last) = log
-        .rsplit_once("listener EXTRA is open on ")
-        .unwrap_or_else(|| panic!("it was opened: {log}"));
-    let address = last.split_whitespace().next().expect("an address");
-    address.parse().expect("an address")
+    super::wait_for("the listener's line", || {
+        let log = broker.log();
+        let (_, last) = log.rsplit_once("listener EXTRA is open on ")?;
+        let address = last.split_whitespace().next()?.parse().ok()?;
+        (!is_refused(address)).then_some(address)
+    })
 }
 
 fn is_refused(at: SocketAddr) -> bool {

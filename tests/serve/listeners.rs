@@ -153,10 +153,9 @@ fn a_full_listener_does_not_block_other_listeners() {
     assert!(enter(outside).is_err(), "a fourth was served");
 
     drop((clients, third));
-    let log = broker.log();
     let words = "listener OUTSIDE has 2 connections already \
                  (listener.name.outside.max.connections)";
-    assert!(log.contains(words), "{log}");
+    super::wait_for("the warning", || broker.log().find(words));
     assert_eq!(broker.stop().0, Some(0));
 }
 
@@ -252,8 +251,8 @@ fn warned_of(name: &str, listeners: &str) -> (Vec<SocketAddr>, Vec<SocketAddr>) 
     let (file, data_dir) = (scratch.path("server.properties"), scratch.path("data"));
     let text = format!("listeners={listeners}\nshards=1\n");
     let (broker, listens) = start(&data_dir, command(&data_dir, &file, &text));
-    let log = broker.log();
     assert_eq!(broker.stop().0, Some(0));
+    let log = std::fs::read_to_string(data_dir.with_extension("log")).expect("a log");
     let words = " is reachable from other machines without authentication; to close it";
     let open = log.lines().filter_map(|line| {
         let (before, _) = line.split_once(words)?;

@@ -261,7 +261,8 @@ fn tokens_are_checked_against_the_keys_of_an_http_server() {
     let (_broker, listens) = start(&scratch.path("data"), command(&scratch, &text));
     let accepts = |key: Option<&Ed25519KeyPair>, audience: &str| {
         let header = json!({"alg": key.map_or("none", |_| "EdDSA"), "kid": "k"});
-        let claims = json!({"sub": "a", "iss": "us", "aud": audience, "exp": 1_u64 << 40});
+        let exp = 1_u64 << 40;
+        let claims = json!({"sub": "a", "iss": "us", "aud": audience, "iat": 1, "exp": exp});
         let signed = [header, claims]
             .map(|part| BASE64.encode(part.to_string()))
             .join(".");

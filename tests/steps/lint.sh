@@ -23,7 +23,7 @@ step_python_lint() {
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
-        tests/clients/security.py
+        tests/nodes/memory_cap.py tests/clients/security.py
 }
 
 step_shell_lint() {

@@ -8,6 +8,7 @@ step moves            rotating  90 alone  python,java 'replicas move under load 
 step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
 step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
 step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
+step memory_cap       rotating  40 alone  root,python 'a broker in 256 MiB outlives stalled consumers, and serves others'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
 step build_released   ci       300 idle   root 'the broker of the last release is built'
@@ -81,6 +82,17 @@ step_racks() {
         "$SCRATCH/racks" && return
     log_ends "$SCRATCH"/racks/*.log
     return 1
+}
+
+step_memory_cap() {
+    local status=0
+    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/memory_cap.py "$TARGET/tests/thalweg" \
+        "$SCRATCH" --stalled "$STALLED_CONSUMERS" --seed "$SEED" || status=$?
+    case $status in
+        0) ;;
+        77) skip 'needs a memory cgroup' ;;
+        *) log_ends "$SCRATCH"/*.log; return 1 ;;
+    esac
 }
 
 step_storm() { try_storm "$STORM_SECONDS"; }

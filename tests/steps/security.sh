@@ -6,6 +6,7 @@ SECURITY_NEEDS=openssl,kcat,python,java,go,kafkajs
 step secure_node     ci       150 shared "$SECURITY_NEEDS" 'each client logs in by each mechanism, or is refused'
 step secure_cluster  rotating 180 shared "$SECURITY_NEEDS" 'the same on three nodes, with rotation and a kill'
 step secure_steering rotating  60 shared openssl,python,java 'clients are steered over SASL_SSL'
+step secure_rollout  rotating  60 shared python 'a plaintext cluster is secured node by node, under load'
 
 SECURED_LIBRARIES=(java librdkafka franz-go sarama kafkajs aiokafka kafka-python kcat)
 
@@ -17,6 +18,14 @@ step_secure_steering() {
     local log=info,thalweg::shard::clients::connections=debug
     log+=,thalweg::shard::clients::migration=debug,thalweg::shard::stop=debug
     RUST_LOG=$log try_secured steering java librdkafka
+}
+
+step_secure_rollout() {
+    mkdir "$SCRATCH/rollout" || return 1
+    timeout -k 9 400 "$CACHE/venv/bin/python" -B tests/nodes/secured_rollout.py \
+        "$TARGET/tests/thalweg" "$SCRATCH/rollout" && return
+    log_ends "$SCRATCH"/rollout/n?.log
+    return 1
 }
 
 try_secured() { # a part of tests/nodes/secured.py, and libraries

@@ -17,6 +17,7 @@ size() { # by default, with --long
 : "${SCALE_BALANCED_NODES:=$(size 0 12)}" # a node joins the clusters up to this size
 : "${STORM_SECONDS:=$(size 20 300)}"
 : "${SECURE_STORM_SECONDS:=$(size 1 300)}"
+: "${STALLED_CONSUMERS:=$(size 400 4000)}"
 : "${CRASH_STATES:=$(size 1000 50000)}"
 : "${KILLS:=$(size 12 100)}"
 : "${PLAIN_KILLS:=$(size 6 100)}"

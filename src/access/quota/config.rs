@@ -159,11 +159,15 @@ impl Quotas {
                 let mut hasher = DefaultHasher::new();
                 let user = of_user.as_ref().map(|_| user);
                 (kind, user, of_client_id.as_ref().map(|_| client_id)).hash(&mut hasher);
+                // A token bucket keeps its debt as a time, which must not outlast its quota.
+                if kind == QuotaKind::ControllerMutationRate {
+                    value.0.hash(&mut hasher);
+                }
                 // One percent of a thread is 10 ms per second.
                 let is_time = kind == QuotaKind::RequestPercentage;
                 limits.push(Limit {
                     kind,
-                    bucket: BucketId(hasher.finish()),
+                    bucket: BucketId::new(kind, hasher.finish()),
                     per_second: value.get() * if is_time { 1e7 } else { 1.0 },
                 });
             }
@@ -225,6 +229,18 @@ mod tests {
         assert!(shares(entity("?", ""), "u", "d") && !shares(entity("?", ""), "v", "c"));
         assert!(shares(entity("", "?"), "v", "c") && !shares(entity("", "?"), "u", "d"));
         assert!(!shares(entity("?", "?"), "u", "d"));
+    }
+
+    #[test]
+    fn a_changed_mutation_quota_has_another_bucket() {
+        let bucket = |rate| {
+            let (kind, mut quotas) = (QuotaKind::ControllerMutationRate, Quotas::default());
+            let values = [(kind, kind.validate(rate).unwrap())];
+            quotas.set(entity("u", ""), values.into());
+            quotas.resolve("u", "c")[0].bucket
+        };
+
+        assert_ne!(bucket(0.001), bucket(100.0));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Measures rates over eleven windows of one second, as Kafka does by default.
+//! Measures rates over eleven windows of one second, as Kafka does by default. Mutations use a
+//! token bucket instead (KIP-599), because one of them may be worth far more than these windows.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,6 +10,8 @@ const WINDOWS: usize = 11;
 const WINDOW: Span = Span::seconds(1);
 /// The time that the complete windows cover. A client may use this much of its quota at once.
 const FULL_WINDOWS: Span = Span(WINDOW.0 * (WINDOWS as u64 - 1));
+/// The capacity of a token bucket, as the time in which its quota fills it.
+const BURST: Span = Span(WINDOW.0 * WINDOWS as u64);
 
 /// The most buckets per shard. Clients choose their ids, so further ones share one bucket per kind.
 const BUCKETS_MAX: usize = 100_000;
@@ -17,7 +20,24 @@ const BUCKETS_MAX: usize = 100_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(pub(super) u64);
 
-/// An amount that a shard has charged to a quota.
+impl BucketId {
+    /// Marks a token bucket, so that another shard can record usage without knowing the quota.
+    const TOKENS: u64 = 1 << 63;
+
+    pub(super) fn new(kind: QuotaKind, hash: u64) -> Self {
+        match kind {
+            QuotaKind::ControllerMutationRate => Self(hash | Self::TOKENS),
+            _ => Self(hash & !Self::TOKENS),
+        }
+    }
+
+    fn has_tokens(self) -> bool {
+        self.0 & Self::TOKENS != 0
+    }
+}
+
+/// An amount that a shard has charged to a quota. For a token bucket it is the nanoseconds in which
+/// the quota replaces the tokens.
 #[derive(Clone, Copy, Debug)]
 pub struct QuotaUsage {
     pub shard: ShardId,
@@ -31,6 +51,8 @@ struct Bucket {
     amounts: [u64; WINDOWS],
     /// The number of the newest window.
     newest: u64,
+    /// When a token bucket is full again. Such a bucket has no amounts.
+    full_at: Ticks,
 }
 
 impl Bucket {
@@ -66,17 +88,25 @@ impl Meter {
     /// Records usage, and returns how long the client must now be throttled.
     pub fn charge(&mut self, limit: Limit, amount: u64, now: Ticks) -> Span {
         let id = self.bucket_of(limit);
-        self.buckets.entry(id).or_default().add(amount, now);
-        *self.unreported.entry(id).or_default() += amount;
+        let amount = match id.has_tokens() {
+            true => earned_in(limit, amount).0,
+            false => amount,
+        };
+        self.add(id, amount, now);
+        let unreported = self.unreported.entry(id).or_default();
+        *unreported = unreported.saturating_add(amount);
         self.delay(limit, now)
     }
 
     /// Returns the time after which the measured rate would be down to the quota.
     pub fn delay(&self, limit: Limit, now: Ticks) -> Span {
         let bucket = self.buckets.get(&self.bucket_of(limit));
-        let total = bucket.map_or(0, |bucket| bucket.total(now));
-        let earned_in = (total as f64 / limit.per_second * 1e9) as u64;
-        let delay = Span(earned_in.saturating_sub(FULL_WINDOWS.0 + now.0 % WINDOW.0));
+        if limit.bucket.has_tokens() {
+            let refill = bucket.map_or(0, |bucket| bucket.full_at.since(now).0);
+            return Span(refill.saturating_sub(BURST.0));
+        }
+        let used = earned_in(limit, bucket.map_or(0, |bucket| bucket.total(now)));
+        let delay = Span(used.0.saturating_sub(FULL_WINDOWS.0 + now.0 % WINDOW.0));
         match limit.kind {
             QuotaKind::RequestPercentage => delay.min(WINDOW),
             _ => delay,
@@ -91,21 +121,35 @@ impl Meter {
     /// Records usage on another shard.
     pub fn add_remote(&mut self, id: BucketId, amount: u64, now: Ticks) {
         if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&id) {
-            self.buckets.entry(id).or_default().add(amount, now);
+            self.add(id, amount, now);
         }
     }
 
-    /// Forgets the buckets that were not used within the measured time.
+    /// Forgets the buckets that were not used within the measured time, and full token buckets.
     pub fn expire(&mut self, now: Ticks) {
-        self.buckets.retain(|_, bucket| bucket.total(now) > 0);
+        (self.buckets).retain(|_, bucket| bucket.total(now) > 0 || bucket.full_at > now);
+    }
+
+    fn add(&mut self, id: BucketId, amount: u64, now: Ticks) {
+        let bucket = self.buckets.entry(id).or_default();
+        if id.has_tokens() {
+            bucket.full_at = Ticks(bucket.full_at.max(now).0.saturating_add(amount));
+        } else {
+            bucket.add(amount, now);
+        }
     }
 
     fn bucket_of(&self, limit: Limit) -> BucketId {
         if self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&limit.bucket) {
             return limit.bucket;
         }
-        BucketId(limit.kind as u64)
+        BucketId::new(limit.kind, limit.kind as u64)
     }
+}
+
+/// Returns the time for which the quota allows `amount`.
+fn earned_in(limit: Limit, amount: u64) -> Span {
+    Span((amount as f64 / limit.per_second * 1e9) as u64)
 }
 
 #[cfg(test)]
@@ -150,6 +194,32 @@ mod tests {
 
         assert_eq!(other.delay(LIMIT, now), Span::seconds(2));
         assert_eq!(other.take_unreported(), [(LIMIT.bucket, 6_000)]);
+    }
+
+    #[test]
+    fn the_debt_of_mutations_lasts_on_every_shard_until_it_is_repaid() {
+        let kind = QuotaKind::ControllerMutationRate;
+        let limit = Limit {
+            kind,
+            bucket: BucketId::new(kind, 77),
+            per_second: 2.0,
+        };
+        let at = |seconds| Ticks(0) + Span::seconds(seconds);
+        let (mut one, mut other) = (Meter::default(), Meter::default());
+
+        assert_eq!(one.charge(limit, 22, at(500)), Span(0));
+        assert_eq!(one.charge(limit, 200, at(500)), Span::seconds(100));
+        for (id, amount) in one.take_unreported() {
+            other.add_remote(id, amount, at(500));
+        }
+
+        for mut meter in [one, other] {
+            meter.expire(at(560));
+            assert_eq!(meter.delay(limit, at(560)), Span::seconds(40));
+            assert_eq!(meter.delay(limit, at(600)), Span(0));
+            meter.expire(at(611));
+            assert!(meter.buckets.is_empty());
+        }
     }
 
     #[test]

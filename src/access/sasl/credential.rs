@@ -16,6 +16,10 @@ use crate::secret::Secret;
 /// The PBKDF2 iteration counts that Kafka accepts. The lowest is the default.
 pub const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
 
+/// Thalweg's tagged field in an upsertion of AlterUserScramCredentials. It is empty, and says that
+/// the client sets the same password for the other mechanism too. Kafka ignores it.
+pub const BOTH_MECHANISMS_TAG: i32 = 10_030;
+
 /// The credentials of all users, by name. No user is without one.
 pub type Users = BTreeMap<Arc<str>, BTreeMap<ScramMechanism, Arc<ScramCredential>>>;
 
@@ -91,6 +95,23 @@ pub(super) fn xor(into: &mut [u8], other: &[u8]) {
     pairs.for_each(|(byte, other)| *byte ^= other);
 }
 
+/// The mechanisms for which the administrator has set a credential's password.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PasswordScope {
+    /// A release that does not record the scope has stored the credential.
+    #[default]
+    Unknown,
+    /// The administrator has named no mechanism, and Thalweg has derived a credential for each.
+    BothMechanisms,
+    /// The administrator has named this mechanism.
+    OneMechanism,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// What the broker stores of a password. It suffices to verify a login, but not to perform one.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramCredential {
@@ -101,6 +122,12 @@ pub struct ScramCredential {
     pub(super) stored_key: Vec<u8>,
     #[serde(with = "base64_text")]
     pub(super) server_key: Vec<u8>,
+    /// Earlier releases ignore this field and the next, so they need no metadata version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) scope: PasswordScope,
+    /// Of a user's two credentials, the one that was set later has the higher revision.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) revision: u64,
 }
 
 impl ScramCredential {
@@ -116,7 +143,14 @@ impl ScramCredential {
             salt: salt.to_vec(),
             stored_key: mechanism.hash(&mechanism.client_key(salted_password)),
             server_key: mechanism.hmac(salted_password, b"Server Key"),
+            scope: PasswordScope::Unknown,
+            revision: 0,
         }
+    }
+
+    /// Records for which mechanisms the password was set.
+    pub fn with_scope(self, scope: PasswordScope) -> Self {
+        Self { scope, ..self }
     }
 
     /// Derives the credential from a password, with the default iteration count. This is slow.

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::credential::{ITERATIONS, ScramCredential, ScramMechanism, Users};
+use super::credential::{ITERATIONS, PasswordScope, ScramCredential, ScramMechanism, Users};
 use super::oauth::{self, OAuthConfig};
 use super::scram::{self, Challenged};
 use super::{Mechanism, SaslConfig, plain};
@@ -49,6 +49,8 @@ impl Authenticator {
             salt: salt.to_vec(),
             stored_key: key.clone(),
             server_key: key,
+            scope: PasswordScope::Unknown,
+            revision: 0,
         })
     }
 

@@ -19,7 +19,9 @@ use serde::{Deserialize, Serialize};
 use crate::secret::Secret;
 
 pub use client::{ClientExchange, ClientLogin, ClientSaslError, SaltedPassword};
-pub use credential::{ITERATIONS, ScramCredential, ScramMechanism, Users};
+pub use credential::{
+    BOTH_MECHANISMS_TAG, ITERATIONS, PasswordScope, ScramCredential, ScramMechanism, Users,
+};
 pub use exchange::{Authenticator, Exchange, Failure, Identity, SlowCheck, SlowResult, Step};
 pub use oauth::{OAuthConfig, TokenVerifier};
 

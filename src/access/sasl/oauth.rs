@@ -89,6 +89,12 @@ impl OAuthConfig {
         if now.0 >= expires.saturating_add(skew) {
             return fail("the token has expired");
         }
+        if time("iat").is_none() {
+            return fail("the token has no issue time (iat)");
+        }
+        if !claims["nbf"].is_null() && time("nbf").is_none() {
+            return fail("the token's start time (nbf) is not a number");
+        }
         if time("nbf").is_some_and(|start| now.0 < start.saturating_sub(skew)) {
             return fail("the token is not valid yet");
         }

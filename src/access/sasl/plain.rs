@@ -1,10 +1,11 @@
 //! The broker's side of PLAIN (RFC 4616).
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::SaslConfig;
 use super::credential::{ScramCredential, ScramMechanism, Users};
 use super::exchange::{Authenticator, Failure, Identity, SlowCheck, Step, Work};
+use super::{Mechanism, SaslConfig};
 use crate::secret::Secret;
 
 pub(super) const WRONG_PASSWORD: &str = "the password is wrong";
@@ -55,7 +56,7 @@ pub(super) fn start(
             None => fail("the user is not in the JAAS configuration"),
         };
     }
-    let stored = users.get(user).and_then(|it| it.first_key_value());
+    let stored = current_credential(user, config, users);
     let (mechanism, credential) = match stored {
         Some((mechanism, credential)) => (*mechanism, credential.clone()),
         // An unknown user costs as much time as a wrong password.
@@ -77,6 +78,20 @@ pub(super) fn start(
         is_known: stored.is_some(),
         fingerprint,
     }))))
+}
+
+/// Returns the credential that was set last. If the order is unknown, that of an enabled mechanism
+/// is the one that the administrator maintains.
+fn current_credential<'a>(
+    user: &str,
+    config: &SaslConfig,
+    users: &'a Users,
+) -> Option<(&'a ScramMechanism, &'a Arc<ScramCredential>)> {
+    let credentials = users.get(user)?.iter();
+    credentials.max_by_key(|(mechanism, credential)| {
+        let is_enabled = (config.mechanisms).contains_key(&Mechanism::Scram(**mechanism));
+        (credential.revision, is_enabled, Reverse(**mechanism))
+    })
 }
 
 impl PasswordCheck {

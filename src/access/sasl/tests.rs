@@ -2,11 +2,13 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::SecureRandom;
+use crate::state::CredentialChange;
+use crate::{AccessCommand, AccessState, SecureRandom};
 use thalweg_base::WallMs;
 use thalweg_base::random::{Random, fuzz_runs};
 
 const SHA256: Mechanism = Mechanism::Scram(ScramMechanism::Sha256);
+const SHA512: Mechanism = Mechanism::Scram(ScramMechanism::Sha512);
 const NOW: WallMs = WallMs(1_000_000);
 
 /// Treats a token as its claims, and as signed if it is JSON.
@@ -154,6 +156,57 @@ fn a_verified_plain_password_is_cached_until_its_credential_changes() {
     assert!(broker.login(Mechanism::Plain, "a,n=n", "pw").is_err());
 }
 
+/// Sets passwords in this order, and returns those that PLAIN, SHA-256 and SHA-512 then accept.
+fn accepted_after(changes: &[(ScramMechanism, PasswordScope, &str)]) -> [String; 3] {
+    let mut state = AccessState::default();
+    for (mechanism, scope, password) in changes {
+        let credential = ScramCredential::of_password(*mechanism, &Secret::new(*password), b"s");
+        let command = AccessCommand::AlterCredentials(vec![CredentialChange {
+            user: "ann".into(),
+            mechanism: *mechanism,
+            credential: Some(Arc::new(credential.with_scope(*scope))),
+        }]);
+        let stored = serde_json::to_string(&state.decide(&command).unwrap()).unwrap();
+        state.apply(&serde_json::from_str(&stored).unwrap());
+    }
+    let mut broker = Broker::new();
+    broker.users = Users::clone(&state.users);
+    [Mechanism::Plain, SHA256, SHA512].map(|mechanism| {
+        let is_accepted = |password: &&str| broker.login(mechanism, "ann", password).is_ok();
+        ["old", "new"].into_iter().filter(is_accepted).collect()
+    })
+}
+
+#[test]
+fn an_old_password_stays_valid_only_for_a_mechanism_that_the_administrator_has_named() {
+    use PasswordScope::{BothMechanisms, OneMechanism, Unknown};
+    use ScramMechanism::{Sha256, Sha512};
+    let after = |scope, changed| {
+        let new = (changed, OneMechanism, "new");
+        accepted_after(&[(Sha256, scope, "old"), (Sha512, scope, "old"), new])
+    };
+
+    assert_eq!(after(BothMechanisms, Sha512), ["new", "", "new"]);
+    assert_eq!(after(BothMechanisms, Sha256), ["new", "new", ""]);
+    assert_eq!(after(Unknown, Sha512), ["new", "", "new"]);
+    assert_eq!(after(OneMechanism, Sha512), ["new", "old", "new"]);
+    let added = [(Sha256, Unknown, "old"), (Sha512, OneMechanism, "new")];
+    assert_eq!(accepted_after(&added), ["new", "old", "new"]);
+}
+
+#[test]
+fn plain_prefers_an_enabled_mechanism_if_the_order_of_the_credentials_is_unknown() {
+    let mut broker = Broker::new();
+    let mechanism = ScramMechanism::Sha512;
+    let changed = ScramCredential::of_password(mechanism, &Secret::new("new"), b"salt");
+    let credentials = broker.users.get_mut("a,n=n").unwrap();
+    credentials.insert(mechanism, Arc::new(changed));
+    broker.config.mechanisms = [(SHA512, 0)].into();
+
+    assert!(broker.login(Mechanism::Plain, "a,n=n", "new").is_ok());
+    assert!(broker.login(Mechanism::Plain, "a,n=n", "pw").is_err());
+}
+
 #[test]
 fn an_unknown_user_gets_a_stable_salt() {
     let mut broker = Broker::new();
@@ -222,6 +275,7 @@ fn a_token_needs_its_signature_and_every_claim() {
     let mut broker = Broker::new();
     let mut login = |claim: &str, value: Value| {
         let mut claims = json!({"sub": "app", "iss": "idp", "aud": "kafka", "exp": 1_060});
+        claims["iat"] = json!(900);
         claims[claim] = value;
         broker.login(Mechanism::OAuthBearer, "", &claims.to_string())
     };
@@ -234,6 +288,8 @@ fn a_token_needs_its_signature_and_every_claim() {
         ("exp", json!(970), "expired"),
         ("exp", json!(null), "no expiry"),
         ("nbf", json!(1_031), "not valid yet"),
+        ("nbf", json!("1031"), "not a number"),
+        ("iat", json!(null), "no issue time"),
         ("iss", json!("other"), "issuer"),
         ("aud", json!(null), "audience"),
         ("sub", json!(" "), "no claim 'sub'"),

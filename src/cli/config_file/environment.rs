@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use thalweg_admin::listeners::{ADVERTISED, LISTENERS};
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 
-use super::{Failure, KeyPositions, canonical_name, image_security, set};
+use super::{Failure, KeyPositions, canonical_name, guards, image_security, set};
 
 const PREFIX: &str = "KAFKA_";
 const CLUSTER_ID: &str = "CLUSTER_ID";
@@ -65,8 +65,11 @@ pub fn read(
             ignored.push(nearest.map_or(name.clone(), |known| format!("{name} (is it {known}?)")));
             continue;
         }
-        if set(config, &key, &value).map_err(wrong)?.is_some() {
-            ignored.push(name.clone());
+        super::check_resolved(&key, &value).map_err(wrong)?;
+        match set(config, &key, &value).map_err(wrong)? {
+            Some(note) if guards::is_warning(&note) => found.notes.push(format!("{name}: {note}")),
+            Some(_) => ignored.push(name.clone()),
+            None => {}
         }
         let key = canonical_name(&key).into_owned();
         found.positions.0.insert(key, name);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::listeners::ADVERTISED;
 
@@ -82,6 +83,16 @@ pub fn read_jvm_options(
         set(config, JAAS_FILE, path).map_err(Failure::config)?;
     }
     Ok(())
+}
+
+/// Returns the value of the last `-DNAME=VALUE` in the JVM's options. A value that a shell or a
+/// template should have processed, with a leading quote or a placeholder, counts as unset.
+pub fn system_property(options: &str, name: &str) -> Option<String> {
+    let prefix = format!("-D{name}=");
+    let mut options = options.split_whitespace().rev();
+    let value = options.find_map(|option| option.strip_prefix(&prefix))?;
+    let is_unprocessed = value.starts_with(['"', '\'']) || has_placeholder(value);
+    (!is_unprocessed).then(|| value.to_owned())
 }
 
 /// Returns the last `-Djava.security.auth.login.config=PATH`. Java also takes `==PATH`, and a URL.

@@ -4,6 +4,7 @@
 //! Errors include the file, line and column, and suggest the closest known key.
 
 pub mod environment;
+pub(crate) mod guards;
 pub(crate) mod image_security;
 pub(super) mod properties;
 pub(super) mod providers;
@@ -14,6 +15,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::{BrokerConfig, BrokerKey, Named};
 
 use super::Failure;
@@ -219,9 +221,22 @@ pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<S
             };
             config.security.set(&known, &value).map(|()| None)
         }
-        Named::WithoutMeaning => Ok(Some(format!("{key} has no effect on this broker"))),
+        Named::WithoutMeaning => {
+            let no_effect = || format!("{key} has no effect on this broker");
+            Ok(Some(guards::warning(key, value).unwrap_or_else(no_effect)))
+        }
         Named::Unknown => Err(format!("unknown key {}", with_nearest(key))),
     }
+}
+
+/// Refuses a placeholder in a `sasl.jaas.config` from a flag or a variable. No config provider
+/// resolves it there, so its text would become a password.
+pub fn check_resolved(key: &str, value: &str) -> Result<(), String> {
+    if canonical_name(key).ends_with("sasl.jaas.config") && has_placeholder(value) {
+        let why = "only a configuration file may use config providers; write the value itself";
+        return Err(format!("sasl.jaas.config has a ${{...}}, but {why}"));
+    }
+    Ok(())
 }
 
 /// Returns a warning if a key without effect is set to a non-default value.
@@ -288,7 +303,7 @@ fn apply(
         if may_be_secret(&entry.key) {
             providers.check_declared(&entry.value).map_err(to_error)?;
         }
-        let value = providers.resolve(&entry.value).map_err(to_error)?;
+        let value = resolve(entry, &providers).map_err(to_error)?;
         let note = set(config, &entry.key, &value);
         let note = note.map_err(|message| to_error(message + hint(&value)))?;
         notes.extend(note.map(|message| (entry.at, message)));
@@ -305,6 +320,17 @@ fn apply(
     }
     notes.push((first.at, format!("ignored, as in Kafka: {message}")));
     Ok(notes)
+}
+
+/// Replaces the placeholders of an entry. In a mapping rule, `${NAME}` without a colon is not one,
+/// but a group of the pattern.
+fn resolve(entry: &Entry, providers: &Providers) -> Result<String, String> {
+    let is_group = |rest: &str| rest.split('}').next().is_some_and(|it| !it.contains(':'));
+    let is_rule = canonical_name(&entry.key).ends_with("ssl.principal.mapping.rules");
+    if is_rule && entry.value.split("${").skip(1).all(is_group) {
+        return Ok(entry.value.clone());
+    }
+    providers.resolve(&entry.value)
 }
 
 /// Returns a hint about common causes of an invalid value, or an empty string.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thalweg_admin::share_a_port;
 use thalweg_base::address::HostPort;
 use thalweg_base::{NodeId, Reading};
-use thalweg_console::{Backend, ConsoleConfig, Endpoint, Figures, serve_console, serve_metrics};
+use thalweg_console::{Backend, ConsoleConfig, Endpoint, Figures, serve_console, serve_metrics_as};
 use thalweg_runtime::real::Stats;
 use thalweg_shard::Addresses;
 
@@ -58,6 +58,7 @@ impl Servers {
             is_read_only: settings.broker.is_on("console.read.only"),
             is_clustered: settings.peers.is_some(),
         };
+        (servers.hosts).extend(settings.metrics.iter().flat_map(HostPort::concrete_host));
         match (settings.broker.given("console"), backend) {
             (Some("off"), _) => {}
             (None, Err(why)) => servers.remarks.push(why),
@@ -180,7 +181,7 @@ impl Servers {
         let figures = Figures::start(stats, node, of_process)?;
         if let Some((endpoint, login)) = self.metrics {
             let login = login.map(|it| it as Arc<dyn Backend>);
-            serve_metrics(endpoint, figures.clone(), login)?;
+            serve_metrics_as(self.hosts.clone(), endpoint, figures.clone(), login)?;
         }
         if let Some((endpoint, backend)) = self.console {
             let config = ConsoleConfig {
@@ -253,11 +254,15 @@ fn bind(address: SocketAddr, taken: &[SocketAddr]) -> io::Result<TcpListener> {
         let why = "the broker has this port for clients, other nodes or metrics";
         return Err(io::Error::new(ErrorKind::AddrInUse, why));
     }
-    TcpListener::bind(address)
+    thalweg_runtime::real::listen_dual_stack(address)
 }
 
 fn url(endpoint: &Endpoint, path: &str) -> Option<String> {
     let scheme = endpoint.tls.as_ref().map_or("http", |_| "https");
-    let address = endpoint.socket.local_addr().ok()?;
+    let mut address = endpoint.socket.local_addr().ok()?;
+    if address.ip().is_unspecified() {
+        // The socket of either wildcard has the address `[::]`.
+        address.set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
+    }
     Some(format!("{scheme}://{address}{path}"))
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::finding::{Finding, State};
 use crate::driver::FALLBACK_WARNING;
+use crate::memory::{MEMORY_BYTES_MIN, MemoryBudget, check_minimum};
 use crate::requirements::OPEN_FILES_RECOMMENDED;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
@@ -168,9 +169,14 @@ fn memory(memory: Memory) -> Finding {
         Some(_) => " (the cgroup's limit)",
         None => "",
     };
-    let cache = ByteCount(total / 10 * 4);
+    let cache = MemoryBudget::new(ByteCount(total), 1, &Default::default()).cache;
     let found = format!("{}{limited}; cache at most {cache}", ByteCount(total));
-    Finding::ok(AREA, "memory", found)
+    let finding = Finding::ok(AREA, "memory", found);
+    if check_minimum(ByteCount(total)).is_ok() {
+        return finding;
+    }
+    let remedy = format!("raise the memory limit to at least {MEMORY_BYTES_MIN}");
+    finding.flag(State::Problem, [remedy])
 }
 
 fn governor(host: &HostFinding) -> Finding {

@@ -8,6 +8,7 @@ mod address;
 mod certificates;
 mod clock;
 mod clocks;
+mod config;
 mod finding;
 mod machine;
 mod pacing;
@@ -18,15 +19,17 @@ mod storage;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use clap::builder::ArgPredicate;
 use serde_json::json;
 
+use self::config::{Addresses, ConfigFile};
 use self::finding::{Finding, State};
 use self::peers::PeerFlags;
 use super::arguments::Output;
 use super::{Failure, data_dir, has_colours, paths};
 use thalweg_runtime::probe;
 
-/// Flags of `doctor`. Flags shared with `serve` mean the same. Each run checks one listener.
+/// Flags of `doctor`. Flags shared with `serve` mean the same.
 #[derive(Args, Clone, Debug)]
 pub struct Doctor {
     /// The broker's current or planned data directory; separate several with commas.
@@ -38,8 +41,14 @@ pub struct Doctor {
         value_parser = paths::parser()
     )]
     pub data_dir: Vec<PathBuf>,
-    /// The broker's current or planned listen address.
-    #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    /// The broker's current or planned listen address; with --config, by default each of the
+    /// file's listeners.
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        default_value = "localhost:9092",
+        default_value_if("config", ArgPredicate::IsPresent, "")
+    )]
     pub listen: String,
     /// Address advertised to clients, if it differs from the listen address.
     #[arg(long, value_name = "HOST:PORT")]
@@ -80,12 +89,14 @@ pub fn run(options: &Doctor) -> Result<u8, Failure> {
             .flat_map(|it| storage::check_all(it)),
     );
     findings.extend(options.metrics.as_deref().map(pacing::check).transpose()?);
-    findings.extend(address::check(
-        &options.listen,
-        options.advertise.as_deref(),
-        ports(options),
-    )?);
-    findings.extend(peers::check(&options.cluster, &options.listen)?);
+    let file = ConfigFile::read(options.cluster.config.as_deref())?;
+    let (listeners, ports) = (listeners(options, &file)?, ports(options, &file));
+    for (listen, advertise) in &listeners {
+        findings.extend(address::check(listen, advertise.as_deref(), ports)?);
+    }
+    let first = listeners.first().map_or("", |(listen, _)| listen);
+    findings.extend(peers::check(&options.cluster, first)?);
+    findings.extend(file.check_guards());
     findings.extend(certificates::check(options.cluster.config.as_deref())?);
     match options.output {
         Output::Text => print_text(&findings),
@@ -94,14 +105,31 @@ pub fn run(options: &Doctor) -> Result<u8, Failure> {
     Ok(u8::from(count(&findings, State::Problem) > 0))
 }
 
-/// Returns the number of consecutive ports that the broker uses, starting at `--listen`.
-fn ports(options: &Doctor) -> usize {
-    if options.listener_layout.as_deref() != Some("ports") {
+/// Returns the listeners to check: `--listen`, or else the file's. `--advertise` is for the first.
+fn listeners(options: &Doctor, file: &ConfigFile) -> Result<Vec<Addresses>, Failure> {
+    let mut listeners = match options.listen.is_empty() && options.cluster.config.is_some() {
+        true => file.listeners()?,
+        false => vec![(options.listen.clone(), None)],
+    };
+    if let Some((_, advertise)) = listeners.first_mut() {
+        *advertise = options.advertise.clone().or(advertise.take());
+    }
+    Ok(listeners)
+}
+
+/// Returns the number of consecutive ports that the broker uses for each listener.
+fn ports(options: &Doctor, file: &ConfigFile) -> usize {
+    let layout = options.listener_layout.as_deref();
+    if layout.or(file.broker.given("listener.layout")) != Some("ports") {
         return 1;
     }
-    let cores = options.cores.map(usize::from);
+    let count = |flag: Option<u16>, key: &str| {
+        let in_file = file.broker.number(key).and_then(|it| it.try_into().ok());
+        flag.or(in_file).map(usize::from)
+    };
+    let cores = count(options.cores, "cores");
     let cores = cores.unwrap_or_else(|| probe::processors().cores().len());
-    let shards = data_dir::shards_to_be(&options.data_dir, options.shards.map(usize::from), cores);
+    let shards = data_dir::shards_to_be(&options.data_dir, count(options.shards, "shards"), cores);
     // `storage` reports an unreadable manifest.
     shards.unwrap_or(cores)
 }

@@ -42,7 +42,7 @@ pub struct PeerFlags {
     /// File with the secret shared by the nodes in --peers.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub peer_secret_file: Option<PathBuf>,
-    /// The broker's configuration file, for its peers and certificates. Flags override it.
+    /// The broker's configuration file, for its listeners, peers and security. Flags override it.
     #[arg(long, value_name = "FILE", value_parser = paths::parser())]
     pub config: Option<PathBuf>,
 }
@@ -54,9 +54,10 @@ struct PeerSettings {
     secret_file: Option<String>,
     /// Whether the configuration file declares all listeners PLAINTEXT and names no secret.
     needs_no_secret: bool,
+    broker: BrokerConfig,
 }
 
-/// Checks all configured peers, if any. `listen` is this node's client address.
+/// Checks all configured peers, if any. `listen` is this node's client address, or empty.
 ///
 /// # Errors
 /// The peer list or the configuration file is invalid.
@@ -65,7 +66,8 @@ pub fn check(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
         return Ok(Vec::new());
     };
     let file = settings.secret_file.as_deref();
-    let (mut findings, secrets) = match peers::secrets(file, &settings.peers) {
+    let read = peers::secrets(file, &settings.peers);
+    let (mut findings, secrets) = match read.and_then(|it| it.at_stage(&settings.broker)) {
         Err(_) if settings.needs_no_secret => {
             (vec![unprotected()], Some(peers::Secrets::default()))
         }
@@ -75,6 +77,11 @@ pub fn check(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
         ),
         Err(why) => (vec![no_secret(&why, file)], None),
     };
+    let open = secrets.as_ref().filter(|it| it.accepts_none());
+    findings.extend(open.and_then(peers::Secrets::warning).map(|why| Finding {
+        state: State::Advice,
+        ..Finding::ok(AREA, "secret", why)
+    }));
     for peer in &settings.peers {
         let is_local = settings.local == Some(peer.node);
         findings.push(match probe_peer(&settings, peer, secrets.as_ref()) {
@@ -85,7 +92,9 @@ pub fn check(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
             result => finding(peer, result),
         });
     }
-    findings.extend(clocks::check(AREA, listen));
+    if !listen.is_empty() {
+        findings.extend(clocks::check(AREA, listen));
+    }
     Ok(findings)
 }
 
@@ -121,6 +130,7 @@ impl PeerSettings {
                 && file.is_none()
                 && peers::needs_no_secret(&broker),
             secret_file: file.or(broker.given("peer.secret.file").map(str::to_owned)),
+            broker,
         }))
     }
 

@@ -8,7 +8,7 @@ use super::nearest;
 use crate::data_dir;
 use crate::requirements::IN_MEMORY;
 use thalweg_base::ByteCount;
-use thalweg_base::limits::{FREE_BYTES_MIN, RESERVE_BYTES, SEGMENT_BYTES};
+use thalweg_base::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES};
 use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
 
 const AREA: &str = "data directory";
@@ -17,7 +17,7 @@ const REMOTE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "virtiof
 /// File systems that store zeroes sparsely, so holes do not indicate a sparse copy.
 const SPARSE: [&str; 2] = ["btrfs", "zfs"];
 /// The recommended minimum of free space: a few segments per shard, plus the reserve.
-const FREE_RECOMMENDED: ByteCount = ByteCount(RESERVE_BYTES.0 + 16 * SEGMENT_BYTES.0);
+const FREE_SEGMENTS_RECOMMENDED: u64 = RESERVE_SEGMENTS + 16;
 /// Name prefixes of devices scheduled by a hypervisor or controller, even if reported as
 /// rotational.
 const SCHEDULED_ELSEWHERE: [&str; 3] = ["nvme", "vd", "xvd"];
@@ -164,11 +164,12 @@ impl Volume<'_> {
             let found = format!("{free} on {point}{why}");
             Finding::ok(AREA, "free space", found)
         };
-        if free < FREE_BYTES_MIN {
+        let segment = data_dir::segment_bytes(self.directory).unwrap_or(SEGMENT_BYTES);
+        if free < ByteCount((RESERVE_SEGMENTS + 1) * segment.0) {
             return finding(": too little for a new segment, so producers are refused")
                 .flag(State::Problem, fixes);
         }
-        if free < FREE_RECOMMENDED {
+        if free < ByteCount(FREE_SEGMENTS_RECOMMENDED * segment.0) {
             return finding(": running low").flag(State::Advice, fixes);
         }
         finding("")

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::offsets::PartitionOf;
 use crate::partition_stats::cell;
 use crate::table::Table;
-use crate::{Failure, print_line};
+use crate::{Failure, escape, print_line};
 
 /// A group, as its coordinator describes it.
 pub(crate) struct GroupDescription {
@@ -65,11 +65,11 @@ impl GroupDescription {
             "" => "none",
             known => known,
         };
-        print_line(format_args!(
+        print_line(escape::name(&format!(
             "Group: {group}  State: {}  Assignor: {assignor}  Members: {}",
             self.state,
             self.members.len()
-        ))?;
+        )))?;
         if positions.is_empty() && self.members.is_empty() {
             Ok(())
         } else {

@@ -275,7 +275,7 @@ fn delete(group: &str, broker: &Broker) -> Result<(), Failure> {
         check(result.error_code, None, &format!("group {}", shown(group)))?;
     }
     match broker.output {
-        Output::Text => print_line(format_args!("Deleted group {group}.")),
+        Output::Text => print_line(crate::escape::name(&format!("Deleted group {group}."))),
         Output::Json => print_line(json!({ "deleted": group })),
     }
 }

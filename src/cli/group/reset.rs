@@ -124,6 +124,7 @@ impl Reset {
         }
         if scope.is_empty() {
             let (group, option) = (&self.group, topic_option());
+            let group = crate::escape::name(group);
             let message = format!("group {group} has no offsets; name a topic with {option}");
             return Err(Failure::failed(message));
         }

@@ -31,7 +31,7 @@ const CLOSE_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 static LOST: Metric = Metric::counter(
     "thalweg_audit_lost_events_total",
-    "Audit events that were dropped because the queue was full or a write failed.",
+    "Audit events that were dropped because there were too many at once, or a write failed.",
 );
 
 /// The shards' end of the audit log.
@@ -112,8 +112,12 @@ impl AuditLog {
 impl AuditSink for AuditLog {
     fn record(&self, at: WallMs, event: AuditEvent) {
         if self.queue.try_send(Message::Event(at, event)).is_err() {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.record_lost(1);
         }
+    }
+
+    fn record_lost(&self, count: u64) {
+        self.lost.fetch_add(count, Ordering::Relaxed);
     }
 }
 

@@ -68,10 +68,11 @@ fn a_full_queue_drops_events_and_the_log_says_how_many() {
     for user in 0..5 {
         log.record(now(), event(AuditKind::Login, &user.to_string()));
     }
+    log.record_lost(10);
     drop(log);
     writer.run(&queue);
 
-    assert_eq!(lines(&path), ["login 1", "login 1", "lost 3"]);
+    assert_eq!(lines(&path), ["login 1", "login 1", "lost 13"]);
 }
 
 #[test]

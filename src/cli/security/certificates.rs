@@ -165,8 +165,24 @@ impl Certificates {
         })
     }
 
-    /// Loads the files, unless clients would reject the new certificate but accept the old one.
+    /// Loads the files. If they are refused, a readable trust store still takes effect, so that a
+    /// withdrawn CA does not stay trusted.
     fn reload(&self, now: WallMs) -> Result<(), String> {
+        let Err(why) = self.reload_all(now) else {
+            return Ok(());
+        };
+        let (old, client_auth) = (self.current(), self.client_auth);
+        if client_auth != ClientAuth::None
+            && let Ok(server) = self.settings.server_with_key_of(&old, client_auth)
+        {
+            *self.current.write().expect("no holder panics") = Arc::new(server);
+            return Err(format!("{why}; only the trust store was reloaded"));
+        }
+        Err(why)
+    }
+
+    /// Loads the files, unless clients would reject the new certificate but accept the old one.
+    fn reload_all(&self, now: WallMs) -> Result<(), String> {
         let server = self.settings.server(self.client_auth);
         let server = server.map_err(|error| error.to_string())?;
         let (old, new) = (&self.current().certificate, &server.certificate);

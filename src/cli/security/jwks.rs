@@ -50,7 +50,7 @@ impl SigningKeys {
     /// A file is invalid. A server that is down is only logged: it must not keep the broker from
     /// serving other clients.
     pub fn start(source: Source, intervals: Intervals) -> Result<Self, String> {
-        let loaded = match (source.load(), &source) {
+        let loaded = match (source.read().and_then(|it| KeySet::parse(&it)), &source) {
             (Ok(keys), _) => Some(Arc::new(keys)),
             (Err(why), Source::File(_)) => return Err(format!("{source}: {why}")),
             (Err(why), Source::Http(_)) => {
@@ -109,7 +109,8 @@ impl TokenVerifier for SigningKeys {
     }
 }
 
-/// Reloads the keys when they are due or requested. After a failure the old keys stay in force.
+/// Reloads the keys when they are due or requested. After a failure the old keys stay in force. A
+/// key set without keys is no failure: the provider has withdrawn them.
 fn refresh(
     source: &Source,
     current: &Current,
@@ -126,7 +127,7 @@ fn refresh(
         if matches!(request, Err(RecvTimeoutError::Disconnected)) {
             return;
         }
-        let loaded = source.load();
+        let loaded = (source.read()).and_then(|it| KeySet::parse_possibly_empty(&it));
         match (&loaded, is_failing) {
             (Ok(_), true) => thalweg_base::info!("loaded the keys for OAUTHBEARER from {source}"),
             (Err(why), false) => thalweg_base::warn!(
@@ -137,19 +138,22 @@ fn refresh(
         }
         is_failing = loaded.is_err();
         if let Ok(keys) = loaded {
-            *current.write().expect("no holder panics") = Some(Arc::new(keys));
+            let (is_empty, keys) = (keys.is_empty(), Arc::new(keys));
+            let old = current.write().expect("no holder panics").replace(keys);
+            if is_empty && old.is_none_or(|it| !it.is_empty()) {
+                thalweg_base::warn!("{source} has no usable key, so all OAUTHBEARER logins fail");
+            }
         }
         drop(request);
     }
 }
 
 impl Source {
-    fn load(&self) -> Result<KeySet, String> {
-        let json = match self {
-            Self::File(path) => std::fs::read(path).map_err(|error| error.to_string())?,
-            Self::Http(http) => http.get()?,
-        };
-        KeySet::parse(&json)
+    fn read(&self) -> Result<Vec<u8>, String> {
+        match self {
+            Self::File(path) => std::fs::read(path).map_err(|error| error.to_string()),
+            Self::Http(http) => http.get(),
+        }
     }
 }
 

@@ -107,6 +107,19 @@ fn a_failing_server_is_retried_and_leaves_the_old_keys_in_force() {
 }
 
 #[test]
+fn a_key_set_without_keys_withdraws_the_old_ones() {
+    let scratch = Scratch::new("jwks-empty");
+    let source = Source::File(scratch.write("jwks.json", &key_set(1)).into());
+    let (refresh, refetch) = (Duration::from_millis(10), DAY);
+    let keys = SigningKeys::start(source, Intervals { refresh, refetch }).expect("valid");
+    assert!(keys.verify(&token(1)).is_ok());
+
+    scratch.write("jwks.json", r#"{"keys": []}"#);
+
+    wait_until("the key is withdrawn", || keys.verify(&token(1)).is_err());
+}
+
+#[test]
 fn keys_come_from_a_file_or_from_a_server_that_the_jaas_options_trust() {
     let (scratch, foreign) = (Scratch::new("jwks"), Scratch::new("jwks-foreign"));
     let of_server = load(&(scratch.stores() + "listeners=SSL://:1")).expect("valid");

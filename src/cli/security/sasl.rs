@@ -6,6 +6,7 @@ use thalweg_base::Quoted;
 
 use super::keys::{JAAS_CONFIG, JAAS_FILE, Keys, value};
 use super::oauth;
+use crate::config_file::image_security::{JVM_OPTIONS, system_property};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const SUPPORTED: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER";
@@ -117,11 +118,25 @@ fn login_modules(keys: Keys<'_>) -> Result<Vec<LoginModule>, String> {
     }
 }
 
-/// Reads a listener's section of the JAAS file: `name.KafkaServer`, else `KafkaServer`.
+/// Reads a listener's section of the JAAS file: `name.KafkaServer`, else `KafkaServer`. Its
+/// placeholders are replaced by the system properties of `KAFKA_OPTS`.
 fn section(path: &str, listener: &str) -> Result<Vec<LoginModule>, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let mut sections = jaas::parse_file(&text).map_err(|error| error.to_string())?;
     let prefixed = format!("{}.{SECTION}", listener.to_ascii_lowercase());
     let found = sections.remove(&prefixed).or(sections.remove(SECTION));
-    found.ok_or_else(|| format!("it has no section {SECTION} or {prefixed}"))
+    let mut modules = found.ok_or_else(|| format!("it has no section {SECTION} or {prefixed}"))?;
+    let options = std::env::var(JVM_OPTIONS).unwrap_or_default();
+    for module in &mut modules {
+        let expanded = module.expand(&|name| system_property(&options, name));
+        // The error omits the placeholder, which may be a part of a password.
+        expanded.map_err(|option| {
+            format!(
+                "the option {} has a ${{NAME}} without a value; add -DNAME=VALUE to {JVM_OPTIONS}, \
+                 without quotes or spaces, or write the value itself",
+                Quoted(&option)
+            )
+        })?;
+    }
+    Ok(modules)
 }

@@ -267,6 +267,41 @@ fn changed_files_are_loaded_once_stable_unless_clients_would_refuse_them() {
 }
 
 #[test]
+fn the_trust_store_is_reloaded_while_the_key_store_is_invalid() {
+    let scratch = Scratch::new("withdrawn");
+    let text = scratch.stores() + "listeners=SSL://localhost:1\nssl.client.auth=required";
+    let certificates = load(&text).expect("valid").certificates.remove(0);
+    let (mut watch, old) = (Watch::new(certificates.clone()), certificates.current());
+
+    scratch.write("keys.pem", "no key");
+    scratch.write("ca.pem", &Authority::new("next CA").certificate_pem());
+    (0..2).for_each(|_| watch.poll(now()));
+
+    let new = certificates.current();
+    assert!(!Arc::ptr_eq(&old.config, &new.config));
+    assert_eq!(new.certificate.subject, "CN=first");
+}
+
+#[test]
+fn a_placeholder_never_becomes_a_password() {
+    use crate::config_file::{check_resolved, image_security::system_property};
+    let scratch = Scratch::new("placeholders");
+    let module = format!("{PLAIN_MODULE} user_a=\"${{hunter2}}\";");
+    let jaas = scratch.write("jaas.conf", &format!("KafkaServer {{ {module} }};"));
+    let users = scratch.write("users", "a=${hunter2}\n");
+
+    for (key, path) in [(JAAS_FILE, jaas), (users::USERS_FILE, users)] {
+        let refusal = load(&format!("{TWO_WITH_SASL}{key}={path}")).expect_err(key);
+
+        assert!(refusal.contains("${") && !refusal.contains("hunter2"));
+    }
+    assert!(check_resolved("listener.name.a.plain.sasl.jaas.config", &module).is_err());
+    let property = |options| system_property(options, "p");
+    assert_eq!(property("-Dp=a -Dp=b=c -Dpq=d").as_deref(), Some("b=c"));
+    assert_eq!(property("-Dp=\"a b\"").or(property("-Dp=${P}")), None);
+}
+
+#[test]
 fn the_check_names_an_advertised_host_that_the_certificate_lacks() {
     let scratch = Scratch::new("check");
     let text = scratch.stores() + "listeners=PLAINTEXT://:1,SSL://:2\nadvertised.listeners=SSL://";

@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use thalweg_access::Secret;
-use thalweg_access::sasl::{ITERATIONS, ScramCredential, ScramMechanism, Users};
+use thalweg_access::jaas::has_placeholder;
+use thalweg_access::sasl::{ITERATIONS, PasswordScope, ScramCredential, ScramMechanism, Users};
 use thalweg_admin::BrokerConfig;
 use thalweg_shard::{ClusterConfig, Manifest};
 use thalweg_tls::random_bytes;
@@ -39,9 +40,16 @@ pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
         if entry.key.is_empty() || password.expose().is_empty() {
             return Err(invalid(entry.at.line, "write each user as NAME=PASSWORD"));
         }
+        if password.expose().starts_with("${") && has_placeholder(password.expose()) {
+            let why = "a ${...} is not replaced in this file; write the password itself. If an \
+                earlier start has stored this text as the password, also change it with 'thalweg \
+                user add'";
+            return Err(invalid(entry.at.line, why));
+        }
         let credentials = ScramMechanism::ALL.map(|mechanism| {
             let salt = random_bytes::<32>();
             let credential = ScramCredential::of_password(mechanism, &password, &salt);
+            let credential = credential.with_scope(PasswordScope::BothMechanisms);
             (mechanism, Arc::new(credential))
         });
         users.insert(entry.key.into(), credentials.into());
@@ -60,7 +68,10 @@ pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
 /// guesses at a weak peer secret.
 pub fn decoy_key(manifest: &Manifest, cluster: Option<&ClusterConfig>) -> [u8; 32] {
     let secret = cluster.map(|cluster| {
-        let secret = &cluster.secret[..];
+        // With `peer.secret.stage=accept`, the secret is the second one.
+        let accepted = cluster.other_secret.as_ref();
+        let accepted = accepted.filter(|_| cluster.secret.is_empty());
+        let secret = &accepted.unwrap_or(&cluster.secret)[..];
         let unmarked = secret.strip_prefix(ClusterConfig::BYTE_ORDER_MARK);
         unmarked.unwrap_or(secret).to_vec()
     });

@@ -12,6 +12,7 @@ use thalweg_shard::Listener;
 use super::keys::{JAAS_FILE, Keys, value};
 use super::users::USERS_FILE;
 use super::{Security, now, oauth};
+use crate::config_file::guards;
 
 /// The keys that name a file with a private key or passwords.
 const SECRET_FILES: [&str; 4] = [
@@ -30,6 +31,13 @@ impl Security {
         }
         for certificates in &self.certificates {
             certificates.warn_of_problems(now());
+        }
+    }
+
+    /// Logs those notes about the configuration that name a guard which is not enforced.
+    pub(crate) fn warn_of_guards(notes: &[String]) {
+        for note in notes.iter().filter(|note| guards::is_warning(note)) {
+            thalweg_base::warn!("{note}");
         }
     }
 

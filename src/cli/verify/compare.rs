@@ -96,6 +96,15 @@ impl Outcome {
         self.note(Kind::Unavailable(why), end..end, Vec::new());
     }
 
+    /// Notes that the topic exists, so that the nodes that do not know it were not compared.
+    pub fn note_topic_exists(&mut self) {
+        for finding in &mut self.findings {
+            if finding.kind == Kind::Deleted {
+                finding.kind = Kind::Unavailable("the node does not know the topic".to_owned());
+            }
+        }
+    }
+
     fn note_node(&mut self, kind: Kind, offsets: Range<i64>, node: i32) {
         self.note(kind, offsets, vec![vec![node]]);
     }

@@ -28,6 +28,7 @@ use thalweg_wire::messages::{
 use super::arguments::{Broker, Output};
 use super::byte_count::parse_bytes;
 use super::client::{Client, check, check_allowed, shown, text};
+use super::command_config::missing_acl;
 use super::{Failure, hint, print_line};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
@@ -55,6 +56,9 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 pub fn run(options: &Verify) -> Result<u8, Failure> {
     let mut client = Client::connect(&options.broker.bootstrap_server)?;
+    if options.topics.is_empty() {
+        check_sees_all_topics(&mut client)?;
+    }
     let metadata = describe(&mut client, &options.topics)?;
     let mut run = Run {
         servers: &options.broker.bootstrap_server,
@@ -75,14 +79,33 @@ pub fn run(options: &Verify) -> Result<u8, Failure> {
     Ok(run.report.exit_code())
 }
 
-/// Returns the metadata of `topics`, or of all topics if empty, sorted by name and partition.
-fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
+/// Fails unless an ACL allows Describe on all topics, because Metadata omits the others without an
+/// error. No topic can have the name `*`, so only such an ACL matches it.
+fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
+    let topics = fetch_metadata(client, &["*".to_owned()])?.topics;
+    let denied = ErrorCode::TopicAuthorizationFailed.code();
+    if topics.iter().all(|topic| topic.error_code != denied) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "some topics may be hidden; name the topics with --topic, or get ACLs for the topic '*': \
+         {}",
+        missing_acl()
+    )))
+}
+
+fn fetch_metadata(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
     let named =
         |name: &String| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
     let request = MetadataRequest::default()
         .with_topics((!topics.is_empty()).then(|| topics.iter().map(named).collect()))
         .with_allow_auto_topic_creation(false);
-    let (_, mut metadata) = client.call(&request)?;
+    Ok(client.call(&request)?.1)
+}
+
+/// Returns the metadata of `topics`, or of all topics if empty, sorted by name and partition.
+fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
+    let mut metadata = fetch_metadata(client, topics)?;
     for topic in &mut metadata.topics {
         // Exit code 1 is reserved for replicas that differ.
         let checked = check(topic.error_code, None, &shown(name_of(topic)));
@@ -147,9 +170,29 @@ impl Run<'_> {
                 is_compacted = true;
                 outcome = self.verify_partition(topic, partition, end, is_compacted);
             }
+            let is_unknown = outcome.findings.iter().any(|it| it.kind == Kind::Deleted);
+            if is_unknown && !self.is_deleted(topic)? {
+                outcome.note_topic_exists();
+            }
             self.report.add(name, partition, outcome);
         }
         Ok(())
+    }
+
+    /// Returns whether the metadata confirms that a topic was deleted, or created again.
+    fn is_deleted(&mut self, topic: &MetadataResponseTopic) -> Result<bool, Failure> {
+        let found = fetch_metadata(self.client()?, &[name_of(topic).to_owned()])?.topics;
+        Ok(found.iter().any(|it| match it.error_code {
+            0 => it.topic_id != topic.topic_id,
+            code => code == ErrorCode::UnknownTopicOrPartition.code(),
+        }))
+    }
+
+    fn client(&mut self) -> Result<&mut Client, Failure> {
+        if !self.client.is_open() {
+            self.client = Client::connect(self.servers)?;
+        }
+        Ok(&mut self.client)
     }
 
     fn verify_partition(
@@ -175,15 +218,12 @@ impl Run<'_> {
 
     /// True if `cleanup.policy` of the topic includes `compact`.
     fn is_compacted(&mut self, topic: &str) -> Result<bool, Failure> {
-        if !self.client.is_open() {
-            self.client = Client::connect(self.servers)?;
-        }
         let resource = DescribeConfigsResource::default()
             .with_resource_type(ResourceKind::Topic as i8)
             .with_resource_name(text(topic))
             .with_configuration_keys(Some(vec![text("cleanup.policy")]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let (_, response) = self.client.call(&request)?;
+        let (_, response) = self.client()?.call(&request)?;
         let mut policies = Vec::new();
         for result in &response.results {
             let allowed = check_allowed(result.error_code, topic);

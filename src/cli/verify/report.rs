@@ -111,6 +111,13 @@ impl fmt::Display for Report {
             self.partitions, self.unreplicated, self.batches_compared, self.bytes_read
         )?;
         f.write_str(match self.exit_code() {
+            0 if self.partitions == 0 => "There are no partitions, so nothing was compared.",
+            0 if self.partitions == self.unreplicated => {
+                "No damage was found. No partition has two replicas, so nothing was compared."
+            }
+            0 if !self.not_compared.is_empty() => {
+                "No difference was found in the records that were compared."
+            }
             0 => "The replicas are equal.",
             FAILED => "Replicas differ or are damaged.",
             _ => "No difference was found, but not all replicas could be read.",
@@ -169,5 +176,49 @@ impl fmt::Display for Entry {
             write!(f, "{before} {noun} {numbers}")?;
         }
         write!(f, ": {}", self.describe().1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(replicas: i32, outcome: Outcome) -> Report {
+        let nodes = (0..replicas).map(Into::into).collect();
+        let partition = MetadataResponsePartition::default().with_replica_nodes(nodes);
+        let mut report = Report::default();
+        report.add("t", &partition, outcome);
+        report
+    }
+
+    fn with_finding(kind: Kind) -> Outcome {
+        let finding = Finding {
+            kind,
+            offsets: 0..1,
+            nodes: vec![vec![1]],
+        };
+        Outcome {
+            findings: vec![finding],
+            batches_compared: 0,
+        }
+    }
+
+    #[test]
+    fn replicas_are_called_equal_only_if_all_were_compared() {
+        let says_equal = |report: Report| report.to_string().contains("equal");
+
+        assert!(says_equal(report(3, Outcome::default())));
+        assert!(!says_equal(Report::default()));
+        assert!(!says_equal(report(1, Outcome::default())));
+        assert!(!says_equal(report(3, with_finding(Kind::Trimmed))));
+    }
+
+    #[test]
+    fn a_node_that_does_not_know_an_existing_topic_makes_the_run_incomplete() {
+        let mut outcome = with_finding(Kind::Deleted);
+
+        outcome.note_topic_exists();
+
+        assert_eq!(report(3, outcome).exit_code(), TRY_AGAIN);
     }
 }

@@ -101,7 +101,14 @@ impl Figures {
     /// Returns a reason for each shard that is not ready.
     pub(crate) fn not_ready_reasons(&self) -> Vec<String> {
         let shards = self.stats.all();
-        health::not_ready_reasons(shards.map(|(id, it)| (id, it.phase(), it.readings())))
+        let shards = shards.map(|(id, it)| (id, it.phase(), it.readings()));
+        [self.not_live_reasons(), health::not_ready_reasons(shards)].concat()
+    }
+
+    /// Returns a reason for each shard whose core is stalled. `update` makes the regular calls that
+    /// `Stats::stalled` needs.
+    pub(crate) fn not_live_reasons(&self) -> Vec<String> {
+        health::not_live_reasons(&self.stats.stalled())
     }
 
     fn readings(&self) -> Vec<(ShardId, Vec<Reading>)> {

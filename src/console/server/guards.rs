@@ -41,7 +41,7 @@ pub(super) fn check_host(headers: &HeaderMap, names: &[String]) -> Result<(), Ap
         return Ok(());
     }
     let message = format!(
-        "the console does not answer to the name {}; use localhost or an IP address, or start the \
+        "this server does not answer to the name {}; use localhost or an IP address, or start the \
          broker with --console-hosts NAME",
         Quoted(host)
     );

@@ -120,7 +120,7 @@ pub(super) async fn accept_loop(
             continue;
         }
         let peer = Arc::new(Peer {
-            address: address.ip(),
+            address: address.ip().to_canonical(),
             idle_since: Mutex::new(Some(Instant::now())),
         });
         let tls = endpoint.tls.clone();

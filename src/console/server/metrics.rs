@@ -13,7 +13,7 @@ use thalweg_base::limits::{CONSOLE_CONNECTIONS_MAX, CONSOLE_WAIT};
 use super::gate::Gate;
 use super::listener::{Handler, Limits, Peer, accept_loop};
 use super::response::{self, JSON, Response, TEXT};
-use super::{Backend, Endpoint};
+use super::{Backend, Endpoint, guards};
 use crate::Figures;
 use crate::api::ApiError;
 
@@ -24,6 +24,9 @@ const PATHS: [&str; 5] = ["/", "/metrics", "/livez", "/readyz", "/slowest"];
 struct Metrics {
     figures: Arc<Figures>,
     gate: Option<Arc<Gate>>,
+    /// On loopback, the names that `Host` may have. On another address, which was opened on
+    /// purpose, scrapers use names that the broker does not know.
+    hosts: Option<Vec<String>>,
 }
 
 /// Starts the server's thread, which runs until the process exits. With `login`, the pages that
@@ -36,6 +39,22 @@ pub fn serve_metrics(
     figures: Arc<Figures>,
     login: Option<Arc<dyn Backend>>,
 ) -> io::Result<()> {
+    serve_metrics_as(Vec::new(), endpoint, figures, login)
+}
+
+/// Like `serve_metrics`. On loopback, `Host` may be one of `hosts`, besides `localhost` and address
+/// literals.
+///
+/// # Errors
+/// The thread cannot be started.
+pub fn serve_metrics_as(
+    hosts: Vec<String>,
+    endpoint: Endpoint,
+    figures: Arc<Figures>,
+    login: Option<Arc<dyn Backend>>,
+) -> io::Result<()> {
+    let address = endpoint.socket.local_addr()?.ip().to_canonical();
+    let hosts = address.is_loopback().then_some(hosts);
     let limits = Limits {
         connections_max: CONSOLE_CONNECTIONS_MAX,
         scarce_connections_max: CONSOLE_CONNECTIONS_MAX,
@@ -47,7 +66,16 @@ pub fn serve_metrics(
         if let Some(gate) = &gate {
             tokio::spawn(gate.clone().release_loop());
         }
-        accept_loop(endpoint, limits, Arc::new(Metrics { figures, gate })).await
+        accept_loop(
+            endpoint,
+            limits,
+            Arc::new(Metrics {
+                figures,
+                gate,
+                hosts,
+            }),
+        )
+        .await
     })
 }
 
@@ -64,7 +92,7 @@ impl Handler for Metrics {
             return response;
         }
         if matches!(path, "/metrics" | "/slowest")
-            && let Err(error) = self.check_login(&request.headers, &peer).await
+            && let Err(error) = self.check_access(&request.headers, &peer).await
         {
             let mut response = response::new(error.status, TEXT, error.message + "\n");
             if error.status == 401 {
@@ -78,9 +106,13 @@ impl Handler for Metrics {
 }
 
 impl Metrics {
-    /// Checks the login, if one is required. The connection stays evictable meanwhile, so that a
-    /// flood of logins cannot lock health checks out.
-    async fn check_login(&self, headers: &HeaderMap, peer: &Peer) -> Result<(), ApiError> {
+    /// Checks `Host`, and the login if one is required. The connection stays evictable meanwhile,
+    /// so that a flood of logins cannot lock health checks out.
+    async fn check_access(&self, headers: &HeaderMap, peer: &Peer) -> Result<(), ApiError> {
+        // Only browsers are subject to DNS rebinding, and they always send the header.
+        if let Some(hosts) = self.hosts.as_ref().filter(|_| headers.contains_key("host")) {
+            guards::check_host(headers, hosts)?;
+        }
         let Some(gate) = &self.gate else {
             return Ok(());
         };
@@ -99,7 +131,10 @@ impl Metrics {
         match path {
             "/metrics" => response::new(200, PROMETHEUS, self.figures.metrics()),
             "/slowest" => response::new(200, JSON, self.figures.slowest()),
-            "/livez" => response::new(200, TEXT, "ok\n"),
+            "/livez" => match &self.figures.not_live_reasons()[..] {
+                [] => response::new(200, TEXT, "ok\n"),
+                reasons => response::new(503, TEXT, reasons.join("\n") + "\n"),
+            },
             "/readyz" => match &self.figures.not_ready_reasons()[..] {
                 [] => response::new(200, TEXT, "ready\n"),
                 reasons => response::new(503, TEXT, reasons.join("\n") + "\n"),

@@ -33,7 +33,7 @@ use thalweg_tls::rustls::ServerConfig;
 use crate::api::{ApiError, ApiRequest, ApiResponse, Caller, Visibility};
 use crate::lock;
 
-pub use metrics::serve_metrics;
+pub use metrics::{serve_metrics, serve_metrics_as};
 pub use routes::serve_console;
 
 /// The broker as the console sees it: through the Kafka protocol, as a user. All methods but

@@ -61,8 +61,12 @@ fn connect(at: SocketAddr) -> TcpStream {
 }
 
 fn send(at: SocketAddr, line: &str) -> String {
+    send_with(at, line, "Host: localhost\r\n")
+}
+
+fn send_with(at: SocketAddr, line: &str, headers: &str) -> String {
     let mut stream = connect(at);
-    let request = format!("{line} HTTP/1.1\r\nHost: here\r\n\r\n");
+    let request = format!("{line} HTTP/1.1\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).expect("it is read");
     let mut response = String::new();
     (stream.read_to_string(&mut response)).expect("one answer, and the end");
@@ -79,6 +83,20 @@ fn the_pages_of_metrics_are_read_only_and_unknown_paths_return_404() {
     assert_eq!(status("GET /readyz"), "503");
     assert_eq!(status("POST /livez"), "405");
     assert_eq!(status("GET /livez/"), "404");
+}
+
+#[test]
+fn on_loopback_a_foreign_host_gets_health_checks_but_no_names() {
+    let at = crate::serve(free_socket(), Arc::new(Stats::new([ShardId(0)]))).expect("it serves");
+    let status = |line, headers| send_with(at, line, headers)[9..12].to_owned();
+    let foreign = "Host: foreign.example:9644\r\n";
+
+    assert_eq!(status("GET /metrics", foreign), "403");
+    assert_eq!(status("GET /slowest", foreign), "403");
+    assert_eq!(status("GET /livez", foreign), status("GET /livez", ""));
+    assert_eq!(status("GET /readyz", foreign), "503");
+    assert_eq!(status("GET /metrics", "Host: 10.0.0.7:9644\r\n"), "200");
+    assert_eq!(status("GET /metrics", ""), "200");
 }
 
 #[test]

@@ -99,7 +99,7 @@ struct Guard;
 impl Drop for Guard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            std::process::abort();
+            crate::log_queue::abort();
         }
     }
 }

@@ -68,11 +68,13 @@ fn bind_all(requests: &[Bind], layout: PortLayout, shared: &Mutex<SharedListener
         let addresses = resolve(&request.host, request.port);
         let addresses = addresses
             .map_err(|error| refused(format!("the host {} is not known: {error}", request.host)))?;
-        let listeners = if layout.is_by_shard {
-            Listeners::bind_each(&addresses, layout.shards)
-        } else {
-            Listeners::bind(&addresses, layout.cores)
-        };
+        let listeners = Listeners::dual_stack(&addresses, |addresses| {
+            if layout.is_by_shard {
+                Listeners::bind_each(addresses, layout.shards)
+            } else {
+                Listeners::bind(addresses, layout.cores)
+            }
+        });
         let listeners = listeners.map_err(|error| refused(error_message(&error, layout)))?;
         warn_of_absent(&request.host, &addresses, listeners.addresses());
         bound.push((request.listener, listeners));

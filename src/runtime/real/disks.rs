@@ -1,5 +1,6 @@
 //! The disk operations of one core. Writes, flushes and reads use the ring; creating and removing
-//! files and querying space block, so they use a helper thread.
+//! files and querying space block, so they use a helper thread. So does opening a file, unless the
+//! kernel has its name cached.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,7 +11,7 @@ use std::sync::mpsc::Sender;
 use bytes::Bytes;
 
 use super::files::{Files, ShardDirectory};
-use super::helper::Job;
+use super::helper::{Job, Work};
 use super::idle_poll::Wait;
 use super::ring::{Completion, Deadline, Ring, Tag, Transfer, TransferKind};
 use crate::block::{Block, BlockPool};
@@ -30,6 +31,15 @@ struct InFlight {
     retries: u32,
     /// The deadline of the retry backoff, if any. The ring holds a pointer to it.
     pause: Option<Box<Deadline>>,
+}
+
+/// An operation before it has its open file.
+struct Request {
+    local: usize,
+    ticket: Ticket,
+    file: FileId,
+    at: Position,
+    kind: Kind,
 }
 
 enum Kind {
@@ -121,6 +131,8 @@ pub(super) struct Disks {
     in_flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
     helper: Sender<Job>,
+    /// The operations whose file the helper is opening, oldest first.
+    unopened: Vec<Request>,
     /// Results of operations that completed or failed without the ring.
     immediate: VecDeque<(usize, DiskDone)>,
     #[cfg(any(test, feature = "faults"))]
@@ -139,6 +151,7 @@ impl Disks {
             in_flight: Vec::new(),
             free: Vec::new(),
             helper,
+            unopened: Vec::new(),
             immediate: VecDeque::new(),
             #[cfg(any(test, feature = "faults"))]
             shim: None,
@@ -169,22 +182,60 @@ impl Disks {
                 let block = self.pool.take(length);
                 (ticket, file, at, Kind::Read { block, length })
             }
-            DiskOp::Prepare { .. } | DiskOp::Space { .. } => return self.delegate(local, op),
+            DiskOp::Prepare { .. } | DiskOp::Space { .. } => {
+                return self.delegate(local, Work::Op(op));
+            }
             DiskOp::Remove { file, .. } => {
                 self.shards[local].forget(file);
-                return self.delegate(local, op);
+                return self.delegate(local, Work::Op(op));
             }
         };
-        match self.shards[local].get(file, false) {
+        let request = Request {
+            local,
+            ticket,
+            file,
+            at,
+            kind,
+        };
+        if !(self.unopened.iter()).any(|it| (it.local, it.file) == (local, file)) {
+            if let Some(open) = self.shards[local].try_get(file) {
+                return self.issue(ring, request, open);
+            }
+            self.delegate(local, Work::Open(file));
+        }
+        self.unopened.push(request);
+    }
+
+    /// Starts the operations that have waited for the helper to open their file. The helper works
+    /// in order, so the result of a later removal arrives after this one.
+    pub(super) fn on_opened(
+        &mut self,
+        ring: &mut Ring,
+        local: usize,
+        file: FileId,
+        open: Result<File, DiskError>,
+    ) {
+        let open = open.map(|it| self.shards[local].insert(file, it));
+        let is_ready = |it: &mut Request| (it.local, it.file) == (local, file);
+        let ready: Vec<Request> = self.unopened.extract_if(.., is_ready).collect();
+        for request in ready {
+            self.issue(ring, request, open.clone());
+        }
+    }
+
+    #[inline]
+    fn issue(&mut self, ring: &mut Ring, request: Request, open: Result<Arc<File>, DiskError>) {
+        let (local, ticket, at) = (request.local, request.ticket, request.at);
+        match open {
             Ok(open) => self.submit(
                 ring,
                 InFlight {
                     local,
                     ticket,
-                    file,
+                    file: request.file,
                     at,
                     open,
-                    kind,
+                    kind: request.kind,
                     retries: 0,
                     pause: None,
                 },
@@ -249,13 +300,13 @@ impl Disks {
         (slot, self.in_flight[slot].insert(operation))
     }
 
-    fn delegate(&mut self, local: usize, op: DiskOp) {
+    fn delegate(&mut self, local: usize, work: Work) {
         let directory = self.shards[local].directory().clone();
         // The helper outlives the core's loop.
         let _ = self.helper.send(Job {
             local,
             directory,
-            op,
+            work,
         });
     }
 

@@ -55,15 +55,18 @@ impl ShardDirectory {
         self.path.join(file.name())
     }
 
-    pub(super) fn open_file(&self, file: FileId, create: bool) -> Result<File, DiskError> {
+    fn flags_of(&self, file: FileId) -> i32 {
         let is_buffered = self.buffered || file == FileId::WRITE_BUFFER;
-        let direct = if is_buffered { 0 } else { libc::O_DIRECT };
+        if is_buffered { 0 } else { libc::O_DIRECT }
+    }
+
+    pub(super) fn open_file(&self, file: FileId, create: bool) -> Result<File, DiskError> {
         OpenOptions::new()
             .read(true)
             .write(true)
             .create(create)
             .mode(0o600)
-            .custom_flags(direct)
+            .custom_flags(self.flags_of(file))
             .open(self.path_of(file))
             .map_err(|error| failed("open", file, system::errno_of(&error)))
     }
@@ -251,7 +254,26 @@ impl Files {
         if let Some((_, open)) = self.open.get(&file) {
             return Ok(open.clone());
         }
-        let open = Arc::new(self.directory.open_file(file, create)?);
+        let open = self.directory.open_file(file, create)?;
+        Ok(self.insert(file, open))
+    }
+
+    /// Returns an existing file like `get`, or `None` if opening it would wait for the file system.
+    pub(super) fn try_get(&mut self, file: FileId) -> Option<Result<Arc<File>, DiskError>> {
+        if let Some((_, open)) = self.open.get(&file) {
+            return Some(Ok(open.clone()));
+        }
+        match system::open_cached(&self.directory.path_of(file), self.directory.flags_of(file)) {
+            Ok(open) => Some(Ok(self.insert(file, open))),
+            Err(libc::EAGAIN) => None,
+            // An older kernel or a seccomp filter refuses the call. Any other error repeats.
+            Err(_) => Some(self.get(file, false)),
+        }
+    }
+
+    /// Adds an open file to the cache, and evicts the oldest if that is full.
+    pub(super) fn insert(&mut self, file: FileId, open: File) -> Arc<File> {
+        let open = Arc::new(open);
         if self.open.len() >= self.directory.files_max {
             let oldest = self.open.iter().min_by_key(|(_, (age, _))| *age);
             let oldest = *oldest.expect("it is full").0;
@@ -259,7 +281,7 @@ impl Files {
         }
         self.opened += 1;
         self.open.insert(file, (self.opened, open.clone()));
-        Ok(open)
+        open
     }
 
     pub(super) fn is_open(&self, file: FileId) -> bool {

@@ -113,6 +113,9 @@ impl<M: Machine> Core<M> {
                     self.disks.on_removed(local, removed);
                     self.inboxes.put(local, Event::Disk(done));
                 }
+                Envelope::Opened { local, file, open } => {
+                    self.disks.on_opened(&mut self.ring, local, file, open);
+                }
                 Envelope::Bound { local, outcome } => {
                     self.inboxes.put(local, Event::Bound(outcome));
                 }

@@ -1,4 +1,4 @@
-//! A core's helper thread for blocking file operations: prepare, remove and space queries.
+//! A core's helper thread for blocking file operations: open, prepare, remove and space queries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +17,13 @@ const STEP_WAIT: Duration = Duration::from_millis(2);
 pub(super) struct Job {
     pub local: usize,
     pub directory: Arc<ShardDirectory>,
-    pub op: DiskOp,
+    pub work: Work,
+}
+
+pub(super) enum Work {
+    Op(DiskOp),
+    /// Opens an existing file whose name the kernel has not cached.
+    Open(FileId),
 }
 
 /// A removal in progress: the file is unlinked, but not yet fully truncated.
@@ -68,10 +74,18 @@ fn start_job<M>(
     Job {
         local,
         directory,
-        op,
+        work,
     }: Job,
     mailbox: &Mailbox<M>,
 ) -> Option<Removal> {
+    let op = match work {
+        Work::Op(op) => op,
+        Work::Open(file) => {
+            let open = directory.open_file(file, false);
+            mailbox.put(Envelope::Opened { local, file, open });
+            return None;
+        }
+    };
     let (ticket, result) = match op {
         DiskOp::Prepare {
             ticket,

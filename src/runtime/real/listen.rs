@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Mutex;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::error::BindError;
+use super::wildcard::bind_dual_stack;
 use crate::event::ListenerId;
 use thalweg_base::ShardId;
 
@@ -143,6 +144,22 @@ impl Listeners {
                 ..SharedListeners::default()
             },
         })
+    }
+
+    /// Calls `bind` so that the wildcard `0.0.0.0` takes IPv6 too, if the machine has it. The
+    /// result has the address as it was given.
+    ///
+    /// # Errors
+    /// Those of `bind`.
+    pub fn dual_stack(
+        addresses: &[SocketAddr],
+        bind: impl Fn(&[SocketAddr]) -> Result<Self, BindError>,
+    ) -> Result<Self, BindError> {
+        let mut bound = bind_dual_stack(addresses, bind)?;
+        if let ([given], [actual]) = (addresses, &mut bound.addresses[..]) {
+            actual.set_ip(given.ip());
+        }
+        Ok(bound)
     }
 
     /// Merges listeners that were bound for the same cores or shards, numbering them from 0.
@@ -366,6 +383,15 @@ fn port_of(first: SocketAddr, shard: usize) -> Result<u16, BindError> {
         address: first,
         error: io::ErrorKind::AddrInUse.into(),
     })
+}
+
+/// Returns a listening socket that shares its port with no other.
+pub(super) fn listen_alone(address: SocketAddr) -> Result<TcpListener, BindError> {
+    let socket = bind_as(address, PortSharing::ReuseAddress)?;
+    let listening = socket.listen(BACKLOG);
+    let blocking = listening.and_then(|()| socket.set_nonblocking(false));
+    blocking.map_err(|error| BindError { address, error })?;
+    Ok(socket.into())
 }
 
 fn check_free(address: SocketAddr) -> Result<SocketAddr, BindError> {

@@ -1,5 +1,6 @@
 //! Cross-thread messages to a core: shard messages, disk, bind and dial results, and shutdown.
 
+use std::fs::File;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -8,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use socket2::Socket;
 
 use super::handshake::Step;
-use crate::disk::{DiskDone, FileId};
+use crate::disk::{DiskDone, DiskError, FileId};
 use crate::event::{Bound, DialRefusal, DialTicket};
 use crate::system::{self, Errno};
 use thalweg_base::ShardId;
@@ -26,6 +27,12 @@ pub(super) enum Envelope<M> {
         /// The file that the operation removed, if any.
         removed: Option<FileId>,
         done: DiskDone,
+    },
+    /// A file that a helper thread has opened for shard `local`.
+    Opened {
+        local: usize,
+        file: FileId,
+        open: Result<File, DiskError>,
     },
     /// The result of a bind request of shard `local`.
     Bound { local: usize, outcome: Bound },

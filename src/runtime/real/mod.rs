@@ -29,6 +29,7 @@ mod idle;
 mod idle_poll;
 mod inbox;
 mod listen;
+mod liveness;
 mod lookups;
 mod mesh;
 mod net;
@@ -50,6 +51,7 @@ mod timer;
 #[cfg(any(test, feature = "faults"))]
 mod volatile;
 mod watchdog;
+mod wildcard;
 mod zero_copy;
 
 pub use bind::{resolve, warn_of_absent};
@@ -64,6 +66,7 @@ pub use run::{Config, ShardHome, run, run_on};
 pub(crate) use session::Session;
 pub use stats::{ShardPhase, Stats, TurnStats};
 pub use stop::Stopper;
+pub use wildcard::listen_dual_stack;
 pub use zero_copy::ZeroCopyMode;
 
 #[cfg(test)]

@@ -137,6 +137,8 @@ where
         // A dead core is detected when its thread is joined.
         let _ = gate.send(());
     }
+    let bells: Vec<_> = mailboxes.iter().map(|it| it.bell().clone()).collect();
+    stats.on_running(move || bells.iter().for_each(|bell| bell.ring()));
     await_end(&stopper, &mailboxes, threads.len());
     join(threads)
 }
@@ -304,7 +306,7 @@ struct Guard(Stopper);
 impl Drop for Guard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            std::process::abort();
+            crate::log_queue::abort();
         }
         self.0.core_ended();
     }

@@ -112,6 +112,9 @@ pub(super) fn prepare(socket: &Socket) -> Option<(SocketAddr, SocketAddr)> {
     let _ = socket.set_tcp_nodelay(true);
     // Detect dead peers after `net.ipv4.tcp_keepalive_time`, two hours by default, as Kafka does.
     let _ = socket.set_keepalive(true);
+    if let Some(bytes) = crate::buffer_limits::unsent_bytes_max() {
+        let _ = socket.set_tcp_notsent_lowat(bytes);
+    }
     if peer.ip() == local.ip() {
         let _ = socket.set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
     }

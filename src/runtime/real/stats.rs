@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::liveness::Liveness;
 use super::send_stats::SendStats;
 use thalweg_base::activity::Activity;
 use thalweg_base::limits::{ACTIVITY_QUEUE_MAX, READINGS_WAIT, SUMMARY_BYTES_MAX};
@@ -181,6 +182,7 @@ pub struct Stats {
     serving: Mutex<usize>,
     one_more_serves: Condvar,
     summary: Mutex<SummarySlot>,
+    liveness: Mutex<Liveness>,
 }
 
 impl Stats {
@@ -236,6 +238,26 @@ impl Stats {
 
     fn summary_slot(&self) -> MutexGuard<'_, SummarySlot> {
         self.summary.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Records that the event loops run, and sets what wakes all of them.
+    pub(super) fn on_running(&self, wake: impl Fn() + Send + 'static) {
+        let mut liveness = self.liveness.lock().unwrap_or_else(|e| e.into_inner());
+        liveness.start(self.shards.len(), Box::new(wake));
+    }
+
+    /// Returns the shards whose core has not run its event loop for ten seconds or more, each with
+    /// that time. It counts from the first call that found no new turn, so call this regularly. A
+    /// shard that is stopping is left out, because its core may have exited.
+    pub fn stalled(&self) -> Vec<(ShardId, Span)> {
+        let mut liveness = self.liveness.lock().unwrap_or_else(|e| e.into_inner());
+        let now = Self::now();
+        let stalled = self.all().enumerate().filter_map(|(index, (id, stats))| {
+            let turns = stats.turns.iter().map(|it| it.load(Ordering::Relaxed));
+            let span = liveness.check(index, turns.sum(), now)?;
+            (stats.phase() != ShardPhase::Stops).then_some((id, span))
+        });
+        stalled.collect()
     }
 
     /// Returns all shards with their counters.

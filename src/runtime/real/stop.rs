@@ -3,9 +3,10 @@
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use super::error::RunError;
-use crate::system;
+use crate::{log_queue, system};
 
 /// A cloneable handle to request shutdown from any thread.
 #[derive(Clone)]
@@ -28,6 +29,8 @@ pub(super) struct Woken {
 
 /// The eventfd that the signal handler writes to, or -1.
 static SIGNAL_TO: AtomicI32 = AtomicI32::new(-1);
+/// The eventfd of the thread of `Stopper::limit_shutdown`, or -1.
+static DEADLINE_TO: AtomicI32 = AtomicI32::new(-1);
 /// The last stop signal received, or 0.
 static SIGNALLED: AtomicI32 = AtomicI32::new(0);
 static IGNORES_SECOND_SIGINT: AtomicBool = AtomicBool::new(false);
@@ -51,16 +54,41 @@ impl Stopper {
         IGNORES_SECOND_SIGINT.store(ignore_second_sigint, Ordering::SeqCst);
         std::mem::forget(self.clone());
         SIGNAL_TO.store(self.shared.eventfd.as_raw_fd(), Ordering::SeqCst);
-        for signal in [libc::SIGTERM, libc::SIGINT] {
-            // SAFETY: the handler only uses atomics, `write` and `_exit`, which are
-            // async-signal-safe.
-            unsafe {
-                let mut action: libc::sigaction = std::mem::zeroed();
-                action.sa_sigaction = on_signal as *const () as libc::sighandler_t;
-                action.sa_flags = libc::SA_RESTART;
-                libc::sigaction(signal, &action, std::ptr::null_mut());
-            }
+        handle_signals(on_signal);
+    }
+
+    /// Makes SIGTERM and SIGINT end the process until `on_signals` is called. They do so by
+    /// default, except in the first process of a container, for which the kernel discards them.
+    pub fn exit_on_signals() {
+        if std::process::id() == 1 {
+            handle_signals(exit_by);
         }
+    }
+
+    /// Ends the process `timeout` after a stop signal, as a second signal would, whatever its other
+    /// threads wait for. Call it once, before `on_signals`.
+    ///
+    /// # Errors
+    /// The thread or its eventfd cannot be created.
+    pub fn limit_shutdown(timeout: Duration) -> Result<(), RunError> {
+        let eventfd = system::new_eventfd().map_err(RunError::refused("eventfd"))?;
+        let descriptor = eventfd.as_raw_fd();
+        let enforce = move || {
+            while SIGNALLED.load(Ordering::SeqCst) == 0 {
+                system::read_eventfd(eventfd.as_raw_fd());
+            }
+            std::thread::sleep(timeout);
+            thalweg_base::error!(
+                "the shutdown has not finished after {timeout:?}, so the process exits without it; \
+                 the next start recovers as after a crash"
+            );
+            log_queue::flush();
+            exit_by(SIGNALLED.load(Ordering::SeqCst));
+        };
+        let thread = std::thread::Builder::new().name("stop-deadline".to_owned());
+        thread.spawn(enforce).map_err(RunError::no_thread)?;
+        DEADLINE_TO.store(descriptor, Ordering::SeqCst);
+        Ok(())
     }
 
     pub fn stop(&self) {
@@ -109,11 +137,32 @@ impl Stopper {
     }
 }
 
+fn handle_signals(handler: extern "C" fn(libc::c_int)) {
+    for signal in [libc::SIGTERM, libc::SIGINT] {
+        // SAFETY: both handlers only use atomics, `write` and `_exit`, which are async-signal-safe.
+        unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            action.sa_sigaction = handler as *const () as libc::sighandler_t;
+            action.sa_flags = libc::SA_RESTART;
+            libc::sigaction(signal, &action, std::ptr::null_mut());
+        }
+    }
+}
+
 extern "C" fn on_signal(signal: libc::c_int) {
     let ignored = signal == libc::SIGINT && IGNORES_SECOND_SIGINT.load(Ordering::SeqCst);
     if SIGNALLED.swap(signal, Ordering::SeqCst) != 0 && !ignored {
-        // SAFETY: `_exit` may be called from a handler.
-        unsafe { libc::_exit(128 + signal) };
+        exit_by(signal);
     }
-    system::signal_eventfd(SIGNAL_TO.load(Ordering::SeqCst));
+    for eventfd in [&SIGNAL_TO, &DEADLINE_TO].map(|it| it.load(Ordering::SeqCst)) {
+        if eventfd >= 0 {
+            system::signal_eventfd(eventfd);
+        }
+    }
+}
+
+/// Exits at once, with the code that a shell reports for `signal`.
+extern "C" fn exit_by(signal: libc::c_int) {
+    // SAFETY: `_exit` may be called from a handler, and from any thread.
+    unsafe { libc::_exit(128 + signal) }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::error::RunError;
 use super::mesh::Doorbell;
+use crate::log_queue;
 use thalweg_base::Span;
 
 /// The number of consecutive checks without progress that make a stall. Checks are counted instead
@@ -75,9 +76,10 @@ fn await_stall(has_run: &Weak<AtomicBool>, bell: &Doorbell, timeout: Duration) -
 
 /// Logs where the stalled thread is, and aborts the process.
 fn abort(core: usize, thread: libc::pid_t, timeout: Duration) -> ! {
-    // The log blocks if the stalled thread holds its lock. SIGALRM then ends the process.
+    // Logging blocks if the stalled thread holds one of its locks. SIGALRM then ends the process.
+    let timeout_of_abort = log_queue::FLUSH_TIMEOUT + 2 * BACKTRACE_WAIT;
     // SAFETY: the call has no preconditions.
-    unsafe { libc::alarm(2 * BACKTRACE_WAIT.as_secs() as u32) };
+    unsafe { libc::alarm(timeout_of_abort.as_secs() as u32) };
     let kernel_wait = std::fs::read_to_string(format!("/proc/self/task/{thread}/wchan"));
     thalweg_base::error!(
         core,
@@ -85,6 +87,7 @@ fn abort(core: usize, thread: libc::pid_t, timeout: Duration) -> ! {
         "a core has not run its event loop for {timeout:?}: this node aborts, so that other nodes \
          take over its partitions. Check its disk, and start it again"
     );
+    log_queue::flush();
     // SAFETY: `print_backtrace` has the signature of a handler, and the thread is one of ours.
     unsafe {
         libc::signal(libc::SIGUSR2, print_backtrace as *const () as _);

@@ -111,3 +111,24 @@ fn an_idle_core_is_not_stalled() {
 
     assert_eq!(output.status.code(), Some(STOPPED), "{output:?}");
 }
+
+#[test]
+fn sigterm_ends_a_process_whose_shutdown_hangs() {
+    if std::env::var_os(IS_CHILD).is_some() {
+        Stopper::limit_shutdown(std::time::Duration::from_millis(10)).expect("a thread");
+        Stopper::new().expect("an eventfd").on_signals(false);
+        // SAFETY: the calls have no preconditions. SIGALRM ends a child that would hang.
+        unsafe {
+            libc::alarm(30);
+            libc::raise(libc::SIGTERM);
+        }
+        stall_forever(Behaviour::Blocks);
+    }
+    let module = name(module_path!());
+    let test = format!("{module}::sigterm_ends_a_process_whose_shutdown_hangs");
+
+    let output = tests(&["--exact", &test]).env(IS_CHILD, "yes").output();
+
+    let status = output.expect("it runs").status;
+    assert_eq!(status.code(), Some(128 + libc::SIGTERM), "{status}");
+}

@@ -132,10 +132,7 @@ impl Shard {
             }
         }
         if !self.metadata.access().quotas.is_empty() {
-            let client_id = client_id.as_deref().unwrap_or_default();
-            if let Some(rejection) = self.charge_request(context, &request, client_id) {
-                return self.send_frame(context, rejection);
-            }
+            self.charge_request(context, client_id.as_deref().unwrap_or_default());
         }
         match request {
             Request::Produce(request) => self.produce(context, request, refused),

@@ -22,7 +22,7 @@ use thalweg_base::limits::{
 use thalweg_base::{IdMap, LogThrottle, Span, Ticks, limits};
 use thalweg_runtime::{Actions, ConnectionId, DetachedSocket, Secure};
 
-use super::reply_memory::ReplyMemory;
+use super::reply_memory::{ReplyMemory, Sending};
 
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -146,7 +146,7 @@ impl Connections {
         if let Some(connection) = self.map.get_mut(&id) {
             let bytes = pieces.iter().map(Bytes::len).sum();
             connection.unsent_bytes += bytes;
-            self.reply_memory.reserve(bytes);
+            let pieces = self.reply_memory.reserve_response(pieces, bytes);
             connection.slots.fill(slot, pieces);
             touch(&mut self.touched, id, connection);
         }
@@ -344,6 +344,42 @@ impl Connections {
             }
         }
         self.request_memory.is_short()
+    }
+
+    /// Closes stalled connections whose responses hold the memory that fetches wait for. A reset
+    /// also frees what the kernel has queued.
+    pub fn close_stalled(&mut self, now: Ticks) {
+        let sending = self.map.iter().filter_map(|(id, connection)| {
+            Some(Sending {
+                since: connection.outbound.waiting_since()?,
+                id: *id,
+                bytes: connection.unsent_bytes,
+            })
+        });
+        for id in self.reply_memory.choose_stalled(sending.collect(), now) {
+            let Some(connection) = self.map.get_mut(&id) else {
+                continue;
+            };
+            thalweg_base::warn!(
+                peer = %connection.peer,
+                "closing the connection: it does not read its responses, and other fetches wait \
+                 for their memory (request.memory.bytes)"
+            );
+            connection.draining = true;
+            connection.closing = true;
+            self.resets.push(id);
+        }
+    }
+
+    /// Returns the connections whose finished responses are queued behind a delayed fetch.
+    pub fn blocked_by_fetches(&self) -> Vec<ConnectionId> {
+        let is_blocked = |it: &Connection| {
+            it.unsent_bytes > it.outbound.bytes() && !it.waiting_fetches.is_empty()
+        };
+        let blocked = self.map.iter().filter(|(_, it)| is_blocked(it));
+        let mut ids: Vec<ConnectionId> = blocked.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
     }
 
     /// Schedules a connection for decoding in the next turn.

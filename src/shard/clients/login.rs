@@ -39,10 +39,23 @@ impl Clients {
     /// Completes a connection's login as `principal`.
     pub fn authenticate(&mut self, id: ConnectionId, principal: Principal) {
         self.unauthenticated.remove(&id);
+        self.login_memory.set(id, 0);
         if let Some(connection) = self.connections.get_mut(id) {
             let (host, authorizer) = (connection.host(), self.security.authorizer.as_ref());
             connection.access.authenticate(principal, host, authorizer);
             connection.inbound.set_max(self.frame_bytes_max);
+        }
+    }
+
+    /// Charges the `held` bytes of a connection that has not logged in, and closes the connections
+    /// that exceed the budget for logins.
+    #[cold]
+    pub(super) fn account_login(&mut self, id: ConnectionId, held: usize) {
+        let is_open = self.connections.get(id).is_some_and(|it| !it.closing);
+        self.login_memory.set(id, if is_open { held } else { 0 });
+        while let Some(largest) = self.login_memory.take_excess() {
+            let why = "the memory for logins is used up, and its unfinished request is the largest";
+            self.connections.refuse(largest, &why, true);
         }
     }
 

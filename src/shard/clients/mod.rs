@@ -13,13 +13,14 @@ pub mod listeners;
 pub mod login;
 pub mod migration;
 pub mod quotas;
+pub mod reply_memory;
 
 mod activity;
 mod admission;
 mod budget;
+mod login_memory;
 mod rate_limiter;
 mod receive;
-mod reply_memory;
 mod stages;
 
 use std::collections::BTreeSet;
@@ -40,6 +41,7 @@ use budget::Budget;
 use connections::Connections;
 use known_clients::KnownClients;
 use listeners::Listeners;
+use login_memory::LoginMemory;
 use migration::RoutingCounts;
 use quotas::{ConnectionQuotas, QuotaConfig};
 
@@ -55,6 +57,8 @@ pub struct Clients {
     security: Arc<SecurityConfig>,
     /// The connections that have not completed their login, oldest first.
     unauthenticated: BTreeSet<ConnectionId>,
+    /// The receive buffers of those connections, which are not charged to the request memory.
+    pub login_memory: LoginMemory,
     /// `socket.request.max.bytes`, which applies after the login.
     frame_bytes_max: ByteCount,
     layout: Layout,
@@ -81,6 +85,7 @@ impl Clients {
             listeners: Listeners::new(config.addresses.clone()),
             security: config.security.clone(),
             unauthenticated: BTreeSet::new(),
+            login_memory: LoginMemory::beside(config.request_memory),
             frame_bytes_max: config.connections.frame_bytes_max,
             layout: config.layout,
             pool,
@@ -114,6 +119,7 @@ impl Clients {
 
     pub fn closed(&mut self, id: ConnectionId, turn: &mut Turn) {
         self.unauthenticated.remove(&id);
+        self.login_memory.set(id, 0);
         if let Some((stats, timings)) = self.connections.timed(id) {
             stats.on_closed(timings, turn.now.ticks);
         }

@@ -83,6 +83,9 @@ impl Clients {
             connection.inbound.shrink(&self.pool);
         }
         let held = connection.inbound.release_consumed();
+        if !connection.access.is_authenticated {
+            return self.account_login(id, held);
+        }
         let before = std::mem::replace(&mut connection.reserved_bytes, held);
         self.connections.request_memory.release(before);
         self.connections.request_memory.reserve(held);
@@ -203,6 +206,9 @@ impl Clients {
             }
             return self.receive(id, turn.now.ticks, actions);
         }
+        if !connection.access.is_authenticated {
+            return self.receive(id, turn.now.ticks, actions);
+        }
         let size = connection.inbound.next_frame_size();
         if connection.partial_frame.is_none() {
             let frame = self.connections.request_memory.begin_frame(id);
@@ -227,7 +233,6 @@ impl Clients {
             None => connection.inbound.take_buffer(&self.pool),
         };
         let held = buffer.into.as_ref().map_or(0, Block::charge);
-        let before = std::mem::replace(&mut connection.reserved_bytes, held);
         connection.receiving = true;
         connection.receiving_since = now;
         actions.receive.push(Receive {
@@ -235,6 +240,11 @@ impl Clients {
             into: buffer.into,
             want: buffer.want,
         });
+        if !connection.access.is_authenticated {
+            // This turn's closes were handed over already, so the next `account` closes any excess.
+            return self.login_memory.set(id, held);
+        }
+        let before = std::mem::replace(&mut connection.reserved_bytes, held);
         self.connections.request_memory.release(before);
         self.connections.request_memory.reserve(held);
     }

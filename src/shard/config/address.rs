@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use thalweg_admin::{HostPort, ListenAt, covers};
+use thalweg_admin::{HostPort, ListenAt};
 use thalweg_cluster::ListenerAddress;
 use thalweg_runtime::ListenerId;
 use thalweg_wire::StrBytes;
@@ -100,7 +100,7 @@ impl Addresses {
             .find(|listener| listener.bound.contains(&ip));
         let all = at_port
             .clone()
-            .find(|listener| listener.bound.iter().any(|at| covers(*at, ip)));
+            .find(|listener| listener.bound.iter().any(IpAddr::is_unspecified));
         exact.or(all).or_else(|| at_port.next())
     }
 

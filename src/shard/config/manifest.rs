@@ -14,7 +14,7 @@ use thalweg_journal::Settings;
 /// The newest layout of a data directory that this version reads and writes.
 pub const FORMAT: u32 = 1;
 
-/// The valid segment sizes. In practice only the default and the small size are written.
+/// The valid segment sizes. In practice only powers of two are written.
 const SEGMENT_SIZES: RangeInclusive<u64> = SMALL_SEGMENT_BYTES.0..=SEGMENT_BYTES.0;
 
 /// The shards of a data directory. Their number does not change with the number of cores.

@@ -7,12 +7,15 @@ use thalweg_base::ByteCount;
 use thalweg_runtime::ConnectionId;
 
 /// The accounting for `request.memory.bytes`. When memory is exhausted, only the oldest partial
-/// frame keeps receiving; it completes and frees its memory, so there is no deadlock. Connections
-/// without a partial frame may still start a small receive.
+/// frame keeps receiving, so there is no deadlock. Even that one waits while Produce requests hold
+/// all memory: they complete on their own, and a producer that is faster than the disk would add
+/// one request after another. Connections without a partial frame may still start a small receive.
 #[derive(Debug)]
 pub struct RequestMemory {
     limit: u64,
     reserved: u64,
+    /// The part of `reserved` that Produce requests in flight hold.
+    produced: u64,
     next_frame: u64,
     /// Connections with a partial frame, oldest frame first.
     partial: BTreeMap<u64, ConnectionId>,
@@ -38,6 +41,7 @@ impl RequestMemory {
         Self {
             limit: limit.0,
             reserved: 0,
+            produced: 0,
             next_frame: 0,
             partial: BTreeMap::new(),
             waiting: Default::default(),
@@ -45,7 +49,6 @@ impl RequestMemory {
         }
     }
 
-    #[cfg(any(test, feature = "testing"))]
     pub fn reserved(&self) -> u64 {
         self.reserved
     }
@@ -57,6 +60,16 @@ impl RequestMemory {
     pub fn release(&mut self, bytes: usize) {
         assert!(self.reserved >= bytes as u64, "more released than reserved");
         self.reserved -= bytes as u64;
+    }
+
+    pub fn reserve_produce(&mut self, bytes: usize) {
+        self.reserve(bytes);
+        self.produced += bytes as u64;
+    }
+
+    pub fn release_produce(&mut self, bytes: usize) {
+        self.release(bytes);
+        self.produced -= bytes as u64;
     }
 
     /// Starts tracking a partially received frame.
@@ -105,8 +118,10 @@ impl RequestMemory {
         self.partial.values().copied().collect()
     }
 
+    /// Returns the connection of the oldest partial frame, if that may exceed the limit.
     fn oldest(&self) -> Option<ConnectionId> {
-        self.partial.first_key_value().map(|(_, id)| *id)
+        let (_, id) = self.partial.first_key_value()?;
+        (self.produced < self.limit).then_some(*id)
     }
 
     /// Dequeues the next waiting connection for which memory is available.
@@ -153,6 +168,21 @@ mod tests {
         assert!(!memory.may_receive(old, FrameSize::Small));
         memory.release(1);
         assert_eq!(memory.take_resumed(), Some(old));
+    }
+
+    #[test]
+    fn not_even_the_oldest_frame_reads_while_produce_requests_hold_all_memory() {
+        let mut memory = RequestMemory::new(ByteCount(100));
+        let id = ConnectionId(1);
+        memory.begin_frame(id);
+        memory.reserve(50);
+        memory.reserve_produce(100);
+
+        assert!(!memory.may_receive(id, FrameSize::Small));
+        assert_eq!(memory.take_resumed(), None);
+
+        memory.release_produce(1);
+        assert_eq!(memory.take_resumed(), Some(id));
     }
 
     #[test]

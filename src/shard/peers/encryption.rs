@@ -146,7 +146,7 @@ impl Peers {
         if throttle.allow(now, WARNING_INTERVAL) {
             thalweg_base::warn!(
                 "the link to node {} is not encrypted: that node runs an older release, or has \
-                 peer.encryption.enable=false",
+                 peer.encryption.enable=false or no peer.secret.file",
                 remote.from.0
             );
         }

@@ -125,7 +125,11 @@ fn a_resumed_session_keeps_the_clients_certificate_but_not_across_a_reload() {
         let mut server = server(&inline(&issued, &ca), ClientAuth::Required);
         let inner = rustls::crypto::ring::Ticketer::new().expect("a key");
         let clock = || WallMs(0);
-        Arc::make_mut(&mut server.config).ticketer = Arc::new(HourlyTickets { inner, clock });
+        Arc::make_mut(&mut server.config).ticketer = Arc::new(HourlyTickets {
+            inner,
+            clock,
+            suspension: Arc::default(),
+        });
         server
     };
     for version in ["TLSv1.2", "TLSv1.3"] {
@@ -153,6 +157,7 @@ fn tickets_with_a_client_certificate_end_before_the_full_hour() {
     let at = |clock| HourlyTickets {
         inner: inner.clone(),
         clock,
+        suspension: Arc::default(),
     };
 
     let ticket = at(|| WallMs(0)).encrypt(b"session").expect("a ticket");
@@ -161,6 +166,44 @@ fn tickets_with_a_client_certificate_end_before_the_full_hour() {
     assert_eq!(session.as_deref(), Some(&b"session"[..]));
     assert_eq!(at(|| WallMs(3_590_000)).decrypt(&ticket), None);
     assert_eq!(at(|| WallMs(3_600_000)).decrypt(&ticket), None);
+}
+
+#[test]
+fn no_session_is_resumed_with_a_certificate_that_expires_before_its_ticket() {
+    let authority = Authority::new("ca");
+    let (issued, ca) = (for_localhost(&authority), authority.certificate_pem());
+    let period = WallMs(0)..WallMs(wall_time().0 + 600_000);
+    let expiring = authority.issue_for_period("alice", &[], period);
+    let server = server(&inline(&issued, &ca), ClientAuth::Required);
+    let client = client(&inline(&expiring, &ca));
+
+    for _ in 0..2 {
+        let session = connect(&client, &server).expect("a session");
+
+        assert_eq!(session.server.handshake_kind(), Some(HandshakeKind::Full));
+    }
+}
+
+#[test]
+fn a_ca_is_withdrawn_without_the_key_store_and_its_sessions_are_not_resumed() {
+    let (authority, next) = (Authority::new("ca"), Authority::new("next"));
+    let (issued, ca) = (for_localhost(&authority), authority.certificate_pem());
+    let old = server(&inline(&issued, &ca), ClientAuth::Required);
+    let client_of = |it: &Authority| client(&inline(&for_localhost(it), &ca));
+    let trusting = |trusted: &str| {
+        let settings = read(&[("ssl.truststore.certificates", trusted)]).expect("valid");
+        let server = settings.server_with_key_of(&old, ClientAuth::Required);
+        server.expect("a readable trust store")
+    };
+    let withdrawn = client_of(&authority);
+    connect(&withdrawn, &old).expect("a session");
+
+    // A private key is valid PEM without a certificate.
+    let (replaced, emptied) = (trusting(&next.certificate_pem()), trusting(&issued.key_pem));
+
+    assert_has(&refusal(&withdrawn, &replaced).server, "unknown CA");
+    assert_has(&refusal(&withdrawn, &emptied).server, "unknown CA");
+    connect(&client_of(&next), &replaced).expect("a session");
 }
 
 #[test]

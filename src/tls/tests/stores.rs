@@ -246,6 +246,41 @@ fn a_listed_certificate_that_is_no_ca_cannot_issue_others() {
 }
 
 #[test]
+fn a_certificate_of_a_trusted_ca_is_refused_with_its_true_cause() {
+    let Some(workspace) = Workspace::with("causes", &["openssl"]) else {
+        return;
+    };
+    write_certificates(&workspace);
+    let paths = ["node.key", "ca.pem", "app.pem"].map(|it| workspace.path(it));
+    workspace.run("cat node.pem >> node.key");
+    let with = |keys: usize| {
+        [
+            ("ssl.keystore.location", paths[keys].as_str()),
+            ("ssl.ca.location", &paths[1]),
+        ]
+    };
+    let server = server(&with(0), ClientAuth::Required);
+
+    for (extension, hash, cause) in [
+        ("basicConstraints=CA:TRUE", "sha256", "CA:TRUE"),
+        ("extendedKeyUsage=anyExtendedKeyUsage", "sha256", "usage"),
+        ("certificatePolicies=critical,1.2.3", "sha256", "critical"),
+        ("basicConstraints=CA:FALSE", "sha224", "signature algorithm"),
+    ] {
+        workspace.run(&format!(
+            "openssl req {NEW_KEY} -keyout app.pem -out app.csr -subj /CN=app
+             echo {extension} > more
+             openssl x509 -req -{hash} -in app.csr -CA ca.pem -CAkey ca.key -extfile more >>app.pem"
+        ));
+
+        let text = refusal(&client(&with(2)), &server).server;
+
+        assert_has(&text, cause);
+        assert!(!text.contains(['{', '[']) && !text.contains("unknown CA"));
+    }
+}
+
+#[test]
 fn a_version_1_certificate_is_named_as_the_cause() {
     let Some(workspace) = Workspace::with("version 1", &["openssl"]) else {
         return;

@@ -18,7 +18,9 @@ use thalweg_wire::reply::{self, Decodable, Encodable};
 use thalweg_wire::{ErrorCode, WireError, later};
 
 /// The most denials of one request that are logged and explained. It may name 200,000 resources.
-const DENIALS_MAX: usize = 100;
+const EXPLAINED_DENIALS_MAX: usize = 100;
+/// The most denials of one request in the audit log. Further ones are counted as lost there.
+const AUDITED_DENIALS_MAX: usize = 1_000;
 
 /// The topics of a Produce request that fail as a whole, by their position in it.
 pub type RefusedTopics = BTreeMap<usize, ApiError>;
@@ -134,8 +136,10 @@ impl<'a> Check<'a> {
         }
     }
 
-    pub fn into_events(self) -> Vec<AuditEvent> {
-        self.events
+    /// Returns the audit events, and the number of denials that have none.
+    pub fn into_events(self) -> (Vec<AuditEvent>, u64) {
+        let omitted = self.denials.saturating_sub(AUDITED_DENIALS_MAX);
+        (self.events, omitted as u64)
     }
 
     pub fn version(&self) -> i16 {
@@ -170,15 +174,16 @@ impl<'a> Check<'a> {
         let is_enforced = self.access.permissions != Permissions::Everything;
         let mut error = ApiError::code_only(denial_code(action.resource));
         self.denials += 1;
-        if self.denials <= DENIALS_MAX {
-            let why = caller.explain_denial(&self.metadata.access().acls, action);
-            error.message = Some(why.clone().into());
+        if self.denials <= AUDITED_DENIALS_MAX {
+            let why = (self.denials <= EXPLAINED_DENIALS_MAX)
+                .then(|| caller.explain_denial(&self.metadata.access().acls, action));
+            error.message = why.clone().map(Into::into);
             let kind = if is_enforced {
                 AuditKind::Denied
             } else {
                 AuditKind::WouldDeny
             };
-            self.record(kind, action, Some(why));
+            self.record(kind, action, why);
         }
         is_enforced.then_some(error)
     }

@@ -14,11 +14,15 @@ mod records;
 mod topics;
 mod transactions;
 
+use std::net::Ipv4Addr;
+
 use crate::api::security::refusal;
 use crate::machine::Shard;
 use crate::message::RequestContext;
-use thalweg_access::acl::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Read};
-use thalweg_access::audit::AuditKind;
+use thalweg_access::acl::Operation::{
+    Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read,
+};
+use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_wire::messages::*;
 use thalweg_wire::{ApiKey, Request};
 
@@ -58,22 +62,8 @@ impl Shard {
         let mut check = Check::new(context, connection, state, is_audited);
         check.creates_topics = self.config.defaults.auto_create_topics;
         let verdict = decide(&mut check, request);
-        for event in check.into_events() {
-            let prefix = match event.event {
-                AuditKind::Denied => Some("denied"),
-                AuditKind::WouldDeny => Some("without authorizer.log.only, would deny"),
-                _ => None,
-            };
-            if let Some((prefix, why)) = prefix.zip(event.detail.as_ref()) {
-                self.access.counts.denials += 1;
-                if let Some(recent) = &mut self.access.recent_denials {
-                    recent.note(&event, self.turn.now);
-                }
-                let message = format!("{prefix} {}: {why}", event.via);
-                self.access.warn(event.host, &message, self.turn.now.ticks);
-            }
-            self.audit(|| event);
-        }
+        let events = check.into_events();
+        self.report_decisions(events);
         match verdict {
             Verdict::Allow => {}
             Verdict::Produce(refused) => return Some(refused),
@@ -87,6 +77,59 @@ impl Shard {
             }
         }
         Some(RefusedTopics::default())
+    }
+
+    /// Returns whether a client may create a topic that only the handling of its request has named,
+    /// and reports a denial.
+    pub(super) fn authorize_creation(&mut self, context: RequestContext, topic: &str) -> bool {
+        let Some(connection) = self.clients.connections.get_mut(context.connection) else {
+            return false;
+        };
+        let state = (&self.metadata, self.access.version);
+        let mut check = Check::new(context, connection, state, false);
+        let denial = check.denial_unless(Create.on_cluster(), Create.on_topic(topic));
+        let events = check.into_events();
+        self.report_decisions(events);
+        denial.is_none()
+    }
+
+    /// Audits a topic's creation other than by CreateTopics. Without a request, the broker creates
+    /// the topic for itself.
+    pub(super) fn audit_creation(&self, request: Option<RequestContext>, topic: &str) {
+        let client = request.and_then(|it| self.clients.connections.get(it.connection));
+        self.audit(|| AuditEvent {
+            event: AuditKind::Admin,
+            principal: client.map(|it| it.access.principal.to_string()),
+            host: client.map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.host()),
+            via: request.map_or("broker".to_owned(), |it| format!("{:?}", it.to.api)),
+            operation: Some(Create.name()),
+            resource: Some(format!("Topic:{topic}")),
+            detail: None,
+        });
+    }
+
+    /// Counts, logs and audits the result of `Check::into_events`.
+    fn report_decisions(&mut self, (events, omitted): (Vec<AuditEvent>, u64)) {
+        self.access.counts.denials += omitted;
+        if let Some(sink) = self.config.security.audit.as_ref().filter(|_| omitted > 0) {
+            sink.record_lost(omitted);
+        }
+        for event in events {
+            let prefix = match event.event {
+                AuditKind::Denied => Some("denied"),
+                AuditKind::WouldDeny => Some("without authorizer.log.only, would deny"),
+                _ => None,
+            };
+            self.access.counts.denials += u64::from(prefix.is_some());
+            if let Some((prefix, why)) = prefix.zip(event.detail.as_ref()) {
+                if let Some(recent) = &mut self.access.recent_denials {
+                    recent.note(&event, self.turn.now);
+                }
+                let message = format!("{prefix} {}: {why}", event.via);
+                self.access.warn(event.host, &message, self.turn.now.ticks);
+            }
+            self.audit(|| event);
+        }
     }
 }
 

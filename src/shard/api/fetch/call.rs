@@ -49,6 +49,10 @@ pub struct FetchCall {
     pub found: FetchTotals,
     /// Bytes reserved in `ReplyMemory`, for batches that were read or may still be returned.
     pub reserved: usize,
+    /// The owners whose next read waits for memory.
+    pub(super) paused: Vec<ShardId>,
+    /// Whether the wait for memory has expired, so that no records are read.
+    pub(super) is_out_of_memory: bool,
     pub owners: BTreeMap<ShardId, OwnerFetch>,
     /// Whether the fetch is queued in `LongFetches` to continue in a later turn.
     pub(super) is_queued: bool,

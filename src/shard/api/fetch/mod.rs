@@ -3,7 +3,7 @@
 //!
 //! Each owning shard reads its partitions and, if it finds too little, registers a wait in the same
 //! step, so no commit is missed. `Woken` triggers another read from that owner. The reply is sent
-//! once there are enough bytes, on an error, or at the deadline.
+//! once there are enough bytes, on an error, or at the deadline. For waits for memory see `memory`.
 
 pub mod redirects;
 pub mod sessions;
@@ -11,6 +11,7 @@ pub mod slices;
 
 mod call;
 mod incremental;
+mod memory;
 mod racks;
 mod reply;
 mod slab;
@@ -47,6 +48,7 @@ use thalweg_wire::{ErrorCode, fetch_reply};
 pub use call::FetchCall;
 use call::FetchTotals;
 use incremental::partition_count;
+use memory::first_batch_max;
 use racks::ClientRack;
 use reply::ReplyBuilder;
 use unread::Unread;
@@ -90,6 +92,8 @@ impl Shard {
             unread: Unread::of(request, is_incremental),
             found: FetchTotals::default(),
             reserved: 0,
+            paused: Vec::new(),
+            is_out_of_memory: false,
             owners: BTreeMap::new(),
             is_queued: false,
             longest_read: Span(0),
@@ -170,12 +174,13 @@ impl Shard {
 
     /// Requests the next slice of partitions from one owning shard, with a wait if the fetch is
     /// below `min_bytes`. A session's partitions are read once and then watched instead.
-    pub(super) fn read_from_owner(&mut self, token: Token, owner: ShardId) {
+    fn send_read(&mut self, token: Token, owner: ShardId) {
         let now = self.turn.now.ticks;
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let grant = self.clients.connections.reply_memory.grant(call.bytes_max);
+        let memory = &mut self.clients.connections.reply_memory;
+        let grant = memory.grant(call.bytes_max);
         // As in Kafka, `min_bytes` is capped at the maximum response size.
         call.bytes_min = call.bytes_min.min(grant);
         let is_only_one = call.owners.len() == 1;
@@ -186,15 +191,13 @@ impl Shard {
         let mut parts = state.next_slice(watch.is_some());
         // The limits apply to the whole fetch, so subtract what the other partitions returned.
         let others = call.found.without(&call.parts, &parts);
-        let offer = if others.batches < FETCH_BATCHES_MAX {
+        let offer = if others.batches < FETCH_BATCHES_MAX && !call.is_out_of_memory {
             grant.saturating_sub(others.bytes)
         } else {
             0
         };
-        if others.bytes > 0 {
-            for part in &mut parts {
-                part.ask.first_whole = false;
-            }
+        if others.bytes > 0 || call.is_out_of_memory {
+            parts.iter_mut().for_each(|it| it.ask.first_whole = false);
         }
         let may_wait = call.deadline > now && others.bytes < call.bytes_min && watch.is_none();
         let is_all = parts.len() == call.parts.len() && call.unread.is_empty();
@@ -202,10 +205,15 @@ impl Shard {
             bytes_min: ByteCount(call.bytes_min as u64),
             alone: is_only_one && is_all,
         });
-        let before = std::mem::replace(&mut state.reserved, offer);
-        call.reserved = call.reserved + offer - before;
-        self.clients.connections.reply_memory.release(before);
-        self.clients.connections.reply_memory.reserve(offer);
+        let mut bytes = offer;
+        if memory.is_tight() {
+            let metadata = &self.metadata;
+            bytes = bytes.max(first_batch_max(&call.topics, &call.parts, &parts, metadata));
+        }
+        let before = std::mem::replace(&mut state.reserved, bytes);
+        call.reserved = call.reserved + bytes - before;
+        memory.release(before);
+        memory.reserve(bytes);
         state.answered = false;
         call.time_read(&mut self.clients, now);
         let locations = call.session_streams(&parts);
@@ -221,13 +229,7 @@ impl Shard {
                 session.set_location(*part, (owner, *stream));
             }
         }
-        self.turn.send(
-            owner,
-            Message::Fetch {
-                token,
-                ask: request,
-            },
-        );
+        self.turn.send_fetch(owner, token, request);
     }
 
     /// Handles the read results that an owning shard returns for a fetch.
@@ -414,6 +416,15 @@ impl MetadataCopy {
 }
 
 impl Turn {
+    #[inline]
+    fn send_fetch(&mut self, owner: ShardId, token: Token, request: ShardFetch) {
+        let message = Message::Fetch {
+            token,
+            ask: request,
+        };
+        self.send(owner, message);
+    }
+
     /// Arms a fetch's timer, at most `FETCH_TIMER_MAX` ahead. Timers cannot be cancelled, so
     /// distant deadlines of completed fetches would otherwise pile up.
     pub(super) fn set_fetch_timer(&mut self, token: Token, deadline: Ticks) {

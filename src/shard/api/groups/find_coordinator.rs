@@ -73,6 +73,7 @@ impl Shard {
         }
         let id = self.turn.new_topic_id();
         let command = self.view().internal_topic_creation(topic, id);
+        self.audit_creation(Some(context), topic);
         self.propose_placed(vec![command], Call::FindCoordinator(Box::new(call)));
     }
 }

@@ -234,8 +234,7 @@ impl Shard {
                 consumer_groups::describe_reply(to, groups, responses)
             }
             ReplyKind::StreamsHeartbeat => {
-                let client = call.context.connection;
-                let responses = responses.map(|it| self.with_internal_topics(client, it));
+                let responses = responses.map(|it| self.with_internal_topics(call.context, it));
                 streams_groups::heartbeat_reply(to, responses)
             }
             ReplyKind::DescribeStreams(groups) => {

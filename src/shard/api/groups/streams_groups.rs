@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::api::calls::Call;
 use crate::api::fields::GROUP_OPERATIONS;
-use crate::api::topics::create_topics::create_topic_command;
+use crate::api::topics::create_topics::{create_topic_command, partitions_of};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_base::Quoted;
@@ -21,7 +21,6 @@ use thalweg_groups::streams::topology::{
     Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology,
 };
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
-use thalweg_runtime::ConnectionId;
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::streams::{
@@ -95,7 +94,7 @@ impl Shard {
     /// the response status; success shows in later heartbeats.
     pub(super) fn with_internal_topics(
         &mut self,
-        client: ConnectionId,
+        context: RequestContext,
         mut response: GroupResponse,
     ) -> GroupResponse {
         let GroupResponse::StreamsBeaten(Ok(result)) = &mut response else {
@@ -103,13 +102,22 @@ impl Shard {
         };
         let (mut commands, mut failures) = (Vec::new(), Vec::new());
         for topic in std::mem::take(&mut result.missing) {
-            if !self.view().visibility(client).may_create_topic(&topic.name) {
+            if !self.authorize_creation(context, &topic.name) {
                 failures.push(format!("{} (an ACL must allow Create on it)", topic.name));
                 continue;
             }
             let id = self.turn.new_topic_id();
-            match create_topic_command(&self.view(), &creatable(&topic), id) {
-                Ok((command, _)) => commands.push(command),
+            let decided = create_topic_command(&self.view(), &creatable(&topic), id);
+            match decided {
+                Ok((command, kind)) => {
+                    if self.try_charge_mutation(context.connection, partitions_of(&kind)) {
+                        self.audit_creation(Some(context), &topic.name);
+                        commands.push(command);
+                    } else {
+                        let reason = "controller_mutation_rate is exceeded";
+                        failures.push(format!("{} ({reason})", topic.name));
+                    }
+                }
                 Err(error) => {
                     let reason = error.message.as_deref().unwrap_or_default();
                     failures.push(format!("{} ({reason})", topic.name));

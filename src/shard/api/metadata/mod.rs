@@ -104,6 +104,9 @@ impl Shard {
                 .filter_map(|topic| is_creatable(&self.metadata, topic))
                 .filter(|name| visible.describes_topic(name) && visible.may_create_topic(name));
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
+            // So are those beyond the client's mutation quota.
+            let partitions = self.config.defaults.partitions;
+            created.retain(|_| self.try_charge_mutation(context.connection, partitions));
         }
         if created.is_empty() {
             return if options.delays_leaders && self.nodes.is_some() {
@@ -113,6 +116,7 @@ impl Shard {
             };
         }
         let commands = created.iter().map(|name| {
+            self.audit_creation(Some(context), name);
             let id = self.turn.new_topic_id();
             if INTERNAL_TOPICS.contains(&name.as_str()) {
                 self.view().internal_topic_creation(name, id)

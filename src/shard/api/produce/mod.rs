@@ -109,7 +109,7 @@ impl Shard {
         self.clients
             .connections
             .request_memory
-            .reserve(context.bytes);
+            .reserve_produce(context.bytes);
         let token = self.turn.next_token();
         let first = true;
         self.forward_slice(token, call, first);
@@ -210,7 +210,7 @@ impl Shard {
         self.clients
             .connections
             .request_memory
-            .release(call.context.bytes);
+            .release_produce(call.context.bytes);
         if let Some(traffic) = &mut self.requests.topic_traffic {
             let client = self.clients.client_row(call.context.connection);
             traffic.count_produce(&self.metadata, call, client);

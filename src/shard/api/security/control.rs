@@ -133,7 +133,9 @@ impl Shard {
             }
         }
         let removes_users = match change {
-            Some(AccessChange::Credentials(all)) => all.iter().any(|it| it.credential.is_none()),
+            // A new password may delete the other credential. That closes no connection, or users
+            // who change their own would get no response.
+            Some(AccessChange::Credentials(all)) => all.iter().all(|it| it.credential.is_none()),
             None | Some(AccessChange::InitialUsers(_)) => true,
             Some(_) => false,
         };

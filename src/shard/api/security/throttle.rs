@@ -5,19 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{AccessMessage, Message, RequestContext};
 use crate::timers::Timer;
 use thalweg_access::quota::{QuotaKind, QuotaUsage};
 use thalweg_base::{ShardId, Span};
 use thalweg_runtime::ConnectionId;
-use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
-use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
-use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
-use thalweg_wire::messages::{
-    CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse,
-};
-use thalweg_wire::{ApiKey, ErrorCode, Request, WireError, reply, throttle};
+use thalweg_wire::{ApiKey, ErrorCode, WireError, throttle};
 
 /// A shard has no clock within a turn, so `request_percentage` charges this per request, and one
 /// nanosecond per byte. Both are about what a Produce request costs.
@@ -27,15 +22,13 @@ const REQUEST_COST: Span = Span::micros(10);
 const REPORT_INTERVAL: Span = Span::millis(100);
 
 impl Shard {
-    /// Charges a request to its client's quotas. Returns the response if a quota rejects it.
-    pub(in crate::api) fn charge_request(
-        &mut self,
-        context: RequestContext,
-        request: &Request,
-        client_id: &str,
-    ) -> Option<Result<Bytes, WireError>> {
+    /// Charges a request to its client's quotas of bytes and time.
+    pub(in crate::api) fn charge_request(&mut self, context: RequestContext, client_id: &str) {
         let id = context.connection;
-        let access = &mut self.clients.connections.get_mut(id)?.access;
+        let Some(connection) = self.clients.connections.get_mut(id) else {
+            return;
+        };
+        let access = &mut connection.access;
         let principal = access.principal.clone();
         let limits = &mut access.cache(self.access.version).limits;
         if limits.as_ref().is_none_or(|(last, _)| **last != *client_id) {
@@ -47,20 +40,63 @@ impl Shard {
         }
         let bytes = context.bytes as u64;
         match context.to.api {
-            ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => return None,
+            ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => return,
             ApiKey::Produce => self.charge(id, QuotaKind::ProducerByteRate, bytes),
             _ => {}
         }
         self.charge(id, QuotaKind::RequestPercentage, REQUEST_COST.0 + bytes);
-        let partitions = self.mutated_partitions(request)?;
+    }
+
+    /// Charges the partitions that a request creates or deletes in one topic (KIP-599).
+    ///
+    /// # Errors
+    /// The quota was used up before this topic. Versions that do not know this error are delayed
+    /// instead.
+    pub(in crate::api) fn charge_mutation(
+        &mut self,
+        context: RequestContext,
+        partitions: u32,
+    ) -> Result<(), ApiError> {
+        if self.metadata.access().quotas.is_empty() {
+            return Ok(());
+        }
+        let (id, kind) = (context.connection, QuotaKind::ControllerMutationRate);
+        let strict_since = match context.to.api {
+            ApiKey::CreateTopics => 6,
+            ApiKey::CreatePartitions => 3,
+            _ => 5,
+        };
+        if context.to.version < strict_since {
+            self.charge(id, kind, partitions.into());
+        } else if !self.try_charge_mutation(id, partitions) {
+            // This sets the throttle time, after which the client retries.
+            self.charge(id, kind, 0);
+            let message = "the client has exceeded its controller_mutation_rate";
+            return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, message));
+        }
+        Ok(())
+    }
+
+    /// Charges the partitions of one topic and returns true, unless the client's mutation quota is
+    /// used up. It never throttles the connection.
+    pub(in crate::api) fn try_charge_mutation(
+        &mut self,
+        id: ConnectionId,
+        partitions: u32,
+    ) -> bool {
         let kind = QuotaKind::ControllerMutationRate;
-        let rejection = self
-            .is_over_quota(id, kind)
-            .then(|| rejection(context, request));
-        let rejection = rejection.flatten();
-        let charged = if rejection.is_some() { 0 } else { partitions };
-        self.charge(id, kind, charged);
-        rejection
+        let connection = self.clients.connections.get(id);
+        let limit = connection.and_then(|it| it.access.limit(kind));
+        // A connection still has its limits after the last quota is removed.
+        let Some(limit) = limit.filter(|_| !self.metadata.access().quotas.is_empty()) else {
+            return true;
+        };
+        if self.is_over_quota(id, kind) {
+            return false;
+        }
+        (self.access.meter).charge(limit, partitions.into(), self.turn.now.ticks);
+        self.schedule_usage_report();
+        true
     }
 
     /// Charges a response to its client's quotas, and sets its throttle time.
@@ -82,8 +118,8 @@ impl Shard {
         throttle::with_throttle_time(context.to, pieces, time_ms)
     }
 
-    /// Returns the most record bytes that the client's quota allows in one Fetch response. It is 0
-    /// while the quota is used up, so that a new connection does not escape the throttling.
+    /// Returns the most record bytes that the client's quota allows in one Fetch or ShareFetch. It
+    /// is 0 while the quota is used up, so that a new connection does not escape the throttling.
     pub(in crate::api) fn fetch_allowance(&self, id: ConnectionId) -> Option<usize> {
         if self.metadata.access().quotas.is_empty() {
             return None;
@@ -148,45 +184,6 @@ impl Shard {
         }
     }
 
-    /// Returns how many partitions a request creates or deletes, or `None` for other requests.
-    fn mutated_partitions(&self, request: &Request) -> Option<u64> {
-        let existing = |name: &str, id| {
-            let topic = self.metadata.find_topic(name, id);
-            topic.map_or(0, |topic| u64::from(topic.partition_count()))
-        };
-        let nil = thalweg_cluster::Uuid::nil();
-        let count = |count: i32| u64::try_from(count).ok();
-        match request {
-            Request::CreateTopics(request) if !request.validate_only => {
-                let default = u64::from(self.config.defaults.partitions);
-                let topics = request
-                    .topics
-                    .iter()
-                    .filter(|it| existing(&it.name, nil) == 0);
-                let sizes = topics.map(|topic| match topic.assignments.len() {
-                    0 => count(topic.num_partitions).unwrap_or(default),
-                    assigned => assigned as u64,
-                });
-                Some(sizes.sum())
-            }
-            Request::CreatePartitions(request) if !request.validate_only => {
-                let added = request.topics.iter().map(|topic| {
-                    (count(topic.count).unwrap_or(0)).saturating_sub(existing(&topic.name, nil))
-                });
-                Some(added.sum())
-            }
-            Request::DeleteTopics(request) => {
-                let named = request.topic_names.iter().map(|name| existing(name, nil));
-                let others = request
-                    .topics
-                    .iter()
-                    .map(|topic| existing(topic.name.as_ref().map_or("", |it| it), topic.topic_id));
-                Some(named.chain(others).sum())
-            }
-            _ => None,
-        }
-    }
-
     fn schedule_usage_report(&mut self) {
         if !std::mem::replace(&mut self.access.is_report_due, true) {
             let at = self.turn.now.ticks + REPORT_INTERVAL;
@@ -222,44 +219,4 @@ impl Shard {
             self.schedule_usage_report();
         }
     }
-}
-
-/// Builds THROTTLING_QUOTA_EXCEEDED for the versions that know it (KIP-599). Older clients are only
-/// delayed.
-fn rejection(context: RequestContext, request: &Request) -> Option<Result<Bytes, WireError>> {
-    let (to, code) = (context.to, ErrorCode::ThrottlingQuotaExceeded.code());
-    let message = Some("the client has exceeded its controller_mutation_rate".into());
-    Some(match request {
-        Request::CreateTopics(request) if to.version >= 6 => {
-            let result = CreatableTopicResult::default().with_error_code(code);
-            let result = result.with_error_message(message);
-            let topics =
-                (request.topics.iter()).map(|it| result.clone().with_name(it.name.clone()));
-            reply::encode(
-                to,
-                &CreateTopicsResponse::default().with_topics(topics.collect()),
-            )
-        }
-        Request::CreatePartitions(request) if to.version >= 3 => {
-            let result = CreatePartitionsTopicResult::default().with_error_code(code);
-            let result = result.with_error_message(message);
-            let topics =
-                (request.topics.iter()).map(|it| result.clone().with_name(it.name.clone()));
-            let response = CreatePartitionsResponse::default().with_results(topics.collect());
-            reply::encode(to, &response)
-        }
-        Request::DeleteTopics(request) if to.version >= 5 => {
-            let result = DeletableTopicResult::default().with_error_code(code);
-            let result = result.with_error_message(message);
-            let named = request.topic_names.iter();
-            let named = named.map(|name| result.clone().with_name(Some(name.clone())));
-            let others = request
-                .topics
-                .iter()
-                .map(|it| (result.clone().with_name(it.name.clone())).with_topic_id(it.topic_id));
-            let results = named.chain(others).collect();
-            reply::encode(to, &DeleteTopicsResponse::default().with_responses(results))
-        }
-        _ => return None,
-    })
 }

@@ -9,7 +9,8 @@ use crate::api::fields::{Named, dedup_by_name};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_access::AccessCommand;
-use thalweg_access::sasl::{ITERATIONS, Mechanism, ScramCredential, ScramMechanism, Users};
+use thalweg_access::sasl::{BOTH_MECHANISMS_TAG, ITERATIONS, Mechanism, PasswordScope};
+use thalweg_access::sasl::{ScramCredential, ScramMechanism, Users};
 use thalweg_access::state::CredentialChange;
 use thalweg_base::Quoted;
 use thalweg_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -147,6 +148,11 @@ fn upsertion(request: &ScramCredentialUpsertion) -> Result<CredentialChange, Api
         return Err(unacceptable(message));
     }
     let credential = ScramCredential::new(change.mechanism, salt, iterations, salted);
-    change.credential = Some(Arc::new(credential));
+    let tags = &request.unknown_tagged_fields;
+    let scope = match tags.contains_key(&BOTH_MECHANISMS_TAG) {
+        true => PasswordScope::BothMechanisms,
+        false => PasswordScope::OneMechanism,
+    };
+    change.credential = Some(Arc::new(credential.with_scope(scope)));
     Ok(change)
 }

@@ -27,6 +27,7 @@ impl Shard {
         }
         let id = self.turn.new_topic_id();
         let command = self.view().internal_topic_creation(topic, id);
+        self.audit_creation(None, topic);
         self.propose_placed(vec![command], Call::Detached);
         Err(ShareError::NotAvailable)
     }

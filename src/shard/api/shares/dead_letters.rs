@@ -74,6 +74,7 @@ impl Shard {
                 let command = self
                     .view()
                     .default_topic_creation(&letters.topic, id, CONFIGS);
+                self.audit_creation(None, &letters.topic);
                 self.propose_placed(vec![command], Call::Detached);
                 Err(ShareError::NotAvailable)
             }

@@ -207,6 +207,9 @@ impl Shard {
     ) {
         let (id, now) = (context.connection, self.turn.now.ticks);
         let started = request.and_then(|mut request| {
+            request.limit_to(self.fetch_allowance(id), now);
+            let memory = &self.clients.connections.reply_memory;
+            request.limit_to(memory.is_tight().then(|| memory.grant(usize::MAX)), now);
             let client = self.clients.connections.get_mut(id);
             let sessions = client.map(|it| &mut it.shares);
             let partitions = request.advance_session(sessions, &self.metadata, &mut self.turn)?;

@@ -82,6 +82,16 @@ impl SessionRequest {
         })
     }
 
+    /// Applies the bytes that the consumer quota allows. With none, the request only acknowledges,
+    /// and does not wait.
+    pub fn limit_to(&mut self, allowance: Option<usize>, now: Ticks) {
+        match allowance {
+            None => {}
+            Some(0) => (self.limits, self.deadline) = (Limits::NONE, now),
+            Some(bytes) => self.limits.bytes = self.limits.bytes.min(bytes),
+        }
+    }
+
     /// Converts a ShareAcknowledge; see `of_fetch`.
     pub fn of_acknowledge(
         request: ShareAcknowledgeRequest,

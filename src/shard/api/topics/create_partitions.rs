@@ -48,6 +48,14 @@ impl Shard {
                     (topic, Err(ApiError::duplicate(name)))
                 }
             };
+            let command = command.and_then(|command| {
+                if !request.validate_only {
+                    let existing = self.metadata.topic_named(&topic.name)?.partition_count();
+                    let added = topic.count.unsigned_abs().saturating_sub(existing);
+                    self.charge_mutation(context, added)?;
+                }
+                Ok(command)
+            });
             let mut result = CreatePartitionsTopicResult::default().with_name(topic.name);
             match command {
                 Ok(_) if request.validate_only => {}

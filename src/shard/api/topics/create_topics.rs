@@ -68,10 +68,13 @@ impl Shard {
                 Ok((_, kind)) if request.validate_only => {
                     describe_created(&self.view(), &mut result, &kind, context.to.version);
                 }
-                Ok((command, _)) => {
-                    call.proposed.push(call.results.len());
-                    commands.push(command);
-                }
+                Ok((command, kind)) => match self.charge_mutation(context, partitions_of(&kind)) {
+                    Ok(()) => {
+                        call.proposed.push(call.results.len());
+                        commands.push(command);
+                    }
+                    Err(error) => set_error(&mut result, error),
+                },
                 Err(error) => set_error(&mut result, error),
             }
             call.results.push(result);
@@ -103,6 +106,14 @@ pub(in crate::api) fn create_topic_command(
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
     Ok((command, change.kind))
+}
+
+/// Returns the number of partitions of a topic that `create_topic_command` has predicted.
+pub(in crate::api) fn partitions_of(created: &ChangeKind) -> u32 {
+    let ChangeKind::Topic { topic, .. } = created else {
+        unreachable!("expected a topic creation: {created:?}")
+    };
+    topic.partition_count()
 }
 
 /// Predicts a command's outcome, assuming that the replica sets it needs are created first.

@@ -56,6 +56,11 @@ impl Shard {
                     (topic, Err(error))
                 }
             };
+            let deletion = deletion.and_then(|(name, id)| {
+                let partitions = self.metadata.topic_named(&name)?.partition_count();
+                self.charge_mutation(context, partitions)?;
+                Ok((name, id))
+            });
             let mut result = DeletableTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_topic_id(topic.topic_id);

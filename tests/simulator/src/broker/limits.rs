@@ -109,6 +109,33 @@ fn slow_readers_hold_limited_memory_and_others_are_served() {
 }
 
 #[test]
+fn stalled_readers_stay_within_a_small_budget_and_are_closed_for_others() {
+    let mut broker = Broker::start_with(1, |config| config.request_memory = ByteCount::mib(8));
+    broker.create_topic_with("t", 1, &[("max.message.bytes", "2100000")]);
+    let (writer, honest) = (broker.connect(), broker.connect());
+    // A stalled socket takes only half of this batch.
+    broker.produce(writer, "t", 0, &vec![7; 2_000_000]);
+    let request = fetch_of(&[("t", 0, 0)], 500, 1);
+    let stalled: Vec<SocketId> = (0..100).map(|_| broker.connect()).collect();
+    for socket in &stalled {
+        broker.world.stall(*socket, true);
+        broker.send(*socket, &request, 11);
+    }
+
+    broker.advance(Span::seconds(3));
+
+    let machine = broker.world.machine(ShardId(0)).expect("it is up");
+    let reserved = machine.parts().clients.connections.reply_memory.reserved();
+    assert!(reserved < ByteCount::mib(14).0, "they hold {reserved}");
+    let response = broker.call(honest, &request, 11);
+    let records = response.responses[0].partitions[0].records.as_ref();
+    assert!(!values_in(records).is_empty());
+    let machine = broker.world.machine(ShardId(0)).expect("it is up");
+    let memory = &machine.parts().clients.connections.reply_memory;
+    assert!(memory.expired_waits > 0 && memory.closed_connections > 0);
+}
+
+#[test]
 fn a_thousand_pipelined_requests_are_all_answered_in_order() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 2);

@@ -155,6 +155,25 @@ fn metadata_creates_a_topic_only_for_a_user_who_may_create_it() {
     broker.grant(admin, "ann", Create.on_topic("new"));
 
     assert_eq!(broker.call(ann, &request, 12).topics[0].error_code, 0);
+    let created = audited(AuditKind::Admin).pop().unwrap();
+    assert_eq!(created.principal.as_deref(), Some("User:ann"));
+    assert_eq!(created.resource.as_deref(), Some("Topic:new"));
+    assert_eq!(created.via, "Metadata");
+}
+
+#[test]
+fn every_denial_of_a_request_is_audited_or_counted_as_lost() {
+    let (mut broker, _) = secured(1);
+    let bob = broker.session("bob");
+    let topic = |n| MetadataRequestTopic::default().with_name(Some(name(&format!("t{n}"))));
+    let mut totals = |count: usize| {
+        let topics = Some((0..count).map(topic).collect());
+        broker.call(bob, &MetadataRequest::default().with_topics(topics), 12);
+        (audited(AuditKind::Denied).len(), LOST.with(Watched::get))
+    };
+
+    assert_eq!(totals(150), (150, 0));
+    assert_eq!(totals(1_030), (1_150, 30));
 }
 
 #[test]

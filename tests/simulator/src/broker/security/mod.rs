@@ -28,6 +28,7 @@ pub const TOPIC_DENIED: i16 = 29;
 
 thread_local! {
     static AUDITED: Watched<Vec<AuditEvent>> = Watched::default();
+    static LOST: Watched<u64> = Watched::default();
 }
 
 /// An audit log in the memory of the test's thread.
@@ -37,6 +38,10 @@ struct TestAudit;
 impl AuditSink for TestAudit {
     fn record(&self, _: WallMs, event: AuditEvent) {
         AUDITED.with(|all| all.change(|all| all.push(event)));
+    }
+
+    fn record_lost(&self, count: u64) {
+        LOST.with(|lost| lost.change(|lost| *lost += count));
     }
 }
 

@@ -1,6 +1,9 @@
 //! Throttling by client quotas.
 
 use super::*;
+use crate::broker::shares::{Member, fetched_partition, values_of};
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 const RATE: usize = 100_000;
 
@@ -146,7 +149,77 @@ fn mutations_beyond_the_quota_are_rejected_for_new_clients_and_delayed_for_old_o
     };
 
     assert_eq!(create("small", 5, 7), (0, false));
-    assert_eq!(create("large", 20, 7), (0, true));
+    assert_eq!(create("large", 20, 7), (0, false));
     assert_eq!(create("new", 1, 7), (89, true));
     assert_eq!(create("old", 1, 5), (0, true));
+}
+
+#[test]
+fn the_mutation_quota_is_checked_for_each_topic_and_keeps_its_debt() {
+    let (mut broker, admin) = secured(2);
+    broker.set_quota(admin, "controller_mutation_rate", 1.0);
+    let create = |broker: &mut Broker, shard, names: &[&str], partitions| {
+        let socket = broker.connect_to(shard);
+        broker.log_in(socket, "admin");
+        let topics = (names.iter()).flat_map(|it| create_topic_request(it, partitions, &[]).topics);
+        let request = CreateTopicsRequest::default().with_topics(topics.collect());
+        let results = broker.call(socket, &request, 7).topics;
+        results.iter().map(|it| it.error_code).collect::<Vec<_>>()
+    };
+
+    // The bucket holds 11 partitions, so these leave a debt of 39.
+    assert_eq!(create(&mut broker, 0, &["c", "d"], 5), [0, 0]);
+    assert_eq!(create(&mut broker, 0, &["e", "f", "g"], 40), [0, 89, 89]);
+    broker.advance(Span::seconds(25));
+    assert_eq!(create(&mut broker, 1, &["f"], 1), [89]);
+    broker.advance(Span::seconds(15));
+    assert_eq!(create(&mut broker, 1, &["f"], 1), [0]);
+}
+
+#[test]
+fn growth_deletion_and_creation_by_metadata_obey_the_mutation_quota() {
+    let (mut broker, admin) = secured(1);
+    broker.set_quota(admin, "controller_mutation_rate", 0.01);
+    let grown = ["a", "b"].map(|topic| {
+        let grown = CreatePartitionsTopic::default().with_name(name(topic));
+        grown.with_count(4).with_assignments(None)
+    });
+    let growth = CreatePartitionsRequest::default().with_topics(grown.into());
+    let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("a")]);
+    let topic = MetadataRequestTopic::default().with_name(Some(name("new")));
+    let metadata = MetadataRequest::default().with_topics(Some(vec![topic]));
+    let sockets = [0; 3].map(|_| broker.session("admin"));
+
+    let grown = broker.call(sockets[0], &growth, 3).results;
+    let deleted = broker.call(sockets[1], &deletion, 5).responses;
+    let created = broker.call(sockets[2], &metadata, 12).topics;
+
+    assert_eq!([grown[0].error_code, grown[1].error_code], [0, 89]);
+    assert_eq!([deleted[0].error_code, created[0].error_code], [89, 3]);
+}
+
+#[test]
+fn a_share_consumer_does_not_escape_its_quota_by_reconnecting() {
+    let (mut broker, first) = crate::broker::shares::start(1);
+    for _ in 0..60 {
+        broker.produce(first.socket, "t", 0, &[0; 5_000]);
+    }
+    let request = quota_of("ANONYMOUS", &["consumer_byte_rate"], Some(10_000.0));
+    let response = broker.call(first.socket, &request, 1);
+    assert_eq!(response.entries[0].error_code, 0);
+    let (mut records, mut empty) = (0, 0);
+
+    for _ in 0..40 {
+        let mut member = Member::unjoined(&mut broker, "a");
+        let response = broker.call(member.socket, &member.reader.fetch(500, &[]), 1);
+        let is_throttled = response.throttle_time_ms > 0;
+        let count = values_of(fetched_partition(response)).len();
+        assert!(count <= 2 && (count > 0 || is_throttled), "{count}");
+        records += count;
+        empty += usize::from(count == 0);
+    }
+
+    // The burst is ten or eleven seconds of the quota.
+    assert!((19..=24).contains(&records), "{records}");
+    assert!(empty > 0);
 }

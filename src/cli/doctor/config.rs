@@ -1,0 +1,50 @@
+//! What `--config` adds to the checks: the file's listeners, and its guards that are not enforced.
+
+use super::finding::{Finding, State};
+use crate::client::address_of;
+use crate::config_file::{self, KeyPositions, guards};
+use crate::peers::separate;
+use crate::{Failure, listeners};
+use thalweg_admin::{BrokerConfig, ListenAt};
+
+/// The content of `--config`. Without that flag it is empty.
+#[derive(Default)]
+pub struct ConfigFile {
+    pub broker: BrokerConfig,
+    notes: Vec<String>,
+    positions: KeyPositions,
+}
+
+/// A listen address and its advertised address, as `HOST:PORT`.
+pub type Addresses = (String, Option<String>);
+
+impl ConfigFile {
+    pub fn read(path: Option<&std::path::Path>) -> Result<Self, Failure> {
+        let mut file = Self::default();
+        if let Some(path) = path {
+            (file.notes, file.positions) = config_file::read(path, false, &mut file.broker)?;
+        }
+        Ok(file)
+    }
+
+    /// Returns the client listeners, of which a separate controller has none.
+    pub fn listeners(&self) -> Result<Vec<Addresses>, Failure> {
+        if separate::is_controller(&self.broker) {
+            return Ok(Vec::new());
+        }
+        let addresses = |ListenAt { at, advertised, .. }| {
+            // An advertised port 0 stands for the listener's.
+            let port = |port| if port == 0 { at.port } else { port };
+            let advertised = advertised.map(|it| address_of(&it.host, port(it.port)));
+            (address_of(&at.host, at.port), advertised)
+        };
+        let all = listeners::resolve(&self.broker, &self.positions)?;
+        Ok(all.into_iter().map(addresses).collect())
+    }
+
+    /// Repeats the start's warnings about guards.
+    pub fn check_guards(&self) -> impl Iterator<Item = Finding> {
+        let warnings = self.notes.iter().filter(|note| guards::is_warning(note));
+        warnings.map(|note| Finding::ok("security", "guard", note).flag(State::Advice, [""; 0]))
+    }
+}

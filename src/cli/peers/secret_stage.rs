@@ -1,0 +1,93 @@
+//! `peer.secret.stage`: gives a running cluster its first peer secret.
+//!
+//! This is a rotation whose old secret is the empty one, which nodes without a secret prove. Nodes
+//! at neighbouring stages accept each other, so each stage is one rolling restart.
+
+use thalweg_admin::BrokerConfig;
+
+use super::Secrets;
+
+const STAGE: &str = "peer.secret.stage";
+/// A shorter secret is unlikely to withstand guessing. Whoever reaches the peer port gets a proof
+/// of it, against which guesses can be tested offline.
+const SECRET_BYTES_MIN: usize = 16;
+
+impl Secrets {
+    /// Returns what a node with this secret file proves and accepts at its configured stage.
+    pub fn at_stage(self, broker: &BrokerConfig) -> Result<Self, String> {
+        let (proven, accepted) = match broker.security.get(STAGE) {
+            None | Some("require") => return Ok(self),
+            Some(_) if self.own.is_empty() || self.other.is_some() => {
+                return Err(format!("{STAGE} needs a peer.secret.file with one secret"));
+            }
+            Some("accept") => (Vec::new(), self.own),
+            Some(_) => (self.own, Vec::new()),
+        };
+        Ok(Self {
+            own: proven,
+            other: Some(accepted),
+        })
+    }
+
+    /// Returns whether a node without a secret is accepted.
+    pub fn accepts_none(&self) -> bool {
+        self.own.is_empty() || self.other.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Returns a warning if there is a secret, but it does not protect the peer port.
+    pub fn warning(&self) -> Option<&'static str> {
+        let is_short = |secret: &Vec<u8>| (1..SECRET_BYTES_MIN).contains(&secret.len());
+        if self.other.is_some() && self.accepts_none() {
+            Some(
+                "peer.secret.stage is not `require`: any process that reaches the peer port can \
+                 still act as a node, and read or change all data; continue with the next stage",
+            )
+        } else if is_short(&self.own) || self.other.as_ref().is_some_and(is_short) {
+            Some(
+                "a secret in peer.secret.file has fewer than 16 bytes, so whoever reaches the peer \
+                 port may guess it; rotate to one from `openssl rand -hex 32`",
+            )
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRET: &[u8] = b"sixteen letters!";
+
+    fn at(stage: &str, file: &[u8]) -> Result<Secrets, String> {
+        let mut broker = BrokerConfig::default();
+        crate::config_file::set(&mut broker, STAGE, stage)?;
+        Secrets::of(file).at_stage(&broker)
+    }
+
+    #[test]
+    fn only_nodes_at_neighbouring_stages_accept_each_other() {
+        let mut stages = vec![Secrets::default()];
+        stages.extend(["accept", "send", "require"].map(|it| at(it, SECRET).expect(it)));
+        let accepts = |one: &Secrets, other: &Secrets| {
+            one.own == other.own || one.other.as_ref() == Some(&other.own)
+        };
+
+        for (first, one) in stages.iter().enumerate() {
+            for (second, other) in stages.iter().enumerate() {
+                let is_linked = accepts(one, other) && accepts(other, one);
+                assert_eq!(is_linked, first.abs_diff(second) <= 1, "{first} {second}");
+            }
+        }
+        assert!(at("accept", b"").is_err() && at("send", b"one\ntwo").is_err());
+    }
+
+    #[test]
+    fn an_unfinished_stage_and_a_short_secret_get_a_warning() {
+        let warning = |stage: &str, file: &[u8]| at(stage, file).expect(stage).warning();
+
+        assert!(warning("accept", SECRET).is_some() && warning("send", SECRET).is_some());
+        assert!(warning("require", b"x").is_some_and(|it| it.contains("16 bytes")));
+        assert_eq!(warning("require", SECRET).or(warning("require", b"")), None);
+    }
+}
