@@ -97,8 +97,9 @@ step_no_uring() {
 # This step builds another target/sim/thalweg, so it runs after all steps that use that program.
 step_glommio() {
     local features=thalweg/glommio,thalweg-glommio/conformance BROKER_OPTIONS='--driver glommio'
-    cargo clippy "${CHECKED[@]}" --features "$features" --test glommio_driver --bin thalweg \
-        -- -D warnings &&
+    # The conformance suite turns on the runtime's faults, which the program must then handle too.
+    cargo clippy "${CHECKED[@]}" --features "$features,thalweg/faults" --test glommio_driver \
+        --bin thalweg -- -D warnings &&
         cargo test "${TESTED[@]}" --features "$features" --test glommio_driver &&
         cargo test "${TESTED[@]}" --features "$features" --test serve --test demo \
             -- glommio on_each_driver &&
