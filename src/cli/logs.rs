@@ -121,7 +121,8 @@ impl MakeWriter<'_> for QueueWriter {
     }
 }
 
-/// The layer that leaves out repeated lines. Whoever enables DEBUG or TRACE wants all of those.
+/// Leaves out a line that has been logged 100 times in a minute. DEBUG and TRACE lines are exempt,
+/// because they are enabled to see every event.
 struct RepeatFilter;
 
 impl<S: Subscriber> Layer<S> for RepeatFilter {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::lineage::stable_hash;
 use super::metadata::Metadata;
 use thalweg_journal::{Index, Journal, JournalError, StreamId};
 use thalweg_log::LeaderEpoch;
@@ -108,12 +109,8 @@ fn name_hash(cluster_name: &str) -> u64 {
     hash(cluster_name, 0) % (1 << NAME_BITS)
 }
 
-/// FNV-1a, folded so that its low bits depend on all of the input. The result is stored, so the
-/// function must never change.
 pub(super) fn hash(text: &str, number: u64) -> u64 {
-    let step = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let sum = (text.bytes().chain(number.to_le_bytes())).fold(0xcbf2_9ce4_8422_2325, step);
-    sum ^ (sum >> 32)
+    stable_hash(text.bytes().chain(number.to_le_bytes()))
 }
 
 #[cfg(test)]

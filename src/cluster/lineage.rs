@@ -95,11 +95,17 @@ fn encode(number: u64, width: u32) -> String {
     (0..width).rev().map(digit).collect()
 }
 
-/// FNV-1a, folded to 23 bits so that no id begins with a hyphen.
+/// Returns 23 bits, so that no id begins with a hyphen.
 fn checksum(from: &str, rest: &str) -> u64 {
+    stable_hash(from.bytes().chain(rest.bytes())) % (1 << 23)
+}
+
+/// FNV-1a, folded so that its low bits depend on all of the input. Cluster ids and the epochs of
+/// `history` store its results, so the function must never change.
+pub(super) fn stable_hash(bytes: impl Iterator<Item = u8>) -> u64 {
     let step = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let sum = (from.bytes().chain(rest.bytes())).fold(0xcbf2_9ce4_8422_2325, step);
-    (sum ^ (sum >> 32)) % (1 << 23)
+    let sum = bytes.fold(0xcbf2_9ce4_8422_2325, step);
+    sum ^ (sum >> 32)
 }
 
 #[cfg(test)]

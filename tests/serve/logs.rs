@@ -1,4 +1,4 @@
-//! Tests a log that nobody reads, and the summary of repeated lines.
+//! Tests that a broker keeps serving while its log pipe is full, and summarises repeated lines.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -8,8 +8,8 @@ use thalweg_admin::BrokerConfig;
 use super::Secrets;
 
 const STAGE: &str = "peer.secret.stage";
-/// A shorter secret is unlikely to withstand guessing. Whoever reaches the peer port gets a proof
-/// of it, against which guesses can be tested offline.
+/// A secret under 16 bytes gets a warning. A process that connects to the peer port can get an HMAC
+/// of the secret, and test guesses against it offline.
 const SECRET_BYTES_MIN: usize = 16;
 
 impl Secrets {

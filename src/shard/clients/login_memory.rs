@@ -10,9 +10,9 @@ use thalweg_runtime::ConnectionId;
 const REQUEST_MEMORY_SHARE: u64 = 8;
 const LIMIT_MIN: ByteCount = ByteCount::mib(4);
 
-/// The bytes that each connection holds before its login. Nobody waits for this memory, since
-/// unfinished frames would then delay other logins. Instead the connection that holds most is
-/// closed, and of equal ones the oldest. A real login has small frames and holds them briefly.
+/// The bytes that each connection holds before its login. Beyond the limit, the connection that
+/// holds most is closed, and of equal ones the oldest. Connections do not wait for this memory,
+/// because unfinished frames would then delay real logins, whose frames are small.
 #[derive(Debug)]
 pub struct LoginMemory {
     limit: u64,
