@@ -11,7 +11,10 @@ const LONG_BYTES: usize = 256;
 
 /// Returns the checksum of `bytes`.
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc32c_append(0, bytes)
+    if bytes.len() < LONG_BYTES {
+        return crc32c::crc32c(bytes);
+    }
+    crc_fast::crc32_iscsi(bytes)
 }
 
 /// Extends the checksum `crc` over `bytes`.

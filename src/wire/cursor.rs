@@ -64,7 +64,19 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads an unsigned 32-bit varint, as used for compact lengths and tags.
+    #[inline]
     pub fn uvarint(&mut self) -> Result<u32, ReadError> {
+        match self.rest.split_first() {
+            Some((&byte, rest)) if byte < 0x80 => {
+                self.rest = rest;
+                Ok(u32::from(byte))
+            }
+            _ => self.long_uvarint(),
+        }
+    }
+
+    #[inline(never)]
+    fn long_uvarint(&mut self) -> Result<u32, ReadError> {
         let wide = self.varint_bits(5)?;
         u32::try_from(wide).map_err(|_| ReadError::VarintTooLong)
     }

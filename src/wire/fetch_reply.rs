@@ -285,6 +285,7 @@ impl Writer {
         }
     }
 
+    #[inline(always)]
     pub(super) fn length(&mut self, length: usize) -> Result<(), WireError> {
         reply::put_length(&mut self.buffer, self.flexible, length)
     }

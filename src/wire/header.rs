@@ -30,8 +30,8 @@ pub struct ReplyTo {
 impl RequestHeader {
     /// Parses the header of a frame without its length prefix, and advances `frame` to the body.
     ///
-    /// Fails for an API or version that cannot be decoded. The caller's `ApiSet` decides whether
-    /// the API is enabled.
+    /// Fails for an API or version that cannot be decoded, and then leaves `frame` unchanged. The
+    /// caller's `ApiSet` decides whether the API is enabled.
     pub fn parse(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
         let mut at = Cursor::new(frame);
         let short = |_| WireError::HeaderTooShort;
@@ -155,6 +155,7 @@ mod tests {
             correlation_id: 7,
         };
         assert_eq!(error, expected);
+        assert_eq!(&frame[..], b"\x00\x12\x00\x63\x00\x00\x00\x07\x00\x00");
     }
 
     #[test]

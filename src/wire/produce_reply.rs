@@ -110,6 +110,7 @@ impl Writer {
         Ok(())
     }
 
+    #[inline(always)]
     fn text(&mut self, text: Option<&str>) -> Result<(), WireError> {
         match (text, self.flexible) {
             (Some(text), true) => self.length(text.len())?,
@@ -124,10 +125,12 @@ impl Writer {
         Ok(())
     }
 
+    #[inline(always)]
     fn length(&mut self, length: usize) -> Result<(), WireError> {
         reply::put_length(&mut self.out, self.flexible, length)
     }
 
+    #[inline]
     fn no_tags(&mut self) {
         if self.flexible {
             self.out.put_u8(0);

@@ -58,28 +58,37 @@ pub fn unsupported_api_versions(correlation_id: i32) -> Result<Bytes, WireError>
 }
 
 /// Writes the length of an array, a record set or a compact string, as this version has it.
-#[inline]
+#[inline(always)]
 pub(super) fn put_length(
     out: &mut BytesMut,
     flexible: bool,
     length: usize,
 ) -> Result<(), WireError> {
     let length = i32::try_from(length).map_err(|_| WireError::Unencodable)?;
+    // A compact length is one more than the length.
+    let compact = length.unsigned_abs().saturating_add(1);
     if !flexible {
         out.put_i32(length);
-        return Ok(());
+    } else if compact < 0x80 {
+        out.put_u8(compact as u8);
+    } else {
+        put_uvarint(out, compact);
     }
-    // Compact: one more than the length, seven bits a byte, the lowest first.
-    let mut rest = length.unsigned_abs().saturating_add(1);
+    Ok(())
+}
+
+/// Writes seven bits a byte, the lowest first.
+#[inline(never)]
+fn put_uvarint(out: &mut BytesMut, mut rest: u32) {
     while rest >= 0x80 {
         out.put_u8((rest & 0x7F) as u8 | 0x80);
         rest >>= 7;
     }
     out.put_u8(rest as u8);
-    Ok(())
 }
 
 /// Writes the frame length into the placeholder at the start of `out`.
+#[inline]
 pub(super) fn finish(mut out: BytesMut) -> Result<Bytes, WireError> {
     let length = out
         .len()

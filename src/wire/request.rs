@@ -119,6 +119,7 @@ pub fn decode(header: &RequestHeader, body: Bytes) -> Result<Request, WireError>
 
 /// Like `decode`, but returns `None` for a request with more than `elements_max` elements, to limit
 /// decoding time.
+#[inline]
 pub fn decode_short(
     header: &RequestHeader,
     body: Bytes,

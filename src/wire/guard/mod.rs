@@ -174,6 +174,8 @@ impl Walk<'_> {
         Ok(())
     }
 
+    /// Validates one field. Most are numbers, which take fewer instructions than a call.
+    #[inline(always)]
     fn field(&mut self, field: &Field) -> Result<(), GuardError> {
         match &field.kind {
             Kind::Fixed(size) => {
@@ -212,14 +214,13 @@ impl Walk<'_> {
             nullable_text(&mut self.at)?
         };
         match text {
-            Some(text) => match std::str::from_utf8(text) {
-                Ok(_) => Ok(()),
-                Err(_) => Err(GuardError::InvalidUtf8),
-            },
+            Some(text) if text.is_ascii() || std::str::from_utf8(text).is_ok() => Ok(()),
+            Some(_) => Err(GuardError::InvalidUtf8),
             None => null(nullable),
         }
     }
 
+    #[inline]
     fn bytes_length(&mut self) -> Result<Option<usize>, GuardError> {
         if self.flexible {
             return Ok(self
@@ -270,11 +271,16 @@ impl Walk<'_> {
         Ok(())
     }
 
+    #[inline]
     fn tags(&mut self, known: &[Field]) -> Result<(), GuardError> {
-        let count = self.at.uvarint()?;
-        if count == 0 {
-            return Ok(());
+        match self.at.uvarint()? {
+            0 => Ok(()),
+            count => self.tagged_fields(known, count),
         }
+    }
+
+    #[inline(never)]
+    fn tagged_fields(&mut self, known: &[Field], count: u32) -> Result<(), GuardError> {
         self.count_elements(count as usize)?;
         let mut unknown_cost = FIRST_TAG_BYTES;
         let mut lowest_allowed = 0u32;
