@@ -1,7 +1,5 @@
 //! Metrics of requests, by API.
 
-use std::collections::BTreeMap;
-
 use thalweg_base::{Metric, Reading, Span, SpanHistogram};
 use thalweg_wire::ApiKey;
 
@@ -22,22 +20,30 @@ struct ApiMetrics {
 /// Counts requests, and the bytes of replies.
 #[derive(Debug, Default)]
 pub struct RequestMetrics {
-    /// Metrics by API key.
-    apis: BTreeMap<i16, ApiMetrics>,
+    /// The metrics of the APIs that have had a request, indexed by API key.
+    apis: Vec<Option<Box<ApiMetrics>>>,
     sent_bytes: u64,
 }
 
 impl RequestMetrics {
     /// Counts a decoded request.
     pub fn request(&mut self, api: ApiKey) {
-        self.apis.entry(api as i16).or_default().count += 1;
+        self.of(api).count += 1;
     }
 
     /// Records a reply of `bytes`, queued `latency` after the request's last byte arrived.
     pub fn reply(&mut self, api: ApiKey, latency: Span, bytes: usize) {
-        let metrics = self.apis.entry(api as i16).or_default();
-        metrics.latency.note(latency);
+        self.of(api).latency.note(latency);
         self.sent_bytes += bytes as u64;
+    }
+
+    #[inline]
+    fn of(&mut self, api: ApiKey) -> &mut ApiMetrics {
+        let key = api as usize;
+        if self.apis.len() <= key {
+            self.apis.resize_with(key + 1, || None);
+        }
+        self.apis[key].get_or_insert_default()
     }
 
     /// Returns the total size of all replies.
@@ -46,8 +52,8 @@ impl RequestMetrics {
     }
 
     pub fn readings(&self, out: &mut Vec<Reading>) {
-        for (key, metrics) in &self.apis {
-            let Ok(api) = ApiKey::try_from(*key) else {
+        for (key, metrics) in self.apis.iter().enumerate() {
+            let (Ok(api), Some(metrics)) = (ApiKey::try_from(key as i16), metrics) else {
                 continue;
             };
             let name = format!("{api:?}");

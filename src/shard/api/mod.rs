@@ -80,14 +80,19 @@ impl Shard {
 
     /// Decodes and dispatches a frame. `client_version` is the client's API version if the frame
     /// was converted from a version that has no decoder.
-    fn dispatch_converted(&mut self, id: ConnectionId, frame: Bytes, client_version: Option<i16>) {
+    fn dispatch_converted(
+        &mut self,
+        id: ConnectionId,
+        mut frame: Bytes,
+        client_version: Option<i16>,
+    ) {
         let bytes = frame.len();
-        let mut body = frame.clone();
+        let mut request = None;
         // `wire` denies panics by lint, but the crate that it uses does not, and no input may end
         // the process.
-        let decoded = catch_unwind(AssertUnwindSafe(|| decode(&mut body)));
-        let (header, request) = match decoded {
-            Ok(Ok(decoded)) => decoded,
+        let decoded = catch_unwind(AssertUnwindSafe(|| decode(&mut frame, &mut request)));
+        let header = match decoded {
+            Ok(Ok(header)) => header,
             Ok(Err(error)) => return self.on_decode_error(id, error, &frame),
             Err(_) => {
                 return self
@@ -112,7 +117,7 @@ impl Shard {
         (self.clients).begin_timing(&context, header.client_id.as_deref());
         match request {
             Some(request) => self.handle_request(context, request, header.client_id),
-            None => self.decode_offloaded(context, header, body),
+            None => self.decode_offloaded(context, header, frame),
         }
     }
 
@@ -459,9 +464,11 @@ fn has_large_response(api: ApiKey) -> bool {
     )
 }
 
-/// Consumes the frame's header, and decodes the body unless it is too large for one turn.
-fn decode(frame: &mut Bytes) -> Result<(RequestHeader, Option<Request>), WireError> {
+/// Consumes the frame's header, and decodes the body into `request` unless it is too large for one
+/// turn. A returned `Request` would be copied twice more, and it has over 250 bytes.
+#[inline]
+fn decode(frame: &mut Bytes, request: &mut Option<Request>) -> Result<RequestHeader, WireError> {
     let header = RequestHeader::parse(frame)?;
-    let request = request::decode_short(&header, frame.clone(), ELEMENTS_PER_TURN_MAX)?;
-    Ok((header, request))
+    *request = request::decode_short(&header, frame.clone(), ELEMENTS_PER_TURN_MAX)?;
+    Ok(header)
 }

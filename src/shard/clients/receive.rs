@@ -127,7 +127,9 @@ impl Clients {
                 self.budget.requests += 1;
                 connection.note_request(now);
                 let has_more = connection.inbound.has_partial_frame();
-                self.connections.end_frame(id);
+                if connection.partial_frame.is_some() {
+                    self.connections.end_frame(id);
+                }
                 Some(Frame { bytes, has_more })
             }
             NextFrame::Partial => None,

@@ -28,6 +28,18 @@ pub struct PendingReply {
     last: BatchTimes,
 }
 
+impl PendingReply {
+    /// Counts the result that was added last as incomplete, and returns its index.
+    fn wait_for_last(&mut self) -> u32 {
+        self.missing += 1;
+        self.parts.len() as u32 - 1
+    }
+
+    fn is_done(&self) -> bool {
+        self.closed && self.missing == 0
+    }
+}
+
 /// The results, in reply to `Message::Produce` or `Message::Query`.
 #[derive(Debug)]
 enum Parts {
@@ -130,7 +142,9 @@ impl Acks {
             Parts::Produced(parts) => parts.push((place, part)),
             Parts::Queried(_) => unreachable!("a batch in the reply to a query"),
         }
-        self.added(id, waits);
+        if waits {
+            self.waiting.push_back(Some((id, reply.wait_for_last())));
+        }
     }
 
     /// Adds a query result. If `waits`, its write is staged under `next_token` and not durable yet.
@@ -146,7 +160,9 @@ impl Acks {
             Parts::Queried(parts) => parts.push((place, part)),
             Parts::Produced(_) => unreachable!("a query result in the reply to a Produce"),
         }
-        self.added(id, waits);
+        if waits {
+            self.waiting.push_back(Some((id, reply.wait_for_last())));
+        }
     }
 
     /// Adds a query whose result needs a search of the journal. Returns its index, for
@@ -155,8 +171,7 @@ impl Acks {
         let none = Err(LogError::UnknownPartition);
         self.add_query_result(id, place, none, false);
         let reply = self.replies.get_mut(&id).expect("the reply is open");
-        reply.missing += 1;
-        reply.parts.len() - 1
+        reply.wait_for_last() as usize
     }
 
     /// Stores the result of a search that `add_search` registered.
@@ -176,22 +191,15 @@ impl Acks {
         self.part_completed(id, None, out);
     }
 
-    fn added(&mut self, id: ReplyId, waits: bool) {
-        let reply = self.replies.get_mut(&id).expect("the reply is open");
-        if waits {
-            reply.missing += 1;
-            let index = reply.parts.len() as u32 - 1;
-            self.waiting.push_back(Some((id, index)));
-        }
-    }
-
     /// Marks a reply as having all its partitions. It is sent once all of them are complete.
     pub fn close(&mut self, id: ReplyId, out: &mut Outbox) {
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         reply.closed = true;
         // Whatever has completed so far, the last batch to be appended or refused comes after it.
         reply.last = BatchTimes::NONE;
-        self.send_if_done(id, out);
+        if reply.is_done() {
+            self.send(id, out);
+        }
     }
 
     /// Completes the write identified by `ack`, which has become durable.
@@ -268,21 +276,20 @@ impl Acks {
     }
 
     fn part_completed(&mut self, id: ReplyId, ack: Option<AckToken>, out: &mut Outbox) {
-        if let Some(reply) = self.replies.get_mut(&id) {
-            assert!(reply.missing > 0, "a part was answered twice");
-            reply.missing -= 1;
-            if let (Some(times), Some(ack)) = (&mut self.times, ack) {
-                reply.last = times.take(ack, AckToken(self.first));
-            }
+        let Some(reply) = self.replies.get_mut(&id) else {
+            return;
+        };
+        assert!(reply.missing > 0, "a part was answered twice");
+        reply.missing -= 1;
+        if let (Some(times), Some(ack)) = (&mut self.times, ack) {
+            reply.last = times.take(ack, AckToken(self.first));
         }
-        self.send_if_done(id, out);
+        if reply.is_done() {
+            self.send(id, out);
+        }
     }
 
-    fn send_if_done(&mut self, id: ReplyId, out: &mut Outbox) {
-        let done = |reply: &PendingReply| reply.closed && reply.missing == 0;
-        if !self.replies.get(&id).is_some_and(done) {
-            return;
-        }
+    fn send(&mut self, id: ReplyId, out: &mut Outbox) {
         let Some(PendingReply {
             requester,
             token,

@@ -22,7 +22,6 @@ impl Owner {
     /// step, so no commit is missed.
     pub fn fetch(&mut self, requester: ShardId, token: Token, params: ShardFetch, turn: &mut Turn) {
         let id = self.reads.next_fetch_id();
-        let streams: Vec<StreamId> = params.parts.iter().map(|part| part.stream).collect();
         let mut pending = PendingFetch {
             requester,
             token,
@@ -70,7 +69,7 @@ impl Owner {
             first &= taken == 0;
             pending.parts.push((place, result));
         }
-        pending.waits = self.wait_for_more(&pending, params.wait, found, &streams);
+        pending.waits = self.wait_for_more(&pending, params.wait, found);
         if pending.missing == 0 {
             return send_fetched(pending, turn);
         }
@@ -184,7 +183,6 @@ impl Owner {
         pending: &PendingFetch<FetchedPart>,
         wait: Option<Wait>,
         found: u64,
-        streams: &[StreamId],
     ) -> bool {
         let Some(wait) = wait else {
             return false;
@@ -194,11 +192,9 @@ impl Owner {
             return false;
         }
         // Once a size limit has been hit, waiting for `min_bytes` is pointless.
-        let mut parts = pending
-            .parts
-            .iter()
-            .filter_map(|(_, part)| part.as_ref().ok());
-        if pending.missing == 0 && found > 0 && parts.any(FetchedPart::has_more) {
+        let parts = pending.parts.iter();
+        let parts = parts.filter_map(|(_, part)| part.as_ref().ok());
+        if pending.missing == 0 && found > 0 && parts.clone().any(FetchedPart::has_more) {
             return false;
         }
         // If other reads contribute an unknown amount, any commit wakes the fetch.
@@ -208,7 +204,8 @@ impl Owner {
             1
         };
         let token = wait_token(pending.requester, pending.token);
-        self.partitions.wait(token, streams, ByteCount(missing));
+        let streams: Vec<StreamId> = parts.map(|part| part.plan.stream).collect();
+        self.partitions.wait(token, &streams, ByteCount(missing));
         true
     }
 

@@ -15,7 +15,7 @@ use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_MAX, CONVERTED_BYTES
 use thalweg_log::LogError;
 
 use super::call::ProduceCall;
-use super::{Slice, batches_for, send_to_owners};
+use super::{Slice, push_batch, send_to_owners};
 
 /// The queue and memory accounting of batch recompression.
 #[derive(Debug, Default)]
@@ -48,14 +48,12 @@ impl WaitingConversions {
 
 impl Shard {
     /// Queues a slice to be recompressed and then forwarded.
-    pub(super) fn convert_slice(&mut self, token: Token, mut call: ProduceCall, slice: Slice) {
+    pub(super) fn convert_slice(&mut self, token: Token, mut call: Box<ProduceCall>, slice: Slice) {
         // Count the slice as an outstanding reply until all of it is forwarded.
         call.missing += 1;
         let context = call.context;
         self.clients.hold_decoding(context.connection);
-        self.requests
-            .calls
-            .open(token, Call::Produce(Box::new(call)));
+        self.requests.calls.open(token, Call::Produce(call));
         let conversions = conversions_of(token, slice);
         let waiting = &mut self.requests.conversions.waiting;
         waiting.push_back((context, conversions));
@@ -175,7 +173,7 @@ fn convert(mut batches: Conversions) -> Conversions {
                 }
             }
         }
-        batches_for(&mut batches.ready, owner).push(part);
+        push_batch(&mut batches.ready, owner, part);
     }
     batches
 }

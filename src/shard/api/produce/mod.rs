@@ -64,7 +64,6 @@ impl LongProduces {
 }
 
 /// The batches of a Produce request that are forwarded in one turn.
-#[derive(Default)]
 struct Slice {
     by_owner: PartsByShard,
     /// The batches that need recompression, in request order.
@@ -87,11 +86,13 @@ impl Shard {
         }
         let timeout = Span::millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let until = self.turn.now.ticks + timeout;
-        let call = ProduceCall {
+        let topics = request.topic_data.iter();
+        let part_count = topics.map(|topic| topic.partition_data.len()).sum();
+        let call = Box::new(ProduceCall {
             context,
             timed_slot,
             topics: Vec::with_capacity(request.topic_data.len()),
-            parts: Vec::new(),
+            parts: Vec::with_capacity(part_count),
             missing: 0,
             unread: Unread {
                 acks: request.acks,
@@ -105,7 +106,7 @@ impl Shard {
                 topics: request.topic_data.into_iter(),
                 partitions: Vec::new().into_iter(),
             },
-        };
+        });
         self.clients
             .connections
             .request_memory
@@ -121,12 +122,12 @@ impl Shard {
             return;
         };
         if let Some(Call::Produce(call)) = self.requests.calls.close(token) {
-            self.forward_slice(token, *call, false);
+            self.forward_slice(token, call, false);
         }
     }
 
     /// Forwards one slice to the owners.
-    fn forward_slice(&mut self, token: Token, mut call: ProduceCall, first: bool) {
+    fn forward_slice(&mut self, token: Token, mut call: Box<ProduceCall>, first: bool) {
         let slice = call.next_slice(&self.metadata);
         let (by_owner, whole) = (&slice.by_owner, !call.has_unread());
         let id = call.context.connection;
@@ -141,15 +142,13 @@ impl Shard {
             if !first {
                 self.clients.resume_decoding(id);
             }
-            return self.conclude_produce(Box::new(call));
+            return self.conclude_produce(call);
         }
         if whole {
             call.time_forwarded(&mut self.clients, self.turn.now.ticks);
         }
         let wait = call.unread.wait;
-        self.requests
-            .calls
-            .open(token, Call::Produce(Box::new(call)));
+        self.requests.calls.open(token, Call::Produce(call));
         send_to_owners(&mut self.turn, token, id, slice.by_owner, wait);
         if !whole {
             self.requests.long.produces.0.push_back(token);
@@ -311,7 +310,11 @@ impl ProduceCall {
 
     /// Validates the next batches: at least one, and otherwise up to `PRODUCE_BYTES_PER_TURN_MAX`.
     fn next_slice(&mut self, metadata: &MetadataCopy) -> Slice {
-        let mut slice = Slice::default();
+        let mut slice = Slice {
+            // The requests of a steered client have one owner.
+            by_owner: Vec::with_capacity(1),
+            conversions: Vec::new(),
+        };
         let mut bytes = 0;
         loop {
             let Some(next) = self.unread.partitions.as_slice().first() else {
@@ -384,7 +387,7 @@ impl ProduceCall {
                 part.bytes = valid.batch.bytes.len() as u32;
                 let conversion = conversion.map(|conversion| (valid.place, conversion));
                 slice.conversions.extend(conversion);
-                batches_for(&mut slice.by_owner, owner).push(valid);
+                push_batch(&mut slice.by_owner, owner, valid);
             }
             Err(error) => part.outcome = Some(Err(error)),
         }
@@ -431,14 +434,13 @@ fn check_batch(
     Ok(batch)
 }
 
-/// Returns the list of batches for the shard `owner`, creating it if needed.
-fn batches_for(by_owner: &mut PartsByShard, owner: ShardId) -> &mut Vec<ProducePart> {
-    let known = by_owner.iter().rposition(|(other, _)| *other == owner);
-    let place = known.unwrap_or_else(|| {
-        by_owner.push((owner, Vec::new()));
-        by_owner.len() - 1
-    });
-    &mut by_owner[place].1
+/// Adds a batch to the list of the shard `owner`, creating that if needed.
+#[inline]
+fn push_batch(by_owner: &mut PartsByShard, owner: ShardId, part: ProducePart) {
+    match by_owner.iter_mut().rfind(|(other, _)| *other == owner) {
+        Some((_, parts)) => parts.push(part),
+        None => by_owner.push((owner, vec![part])),
+    }
 }
 
 fn partition_response(part: &Part) -> PartitionProduceResponse {

@@ -428,9 +428,9 @@ fn protocol_hint(frame: &Bytes, protocol: &'static str) -> Option<Bytes> {
     if !frame.starts_with(&(ApiKey::ApiVersions as i16).to_be_bytes()) {
         return None;
     }
-    let (header, Some(Request::ApiVersions(request))) =
-        crate::api::decode(&mut frame.clone()).ok()?
-    else {
+    let mut request = None;
+    let header = crate::api::decode(&mut frame.clone(), &mut request).ok()?;
+    let Some(Request::ApiVersions(request)) = request else {
         return None;
     };
     let mut response = ApiVersionsResponse::default();
