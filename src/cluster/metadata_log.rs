@@ -219,8 +219,7 @@ impl MetadataLog {
         while let Some(first) = self.waiting.pop_front_if(|first| first.group <= flushed) {
             settled.push(first.settlement);
         }
-        let due = SNAPSHOT_DUE_BYTES.max(self.snapshot_bytes * SNAPSHOT_DUE_MULTIPLE);
-        if self.snapshot.is_none() && self.change_bytes >= due {
+        if self.snapshot.is_none() && self.is_snapshot_due() {
             self.snapshot = Some(Writer::new(&self.latest, self.stream.trim_point()));
             self.change_bytes = 0;
         }
@@ -228,6 +227,17 @@ impl MetadataLog {
             self.continue_snapshot(journal);
         }
         settled
+    }
+
+    /// Returns whether `settle` has nothing to do, as in most turns.
+    #[inline]
+    pub fn is_settled(&self) -> bool {
+        self.waiting.is_empty() && self.snapshot.is_none() && !self.is_snapshot_due()
+    }
+
+    #[inline]
+    fn is_snapshot_due(&self) -> bool {
+        self.change_bytes >= SNAPSHOT_DUE_BYTES.max(self.snapshot_bytes * SNAPSHOT_DUE_MULTIPLE)
     }
 
     /// Writes the next part. If the journal is busy or full, the part is retried at the next call.

@@ -242,7 +242,7 @@ impl Journal {
         let length = entry.head.len() + entry.body.len();
         let segment = self.writer.settings.segment_bytes.as_usize();
         let reserved = segment / REMOVALS_SHARE;
-        let min = group_bytes(length, 1) + SegmentIndex::default().footer_reserve() + reserved;
+        let min = group_bytes(length, 1) + SegmentIndex::footer_reserve_for(0, 0) + reserved;
         if min > segment || entry.head.len() > HEAD_BYTES_MAX {
             let length = length as u64;
             return Err(JournalError::TooLarge { length });
@@ -498,6 +498,12 @@ impl Journal {
     /// waiting.
     pub fn has_unchecked_reads(&self) -> bool {
         self.reads.has_unchecked()
+    }
+
+    /// Returns whether `take_finished` may return anything.
+    #[inline]
+    pub fn may_have_finished(&self) -> bool {
+        self.reads.may_have_finished()
     }
 
     /// Returns the reads and searches that completed since the last call.

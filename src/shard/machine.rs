@@ -142,10 +142,7 @@ impl Machine for Shard {
             }
         }
         self.lifecycle.finish_stop(&self.owner);
-        actions.mesh.append(&mut self.turn.mesh_outbox);
-        actions.errands.append(&mut self.turn.errands);
-        actions.chores.append(&mut self.turn.chores);
-        actions.logins.append(&mut self.turn.logins);
+        self.turn.end(actions);
         self.clients.listeners.end_turn(actions);
         actions.ask_clock |= std::mem::take(&mut self.owner.retention.must_query_kernel);
         if self.lifecycle.exit_code.is_some() {

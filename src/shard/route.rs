@@ -9,7 +9,16 @@ use thalweg_shares::ShareResponse;
 impl Shard {
     /// Handles messages to this shard itself, and those that follow from them. Messages to other
     /// shards are kept for the end of the turn.
+    #[inline(always)]
     pub(super) fn deliver_local(&mut self) {
+        // This runs after each event and twice in each turn, mostly without a message.
+        if !self.turn.outbox.is_empty() {
+            self.drain_outbox();
+        }
+    }
+
+    #[inline(never)]
+    fn drain_outbox(&mut self) {
         while let Some((shard, message)) = self.turn.outbox.pop_front() {
             if shard == self.id {
                 self.deliver(shard, message);

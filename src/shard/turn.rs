@@ -4,7 +4,7 @@ use thalweg_access::SecureRandom;
 use thalweg_base::random::Random;
 use thalweg_base::{Now, ShardId};
 use thalweg_cluster::Uuid;
-use thalweg_runtime::Errand;
+use thalweg_runtime::{Actions, Errand};
 
 use super::message::{Message, Outbox};
 use super::timers::{Timers, Token};
@@ -87,6 +87,19 @@ impl Turn {
         for shard in &self.others {
             self.outbox.push_back((*shard, message()));
         }
+    }
+
+    /// Hands the messages to other shards, and the work for other threads, to the driver.
+    #[inline]
+    pub(crate) fn end(&mut self, actions: &mut Actions<Message>) {
+        actions.mesh.append(&mut self.mesh_outbox);
+        // Other threads rarely get work, and this runs in every turn.
+        if self.errands.is_empty() && self.chores.is_empty() && self.logins.is_empty() {
+            return;
+        }
+        actions.errands.append(&mut self.errands);
+        actions.chores.append(&mut self.chores);
+        actions.logins.append(&mut self.logins);
     }
 
     /// Returns a new unique token.

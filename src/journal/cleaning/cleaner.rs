@@ -132,6 +132,11 @@ impl Cleaner {
     /// Advances cleaning by one step: starts a read or processes its result.
     #[inline]
     pub fn clean(&mut self, context: &mut Context<'_>) {
+        // Most turns only count towards the next check of `find_work`.
+        if self.is_idle() && self.turns + 1 < TURNS_PER_CHECK {
+            self.turns += 1;
+            return;
+        }
         if !self.must_abort {
             self.stage_rewritten(context.writer);
         }
@@ -141,6 +146,12 @@ impl Cleaner {
         if ready && self.phase != before {
             self.step(context);
         }
+    }
+
+    /// Returns whether there is no work to continue, to start or to abort.
+    fn is_idle(&self) -> bool {
+        let has_rewrite = !matches!(self.rewriting, RewriteState::Idle);
+        matches!(self.phase, Phase::Idle) && !has_rewrite && !self.must_abort
     }
 
     /// Schedules a check for work. An idle shard would take minutes for `TURNS_PER_CHECK` turns.

@@ -203,6 +203,7 @@ impl PageCache {
     }
 
     /// Evicts the oldest pages beyond `limit` bytes.
+    #[inline(always)]
     pub fn shrink(&mut self, limit: u64) {
         while self.pages.len() as u64 * UNIT as u64 > limit {
             let Some(id) = self.order.pop_front() else {

@@ -261,10 +261,15 @@ impl SegmentIndex {
     /// Returns the space to reserve for the footer, allowing for one more row and run and for the
     /// seal groups that may precede it.
     pub fn footer_reserve(&self) -> usize {
+        Self::footer_reserve_for(self.runs.len(), self.entries.len())
+    }
+
+    /// Returns `footer_reserve` for an index with this many runs and rows.
+    pub fn footer_reserve_for(runs: usize, rows: usize) -> usize {
         let footer = Footer {
             at: 0,
-            runs: self.runs.len() as u32 + 1,
-            rows: self.entries.len() as u32 + 1,
+            runs: runs as u32 + 1,
+            rows: rows as u32 + 1,
         };
         footer.bytes() as usize + 2 * UNIT
     }

@@ -230,6 +230,7 @@ impl Unfolded {
     }
 
     /// Evicts the oldest parts until at most `max` pieces remain.
+    #[inline(always)]
     pub fn shrink(&mut self, max: usize) {
         while self.pieces > max
             && let Some(id) = self.order.pop_front()

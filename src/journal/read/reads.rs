@@ -365,6 +365,12 @@ impl Reads {
         !self.unchecked.is_empty()
     }
 
+    /// Returns whether `take_finished` has a result to return, or a read to verify.
+    #[inline]
+    pub fn may_have_finished(&self) -> bool {
+        !self.finished.is_empty() || self.has_unchecked()
+    }
+
     #[inline]
     pub fn take_finished(&mut self, catalog: &mut Catalog) -> Vec<ReadDone> {
         self.verify_deferred(catalog);

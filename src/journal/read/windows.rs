@@ -314,6 +314,7 @@ impl Windows {
     }
 
     /// Evicts down to `max` bytes. Returns false if all remaining windows are being read.
+    #[inline(always)]
     fn shrink(&mut self, max: u64) -> bool {
         while self.bytes > max {
             let Some(at) = self.victim() else {

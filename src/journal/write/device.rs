@@ -182,7 +182,7 @@ impl Writer {
     }
 
     /// Submits the reads that the scheduler admits beside the groups in flight.
-    #[inline]
+    #[inline(always)]
     pub fn submit_reads(&mut self, disk: &mut Vec<DiskOp>) {
         if self.scheduler.has_queued() {
             let group_bytes = self.appender.writing_bytes();

@@ -466,6 +466,11 @@ impl Connections {
         for &id in &touched {
             self.send_ready(id, now, timers, actions);
         }
+        // Connections rarely begin or end, and this runs in every turn.
+        let has_ended = !self.closes.is_empty() || !self.resets.is_empty();
+        if !has_ended && self.secures.is_empty() && self.to_attach.is_empty() {
+            return touched;
+        }
         actions.secure.append(&mut self.secures);
         actions.close.append(&mut self.closes);
         actions.reset.append(&mut self.resets);

@@ -127,6 +127,9 @@ impl RequestMemory {
     /// Dequeues the next waiting connection for which memory is available.
     #[inline]
     pub fn take_resumed(&mut self) -> Option<ConnectionId> {
+        if !self.is_short() {
+            return None;
+        }
         for size in [FrameSize::Small, FrameSize::Large] {
             if self.has_capacity(size)
                 && let Some(next) = self.waiting[size as usize].pop_front()

@@ -296,6 +296,9 @@ impl Controller {
             }
         }
         let mut changes = Vec::new();
+        if matches!(&self.backend, Backend::Standalone(log) if log.is_settled()) {
+            return changes;
+        }
         let settlements = self.backend.settle(journal);
         if settlements.is_empty() {
             return changes;

@@ -34,7 +34,8 @@ impl Owner {
         !self.compacted.is_empty() || self.compactor.has_more(&self.journal, now)
     }
 
-    /// Advances compaction by one step. Runs once per turn.
+    /// Advances compaction by one step. Runs once per turn while a round is in progress.
+    #[inline(never)]
     pub(super) fn compact(&mut self, turn: &mut Turn) {
         let (work, ended) = self.compactor.step(&mut self.journal, turn.now.ticks);
         if let Some(work) = work {

@@ -187,16 +187,9 @@ impl Owner {
             times.note_stored(&self.journal, turn.now.ticks);
         }
         self.partitions.settle(&self.journal, &mut self.settled);
-        for ack in self.settled.acked.drain(..) {
-            self.acks.durable(ack, out);
+        if !self.settled.is_empty() {
+            self.send_settled(out);
         }
-        for token in self.settled.woken.drain(..) {
-            let (requester, token) = requester_of(token);
-            out.push_back((requester, Message::Woken { token }));
-        }
-        self.notify_sessions(out);
-        self.decided.append(&mut self.settled.decided);
-        self.settled.clear();
         self.fail_if_journal_failed(out);
         let checks_first = !self.journal_is_busy && std::mem::take(&mut self.checks_are_due);
         if checks_first {
@@ -208,6 +201,33 @@ impl Owner {
         }
         self.continue_searches(&mut turn.outbox);
         self.retry_queries(turn);
+        let mut set_aside = None;
+        if self.journal.may_have_finished() {
+            set_aside = self.dispatch_finished_reads(turn);
+        }
+        (self.partitions).continue_set_aside(&mut self.journal, set_aside, turn.now);
+        if self.compactor.current().is_some() {
+            self.compact(turn);
+        }
+    }
+
+    /// Completes the appends that have become durable, and wakes the fetches of their partitions.
+    fn send_settled(&mut self, out: &mut Outbox) {
+        for ack in self.settled.acked.drain(..) {
+            self.acks.durable(ack, out);
+        }
+        for token in self.settled.woken.drain(..) {
+            let (requester, token) = requester_of(token);
+            out.push_back((requester, Message::Woken { token }));
+        }
+        self.notify_sessions(out);
+        self.decided.append(&mut self.settled.decided);
+        self.settled.clear();
+    }
+
+    /// Passes the journal's completed reads to their readers. Returns that of `SET_ASIDE_READ`.
+    #[inline(never)]
+    fn dispatch_finished_reads(&mut self, turn: &mut Turn) -> Option<ReadDone> {
         let mut set_aside = None;
         for done in self.journal.take_finished() {
             if done.token == COMPACTION_READ {
@@ -226,8 +246,7 @@ impl Owner {
                 self.read_finished(done, turn)
             }
         }
-        (self.partitions).continue_set_aside(&mut self.journal, set_aside, turn.now);
-        self.compact(turn);
+        set_aside
     }
 
     /// Notifies fetch sessions of the watched streams that have changed.

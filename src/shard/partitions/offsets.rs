@@ -92,7 +92,7 @@ impl Owner {
 
     /// Continues the searches within batches until the turn's budget is spent. The search that
     /// exhausts it moves to the back of the queue.
-    #[inline]
+    #[inline(always)]
     pub(super) fn continue_searches(&mut self, out: &mut Outbox) {
         while self.budget.searched > 0
             && let Some(mut first) = self.long_searches.pop_front()

@@ -84,7 +84,7 @@ impl Owner {
 
     /// Retries what the journal was too busy for, up to `PRODUCE_BYTES_PER_TURN_MAX` and at least
     /// one request.
-    #[inline]
+    #[inline(always)]
     pub(super) fn retry_produces(&mut self, turn: &mut Turn) {
         self.has_more_to_stage = false;
         if self.journal_is_busy {
