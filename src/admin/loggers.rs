@@ -56,6 +56,8 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.journal.write.buffer",
     "thalweg.journal.write.device",
     "thalweg.journal.write.footer",
+    "thalweg.replication",
+    "thalweg.replication.follower",
     "thalweg.runtime",
     "thalweg.runtime.prefault",
     "thalweg.runtime.real",

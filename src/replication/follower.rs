@@ -208,7 +208,11 @@ impl Replicator {
         let followed = set.and_then(|set| Some((set, self.follows(from, set)?)));
         if let Some(local) = followed.filter(|local| named.is_none_or(|named| named == *local)) {
             let is_stored = match write(storage) {
-                Ok(followed) => followed != Followed::Gap,
+                Ok(Followed::Gap) => {
+                    log_gap(from, stream);
+                    false
+                }
+                Ok(Followed::Taken | Followed::Known) => true,
                 Err(error) => self.on_log_error(local.0, error).map(|()| false)?,
             };
             if !is_stored && refused.insert(local) {
@@ -270,4 +274,18 @@ impl Replicator {
         }
         Ok(())
     }
+}
+
+#[cold]
+fn log_gap(leader: NodeShard, stream: StreamId) {
+    thalweg_base::info!(
+        ?leader,
+        ?stream,
+        "records of the leader do not continue this follower's log: the logs are reconciled"
+    );
+}
+
+#[cold]
+pub(super) fn log_malformed(from: NodeShard) {
+    thalweg_base::warn!(?from, "closing a link after a malformed replication frame");
 }

@@ -128,7 +128,11 @@ impl Replicator {
             for peer in set.replicas().filter(|it| Some(it.node) != set.leader) {
                 let link = self.links.get(&peer).filter(|link| link.is_up);
                 let is_idle = link.is_some_and(|link| !link.sending.sets.contains_key(id));
-                if is_idle && (is_due || !self.offline.contains(peer)) {
+                let may_begin = || match self.offline.contains(peer) {
+                    true => is_due,
+                    false => !state.is_backing_off(peer.node, now.ticks),
+                };
+                if is_idle && may_begin() {
                     to_reconcile.push((*id, peer));
                 }
                 self.maybe_shrink_isr(state, peer, now.ticks);
@@ -161,11 +165,16 @@ impl Replicator {
         if !state.set.may_lead(node) || has_caught_up(state, &self.links, node) {
             state.incomplete.remove(&node);
         }
-        let unready = state.unready.get(&node).copied();
-        let is_lagging = self
-            .links
-            .get(&peer)
-            .is_none_or(|it| is_lagging(it, unready, now));
+        let link = self.links.get(&peer);
+        let mut unready = state.unready.get(&node).copied();
+        if let Some(failed) = state.failed.get(&node) {
+            if link.is_some_and(|it| it.sending.flushed(set).is_some()) {
+                state.failed.remove(&node);
+            } else {
+                unready = Ticks::earliest([unready, failed.lags_since()]);
+            }
+        }
+        let is_lagging = link.is_none_or(|it| is_lagging(it, unready, now));
         // Shrinking the ISR does not help a leader whose own storage is offline.
         let is_offline = self.offline.contains(self.direct(self.local_node));
         let is_out_of_sync = is_lagging && state.set.is_in_sync(node) && !is_offline;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::divergence::Reported;
+use super::failed_catch_up::FailedCatchUp;
 use super::move_scrub::Pass;
 use super::rejoining::Rejoining;
 use super::relaxed::SentCopies;
@@ -45,6 +46,8 @@ pub struct LeaderState {
     pub isolated_since: Option<Ticks>,
     /// The start time of each follower's current log reconciliation or catch-up.
     pub unready: BTreeMap<NodeId, Ticks>,
+    /// The followers that have refused the set or lost their link, and not caught up since.
+    pub failed: BTreeMap<NodeId, FailedCatchUp>,
     /// The metadata version at which each follower was last reconciled ahead of the tick.
     pub reconciled_early: BTreeMap<NodeId, u64>,
     /// The set version for which an ISR change is pending.
@@ -76,6 +79,7 @@ impl LeaderState {
             pending_isr: BTreeSet::new(),
             rejoining: BTreeMap::new(),
             unready: BTreeMap::new(),
+            failed: BTreeMap::new(),
             reconciled_early: BTreeMap::new(),
             proposed_version: None,
             is_refused: false,
@@ -120,9 +124,31 @@ impl LeaderState {
         }
     }
 
+    /// Records that a follower has refused the set or lost its link. `sending` is the state of that
+    /// link until now.
+    pub fn on_follower_failed(&mut self, node: NodeId, sending: &Sending, now: Ticks) {
+        let phase = sending.sets.get(&self.set.id);
+        let was_sent = matches!(phase, Some(Phase::Filling(_) | Phase::Live(_)));
+        if !was_sent || is_planted("failed catch-ups are forgotten") {
+            return;
+        }
+        let had_caught_up = sending.flushed(self.set.id).is_some();
+        match self.failed.get_mut(&node) {
+            Some(failed) if !had_caught_up => failed.on_failure(now),
+            _ => _ = self.failed.insert(node, FailedCatchUp::new(now)),
+        }
+    }
+
+    /// Returns true if the follower's next log reconciliation must wait after its failures.
+    pub fn is_backing_off(&self, node: NodeId, now: Ticks) -> bool {
+        let failed = self.failed.get(&node);
+        failed.is_some_and(|it| it.is_backing_off(now))
+    }
+
     /// Returns the proposal to add a replica to the ISR, or None while another is pending.
     pub fn propose_isr_expansion(&mut self, node: NodeId) -> Option<IsrChange> {
         let (set, version) = (self.set.id, self.begin_proposal()?);
+        self.failed.remove(&node);
         if !is_planted("pending ISR not awaited") {
             self.pending_isr.insert(node);
         }

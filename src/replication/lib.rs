@@ -18,7 +18,7 @@
 //!
 //! Start reading at `replicator`, then `reconciliation`, `divergence`, `sending`, `follower` and
 //! `isr`. `frame` has the messages, `links` the start and end of links, `throttle` the limits on
-//! catch-up, and `repair` the replacement of damaged records.
+//! catch-up, `failed_catch_up` its backoff, and `repair` the replacement of damaged records.
 //! `relaxed` commits the records of relaxed topics before they are flushed, and
 //! `topic_move` ends that for a topic that has become flushed. `reassignment` decides when the
 //! replicas that a partition moves away from may go, and `move_scrub` checks the leader's log
@@ -28,6 +28,7 @@ pub mod frame;
 pub mod replicator;
 
 mod divergence;
+mod failed_catch_up;
 mod follower;
 mod health;
 mod isr;

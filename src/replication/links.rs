@@ -133,7 +133,11 @@ impl Replicator {
         self.links.insert(peer, Link::new(true, journal, now));
         // The other end counts frames from the start of the link.
         self.out.relayed.retain(|(to, _)| *to != peer);
-        let sets: Vec<SetId> = self.roles.keys().copied().collect();
+        // `tick` starts those whose backoff has not ended.
+        let due = self.roles.iter().filter(|(_, role)| {
+            !matches!(role, Role::Leads(state) if state.is_backing_off(peer.node, now.ticks))
+        });
+        let sets: Vec<SetId> = due.map(|(set, _)| *set).collect();
         sets.into_iter()
             .for_each(|set| self.start_reconciliation(set, peer));
     }
@@ -141,7 +145,12 @@ impl Replicator {
     /// Handles the loss of a link, and discards its frames in flight.
     pub fn on_link_down(&mut self, peer: NodeShard, journal: &Journal, now: Now) {
         if let Some(link) = self.links.get_mut(&peer).filter(|link| link.is_up) {
-            *link = Link::new(false, journal, now);
+            let lost = std::mem::replace(link, Link::new(false, journal, now));
+            for set in lost.sending.sets.keys() {
+                if let Some(Role::Leads(state)) = self.roles.get_mut(set) {
+                    state.on_follower_failed(peer.node, &lost.sending, now.ticks);
+                }
+            }
         }
         let mut roles = std::mem::take(&mut self.roles);
         for (set, role) in &mut roles {

@@ -7,7 +7,7 @@ use super::frame::{Frame, HISTORIES_MAX};
 use super::leader::Phase;
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use thalweg_base::scale::Limit;
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::{NodeId, Now, is_planted};
 use thalweg_cluster::{Metadata, NodeShard, SetId};
 use thalweg_journal::{Sequence, StreamId};
 use thalweg_log::{History, LeaderEpoch, LogError, Offset, RELEASED_EPOCHS_MAX, RefillStart};
@@ -84,12 +84,14 @@ impl Replicator {
     }
 
     /// Handles a follower's `Frame::Refused`, and has its logs reconciled again.
-    pub(super) fn on_refused(&mut self, from: NodeShard, set: SetId, epoch: LeaderEpoch) {
-        let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
+    pub(super) fn on_refused(&mut self, from: NodeShard, set: SetId, epoch: LeaderEpoch, now: Now) {
         // A refusal that arrives during reconciliation concerns entries that were sent before it.
-        if let Some(Link { sending, .. }) = self.links.get_mut(&from).filter(|_| leads)
+        if let Some(Role::Leads(state)) = self.roles.get_mut(&set)
+            && state.set.epoch == epoch
+            && let Some(Link { sending, .. }) = self.links.get_mut(&from)
             && !matches!(sending.sets.get(&set), Some(Phase::Asked(..)))
         {
+            state.on_follower_failed(from.node, sending, now.ticks);
             sending.sets.remove(&set);
             self.reconcile_early(set, from);
         }

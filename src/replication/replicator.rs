@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::follower::{FrameError, Receiving};
+use super::follower::{FrameError, Receiving, log_malformed};
 use super::frame::Frame;
 use super::leader::{LeaderState, Sending};
 use super::links::Outgoing;
@@ -413,7 +413,10 @@ impl Replicator {
         {
             match self.handle(from, &frame, storage, now) {
                 Ok(()) => self.inputs += 1,
-                Err(FrameError::Malformed) => return false,
+                Err(FrameError::Malformed) => {
+                    log_malformed(from);
+                    return false;
+                }
                 Err(FrameError::RetryLater) => {
                     self.idle_at = None;
                     if let Some(link) = self.links.get_mut(&from) {
@@ -478,7 +481,7 @@ impl Replicator {
             Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now)?,
             Frame::Buffered { frames } => self.on_buffered(from, *frames)?,
             Frame::Confirmed { frames } => self.on_ack(from, *frames, now)?,
-            Frame::Refused { set, epoch } => self.on_refused(from, *set, *epoch),
+            Frame::Refused { set, epoch } => self.on_refused(from, *set, *epoch, now),
             Frame::Committed { set, epoch, group } => {
                 self.on_committed(from, (*set, *epoch), *group, storage)
             }

@@ -26,7 +26,7 @@ use thalweg_runtime::{Actions, BlockPool};
 use super::api::calls::Call;
 use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
-use super::health::StorageStatus;
+use super::health::{StorageStatus, log_refusal};
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::MetadataCopy;
@@ -183,11 +183,7 @@ impl ClusterState {
         }
         for (set, error) in self.replicator.errors() {
             if self.follower_errors.allow(now.ticks, Span::seconds(10)) {
-                thalweg_base::error!(
-                    ?set,
-                    ?error,
-                    "this follower cannot store what its leader sent, and stays out of the ISR"
-                );
+                log_refusal(set, error);
             }
         }
     }
@@ -458,7 +454,10 @@ impl Shard {
                         deferred.push((node, message))
                     }
                     Ok(message) => self.on_peer_message(node, message),
-                    Err(MalformedFrame) => nodes.peers.disconnect(node),
+                    Err(MalformedFrame) => {
+                        thalweg_base::warn!(?node, "closing a link after a malformed frame");
+                        nodes.peers.disconnect(node);
+                    }
                 },
             }
         }

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
-use thalweg_journal::Journal;
+use thalweg_cluster::SetId;
+use thalweg_journal::{Journal, JournalError};
+use thalweg_log::LogError;
 use thalweg_replication::{Health, JournalSample};
 
 use super::machine::Shard;
@@ -45,6 +47,22 @@ fn steps_of(usable: ByteCount) -> Option<u8> {
 fn should_report(before: Option<u8>, now: Option<u8>) -> bool {
     let [before, now] = [before, now].map(|free_space| free_space.unwrap_or(SPACE_STEPS_MAX + 2));
     now < before || now > before + 1
+}
+
+/// Logs the error for which this follower has refused the records of a replica set.
+pub(super) fn log_refusal(set: SetId, error: LogError) {
+    let advice = match error {
+        LogError::Journal(JournalError::TooLarge { .. }) => {
+            ": a batch is larger than the segments of this data directory. It rejoins when the \
+             batch is deleted, or with a new directory that has larger segments"
+        }
+        _ => "",
+    };
+    thalweg_base::error!(
+        ?set,
+        ?error,
+        "this follower cannot store what its leader sent, and stays out of the ISR{advice}"
+    );
 }
 
 impl StorageStatus {

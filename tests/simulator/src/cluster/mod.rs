@@ -46,6 +46,7 @@ mod races;
 mod racks;
 mod random;
 mod reassignment;
+mod refused_records;
 mod relaxed;
 mod repair;
 mod replacement;
