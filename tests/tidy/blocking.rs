@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use super::check;
 use super::source::{has_word, rust_files};
 
-/// The calls that can wait, and the names that lead to them.
+/// The calls that can wait, and the names that lead to them. Dropping a shared `File` closes it.
 const BLOCKING: &str = "fs:: File::open File::create File::options OpenOptions::new open_file( \
     .exists() .is_file() .is_dir() .canonicalize() .sync_all() .sync_data() read_at( write_at( \
     write_durably( space_of( to_socket_addrs address::resolve .resolve() resolve_own( \
     TcpStream::connect connect_timeout( ureq:: Command::new thread::sleep print! println! eprint! \
-    eprintln! dbg! stdin() stdout() stderr()";
+    eprintln! dbg! stdin() stdout() stderr() open_cached( Arc<File> runtime::probe crate::probe";
 
 /// The paths whose code no core runs. Cores call into `cli` only through `security` and the log.
 const NOT_ON_CORES: &str = "src/cli/ src/client/ src/console/ src/load/ src/runtime/probe/ \
@@ -38,16 +38,19 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/log_queue.rs", 2, "its thread"),
     ("src/runtime/prefault.rs", 1, "its thread"),
     ("src/runtime/real/bind.rs", 1, "its thread"),
+    ("src/runtime/real/descriptors.rs", 1, "before serving"),
     ("src/runtime/real/dial.rs", 1, "its thread"),
-    ("src/runtime/real/directory.rs", 4, "recovery"),
-    ("src/runtime/real/files.rs", 13, "recovery, `helper`"),
-    ("src/runtime/real/helper.rs", 1, "its thread"),
+    ("src/runtime/real/directory.rs", 5, "before serving"),
+    ("src/runtime/real/files.rs", 14, "before serving, `helper`"),
+    ("src/runtime/real/helper.rs", 3, "its thread"),
+    ("src/runtime/real/open_files.rs", 1, "never waits"),
     ("src/runtime/real/ring/threads/workers.rs", 5, "its threads"),
+    ("src/runtime/real/run.rs", 1, "before serving"),
     ("src/runtime/real/shim.rs", 2, "injected faults"),
     ("src/runtime/real/stop.rs", 1, "its thread"),
     ("src/runtime/real/volatile.rs", 5, "injected faults"),
     ("src/runtime/real/watchdog.rs", 4, "its thread"),
-    ("src/runtime/system.rs", 4, "its callers are checked"),
+    ("src/runtime/system.rs", 5, "its callers are checked"),
     ("src/tls/settings.rs", 1, "startup, `certificates`"),
 ];
 

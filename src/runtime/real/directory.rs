@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::descriptors::Descriptors;
-use super::files::{Files, ShardDirectory, failed};
+use super::files::{ShardDirectory, failed};
+use super::open_files::{OpenFile, OpenFiles};
 use crate::block::{Block, BlockPool};
 use crate::disk::{Directory, DiskError, DiskSpace, FileId, Found};
 use crate::system;
@@ -14,7 +15,7 @@ use thalweg_base::{ByteCount, Position};
 
 /// A `Directory` implemented with blocking system calls.
 pub struct FileDirectory {
-    files: Files,
+    files: OpenFiles,
     pool: BlockPool,
     /// Whether a file was created since the directory was last synced.
     needs_dir_sync: bool,
@@ -30,10 +31,19 @@ impl FileDirectory {
 
     pub(super) fn over(directory: Arc<ShardDirectory>, pool: BlockPool) -> Self {
         Self {
-            files: Files::new(directory),
+            files: OpenFiles::new(directory, None),
             pool,
             needs_dir_sync: false,
         }
+    }
+
+    /// Returns the file, and opens it if needed.
+    fn file(&mut self, file: FileId, create: bool) -> Result<Arc<OpenFile>, DiskError> {
+        if let Some(open) = self.files.get(file) {
+            return Ok(open);
+        }
+        let open = self.files.directory().open_file(file, create)?;
+        Ok(self.files.insert(file, open))
     }
 
     /// Applies the injected faults to a flush. Returns false if a planted bug skips the flush.
@@ -63,7 +73,7 @@ impl Directory for FileDirectory {
     }
 
     fn read(&mut self, file: FileId, at: Position, length: ByteCount) -> Result<Block, DiskError> {
-        let open = self.files.get(file, false)?;
+        let open = self.file(file, false)?;
         let mut block = self.pool.take(length);
         let memory = &mut block.spare()[..length.as_usize()];
         #[cfg(any(test, feature = "faults"))]
@@ -79,10 +89,10 @@ impl Directory for FileDirectory {
     }
 
     fn write(&mut self, file: FileId, at: Position, data: &Bytes) -> Result<(), DiskError> {
-        if !self.files.is_open(file) && !self.files.directory().path_of(file).exists() {
+        if self.files.get(file).is_none() && !self.files.directory().path_of(file).exists() {
             self.needs_dir_sync = true;
         }
-        let open = self.files.get(file, true)?;
+        let open = self.file(file, true)?;
         #[cfg(any(test, feature = "faults"))]
         if let Some(volatile) = &self.files.directory().volatile {
             volatile.put(file, at, data.clone());
@@ -92,7 +102,7 @@ impl Directory for FileDirectory {
     }
 
     fn flush(&mut self, file: FileId) -> Result<(), DiskError> {
-        let open = self.files.get(file, false)?;
+        let open = self.file(file, false)?;
         #[cfg(any(test, feature = "faults"))]
         if !self.flush_faulty(file)? {
             return Ok(());

@@ -1,6 +1,6 @@
-//! The disk operations of one core. Writes, flushes and reads use the ring; creating and removing
-//! files and querying space block, so they use a helper thread. So does opening a file, unless the
-//! kernel has its name cached.
+//! The disk operations of one core. Writes, flushes and reads use the ring; creating, closing and
+//! removing files and querying space block, so they use a helper thread. So does opening a file,
+//! unless the kernel has its name cached.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,9 +10,10 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 
-use super::files::{Files, ShardDirectory};
+use super::files::ShardDirectory;
 use super::helper::{Job, Work};
 use super::idle_poll::Wait;
+use super::open_files::{Helper, OpenFile, OpenFiles};
 use super::ring::{Completion, Deadline, Ring, Tag, Transfer, TransferKind};
 use crate::block::{Block, BlockPool};
 use crate::disk::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
@@ -25,7 +26,7 @@ struct InFlight {
     ticket: Ticket,
     file: FileId,
     at: Position,
-    open: Arc<File>,
+    open: Arc<OpenFile>,
     kind: Kind,
     /// Number of retries because the kernel had no worker thread.
     retries: u32,
@@ -48,14 +49,12 @@ enum Kind {
     Read { block: Block, length: ByteCount },
 }
 
-/// Maximum size of an operation that the core issues inline; larger ones go to a kernel worker.
-/// Issuing pins pages, builds block requests and faults in read buffers, and a durable write may
-/// even flush synchronously. With lagging consumers this stalled a core of the reference machine
-/// for up to 300 ms.
+/// Maximum size of a write that the core issues inline; larger ones go to a kernel worker. Issuing
+/// pins pages and builds block requests, and a durable write may even flush synchronously.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// The queue depth above which small operations go to a worker too, since issuing blocks on a full
-/// device queue. Cores stalled for up to 170 ms on small reads of 100 partitions (2 x AMD EPYC).
+/// The queue depth above which small writes go to a worker too, since issuing blocks on a full
+/// device queue. Cores stalled there for up to 170 ms (2 x AMD EPYC).
 const INLINE_DEPTH_MAX: usize = 4;
 
 /// The backoff when the kernel has no worker thread. After `RETRIES_MAX` retries, five seconds, the
@@ -66,15 +65,16 @@ const RETRIES_MAX: u32 = 1_000;
 impl InFlight {
     /// Returns true if a kernel worker issues the operation, so that it cannot block the core.
     ///
-    /// That applies above 64 KiB, and to every journal write that is not durable by itself. Even a
-    /// small write can block on its file's extent lock. Only durable writes accept that risk,
-    /// because producers always wait for them and a worker would add latency.
+    /// An inline operation is only tried without blocking, and passed to a worker if it has to
+    /// wait. But a file system may still wait for its extent lock or its own journal. Only the
+    /// small writes that producers wait for accept that risk, because a worker would add two
+    /// context switches to each. The kernel gives every flush to a worker by itself.
     fn is_for_worker(&self) -> bool {
         match &self.kind {
             Kind::Write { durable: false, .. } if self.file != FileId::WRITE_BUFFER => true,
             Kind::Write { data, .. } => data.len() > INLINE_BYTES_MAX,
             Kind::Flush => false,
-            Kind::Read { length, .. } => length.as_usize() > INLINE_BYTES_MAX,
+            Kind::Read { .. } => true,
         }
     }
 
@@ -126,11 +126,12 @@ impl InFlight {
 
 /// The disks of a core, one directory per shard.
 pub(super) struct Disks {
-    shards: Vec<Files>,
+    shards: Vec<OpenFiles>,
     pool: BlockPool,
     in_flight: Vec<Option<InFlight>>,
     free: Vec<usize>,
-    helper: Sender<Job>,
+    /// The core's helper thread, once for each shard.
+    helpers: Vec<Helper>,
     /// The operations whose file the helper is opening, oldest first.
     unopened: Vec<Request>,
     /// Results of operations that completed or failed without the ring.
@@ -143,14 +144,21 @@ impl Disks {
     pub(super) fn new(
         directories: Vec<Arc<ShardDirectory>>,
         pool: BlockPool,
-        helper: Sender<Job>,
+        jobs: Sender<Job>,
     ) -> Self {
+        let helper = |(local, directory)| Helper {
+            local,
+            directory,
+            jobs: jobs.clone(),
+        };
+        let helpers: Vec<Helper> = directories.into_iter().enumerate().map(helper).collect();
+        let files = |it: &Helper| OpenFiles::new(it.directory.clone(), Some(it.clone()));
         Self {
-            shards: directories.into_iter().map(Files::new).collect(),
+            shards: helpers.iter().map(files).collect(),
             pool,
             in_flight: Vec::new(),
             free: Vec::new(),
-            helper,
+            helpers,
             unopened: Vec::new(),
             immediate: VecDeque::new(),
             #[cfg(any(test, feature = "faults"))]
@@ -183,11 +191,11 @@ impl Disks {
                 (ticket, file, at, Kind::Read { block, length })
             }
             DiskOp::Prepare { .. } | DiskOp::Space { .. } => {
-                return self.delegate(local, Work::Op(op));
+                return self.helpers[local].send(Work::Op(op));
             }
             DiskOp::Remove { file, .. } => {
                 self.shards[local].forget(file);
-                return self.delegate(local, Work::Op(op));
+                return self.helpers[local].send(Work::Op(op));
             }
         };
         let request = Request {
@@ -198,10 +206,11 @@ impl Disks {
             kind,
         };
         if !(self.unopened.iter()).any(|it| (it.local, it.file) == (local, file)) {
-            if let Some(open) = self.shards[local].try_get(file) {
-                return self.issue(ring, request, open);
+            let files = &mut self.shards[local];
+            if let Some(open) = files.get(file).or_else(|| files.try_open(file)) {
+                return self.issue(ring, request, Ok(open));
             }
-            self.delegate(local, Work::Open(file));
+            self.helpers[local].send(Work::Open(file));
         }
         self.unopened.push(request);
     }
@@ -224,7 +233,7 @@ impl Disks {
     }
 
     #[inline]
-    fn issue(&mut self, ring: &mut Ring, request: Request, open: Result<Arc<File>, DiskError>) {
+    fn issue(&mut self, ring: &mut Ring, request: Request, open: Result<Arc<OpenFile>, DiskError>) {
         let (local, ticket, at) = (request.local, request.ticket, request.at);
         match open {
             Ok(open) => self.submit(
@@ -298,16 +307,6 @@ impl Disks {
             self.in_flight.len() - 1
         });
         (slot, self.in_flight[slot].insert(operation))
-    }
-
-    fn delegate(&mut self, local: usize, work: Work) {
-        let directory = self.shards[local].directory().clone();
-        // The helper outlives the core's loop.
-        let _ = self.helper.send(Job {
-            local,
-            directory,
-            work,
-        });
     }
 
     /// Handles the completion of the operation or backoff in `slot`. Returns `None` on a retry.

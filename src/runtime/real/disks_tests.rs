@@ -23,10 +23,11 @@ fn an_operation_is_retried_after_a_backoff_if_the_kernel_has_no_worker() {
     let scratch = Scratch::new();
     let home = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
     let (ticket, file) = (Ticket(7), FileId(1));
-    home.open_file(file, true).expect("a file");
+    let open = home.open_file(file, true);
     let mut ring = Ring::Kernel(KernelRing::new().expect("a ring"));
     let (helper, _jobs) = channel();
     let mut disks = Disks::new(vec![Arc::new(home)], BlockPool::default(), helper);
+    disks.on_opened(&mut ring, 0, file, open);
     disks.start(&mut ring, 0, DiskOp::Flush { ticket, file });
     let (slot, ended) = next(&mut ring);
     let result = -libc::ECANCELED;

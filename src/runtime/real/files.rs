@@ -1,14 +1,14 @@
-//! A shard's directory on a real file system: file names, open files and blocking operations.
+//! A shard's directory on a real file system: file names and blocking operations.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use crate::disk::{DiskError, DiskSpace, FileId, Found};
 use crate::system::{self, Errno};
 use thalweg_base::limits::BACKGROUND_BYTES_MAX;
-use thalweg_base::{ByteCount, IdMap, Position};
+use thalweg_base::{ByteCount, Position};
 
 /// The write size for zeroing a file where the device cannot do that itself. Write groups share the
 /// device with these writes.
@@ -25,8 +25,10 @@ pub(super) struct ShardDirectory {
     directory: File,
     /// Whether to avoid O_DIRECT, for file systems without it.
     buffered: bool,
-    /// The capacity of the open file cache, which evicts in FIFO order. Files in use stay open.
-    files_max: usize,
+    /// The descriptors that the shard may use for files.
+    pub(super) files_max: usize,
+    /// The number of files that wait for the helper to close them.
+    pub(super) closing: AtomicUsize,
     /// Unflushed writes, if the `volatile-disk` fault is active.
     #[cfg(any(test, feature = "faults"))]
     pub(super) volatile: Option<super::volatile::Volatile>,
@@ -44,6 +46,7 @@ impl ShardDirectory {
             directory,
             buffered,
             files_max,
+            closing: AtomicUsize::new(0),
             #[cfg(any(test, feature = "faults"))]
             volatile: crate::faults::current()
                 .is_ok_and(|faults| faults.volatile_disk)
@@ -69,6 +72,12 @@ impl ShardDirectory {
             .custom_flags(self.flags_of(file))
             .open(self.path_of(file))
             .map_err(|error| failed("open", file, system::errno_of(&error)))
+    }
+
+    /// Opens an existing file without waiting for the file system. Fails if the kernel has not
+    /// cached its name, and always before Linux 5.12 or if a seccomp filter refuses the call.
+    pub(super) fn open_cached(&self, file: FileId) -> Option<File> {
+        system::open_cached(&self.path_of(file), self.flags_of(file)).ok()
     }
 
     pub(super) fn list(&self) -> Result<Vec<Found>, DiskError> {
@@ -226,71 +235,6 @@ fn write_zeroes_by_hand(file: &File, length: u64) -> Result<(), (&'static str, E
         at += count as u64;
     }
     Ok(())
-}
-
-/// A shard's cache of open files.
-pub(super) struct Files {
-    directory: Arc<ShardDirectory>,
-    open: IdMap<FileId, (u64, Arc<File>)>,
-    /// Number of files opened so far, which orders them for eviction.
-    opened: u64,
-}
-
-impl Files {
-    pub(super) fn new(directory: Arc<ShardDirectory>) -> Self {
-        Self {
-            directory,
-            open: IdMap::default(),
-            opened: 0,
-        }
-    }
-
-    pub(super) fn directory(&self) -> &Arc<ShardDirectory> {
-        &self.directory
-    }
-
-    /// Returns the file, opening it if needed. The `Arc` keeps it open after eviction.
-    pub(super) fn get(&mut self, file: FileId, create: bool) -> Result<Arc<File>, DiskError> {
-        if let Some((_, open)) = self.open.get(&file) {
-            return Ok(open.clone());
-        }
-        let open = self.directory.open_file(file, create)?;
-        Ok(self.insert(file, open))
-    }
-
-    /// Returns an existing file like `get`, or `None` if opening it would wait for the file system.
-    pub(super) fn try_get(&mut self, file: FileId) -> Option<Result<Arc<File>, DiskError>> {
-        if let Some((_, open)) = self.open.get(&file) {
-            return Some(Ok(open.clone()));
-        }
-        match system::open_cached(&self.directory.path_of(file), self.directory.flags_of(file)) {
-            Ok(open) => Some(Ok(self.insert(file, open))),
-            Err(libc::EAGAIN) => None,
-            // An older kernel or a seccomp filter refuses the call. Any other error repeats.
-            Err(_) => Some(self.get(file, false)),
-        }
-    }
-
-    /// Adds an open file to the cache, and evicts the oldest if that is full.
-    pub(super) fn insert(&mut self, file: FileId, open: File) -> Arc<File> {
-        let open = Arc::new(open);
-        if self.open.len() >= self.directory.files_max {
-            let oldest = self.open.iter().min_by_key(|(_, (age, _))| *age);
-            let oldest = *oldest.expect("it is full").0;
-            self.open.remove(&oldest);
-        }
-        self.opened += 1;
-        self.open.insert(file, (self.opened, open.clone()));
-        open
-    }
-
-    pub(super) fn is_open(&self, file: FileId) -> bool {
-        self.open.contains_key(&file)
-    }
-
-    pub(super) fn forget(&mut self, file: FileId) {
-        self.open.remove(&file);
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! A core's helper thread for blocking file operations: open, prepare, remove and space queries.
+//! A core's helper thread for blocking file operations: open, close, prepare, remove and space.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -22,8 +24,10 @@ pub(super) struct Job {
 
 pub(super) enum Work {
     Op(DiskOp),
-    /// Opens an existing file whose name the kernel has not cached.
+    /// Opens an existing file that the core cannot open without blocking.
     Open(FileId),
+    /// Closes a file, which `ShardDirectory::closing` counts until then.
+    Close(File),
 }
 
 /// A removal in progress: the file is unlinked, but not yet fully truncated.
@@ -34,8 +38,8 @@ struct Removal {
     unlinked: UnlinkedFile,
 }
 
-/// Starts a core's helper, which exits when the sender is dropped. The caller must not be pinned,
-/// since the thread inherits its affinity.
+/// Starts a core's helper, which exits when all senders are dropped. The caller must not be
+/// pinned, since the thread inherits its affinity.
 pub(super) fn start_helper<M: std::marker::Send + 'static>(
     core: usize,
     mailbox: Mailbox<M>,
@@ -78,14 +82,26 @@ fn start_job<M>(
     }: Job,
     mailbox: &Mailbox<M>,
 ) -> Option<Removal> {
-    let op = match work {
-        Work::Op(op) => op,
+    match work {
+        Work::Op(op) => return start_op(local, &directory, op, mailbox),
         Work::Open(file) => {
             let open = directory.open_file(file, false);
             mailbox.put(Envelope::Opened { local, file, open });
-            return None;
         }
-    };
+        Work::Close(file) => {
+            drop(file);
+            directory.closing.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+    None
+}
+
+fn start_op<M>(
+    local: usize,
+    directory: &ShardDirectory,
+    op: DiskOp,
+    mailbox: &Mailbox<M>,
+) -> Option<Removal> {
     let (ticket, result) = match op {
         DiskOp::Prepare {
             ticket,
@@ -93,6 +109,11 @@ fn start_job<M>(
             length,
         } => {
             let prepared = directory.prepare(file, length);
+            // If the core cannot open the file, its first write would wait behind other jobs.
+            if prepared.is_ok() && directory.open_cached(file).is_none() {
+                let open = directory.open_file(file, false);
+                mailbox.put(Envelope::Opened { local, file, open });
+            }
             let output = |written| DiskOutput::Prepared { written };
             (ticket, prepared.map(output))
         }

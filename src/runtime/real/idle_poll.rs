@@ -19,9 +19,9 @@ use thalweg_base::{Span, Ticks};
 /// tens of microseconds regardless of the clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// Small disk operations in flight, or any earlier event.
+    /// Small writes in flight, or any earlier event.
     Device,
-    /// Large disk operations, for which kernel workers need the CPU.
+    /// Reads and large writes, for which kernel workers need the CPU.
     Workers,
     /// Clients and other cores.
     Others,

@@ -33,6 +33,7 @@ mod liveness;
 mod lookups;
 mod mesh;
 mod net;
+mod open_files;
 mod perform;
 mod ready;
 #[cfg(any(test, feature = "conformance"))]
