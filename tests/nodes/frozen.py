@@ -1,4 +1,4 @@
-"""A node keeps serving while its file system is frozen and a relaxed topic is written.
+"""A node keeps serving while its file system is frozen, and producers and consumers use its disk.
 
     frozen.py THALWEG FOLDER
 
@@ -7,52 +7,37 @@ It needs root, and a mount namespace of its own.
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
-import time
 
-from loopback import POLL_S, TIMEOUT_S, Cluster
+from loopback import TIMEOUT_S, SingleNode
 
-ANSWER_S = 15
+#: More than a segment, so that reading it opens a sealed file.
+BACKLOG = [f"{number:01000}" for number in range(20_000)]
 
 
-class SingleNode(Cluster):
-    mode = ("--dev", "--cores", "1")
-
-    def data(self, node):
-        return f"{self.folder}/disk/n{node}"
-
-    def start(self, node):
+class FrozenNode(SingleNode):
+    def data_options(self):
         # The log is outside the frozen file system.
-        command = [self.thalweg, "serve", *self.mode, *self.options, "--data-dir", self.data(node),
-                   "--listen", self.servers]
-        with open(f"{self.folder}/n{node}.log", "ab") as log:
-            self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log)
+        return ["--data-dir", f"{self.folder}/disk/data"]
 
-    def line(self, *words):
-        return [self.thalweg, *words, "--bootstrap-server", self.servers]
+    def read(self, topic):
+        return self.run("consume", topic, "--from-beginning", "--until-end").split()
 
-    def run(self, *words, stdin="", check=True):
-        return subprocess.run(self.line(*words), input=stdin, stdout=subprocess.PIPE, text=True,
-                              check=check, timeout=ANSWER_S)
+    def start_producer(self, topic, value):
+        line = [self.thalweg, "produce", topic, "--bootstrap-server", self.servers]
+        producer = subprocess.Popen(line, stdin=subprocess.PIPE)
+        producer.stdin.write(value)
+        producer.stdin.close()
+        return producer
 
-    def read(self):
-        return self.run("consume", "t", "--from-beginning", "--until-end").stdout.split()
+    def disk_reads(self):
+        lines = self.get("/metrics")[1].splitlines()
+        return sum(int(it.split()[-1]) for it in lines if it.startswith("thalweg_cache_misses"))
 
     def has_blocked_thread(self):
-        tasks = f"/proc/{self.processes[1].pid}/task"
-        for task in os.listdir(tasks):
-            with contextlib.suppress(OSError), open(f"{tasks}/{task}/stat") as stat:
-                if stat.read().rsplit(")", 1)[1].split()[0] == "D":
-                    return True
-        return False
-
-
-def until(what, condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"never: {what}"
-        time.sleep(POLL_S)
+        return any(state == "D" for _, _, state in self.threads())
 
 
 @contextlib.contextmanager
@@ -64,32 +49,45 @@ def frozen(disk):
         subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
 
 
+def fill(node, disk):
+    """Writes a flushed topic that is not in the node's memory, and a relaxed one."""
+    node.run("topic", "create", "flushed", "--partitions", "1")
+    node.run("produce", "flushed", stdin="\n".join(BACKLOG))
+    node.end([1], signal.SIGTERM)
+    node.start(1)
+    node.await_ready()
+    node.run("topic", "create", "relaxed", "--partitions", "1", "--durability", "relaxed")
+    # The first relaxed record creates the write buffer, and the second is copied to it.
+    node.run("produce", "relaxed", stdin="first\n")
+    node.until("the write buffer exists",
+               lambda: any("write-buffer" in names for _, _, names in os.walk(disk)))
+    node.run("produce", "relaxed", stdin="second\n")
+
+
 def check(thalweg, folder, driver):
     disk, image = f"{folder}/disk", f"{folder}/image"
     os.makedirs(disk)
     subprocess.run(["mkfs.ext4", "-q", image, "400M"], check=True)
     subprocess.run(["mount", "-o", "loop", image, disk], check=True)
-    with SingleNode(thalweg, folder, 1, ["--driver", driver]) as node:
-        until("it serves", lambda: node.run("topic", "list", check=False).returncode == 0)
-        node.run("topic", "create", "t", "--partitions", "1", "--durability", "relaxed")
-        # The first relaxed record creates the write buffer, and the second is copied to it.
-        node.run("produce", "t", stdin="first\n")
-        until("the write buffer exists",
-              lambda: any("write-buffer" in names for _, _, names in os.walk(disk)))
-        node.run("produce", "t", stdin="second\n")
+    with FrozenNode(thalweg, folder, ["--driver", driver]) as node:
+        node.await_ready()
+        fill(node, disk)
 
         with frozen(disk):
-            producer = subprocess.Popen(node.line("produce", "t"), stdin=subprocess.PIPE)
-            producer.stdin.write(b"third\n")
-            producer.stdin.close()
+            reads_before = node.disk_reads()
+            producers = [node.start_producer(it, b"last\n") for it in ["flushed", "relaxed"]]
             # The write that hangs first may be another one, so the node is asked repeatedly.
             for _ in range(10):
-                until("a write hangs", node.has_blocked_thread)
-                assert node.read() == ["first", "second"]
-            assert producer.poll() is None, "a record was acknowledged that no file has"
+                node.until("a write hangs", node.has_blocked_thread)
+                assert node.read("relaxed") == ["first", "second"]
+                assert node.get("/livez")[0] == 200
+            assert node.read("flushed") == BACKLOG
+            node.until("the disk was read", lambda: node.disk_reads() > reads_before)
+            assert all(it.poll() is None for it in producers), "no file has an acknowledged record"
 
-        assert producer.wait(TIMEOUT_S) == 0
-        assert node.read() == ["first", "second", "third"]
+        assert [it.wait(TIMEOUT_S) for it in producers] == [0, 0]
+        assert node.read("relaxed") == ["first", "second", "last"]
+        assert node.read("flushed") == [*BACKLOG, "last"]
     print(f"{driver}: the node answered while its file system was frozen")
 
 

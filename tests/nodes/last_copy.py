@@ -13,9 +13,8 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 
-from loopback import POLL_S, TIMEOUT_S, Cluster
+from loopback import Cluster
 
 TOPIC = "orders"
 
@@ -49,26 +48,8 @@ class OperatedCluster(Cluster):
         yield self.data(node)
         self.start_serving(node)
 
-    def attempt(self, *words, stdin=""):
-        servers = ",".join(self.addresses[node] for node in self.processes)
-        line = [self.thalweg, *map(str, words), "--bootstrap-server", servers]
-        return subprocess.run(line, input=stdin, capture_output=True, text=True, check=False,
-                              timeout=TIMEOUT_S)
-
-    def run(self, *words, stdin=""):
-        done = self.attempt(*words, stdin=stdin)
-        assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
-        return done.stdout
-
     def json(self, *words):
         return json.loads(self.run(*words, "--output", "json"))
-
-    def until(self, what, condition):
-        deadline = time.monotonic() + TIMEOUT_S
-        while not condition():
-            self.assert_alive()
-            assert time.monotonic() < deadline, f"never: {what}"
-            time.sleep(POLL_S)
 
     def partitions(self):
         described = self.attempt("topic", "describe", TOPIC, "--output", "json")

@@ -1,7 +1,9 @@
 """A cluster of any size on the loopback interface, with free ports. It needs no root."""
 
 import contextlib
+import http.client
 import json
+import os
 import signal
 import socket
 import subprocess
@@ -81,6 +83,24 @@ class Cluster:
         for node, process in self.processes.items():
             assert process.poll() is None, f"node {node} ended by itself: {process.returncode}"
 
+    def until(self, what, condition):
+        deadline = time.monotonic() + TIMEOUT_S
+        while not condition():
+            self.assert_alive()
+            assert time.monotonic() < deadline, f"never: {what}"
+            time.sleep(POLL_S)
+
+    def attempt(self, *words, stdin=""):
+        servers = ",".join(self.addresses[node] for node in self.processes)
+        line = [self.thalweg, *map(str, words), "--bootstrap-server", servers]
+        return subprocess.run(line, input=stdin, capture_output=True, text=True, check=False,
+                              timeout=TIMEOUT_S)
+
+    def run(self, *words, stdin=""):
+        done = self.attempt(*words, stdin=stdin)
+        assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+        return done.stdout
+
     def command(self, servers, *words):
         line = [self.thalweg, "cluster", *words, "--bootstrap-server", servers]
         return subprocess.run(line, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
@@ -105,3 +125,38 @@ class Cluster:
     def verify(self):
         told = self.command(self.servers, "verify")
         assert told.returncode == 0, f"cluster verify: {told.stdout}{told.stderr}"
+
+
+class SingleNode(Cluster):
+    """A standalone node with one core and a metrics port."""
+
+    mode = ("--dev", "--cores", "1")
+
+    def __init__(self, thalweg, folder, options=()):
+        super().__init__(thalweg, folder, 1, options)
+        # A standalone node does not need its port for peers.
+        self.metrics = self.peers
+
+    def data_options(self):
+        return ["--data-dir", self.data(1)]
+
+    def node_options(self, node):
+        return [*self.data_options(), "--listen", self.addresses[node], "--metrics", self.metrics]
+
+    def await_ready(self):
+        self.until("the node serves", lambda: self.attempt("topic", "list").returncode == 0)
+
+    def get(self, path):
+        """Returns the status and the text of a page on the metrics port."""
+        with contextlib.closing(http.client.HTTPConnection(self.metrics, timeout=10)) as link:
+            link.request("GET", path)
+            response = link.getresponse()
+            return response.status, response.read().decode()
+
+    def threads(self):
+        """Yields the id, the name and the state of each thread."""
+        tasks = f"/proc/{self.processes[1].pid}/task"
+        for task in os.listdir(tasks):
+            with contextlib.suppress(OSError), open(f"{tasks}/{task}/stat") as stat:
+                name, rest = stat.read().split("(", 1)[1].rsplit(")", 1)
+                yield int(task), name, rest.split()[0]

@@ -10,6 +10,7 @@ step rig_trial    rotating  30 alone  - 'the power rig keeps flushed writes and 
 step power_cuts   ci        60 alone  - 'power cuts lose no acknowledged record'
 step relaxed      rotating 120 alone  - 'relaxed topics: kills, power cuts and flushes, on both drivers'
 step frozen       ci        20 shared root 'a frozen file system blocks no core'
+step stalled_core rotating  45 shared python3 'a stalled core fails /livez, and SIGTERM still ends the process'
 step plug         rotating  60 alone  - 'pull-the-plug reports no loss, except with a planted bug'
 step ledger       rotating  30 alone  - 'with one request in flight, each acknowledgement has a flush'
 step kills_bite   rotating  30 alone  - 'kills on the volatile disk catch both planted bugs'
@@ -59,6 +60,17 @@ step_frozen() {
         "$SCRATCH" && return
     log_ends "$SCRATCH"/*/*.log
     return 1
+}
+
+step_stalled_core() {
+    local status=0
+    timeout -k 9 200 python3 -B tests/nodes/stalled_core.py "$TARGET/tests/thalweg" "$SCRATCH" ||
+        status=$?
+    case $status in
+        0) ;;
+        77) skip 'needs ptrace' ;;
+        *) log_ends "$SCRATCH"/*.log; return 1 ;;
+    esac
 }
 
 step_plug() {

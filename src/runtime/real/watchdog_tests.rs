@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::ExitStatusExt;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::Arc;
 
 use super::conformance_tests::{Scratch, name, tests};
@@ -23,6 +23,8 @@ enum Behaviour {
     Idle,
     Blocks,
     Loops,
+    /// Waits for a shell that pauses the whole process for two timeouts.
+    Pauses,
 }
 
 impl Machine for Behaviour {
@@ -31,6 +33,12 @@ impl Machine for Behaviour {
     fn handle(&mut self, now: Now, event: Event<()>, actions: &mut Actions<()>) {
         match (event, *self) {
             (Event::Started, Self::Idle) => {
+                actions.wake_at = Some(now.ticks + Span(3 * STALL_TIMEOUT.0));
+            }
+            (Event::Started, Self::Pauses) => {
+                let script = "kill -STOP $PPID; sleep 2; kill -CONT $PPID";
+                let paused = Command::new("sh").args(["-c", script]).status();
+                assert!(paused.expect("it runs").success());
                 actions.wake_at = Some(now.ticks + Span(3 * STALL_TIMEOUT.0));
             }
             (Event::Started, behaviour) => stall_forever(behaviour),
@@ -108,6 +116,13 @@ fn an_endless_loop_aborts_the_process() {
 #[test]
 fn an_idle_core_is_not_stalled() {
     let output = run_in_child("an_idle_core_is_not_stalled", Behaviour::Idle);
+
+    assert_eq!(output.status.code(), Some(STOPPED), "{output:?}");
+}
+
+#[test]
+fn a_pause_of_the_process_is_no_stall() {
+    let output = run_in_child("a_pause_of_the_process_is_no_stall", Behaviour::Pauses);
 
     assert_eq!(output.status.code(), Some(STOPPED), "{output:?}");
 }
