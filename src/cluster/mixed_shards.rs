@@ -172,6 +172,16 @@ impl Metadata {
         (topics.map(|topic| Command::ReplaceMissingShards { id: topic.id })).collect()
     }
 
+    /// Returns the deletion of the sets without partitions that have a replica on a missing shard.
+    /// They can take no partition, and their leaders would wait for that replica until a sweep.
+    pub fn deletion_of_unusable_sets(&self) -> Option<Command> {
+        let is_missing = |it: NodeShard| usize::from(it.shard.0) >= self.shard_count(it.node);
+        let unusable = self.sets().filter(|set| set.replicas().any(is_missing));
+        let unused = unusable.filter(|set| self.set_load(set.id) == 0);
+        let sets = Vec::from_iter(unused.map(|set| set.id));
+        (!sets.is_empty()).then_some(Command::DeleteSets { sets })
+    }
+
     /// Moves a topic's partitions to sets in which no replica is on a missing shard.
     pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
         self.require_metadata_version(MIXED_SHARDS_VERSION)?;

@@ -256,6 +256,7 @@ impl Shard {
             commands.extend(known.min_isr_changes(minimum));
             commands.extend(known.durability_changes());
             commands.extend(known.shard_replacements());
+            commands.extend(known.deletion_of_unusable_sets());
             // This also elects a leader for any leaderless set whose election is no longer blocked.
             commands.push(Command::PreferLeaders { of: None });
         } else {

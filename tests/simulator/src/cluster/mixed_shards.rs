@@ -178,3 +178,24 @@ fn a_smaller_machine_replaces_a_node_and_gets_all_its_replicas() {
     clients.make_progress(&mut cluster);
     clients.check_on(&mut cluster, &[0, 1, 2]);
 }
+
+/// The sweep for unused sets would take 30 to 60 s.
+#[test]
+fn no_replica_set_waits_for_a_shard_that_a_smaller_machine_lacks() {
+    let mut cluster = formed(437, &[2, 2, 2]);
+    cluster.create_topic(0, TOPIC, 6);
+    let known = cluster.metadata(0).expect("it is up");
+    let missing = known.sets().filter(|set| set.is_on(NodeId(2), ShardId(1)));
+    let are_used = BTreeSet::from_iter(missing.map(|set| known.set_load(set.id) > 0));
+    assert_eq!(are_used, [false, true].into());
+    cluster.kill(2);
+    cluster.wipe(2);
+
+    cluster.net.world(2).set_shards(1);
+    cluster.boot(2);
+    cluster.advance(Span::seconds(5));
+
+    assert!(cluster.is_healthy(), "{}", cluster.state(0));
+    let known = cluster.metadata(0).expect("it is up");
+    assert_eq!(known.shard_count(NodeId(2)), 1);
+}
