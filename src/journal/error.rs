@@ -36,6 +36,8 @@ pub enum JournalError {
     OutOfRange,
     /// The directory holds a journal in a format that this version cannot read.
     Format { file: FileId, found: u32 },
+    /// The directory holds another journal, as the incarnation in `file` shows.
+    Foreign { file: FileId },
 }
 
 impl From<DiskError> for JournalError {

@@ -386,6 +386,14 @@ impl std::fmt::Display for ErrorWithLocation<'_> {
                     file.0
                 );
             }
+            JournalError::Foreign { file } => {
+                return write!(
+                    f,
+                    "{} belongs to another shard or data directory than the manifest says: put \
+                     the right directory in its place. Nothing was deleted",
+                    file.name()
+                );
+            }
             JournalError::Device(error) => {
                 let what = format!("{} failed with errno {}", error.call, error.errno);
                 (what, error.file, error.at)

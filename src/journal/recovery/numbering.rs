@@ -9,7 +9,7 @@ use crate::format::superblock::SUPERBLOCK_FILE;
 use thalweg_runtime::disk::Found;
 use thalweg_runtime::{Directory, FileId};
 
-use super::scan::{Reader, front_of, group_at, number_of};
+use super::scan::{Reader, front_of, group_at, has_foreign_front, number_of};
 
 /// The initial read size for finding a file's first group.
 pub const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
@@ -19,8 +19,10 @@ pub const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
 pub struct Numbered {
     /// The file of each segment.
     pub segments: BTreeMap<u32, Found>,
-    /// Files without a group.
+    /// Files without a group of this journal.
     pub spare: Vec<FileId>,
+    /// Those of them that hold a segment of another journal.
+    pub foreign: Vec<FileId>,
     /// The highest segment number found in any file, or 0 if there is none.
     pub last: u32,
 }
@@ -55,9 +57,13 @@ fn number_by(
     let mut candidates: BTreeMap<u32, Vec<Found>> = BTreeMap::new();
     for found in files.iter().filter(|found| found.file != SUPERBLOCK_FILE) {
         let mut reader = Reader::with_window(directory, *found, HEAD_WINDOW_BYTES);
+        let is_foreign = has_foreign_front(&mut reader, incarnation)?;
         match identify(&mut reader, incarnation)? {
             Some(number) => candidates.entry(number).or_default().push(*found),
-            None => numbered.spare.push(found.file),
+            None => {
+                numbered.spare.push(found.file);
+                numbered.foreign.extend(is_foreign.then_some(found.file));
+            }
         }
     }
     numbered.last = candidates.keys().next_back().copied().unwrap_or(0);

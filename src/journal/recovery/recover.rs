@@ -72,6 +72,8 @@ pub struct Recovery<'a> {
     pub spare: Vec<FileId>,
     /// The spare files that hold a segment which the table does not list, with its number.
     unlisted: Vec<(u32, FileId)>,
+    /// The spare files that hold a segment of another journal.
+    foreign: Vec<FileId>,
 }
 
 /// The result of the read-only scan of the journal's files.
@@ -117,6 +119,7 @@ pub fn recover(
     let mut superblock = recovery.superblock()?;
     let was_closed = superblock.clean;
     let mut log = recovery.find_log(&mut superblock)?;
+    recovery.keep_foreign_files()?;
     let buffered = read_write_buffer(recovery.directory, &settings, &log.items, &log.verdict)?;
     let Rebuilt {
         mut catalog,
@@ -169,6 +172,7 @@ impl<'a> Recovery<'a> {
             next_segment: 1,
             spare: Vec::new(),
             unlisted: Vec::new(),
+            foreign: Vec::new(),
         })
     }
 
@@ -219,6 +223,23 @@ impl<'a> Recovery<'a> {
         })
     }
 
+    /// Keeps the segments of another journal out of use, because they may be its only copy. Fails
+    /// if there are no others: the whole directory is then that journal's.
+    fn keep_foreign_files(&mut self) -> Result<(), JournalError> {
+        for file in self.foreign.iter().copied() {
+            if self.segments.is_empty() {
+                return Err(JournalError::Foreign { file });
+            }
+            thalweg_base::error!(
+                file = file.name(),
+                "this file belongs to another shard or data directory; it is neither served nor \
+                 deleted. Move it back there, or delete it to free its space"
+            );
+            self.spare.retain(|spare| *spare != file);
+        }
+        Ok(())
+    }
+
     /// Keeps the files of missing segments, and their names, out of use: see `returned`.
     fn keep_returned_files(&mut self, catalog: &Catalog, damage: &[Damage]) {
         let gone = damage.iter().filter(|it| it.gone);
@@ -248,9 +269,8 @@ impl<'a> Recovery<'a> {
         let incarnation = self.settings.incarnation;
         match slots::load(self.directory)? {
             Some(loaded) if loaded.superblock.incarnation != incarnation => {
-                Err(JournalError::Format {
+                Err(JournalError::Foreign {
                     file: SUPERBLOCK_FILE,
-                    found: loaded.superblock.incarnation as u32,
                 })
             }
             Some(loaded) => {
@@ -272,6 +292,7 @@ impl<'a> Recovery<'a> {
         let numbered = number(self.directory, &self.files, self.settings.incarnation)?;
         self.segments = numbered.segments;
         (self.spare, self.unlisted) = (numbered.spare, Vec::new());
+        self.foreign = numbered.foreign;
         self.next_segment = self.next_segment.max(numbered.last + 1);
         Ok(())
     }

@@ -366,6 +366,17 @@ pub(super) fn front_of(
     Ok(front.map(|front| front.header.segment))
 }
 
+/// Returns true if the file begins with a valid group of another journal.
+pub(super) fn has_foreign_front(
+    reader: &mut Reader<'_>,
+    incarnation: u64,
+) -> Result<bool, JournalError> {
+    // The header alone clears this journal's files, so their tables are not read twice.
+    let header = reader.view(0, HEADER_BYTES)?.map(Header::read);
+    let is_other = matches!(header, Some(Ok(header)) if header.incarnation != incarnation);
+    Ok(is_other && table_of(reader, 0)?.is_some())
+}
+
 /// Reads the group at `at` if its header and table are valid, without verifying payloads.
 fn table_of(reader: &mut Reader<'_>, at: u64) -> Result<Option<ScannedGroup>, JournalError> {
     let Some(front) = reader.view(at, HEADER_BYTES)? else {

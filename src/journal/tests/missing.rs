@@ -1,10 +1,14 @@
-//! Tests of what is reported and still served when segment files or checkpoints are lost.
+//! Tests of what is reported and still served when segment files or checkpoints are lost, or
+//! belong to another journal.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::world::{World, settings};
 use crate::write::checkpoint::Round;
-use crate::{Index, JournalError, StreamId};
+use crate::{Index, JournalError, Settings, StreamId};
+use thalweg_base::{Position, Span};
 use thalweg_runtime::{Directory, FileId};
 
 const FIRST_STREAM: u64 = 20;
@@ -185,4 +189,73 @@ fn a_lost_group_of_checkpoints_costs_no_entry_that_lies_elsewhere() {
         world.settle();
         check_served(&mut world, &elsewhere, segment);
     }
+}
+
+fn contents_of(world: &mut World, file: FileId) -> Option<Bytes> {
+    let length = world.settings.segment_bytes;
+    let block = world.disk.read(file, Position(0), length).ok()?;
+    Some(block.freeze())
+}
+
+/// Returns a world with records whose journal has another incarnation than `settings()`.
+fn other_journal() -> World {
+    let incarnation = settings().incarnation + 1;
+    let mut world = World::with(
+        5,
+        Settings {
+            incarnation,
+            ..settings()
+        },
+    );
+    fill(&mut world, 2, 100);
+    world
+}
+
+#[test]
+fn a_segment_of_another_journal_is_neither_overwritten_nor_deleted() {
+    let mut other = other_journal();
+    let file = other.journal.segments()[0].file;
+    let segment = contents_of(&mut other, file).expect("it exists");
+    for is_closed in [false, true] {
+        let (mut world, stray) = (World::with(6, settings()), FileId(50));
+        fill(&mut world, 2, 100);
+        if is_closed {
+            world.close();
+        }
+        world
+            .disk
+            .write(stray, Position(0), &segment)
+            .expect("it fits");
+
+        world.reopen().expect("it has segments of its own");
+        fill(&mut world, 2, 400);
+        world.now.ticks = world.now.ticks + Span::seconds(3_600);
+        world.settle();
+
+        assert!(contents_of(&mut world, stray).is_some_and(|it| it == segment));
+        assert!(world.journal.damage().is_empty());
+    }
+}
+
+#[test]
+fn the_directory_of_another_journal_is_refused_with_and_without_its_superblock() {
+    let mut world = other_journal();
+    let first = world.journal.segments()[0].file;
+    let original = std::mem::replace(&mut world.settings, settings());
+
+    let with_superblock = world.reopen();
+    world.disk.remove(FileId(0)).expect("it exists");
+    let without_superblock = world.reopen();
+
+    assert_eq!(
+        with_superblock,
+        Err(JournalError::Foreign { file: FileId(0) })
+    );
+    assert_eq!(
+        without_superblock,
+        Err(JournalError::Foreign { file: first })
+    );
+    world.settings = original;
+    world.reopen().expect("its own journal opens it");
+    assert_eq!(world.end_of(FIRST_STREAM), 50);
 }

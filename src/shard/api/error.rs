@@ -270,6 +270,7 @@ impl From<JournalError> for ApiError {
                 format!("offsets {} to {} are damaged on disk", first.0, end.0 - 1),
             ),
             JournalError::OutOfRange => Self::code_only(Code::OffsetOutOfRange),
+            JournalError::Foreign { .. } => Self::code_only(Code::KafkaStorageError),
             JournalError::Format { .. } => Self::new(
                 Code::KafkaStorageError,
                 "the journal has a format that this version cannot read; use a newer version",

@@ -199,7 +199,8 @@ fn write_error(error: LogError) -> GroupError {
             | JournalError::Checksum { .. }
             | JournalError::Lost { .. }
             | JournalError::OutOfRange
-            | JournalError::Format { .. },
+            | JournalError::Format { .. }
+            | JournalError::Foreign { .. },
         ) => GroupError::NotCoordinator,
         LogError::InvalidTransactionState | LogError::NotOfTransaction => {
             GroupError::InvalidTxnState
