@@ -318,7 +318,7 @@ impl Shard {
             }
         }
         drop(wanted);
-        self.owner.are_partitions_open = true;
+        self.note_missed_switch(&former);
         self.give_up_replicas(former);
         self.delete_copies_of_deleted_topics();
         Ok(())

@@ -41,7 +41,11 @@ impl Shard {
                 || linked.contains(&(node, process))
                 || is_planted("a leader runs until it is fenced")
         };
-        let others = located.map(|(_, it)| (it.stream, known.other_replicas(it, is_running)));
+        let has_missed_switch = self.shard_moves.has_missed_switch;
+        let others = located.map(|(_, place)| match has_missed_switch {
+            true => (place.stream, OtherReplicas::Lost),
+            false => (place.stream, known.other_replicas(place, is_running)),
+        });
         let others = BTreeMap::from_iter(others);
         // The deletion of a topic, which is applied in slices, removes its former replicas.
         let others_of = |stream| {
@@ -54,6 +58,12 @@ impl Shard {
             > 0
         {
             self.metadata.log_reports.note_truncation(journal);
+        }
+        if has_missed_switch {
+            // A standalone node has no peer tick.
+            self.report_set_aside();
+            // If the journal is busy, the next tick stores the count.
+            let _ = self.store_switch_count();
         }
     }
 

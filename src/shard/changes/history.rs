@@ -14,7 +14,9 @@ impl Shard {
     /// Stores the position of the metadata if that is due. If the journal is busy, the next peer
     /// tick does. The partitions must be open, or a foreign position could replace their own.
     pub(crate) fn store_history_position(&mut self) {
-        let is_due = self.owner.are_partitions_open && !self.is_single();
+        // A shard opens its partitions when its metadata becomes current, and exits if that fails.
+        let is_open = self.metadata.is_current && self.lifecycle.exit_code.is_none();
+        let is_due = is_open && !self.is_single();
         let Some(known) = self.metadata.known().filter(|_| is_due) else {
             return;
         };

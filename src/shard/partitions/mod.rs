@@ -83,8 +83,6 @@ pub struct Owner {
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
     pub created_at: Option<Ticks>,
-    /// Whether the recovered partitions have been reconciled with the metadata.
-    pub are_partitions_open: bool,
     /// `Metadata::assigned_numbers` when this process last stored the position of the metadata.
     pub numbers_at_stored_position: Option<(LeaderEpoch, StreamId)>,
     /// When a partition of a standalone node last moved to this shard from another.
@@ -140,7 +138,6 @@ impl Owner {
             unverified: Unverified::default(),
             refusals: Refusals::default(),
             created_at: None,
-            are_partitions_open: false,
             numbers_at_stored_position: None,
             moved_in_at: None,
             topic_history: TopicHistory::default(),

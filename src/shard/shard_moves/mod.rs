@@ -39,6 +39,9 @@ pub struct ShardMoves {
     target: Option<Target>,
     /// Whether a read of a released target is in flight. The next one would take it for its own.
     has_stale_read: bool,
+    /// Whether the former replicas are set aside instead of deleted: see `switch_count`. The shard
+    /// takes part in no move meanwhile.
+    pub has_missed_switch: bool,
 }
 
 impl ShardMoves {
@@ -87,6 +90,10 @@ impl Shard {
     pub(crate) fn on_shard_move_message(&mut self, message: ShardMoveMessage) {
         match message {
             ShardMoveMessage::Prepare(job) => self.prepare_future_replicas(job),
+            ShardMoveMessage::Start(_) if self.shard_moves.has_missed_switch => {
+                let ended = ShardMoveMessage::Ended(Err(MoveError::Obsolete));
+                self.turn.send_shard_move(ShardId::ZERO, ended);
+            }
             ShardMoveMessage::Start(job) => {
                 self.shard_moves.source = Some(Source::new(job, &mut self.owner));
                 self.with_source(Source::start);
@@ -158,7 +165,8 @@ impl Shard {
         self.apply_changes(usize::MAX);
         let known = self.metadata.known();
         let is_current = known.is_some_and(|it| it.shard_switch(&job.what).is_some());
-        let is_ready = is_current && !self.shard_moves.has_stale_read;
+        let is_ready =
+            is_current && !self.shard_moves.has_stale_read && !self.shard_moves.has_missed_switch;
         let target = is_ready.then(|| Target::prepare(job.clone(), &mut self.owner));
         self.shard_moves.target = target.flatten();
         let (to, message) = match self.shard_moves.target {

@@ -1,7 +1,7 @@
 //! Inspects replicas on disk and in memory, and checks that they all have the same records, leader
 //! epochs and producer state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
@@ -66,7 +66,12 @@ impl Cluster {
     /// Returns a partition's records that would survive a power cut of the node now. Returns none
     /// if the log would have a gap.
     pub fn on_disk(&mut self, node: usize, stream: StreamId) -> Vec<Record> {
-        let slices = self.shards(node).into_iter().find_map(|shard| {
+        let (mut shards, streams) = (self.shards(node), BTreeSet::from([stream]));
+        let known = self.metadata(node);
+        let owner = known.and_then(|it| Some(it.locate(&streams).next()?.1.shard));
+        // A former replica on another shard keeps its records until they are set aside.
+        shards.sort_by_key(|shard| Some(*shard) != owner);
+        let slices = shards.into_iter().find_map(|shard| {
             self.with_journal_of(node, shard, |journal, directory, _| {
                 // A former replica leaves an empty stream on its shard.
                 read(journal, directory, stream).filter(|slices| !slices.is_empty())
