@@ -7,6 +7,7 @@
 mod replicas;
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -18,7 +19,7 @@ use super::arguments::Output;
 use super::data_dir::{self, DataDir};
 use super::paths;
 use super::table::Table;
-use thalweg_base::{Position, ShardId};
+use thalweg_base::{Now, Position, ShardId};
 use thalweg_cluster::{Metadata, MetadataLog};
 use thalweg_journal::{
     EntryHead, Index, Journal, JournalError, Replay, SegmentCheck, SegmentFacts, StreamFacts,
@@ -133,28 +134,38 @@ impl Replay for Nothing {
     fn lost(&mut self, _: StreamId, _: Index) {}
 }
 
+/// Opens a shard's journal without writing anything.
+pub(super) fn open_journal(
+    dir: &DataDir,
+    shard: &ShardPlace,
+    replay: &mut dyn Replay,
+) -> Result<(Journal, Shadow<FileDirectory>), Failure> {
+    let (path, pool) = (dir.path.join(&shard.directory), BlockPool::default());
+    let files = FileDirectory::open(&path, pool.clone(), true);
+    let files = files.map_err(|it| unreadable(dir, shard, &it))?;
+    let mut shadow = Shadow::over(files, pool.clone());
+    let settings = dir.manifest.journal_of(shard);
+    let journal = Journal::open(settings, &mut shadow, pool, Now::default(), replay);
+    Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
+}
+
+pub(super) fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {
+    let path = dir.path.join(&shard.directory);
+    Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))
+}
+
 fn open(
     dir: &DataDir,
     shard: &ShardPlace,
     verify: bool,
     metadata: &mut Metadata,
 ) -> Result<ShardJournal, Failure> {
-    let path = dir.path.join(&shard.directory);
-    let unreadable =
-        |error: String| Failure::data_dir(format!("{} cannot be read: {error}", path.display()));
-    let broken = |error: JournalError| unreadable(format!("{error:?}"));
-    let pool = BlockPool::default();
-    let files = FileDirectory::open(&path, pool.clone(), true)
-        .map_err(|error| unreadable(format!("{error:?}")))?;
-    let mut shadow = Shadow::over(files, pool.clone());
-    let settings = dir.manifest.journal_of(shard);
-    let now = thalweg_base::Now::default();
+    let broken = |error: JournalError| unreadable(dir, shard, &error);
     let mut cuts = Truncations::default();
-    let mut journal =
-        Journal::open(settings, &mut shadow, pool.clone(), now, &mut cuts).map_err(broken)?;
+    let (mut journal, mut shadow) = open_journal(dir, shard, &mut cuts)?;
     if shard.id == ShardId::ZERO {
         let log = MetadataLog::open(&mut journal, &mut shadow)
-            .map_err(|error| unreadable(format!("the metadata: {error:?}")))?;
+            .map_err(|error| unreadable(dir, shard, &format_args!("the metadata: {error:?}")))?;
         *metadata = log.metadata().clone();
     }
     // Corruption in this stream is reported together with all other corruption.

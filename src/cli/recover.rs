@@ -14,19 +14,15 @@ use serde_json::json;
 
 use super::arguments::Output;
 use super::data_dir::{self, DataDir};
-use super::inspect::Nothing;
+use super::inspect::{Nothing, open_journal, unreadable};
 use super::{Failure, paths, print_line};
-use thalweg_base::{NodeId, Now};
+use thalweg_base::NodeId;
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
-use thalweg_journal::{Journal, StreamId};
+use thalweg_journal::StreamId;
 use thalweg_log::CopyId;
-use thalweg_runtime::BlockPool;
-use thalweg_runtime::real::FileDirectory;
-use thalweg_runtime::shadow::Shadow;
-use thalweg_shard::ShardPlace;
 
 /// Maximum number of partitions listed in text output. JSON lists all.
 const NAMED_MAX: usize = 20;
@@ -57,8 +53,8 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     let (metadata, end, committed) = read_metadata(&dir)?;
     let recovery = plan_recovery(options, &metadata, end)?;
     check_same_history(&recovery, committed)?;
-    let mut report = RecoveryReport::of((&metadata, end), dir.manifest.node, &recovery.survivors);
-    report.unknown = count_unknown_partitions(&dir, &metadata);
+    let (node, unknown) = (dir.manifest.node, count_unknown_partitions(&dir, &metadata));
+    let report = RecoveryReport::of((&metadata, end), node, &recovery.survivors, unknown);
     if options.execute {
         let mut manifest = dir.manifest.clone();
         manifest.recovery = Some(recovery.clone());
@@ -69,14 +65,6 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
         Output::Text => print_line(report.to_text(options, &recovery.to))?,
         Output::Json => print_line(report.to_json(options.execute.then_some(&recovery.to)))?,
     }
-    if report.unknown > 0 && !recovery.joins && options.output == Output::Text {
-        print_line(format!(
-            "WARNING: the recovery also deletes the records of {} partitions on this node, which \
-             its metadata does not know. The directory of shard 0 may be older than the others: \
-             copy the data directory first.",
-            report.unknown
-        ))?;
-    }
     Ok(0)
 }
 
@@ -85,7 +73,7 @@ fn count_unknown_partitions(dir: &DataDir, metadata: &Metadata) -> usize {
     let mut count = 0;
     for shard in &dir.manifest.shards[1..] {
         // A shard that cannot be read must not prevent the recovery of the others.
-        let Ok((journal, _)) = open_journal(dir, shard) else {
+        let Ok((journal, _)) = open_journal(dir, shard, &mut Nothing) else {
             continue;
         };
         let is_foreign = HistoryPosition::stored_in(&journal).is_some_and(|it| metadata.lacks(it));
@@ -99,25 +87,6 @@ fn count_unknown_partitions(dir: &DataDir, metadata: &Metadata) -> usize {
         };
     }
     count
-}
-
-/// Opens a shard's journal without writing anything.
-fn open_journal(
-    dir: &DataDir,
-    shard: &ShardPlace,
-) -> Result<(Journal, Shadow<FileDirectory>), Failure> {
-    let (path, pool) = (dir.path.join(&shard.directory), BlockPool::default());
-    let files = FileDirectory::open(&path, pool.clone(), true);
-    let files = files.map_err(|it| unreadable(dir, shard, &it))?;
-    let mut shadow = Shadow::over(files, pool.clone());
-    let settings = dir.manifest.journal_of(shard);
-    let journal = Journal::open(settings, &mut shadow, pool, Now::default(), &mut Nothing);
-    Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
-}
-
-fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn std::fmt::Debug) -> Failure {
-    let path = dir.path.join(&shard.directory);
-    Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))
 }
 
 /// Validates the flags against the node's metadata, and returns the recovery request.
@@ -201,7 +170,7 @@ fn explain(refusal: JoinRefusal, end: MetadataEnd) -> String {
 /// and the version up to which it is known to be committed.
 fn read_metadata(dir: &DataDir) -> Result<(Metadata, MetadataEnd, u64), Failure> {
     let shard = &dir.manifest.shards[0];
-    let (mut journal, mut shadow) = open_journal(dir, shard)?;
+    let (mut journal, mut shadow) = open_journal(dir, shard, &mut Nothing)?;
     let unreadable = |error: &dyn std::fmt::Debug| unreadable(dir, shard, error);
     if journal.range(StreamId::QUORUM).is_none() {
         return Err(Failure::data_dir(format!(
@@ -252,7 +221,12 @@ struct RecoveryReport {
 
 impl RecoveryReport {
     /// Classifies each partition by its best replica on `node` and the other `survivors`.
-    fn of((metadata, end): (&Metadata, MetadataEnd), node: NodeId, survivors: &[NodeId]) -> Self {
+    fn of(
+        (metadata, end): (&Metadata, MetadataEnd),
+        node: NodeId,
+        survivors: &[NodeId],
+        unknown: usize,
+    ) -> Self {
         let (mut in_sync, mut older, mut lost) = (0, Vec::new(), Vec::new());
         for topic in metadata.topics() {
             for partition in topic.partitions() {
@@ -276,7 +250,7 @@ impl RecoveryReport {
             in_sync,
             older,
             lost,
-            unknown: 0,
+            unknown,
         }
     }
 
@@ -365,7 +339,19 @@ impl RecoveryReport {
                  --execute"
             )
         };
-        text
+        text + &self.unknown_warning()
+    }
+
+    /// Returns the report's last line, or an empty string if the metadata knows all partitions.
+    fn unknown_warning(&self) -> String {
+        match self.unknown {
+            0 => String::new(),
+            count => format!(
+                "\nWARNING: the recovery also deletes the records of {count} partitions on this \
+                 node, which its metadata does not know. The directory of shard 0 may be older \
+                 than the others: copy the data directory first."
+            ),
+        }
     }
 }
 
@@ -391,7 +377,7 @@ mod tests {
     use thalweg_cluster::roster::RosterCommand;
 
     /// Recovers from node 1 of three, which has this role. Returns the survivors and the report.
-    fn recover_from(role: Role) -> (Vec<NodeId>, String) {
+    fn recover_from(role: Role, unknown: usize) -> (Vec<NodeId>, String) {
         let mut metadata = Metadata::default();
         let request = RoleRequest {
             role,
@@ -415,7 +401,7 @@ mod tests {
             version: metadata.version(),
         };
         let recovery = plan_recovery(&options, &metadata, end).expect("it is valid");
-        let report = RecoveryReport::of((&metadata, end), NodeId(1), &recovery.survivors);
+        let report = RecoveryReport::of((&metadata, end), NodeId(1), &recovery.survivors, unknown);
         (recovery.survivors, report.to_text(&options, &recovery.to))
     }
 
@@ -435,8 +421,16 @@ mod tests {
     }
 
     #[test]
+    fn the_report_warns_only_if_the_metadata_lacks_partitions() {
+        let [complete, lacking] = [0, 2].map(|unknown| recover_from(Role::Combined, unknown).1);
+
+        assert!(!complete.contains("WARNING"));
+        assert!(lacking.contains("\nWARNING: the recovery also deletes the records of 2 "));
+    }
+
+    #[test]
     fn separate_brokers_survive_without_being_named_and_keep_their_directories() {
-        let (combined, separate) = (recover_from(Role::Combined), recover_from(Role::Controller));
+        let [combined, separate] = [Role::Combined, Role::Controller].map(|it| recover_from(it, 0));
 
         assert_eq!(
             (combined.0, separate.0),
