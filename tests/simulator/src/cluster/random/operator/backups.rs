@@ -4,12 +4,14 @@
 use super::super::copies::LAST_COPY_DELETED;
 use super::super::faults::{repair_all, restart};
 use super::super::features::Feature;
+use super::super::ledger::PartitionId;
 use super::super::outline::Outline;
 use super::super::run::Run;
 use super::super::scenario::pick;
 use super::super::sim::Sim;
 use super::super::stored::{check_noticed, check_reached};
-use crate::broker::configs::BROKER;
+use super::tools::DataDirectory;
+use crate::broker::configs::{BROKER, TOPIC};
 use thalweg_base::Span;
 use thalweg_base::random::Random;
 use thalweg_base::scale::Limit;
@@ -20,7 +22,17 @@ const DIVERGED: &str = "a node follows a voter whose metadata has diverged from 
 const AFTER_CRASH: &str = "backup: a leader lacks records of a follower that has crashed";
 const COMPACTED: &str = "backup: a leader lacks all records of a compacted follower";
 const STREAM_REUSED: &str = "backup: the only voter gives a stream to a second topic";
-pub const EVENTS: &[&str] = &[AFTER_CRASH, COMPACTED, STREAM_REUSED];
+const ONE_SHARD: &str = "backup: only one of a leader's shards lacks records";
+const MOVED_AWAY: &str = "backup: the follower that has the records is moved away";
+const RECONFIGURED: &str = "backup: the partition changes its set while the follower is down";
+pub const EVENTS: &[&str] = &[
+    AFTER_CRASH,
+    COMPACTED,
+    STREAM_REUSED,
+    ONE_SHARD,
+    MOVED_AWAY,
+    RECONFIGURED,
+];
 
 /// Longer than an election waits for the eligible replicas that are down.
 const ELECTION_WAIT: Span = Span::seconds(7);
@@ -54,8 +66,7 @@ impl Run {
         self.sim.cluster.kill(follower);
         self.sim.cluster.kill(leader);
         self.advance(Span::millis(pick(random, &[0, 700])));
-        self.sim.event("operator: start on a backup", leader);
-        self.sim.mount(leader, backup);
+        self.restore(leader, backup, id, random)?;
         repair_all(&mut self.sim);
         restart(&mut self.sim, leader);
         // A voter that notices its rollback does not vote, so there may be no controller yet.
@@ -66,6 +77,7 @@ impl Run {
             let is_refilled = policy == "compact" && before == 0;
             self.sim.tally.add(COMPACTED, u64::from(is_refilled));
             (self.sim.tally).add(AFTER_CRASH, u64::from(has_crashed && !is_refilled));
+            self.change_without_follower(id, leader, random)?;
         }
 
         restart(&mut self.sim, follower);
@@ -76,6 +88,52 @@ impl Run {
         self.heal()?;
         self.sim.check_kept(follower, id, stream);
         self.delete_topic_of(id)
+    }
+
+    /// Puts back a node's whole backup, or only the shard that has the partition.
+    fn restore(
+        &mut self,
+        node: usize,
+        mut backup: DataDirectory,
+        id: PartitionId,
+        random: &mut Random,
+    ) -> Option<()> {
+        self.sim.event("operator: start on a backup", node);
+        if self.sim.cluster.shards(node).len() > 1 && random.one_in(2) {
+            let place = self.sim.place(id)?;
+            let shard = self.sim.shard_on(node, place);
+            self.sim.event(ONE_SHARD, shard);
+            backup = self.sim.copy_directory(node).with_shard_of(backup, shard);
+        }
+        self.sim.mount(node, backup);
+        Some(())
+    }
+
+    /// May move the partition to other replica sets, which must remember that its leader lacks
+    /// records.
+    fn change_without_follower(
+        &mut self,
+        id: PartitionId,
+        leader: usize,
+        random: &mut Random,
+    ) -> Option<()> {
+        if random.one_in(3) {
+            let (topic, set) = (
+                self.sim.ledger.partitions[&id].topic.clone(),
+                self.sim.place(id)?.set,
+            );
+            self.set_config(TOPIC, &topic, "flush.messages", "1000")?;
+            let has_moved = |sim: &mut Sim| sim.place(id).is_some_and(|it| it.set != set);
+            let has_moved = self.wait_for(Span::millis(500), has_moved);
+            self.sim.tally.add(RECONFIGURED, u64::from(has_moved));
+        }
+        if random.one_in(2) {
+            self.reassign(&[id], &[leader])?;
+            let has_moved = |sim: &mut Sim| sim.only_on(leader).contains(&id);
+            let has_moved = self.wait_for(Span::seconds(2), has_moved);
+            self.sim.tally.add(MOVED_AWAY, u64::from(has_moved));
+        }
+        Some(())
     }
 
     /// Starts the only voter twice on the same backup, and creates another topic each time. A
@@ -132,6 +190,15 @@ fn a_follower_keeps_what_the_backup_of_its_leader_lacks() {
         &outline,
         "a restarted leader has all records",
         LAST_COPY_DELETED,
+    );
+}
+
+#[test]
+fn a_follower_that_is_moved_away_keeps_what_the_backup_of_one_shard_lacks() {
+    let outline = Outline::of(&[2; 5]).with(&[Feature::OldDirectory]);
+    check_reached(
+        &outline.with_faults(&[]),
+        &[ONE_SHARD, MOVED_AWAY, RECONFIGURED],
     );
 }
 

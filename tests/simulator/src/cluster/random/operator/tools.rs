@@ -12,7 +12,7 @@ use super::TOPIC_PREFIX;
 use crate::broker::configs::{SET, edit_of};
 use crate::broker::{create_topic_request, fetch_of, name, produce_of, values_in};
 use thalweg_base::random::Random;
-use thalweg_base::{NodeId, Span};
+use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::PartitionLocation;
 use thalweg_runtime::sim::SimDisk;
 use thalweg_wire::ErrorCode;
@@ -34,6 +34,15 @@ pub fn broker_ids(nodes: &[usize]) -> Vec<i32> {
 pub struct DataDirectory {
     number: u64,
     disks: Vec<SimDisk>,
+}
+
+impl DataDirectory {
+    /// Replaces the directory of one shard with that of a backup.
+    pub fn with_shard_of(mut self, mut backup: Self, shard: ShardId) -> Self {
+        let index = usize::from(shard.0);
+        self.disks[index] = backup.disks.swap_remove(index);
+        self
+    }
 }
 
 impl Sim {
