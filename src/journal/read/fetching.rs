@@ -14,10 +14,10 @@ use thalweg_runtime::{DiskError, DiskOutput};
 use super::plan::LocatedRow;
 use super::ranges::{PendingRead, Range, Source, block_of, cover, cover_within, file_of};
 use super::reads::{Purpose, Reads};
-use super::windows::{Lookup, WindowId};
+use super::windows::{Lookup, READ_COST_BYTES, WindowId};
 
 /// The size from which an entry is worth a disk read of its own. A full batch of Java's has 16 KiB.
-const DIRECT_COPY_BYTES_MIN: u32 = 12 << 10;
+const DIRECT_BYTES_MIN: u32 = 12 << 10;
 
 impl Reads {
     /// Serves the rows from memory if all are cached. Otherwise queues disk reads and returns
@@ -43,7 +43,7 @@ impl Reads {
                 None if matches!(token, CLEANING | UNCACHED) => {
                     Source::Disk(cover(&mut ranges, view.catalog, &entry))
                 }
-                None if token.0 >= FIRST_COPY.0 && entry.row.length >= DIRECT_COPY_BYTES_MIN => {
+                None if token.0 >= FIRST_COPY.0 && entry.row.length >= DIRECT_BYTES_MIN => {
                     let gap_max = u64::from(entry.row.length);
                     Source::Disk(cover_within(&mut ranges, view.catalog, &entry, gap_max))
                 }
@@ -134,7 +134,10 @@ impl Reads {
             }
             Lookup::Miss => {
                 self.record_miss(view, entry);
-                return Source::Disk(cover(ranges, view.catalog, entry));
+                return Source::Disk(match entry.row.length >= DIRECT_BYTES_MIN {
+                    true => cover_within(ranges, view.catalog, entry, READ_COST_BYTES),
+                    false => cover(ranges, view.catalog, entry),
+                });
             }
         };
         let known = ranges.iter().rposition(|range| range.window == Some(id));

@@ -5,6 +5,9 @@
 //! for all, and concurrent reads wait for it. When a reader moves on to the next window, the one
 //! after that is read ahead. Reads of isolated batches bypass the cache.
 //!
+//! Readers that are further apart than the cache reaches would each read all windows for a small
+//! part of them. So windows are read only as long as they save the device work (`Savings`).
+//!
 //! This module does no I/O and never duplicates the tail cache. `growth` sets its size.
 
 use std::collections::{HashMap, VecDeque};
@@ -32,6 +35,46 @@ const YOUNG_SHARE: usize = 3;
 const YOUNG_MIN: usize = 2;
 /// The number of partly requested or evicted windows that are tracked.
 const REMEMBERED_MAX: usize = 4096;
+/// A disk read costs about as much as transferring this many more bytes. A cloud volume with 3,000
+/// operations and 125 MB a second has that ratio.
+pub const READ_COST_BYTES: u64 = 32 << 10;
+/// This many windows may be read before any of them has been used. A fetch of 50 MB spans 27.
+const UNUSED_MAX: u64 = 64;
+/// A payload that is read directly adds 1/8 of its size to the savings, so that a window is tried
+/// again from time to time.
+const RETRY_SHARE: u64 = 8;
+
+/// A token bucket of the device's work that windows have saved, in bytes.
+#[derive(Debug)]
+struct Savings {
+    bytes: u64,
+    /// The cost of a window. It is 3/4 of its size, because no reader uses the overlap and the
+    /// groups' headers, and because a window is also read ahead.
+    window_cost: u64,
+}
+
+impl Savings {
+    fn new(grid: Grid) -> Self {
+        let window_cost = u64::from(grid.bytes) / 4 * 3;
+        let bytes = UNUSED_MAX * window_cost;
+        Self { bytes, window_cost }
+    }
+
+    /// Counts the lookup of a payload of `length` bytes.
+    fn count(&mut self, found: &Lookup, length: u32) {
+        let saved = match found {
+            Lookup::Miss => u64::from(length) / RETRY_SHARE,
+            Lookup::Cached(..) | Lookup::Checked(_) | Lookup::Loading(_) => {
+                u64::from(length) + READ_COST_BYTES
+            }
+        };
+        self.bytes = (self.bytes + saved).min(UNUSED_MAX * self.window_cost);
+    }
+
+    fn allow_window(&self) -> bool {
+        self.bytes >= self.window_cost
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct WindowId {
@@ -145,6 +188,7 @@ pub struct Windows {
     evicted: RecentWindows<()>,
     reread_bytes: u64,
     is_full: bool,
+    savings: Savings,
     /// Windows waiting to be read, each with its end position.
     due: Vec<(WindowId, u32)>,
 }
@@ -163,6 +207,7 @@ impl Windows {
             evicted: RecentWindows::default(),
             reread_bytes: 0,
             is_full: false,
+            savings: Savings::new(grid),
             due: Vec::new(),
         }
     }
@@ -193,6 +238,12 @@ impl Windows {
     /// Looks up a payload and schedules window reads as needed. `limit` gives each segment's
     /// readable length: later bytes are in the tail cache or still being written.
     pub fn seek(&mut self, entry: &LocatedRow, limit: impl Fn(u32) -> u32) -> Lookup {
+        let found = self.find(entry, limit);
+        self.savings.count(&found, entry.row.length);
+        found
+    }
+
+    fn find(&mut self, entry: &LocatedRow, limit: impl Fn(u32) -> u32) -> Lookup {
         let id = self.grid.at(entry.segment, entry.at);
         let end = entry.at + entry.row.length;
         if end > self.grid.start(id) + self.grid.bytes {
@@ -228,7 +279,14 @@ impl Windows {
             }
             self.forget(id);
         }
-        if !(self.warms(id, entry.row.length) | follows) || !self.schedule(id, limit(id.segment)) {
+        if !(self.warms(id, entry.row.length) | follows) {
+            return Lookup::Miss;
+        }
+        if !self.schedule(id, limit(id.segment)) {
+            // A larger cache would still have had the payload.
+            if self.evicted.contains(&id) {
+                self.reread_bytes += u64::from(entry.row.length);
+            }
             return Lookup::Miss;
         }
         if follows {
@@ -281,13 +339,15 @@ impl Windows {
         *requested >= self.grid.bytes / WANTED_SHARE
     }
 
-    /// Schedules a read of the window. Returns false if it is empty or the cache has no space.
+    /// Schedules a read of the window. Returns false if it is empty, if the recent windows were not
+    /// worth reading, or if the cache has no space.
     fn schedule(&mut self, id: WindowId, limit: u32) -> bool {
         let start = self.grid.start(id);
         let end = limit.min(start + self.grid.bytes);
-        if end <= start || !self.make_space() {
+        if end <= start || !self.savings.allow_window() || !self.make_space() {
             return false;
         }
+        self.savings.bytes -= self.savings.window_cost;
         self.bytes += u64::from(self.grid.bytes);
         let window = Window {
             end,

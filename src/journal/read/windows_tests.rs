@@ -143,9 +143,9 @@ fn a_payload_that_fits_in_no_window_is_read_directly() {
     assert!(numbers(&mut windows).is_empty());
 }
 
-/// Requests the start of a segment's only window. Returns whether it was a cache hit.
+/// Requests most of a segment's only window. Returns whether it was a cache hit.
 fn request_in(windows: &mut Windows, segment: u32) -> bool {
-    let found = windows.seek(&row_in(segment, 0, WINDOW / 8), |_| WINDOW);
+    let found = windows.seek(&row_in(segment, 0, WINDOW / 4 * 3), |_| WINDOW);
     complete_reads(windows);
     matches!(found, Lookup::Cached(..))
 }
@@ -293,4 +293,40 @@ fn rereads_of_evicted_windows_are_reported_as_demand() {
     );
     assert_eq!(with_space, (false, 0));
     assert_eq!(windows.bytes(), KEPT_MIN * u64::from(WINDOW));
+}
+
+/// Reads 32 KiB batches in order, of which each `apart`-th belongs to the reader, from these
+/// segments of 128 MiB. Returns the bytes read from the disk for each byte that the reader gets,
+/// and the share of its batches that came from windows.
+fn drain(windows: &mut Windows, segments: std::ops::Range<u32>, apart: usize) -> (f64, f64) {
+    const BATCH: u32 = 32 << 10;
+    let (mut batches, mut direct, mut window_bytes) = (0.0, 0.0, 0.0);
+    for segment in segments {
+        for at in (0..128 << 20).step_by(apart * BATCH as usize) {
+            let found = windows.seek(&row_in(segment, at, BATCH), |_| 128 << 20);
+            batches += 1.0;
+            direct += f64::from(u8::from(matches!(found, Lookup::Miss)));
+            for (id, start, end) in windows.take_due() {
+                window_bytes += f64::from(end - start);
+                windows.ended(id, Ok(Bytes::new()));
+            }
+        }
+    }
+    let read = window_bytes / f64::from(BATCH) + direct;
+    (read / batches, 1.0 - direct / batches)
+}
+
+#[test]
+fn windows_are_read_only_while_their_readers_use_them() {
+    let mut windows = Windows::new(ByteCount::mib(128));
+
+    let all = drain(&mut windows, 0..10, 1);
+    drain(&mut windows, 10..12, 6);
+    let sixth = drain(&mut windows, 12..30, 6);
+    let all_again = drain(&mut windows, 30..40, 1);
+
+    assert!(all.0 < 1.1 && all.1 > 0.99, "{all:?}");
+    // Whole windows would be 6.4 bytes for each.
+    assert!(sixth.0 < 1.3, "{sixth:?}");
+    assert!(all_again.0 < 1.1 && all_again.1 > 0.95, "{all_again:?}");
 }
