@@ -7,7 +7,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -23,10 +23,8 @@ use super::{LoadError, Plan};
 use thalweg_client::Stream;
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
-/// How often a blocked receiver checks whether the run is over.
+/// How often a blocked receiver or sender checks whether the run is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a sender with a full window checks for a free slot.
-const WINDOW_POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// The longest that a sender sleeps before checking whether the run has stopped.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 /// The delay before the first record is due, which lets all threads start.
@@ -126,6 +124,8 @@ impl<'a> Schedule<'a> {
 struct Pipeline {
     /// The number of the first record of each request in flight.
     in_flight: Mutex<VecDeque<u64>>,
+    /// Wakes a sender whose window was full. Polling would take CPU time from a slow broker.
+    has_free_slot: Condvar,
     sender_done: AtomicBool,
     receiver_failed: AtomicBool,
 }
@@ -381,11 +381,15 @@ struct Stopped;
 
 /// Waits until fewer than `IN_FLIGHT_MAX` requests are in flight, if batches may need resending.
 fn wait_for_window(job: &Job<'_>, pipeline: &Pipeline) -> Result<(), Stopped> {
-    while job.plan.follows() && lock(&pipeline.in_flight).len() >= IN_FLIGHT_MAX {
+    let mut in_flight = lock(&pipeline.in_flight);
+    while job.plan.follows() && in_flight.len() >= IN_FLIGHT_MAX {
         if pipeline.receiver_failed.load(Ordering::Acquire) || job.shared.phase() == Phase::Stop {
             return Err(Stopped);
         }
-        thread::sleep(WINDOW_POLL_INTERVAL);
+        let woken = pipeline
+            .has_free_slot
+            .wait_timeout(in_flight, POLL_INTERVAL);
+        in_flight = woken.unwrap_or_else(PoisonError::into_inner).0;
     }
     if pipeline.receiver_failed.load(Ordering::Acquire) {
         return Err(Stopped);
@@ -442,6 +446,9 @@ fn receive(
             return Err(LoadError::Reply("a response without a request"));
         };
         let now = job.shared.now_ns();
+        if job.plan.follows() {
+            pipeline.has_free_slot.notify_one();
+        }
         waiting_since = now;
         let records = good * u64::from(job.batches.records);
         let bytes = good * job.batches.batch_bytes;
