@@ -100,8 +100,7 @@ impl AccessState {
                 if self.users.len() >= ENTRIES_MAX && changes.iter().any(is_new) {
                     return Err(full);
                 }
-                let effects = changes.iter().flat_map(|it| it.effects(&self.users));
-                Ok(AccessChange::Credentials(effects.collect()))
+                Ok(AccessChange::Credentials(effects_of(changes, &self.users)))
             }
             AccessCommand::AddInitialUsers(_) if self.has_initial_users => {
                 Err(AccessRefusal::Unchanged)
@@ -191,6 +190,22 @@ fn one_change<'a>(acls: impl Iterator<Item = &'a Acl>) -> Result<Vec<Acl>, Acces
     Ok(distinct.into_iter().cloned().collect())
 }
 
+/// Returns the effects of all `changes`, each of which sees those before it.
+fn effects_of(changes: &[CredentialChange], users: &Users) -> Vec<CredentialChange> {
+    let named = changes
+        .iter()
+        .filter_map(|it| users.get_key_value(&it.user));
+    let mut named: Users = named.map(|(user, it)| (user.clone(), it.clone())).collect();
+    let mut all = Vec::new();
+    for change in changes {
+        for effect in change.effects(&named) {
+            effect.apply(&mut named);
+            all.push(effect);
+        }
+    }
+    all
+}
+
 impl CredentialChange {
     /// Returns the changes that create `users`.
     pub fn of(users: &Users) -> impl Iterator<Item = Self> {
@@ -203,35 +218,43 @@ impl CredentialChange {
         })
     }
 
-    /// Returns this change with its revision, after the deletion of the user's other credential if
-    /// that would keep the old password valid without the administrator having named its mechanism.
+    /// Returns this change with its revision, after its effect on the user's other credential. That
+    /// is deleted if it would keep the old password valid for a mechanism that nobody has named.
     fn effects(&self, users: &Users) -> Vec<Self> {
         let mut all = users.get(&self.user).into_iter().flatten();
-        let other = all.clone().find(|(it, _)| **it != self.mechanism);
-        let (Some(new), Some((mechanism, other))) = (&self.credential, other) else {
+        let Some((mechanism, other)) = all.clone().find(|(it, _)| **it != self.mechanism) else {
             return vec![self.clone()];
         };
+        // Earlier releases have derived credentials only in pairs.
+        let is_unknown_pair = users[&self.user].len() == ScramMechanism::ALL.len()
+            && all.all(|(_, it)| it.scope == PasswordScope::Unknown);
         let is_other_implicit = match other.scope {
-            PasswordScope::BothMechanisms => true,
+            PasswordScope::BothMechanisms | PasswordScope::UnknownOfPair => true,
             PasswordScope::OneMechanism => false,
-            // Earlier releases have derived credentials only in pairs.
-            PasswordScope::Unknown => {
-                all.any(|(it, old)| *it == self.mechanism && old.scope == PasswordScope::Unknown)
-            }
+            PasswordScope::Unknown => is_unknown_pair,
         };
-        let is_outdated = is_other_implicit && new.scope == PasswordScope::OneMechanism;
-        let deletion = is_outdated.then(|| Self {
+        let change = |mechanism, credential: Option<ScramCredential>| Self {
             user: self.user.clone(),
-            mechanism: *mechanism,
-            credential: None,
-        });
-        let mut credential = ScramCredential::clone(new);
-        credential.revision = other.revision.saturating_add(1);
-        let upsertion = Self {
-            credential: Some(Arc::new(credential)),
-            ..self.clone()
+            mechanism,
+            credential: credential.map(Arc::new),
         };
-        deletion.into_iter().chain([upsertion]).collect()
+        let mut credential = self.credential.as_deref().cloned();
+        let mut effects = Vec::new();
+        if is_other_implicit && self.has_scope(PasswordScope::OneMechanism) {
+            effects.push(change(*mechanism, None));
+        } else if is_unknown_pair {
+            let marked = ScramCredential::clone(other).with_scope(PasswordScope::UnknownOfPair);
+            effects.push(change(*mechanism, Some(marked)));
+        }
+        if let Some(credential) = &mut credential {
+            credential.revision = other.revision.saturating_add(1);
+        }
+        effects.push(change(self.mechanism, credential));
+        effects
+    }
+
+    fn has_scope(&self, scope: PasswordScope) -> bool {
+        self.credential.as_ref().is_some_and(|it| it.scope == scope)
     }
 
     pub fn apply(&self, users: &mut Users) {
@@ -264,7 +287,9 @@ impl AccessChange {
             Self::AclsAdded(acls) => acls.iter().map(|acl| format!("added: {acl}")).collect(),
             Self::AclsRemoved(acls) => acls.iter().map(|acl| format!("removed: {acl}")).collect(),
             Self::Credentials(all) | Self::InitialUsers(all) => {
-                all.iter().map(credential).collect()
+                // Marking a credential as one of a pair sets no password.
+                let is_shown = |it: &&CredentialChange| !it.has_scope(PasswordScope::UnknownOfPair);
+                all.iter().filter(is_shown).map(credential).collect()
             }
             Self::Quotas(all) => all.iter().map(quota).collect(),
         }
@@ -339,6 +364,27 @@ mod tests {
 
         assert!(state.users.is_empty());
         assert_eq!(again, Err(AccessRefusal::Unchanged));
+    }
+
+    #[test]
+    fn the_deletion_of_a_pair_of_an_earlier_release_is_complete_and_audited_as_such() {
+        let pair = |exists| {
+            let of_mechanism = |mechanism| CredentialChange {
+                mechanism,
+                ..user(exists).remove(0)
+            };
+            ScramMechanism::ALL.map(of_mechanism).to_vec()
+        };
+        let mut state = AccessState::default();
+        state.apply(&AccessChange::Credentials(pair(true)));
+
+        let command = AccessCommand::AlterCredentials(pair(false));
+        let change = state.decide(&command).unwrap();
+        state.apply(&change);
+
+        assert!(state.users.is_empty());
+        let deletions = AccessChange::Credentials(pair(false));
+        assert_eq!(change.describe(), deletions.describe());
     }
 
     #[test]

@@ -400,6 +400,12 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
         let secrets = Secrets::of(&secret);
         return if secrets.own.is_empty() || secrets.own == ClusterConfig::BYTE_ORDER_MARK {
             Err(format!("peer.secret.file {file} is empty"))
+        } else if secrets.has_only_placeholders() {
+            Err(format!(
+                "peer.secret.file {file}: a ${{...}} is not replaced in this file; write the \
+                 secret itself. If the cluster already runs with this text, add a new secret as \
+                 the second line, and rotate to it"
+            ))
         } else {
             Ok(secrets)
         };

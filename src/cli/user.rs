@@ -16,6 +16,7 @@ use super::console::caller;
 use super::table::Table;
 use super::{Failure, hint, paths, print_line};
 use thalweg_access::Secret;
+use thalweg_access::jaas::has_placeholder;
 use thalweg_access::sasl::{BOTH_MECHANISMS_TAG, ITERATIONS, Mechanism, ScramMechanism};
 use thalweg_runtime::read_hidden_line;
 use thalweg_tls::random_bytes;
@@ -282,6 +283,12 @@ fn password(options: &AddUser) -> Result<Secret, Failure> {
         return Err(Failure::usage(format!(
             "the password from {source} must have 1 to {PASSWORD_BYTES_MAX} bytes; \
              --generate-password makes one"
+        )));
+    }
+    if options.password_file.is_some() && has_placeholder(&password) {
+        return Err(Failure::usage(format!(
+            "a ${{...}} is not replaced in {source}; write the password itself, or give a password \
+             with these characters on standard input"
         )));
     }
     Ok(Secret::new(password))

@@ -55,6 +55,13 @@ fn users_are_added_with_a_password_from_each_source_listed_and_removed() {
     assert_fails(&again, FAILED, "there is no user filed");
     let empty = secured.run_as("admin", "user add empty", "\n");
     assert_fails(&empty, USAGE, "--generate-password");
+    let template = write(&secured.scratch, "template", "pre-${PASSWORD}\n");
+    let unfilled = secured.run_as(
+        "admin",
+        &format!("user add t --password-file {template}"),
+        "",
+    );
+    assert_fails(&unfilled, USAGE, "is not replaced");
     let prefixed = secured.run_as("admin", "user add User:x --generate-password", "");
     assert_fails(&prefixed, USAGE, "leave out the prefix");
     let itself = secured.run_as("admin", "user remove admin", "");

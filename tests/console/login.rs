@@ -161,6 +161,20 @@ fn a_removed_user_or_a_changed_password_ends_the_session() {
 }
 
 #[test]
+fn after_a_change_for_one_mechanism_the_old_password_does_not_log_in() {
+    let supers = "super.users=User:admin;User:ANONYMOUS";
+    let node = Node::secured("SASL_PLAINTEXT", supers, &ANY_PORT);
+    let nobody = node.browser();
+    nobody.login("admin", PASSWORD);
+
+    let added = node.command("user add admin --generate-password --mechanism SCRAM-SHA-512");
+
+    let password = added["password"].as_str().expect("it is printed");
+    nobody.login("admin", password).get("topics").ok();
+    assert_eq!(nobody.try_login("admin", PASSWORD).status, 401);
+}
+
+#[test]
 fn without_a_login_the_console_is_the_user_anonymous() {
     let node = Node::secured("SSL", "", &ANY_PORT);
     let browser = node.browser();

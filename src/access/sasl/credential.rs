@@ -20,6 +20,9 @@ pub const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
 /// the client sets the same password for the other mechanism too. Kafka ignores it.
 pub const BOTH_MECHANISMS_TAG: i32 = 10_030;
 
+/// The length of the salts that Thalweg's commands and initial users have had in every release.
+const OWN_SALT_BYTES: usize = 32;
+
 /// The credentials of all users, by name. No user is without one.
 pub type Users = BTreeMap<Arc<str>, BTreeMap<ScramMechanism, Arc<ScramCredential>>>;
 
@@ -102,6 +105,8 @@ pub enum PasswordScope {
     /// A release that does not record the scope has stored the credential.
     #[default]
     Unknown,
+    /// Such a release has stored the credential beside one that has since been changed or deleted.
+    UnknownOfPair,
     /// The administrator has named no mechanism, and Thalweg has derived a credential for each.
     BothMechanisms,
     /// The administrator has named this mechanism.
@@ -158,6 +163,11 @@ impl ScramCredential {
         let iterations = *ITERATIONS.start();
         let salted = mechanism.salted_password(password, salt, iterations);
         Self::new(mechanism, salt, iterations, &salted)
+    }
+
+    /// Returns whether the salt shows that another tool, such as `kafka-configs`, has set this.
+    pub(super) fn is_of_another_tool(&self) -> bool {
+        self.salt.len() != OWN_SALT_BYTES
     }
 
     /// Returns whether `client_key` belongs to this credential, in constant time.

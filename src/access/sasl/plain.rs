@@ -80,8 +80,12 @@ pub(super) fn start(
     }))))
 }
 
-/// Returns the credential that was set last. If the order is unknown, that of an enabled mechanism
-/// is the one that the administrator maintains.
+/// Returns the credential that was set last.
+///
+/// Earlier releases did not record the order. Their PLAIN checked SHA-256, so the other credential
+/// was in use only if its mechanism is enabled, and an upgrade must not put it to use. Among those
+/// in use, one from another tool is the later one, because Thalweg sets both by default. Otherwise
+/// the administrator maintains that of an enabled mechanism. The last resort is SHA-256.
 fn current_credential<'a>(
     user: &str,
     config: &SaslConfig,
@@ -90,7 +94,9 @@ fn current_credential<'a>(
     let credentials = users.get(user)?.iter();
     credentials.max_by_key(|(mechanism, credential)| {
         let is_enabled = (config.mechanisms).contains_key(&Mechanism::Scram(**mechanism));
-        (credential.revision, is_enabled, Reverse(**mechanism))
+        let was_in_use = is_enabled || **mechanism == ScramMechanism::Sha256;
+        let guess = (was_in_use, credential.is_of_another_tool(), is_enabled);
+        (credential.revision, guess, Reverse(**mechanism))
     })
 }
 

@@ -2,7 +2,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::state::CredentialChange;
+use crate::state::{AccessChange, CredentialChange};
 use crate::{AccessCommand, AccessState, SecureRandom};
 use thalweg_base::WallMs;
 use thalweg_base::random::{Random, fuzz_runs};
@@ -156,17 +156,26 @@ fn a_verified_plain_password_is_cached_until_its_credential_changes() {
     assert!(broker.login(Mechanism::Plain, "a,n=n", "pw").is_err());
 }
 
-/// Sets passwords in this order, and returns those that PLAIN, SHA-256 and SHA-512 then accept.
+/// Sets passwords in this order, and returns those that PLAIN, SHA-256 and SHA-512 then accept. An
+/// empty password deletes the credential.
 fn accepted_after(changes: &[(ScramMechanism, PasswordScope, &str)]) -> [String; 3] {
     let mut state = AccessState::default();
     for (mechanism, scope, password) in changes {
         let credential = ScramCredential::of_password(*mechanism, &Secret::new(*password), b"s");
+        let credential = Arc::new(credential.with_scope(*scope));
         let command = AccessCommand::AlterCredentials(vec![CredentialChange {
             user: "ann".into(),
             mechanism: *mechanism,
-            credential: Some(Arc::new(credential.with_scope(*scope))),
+            credential: (!password.is_empty()).then_some(credential),
         }]);
-        let stored = serde_json::to_string(&state.decide(&command).unwrap()).unwrap();
+        let change = match command {
+            // An earlier release has stored the change as it came.
+            AccessCommand::AlterCredentials(all) if *scope == PasswordScope::Unknown => {
+                AccessChange::Credentials(all)
+            }
+            command => state.decide(&command).unwrap(),
+        };
+        let stored = serde_json::to_string(&change).unwrap();
         state.apply(&serde_json::from_str(&stored).unwrap());
     }
     let mut broker = Broker::new();
@@ -192,6 +201,59 @@ fn an_old_password_stays_valid_only_for_a_mechanism_that_the_administrator_has_n
     assert_eq!(after(OneMechanism, Sha512), ["new", "old", "new"]);
     let added = [(Sha256, Unknown, "old"), (Sha512, OneMechanism, "new")];
     assert_eq!(accepted_after(&added), ["new", "old", "new"]);
+}
+
+#[test]
+fn an_old_password_does_not_survive_a_change_in_two_steps() {
+    use PasswordScope::{BothMechanisms, OneMechanism, Unknown};
+    use ScramMechanism::{Sha256, Sha512};
+    let (deleted, new) = ((Sha512, OneMechanism, ""), (Sha512, OneMechanism, "new"));
+    let half_of_both = (Sha512, BothMechanisms, "other");
+
+    for scope in [Unknown, BothMechanisms] {
+        let pair = [(Sha256, scope, "old"), (Sha512, scope, "old")];
+        let after = |changes: &[_]| accepted_after(&[&pair[..], changes].concat());
+
+        assert_eq!(after(&[deleted]), ["old", "old", ""]);
+        assert_eq!(after(&[deleted, new]), ["new", "", "new"]);
+        assert_eq!(after(&[half_of_both, new]), ["new", "", "new"]);
+    }
+}
+
+#[test]
+fn plain_prefers_the_credential_of_another_tool_if_the_order_is_unknown() {
+    for changed in ScramMechanism::ALL {
+        let credentials = ScramMechanism::ALL.map(|mechanism| {
+            let (password, salt) = match mechanism == changed {
+                true => (Secret::new("new"), &[b'a'; 26][..]),
+                false => (Secret::new("old"), &[7; 32][..]),
+            };
+            let credential = ScramCredential::of_password(mechanism, &password, salt);
+            (mechanism, Arc::new(credential))
+        });
+        let mut broker = Broker::new();
+        broker.users = [("ann".into(), credentials.into())].into();
+        broker.config.mechanisms = [(SHA256, 0), (SHA512, 0)].into();
+
+        assert!(broker.login(Mechanism::Plain, "ann", "new").is_ok());
+        assert!(broker.login(Mechanism::Plain, "ann", "old").is_err());
+    }
+}
+
+#[test]
+fn an_upgrade_does_not_put_the_password_of_a_disabled_mechanism_to_use() {
+    let of = |mechanism, password, salt: &[u8]| {
+        let credential = ScramCredential::of_password(mechanism, &Secret::new(password), salt);
+        (mechanism, Arc::new(credential))
+    };
+    let new = of(ScramMechanism::Sha256, "new", &[7; 32]);
+    let of_another_tool = of(ScramMechanism::Sha512, "old", &[b'a'; 26]);
+    let mut broker = Broker::new();
+    broker.users = [("ann".into(), [new, of_another_tool].into())].into();
+    broker.config.mechanisms = [(SHA256, 0)].into();
+
+    assert!(broker.login(Mechanism::Plain, "ann", "new").is_ok());
+    assert!(broker.login(Mechanism::Plain, "ann", "old").is_err());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! This is a rotation whose old secret is the empty one, which nodes without a secret prove. Nodes
 //! at neighbouring stages accept each other, so each stage is one rolling restart.
 
+use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::BrokerConfig;
 
 use super::Secrets;
@@ -34,6 +35,12 @@ impl Secrets {
         self.own.is_empty() || self.other.as_ref().is_some_and(Vec::is_empty)
     }
 
+    /// Returns whether the file is a template that was not filled in. A placeholder beside a real
+    /// secret gets only a warning, so that a cluster which runs with one can rotate.
+    pub(super) fn has_only_placeholders(&self) -> bool {
+        is_placeholder(&self.own) && self.other.as_deref().is_none_or(is_placeholder)
+    }
+
     /// Returns a warning if there is a secret, but it does not protect the peer port.
     pub fn warning(&self) -> Option<&'static str> {
         let is_short = |secret: &Vec<u8>| (1..SECRET_BYTES_MIN).contains(&secret.len());
@@ -47,10 +54,19 @@ impl Secrets {
                 "a secret in peer.secret.file has fewer than 16 bytes, so whoever reaches the peer \
                  port may guess it; rotate to one from `openssl rand -hex 32`",
             )
+        } else if is_placeholder(&self.own) || self.other.as_deref().is_some_and(is_placeholder) {
+            Some(
+                "a secret in peer.secret.file has a ${...}, which is not replaced, so whoever \
+                 knows the template can act as a node; finish the rotation to the other secret",
+            )
         } else {
             None
         }
     }
+}
+
+fn is_placeholder(secret: &[u8]) -> bool {
+    str::from_utf8(secret).is_ok_and(has_placeholder)
 }
 
 #[cfg(test)]
@@ -80,6 +96,27 @@ mod tests {
             }
         }
         assert!(at("accept", b"").is_err() && at("send", b"one\ntwo").is_err());
+    }
+
+    #[test]
+    fn a_placeholder_is_accepted_only_during_a_rotation_to_a_real_secret() {
+        let path = std::env::temp_dir().join(format!("thalweg-template-{}", std::process::id()));
+        let read = |content: &str| {
+            std::fs::write(&path, content).expect("a file");
+            let secrets = crate::peers::secrets(path.to_str(), &[]);
+            std::fs::remove_file(&path).expect("ours");
+            secrets.map(|it| it.warning())
+        };
+        let (template, real) = ("prod-${hunter2}-secret", "sixteen letters!");
+
+        for content in [template.to_owned(), format!("{template}\n{template}")] {
+            let refusal = read(&content).expect_err("a template");
+            assert!(refusal.contains("${...}") && !refusal.contains("hunter2"));
+        }
+        for content in [format!("{template}\n{real}"), format!("{real}\n{template}")] {
+            let warning = read(&content).expect("a rotation");
+            assert!(warning.is_some_and(|it| it.contains("${...}")));
+        }
     }
 
     #[test]

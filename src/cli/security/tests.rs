@@ -288,9 +288,11 @@ fn a_placeholder_never_becomes_a_password() {
     let scratch = Scratch::new("placeholders");
     let module = format!("{PLAIN_MODULE} user_a=\"${{hunter2}}\";");
     let jaas = scratch.write("jaas.conf", &format!("KafkaServer {{ {module} }};"));
-    let users = scratch.write("users", "a=${hunter2}\n");
+    let whole = scratch.write("whole", "a=${hunter2}\n");
+    let part = scratch.write("part", "a=pre-${hunter2}-post\n");
 
-    for (key, path) in [(JAAS_FILE, jaas), (users::USERS_FILE, users)] {
+    let users = users::USERS_FILE;
+    for (key, path) in [(JAAS_FILE, jaas), (users, whole), (users, part)] {
         let refusal = load(&format!("{TWO_WITH_SASL}{key}={path}")).expect_err(key);
 
         assert!(refusal.contains("${") && !refusal.contains("hunter2"));

@@ -40,7 +40,7 @@ pub fn initial(broker: &BrokerConfig, has_data: bool) -> Result<Users, String> {
         if entry.key.is_empty() || password.expose().is_empty() {
             return Err(invalid(entry.at.line, "write each user as NAME=PASSWORD"));
         }
-        if password.expose().starts_with("${") && has_placeholder(password.expose()) {
+        if has_placeholder(password.expose()) {
             let why = "a ${...} is not replaced in this file; write the password itself. If an \
                 earlier start has stored this text as the password, also change it with 'thalweg \
                 user add'";
