@@ -11,6 +11,7 @@ use crate::error::VERSION_1_REMEDY;
 use crate::subject::{common_name, format_name};
 
 const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+const KEY_USAGE: &str = "2.5.29.15";
 const SUBJECT_ALTERNATIVE_NAME: &str = "2.5.29.17";
 const DAY_MS: i64 = 86_400_000;
 /// Automatic renewal usually runs 30 days before the expiry, and should cause no warning.
@@ -31,6 +32,10 @@ pub(crate) struct Certificate {
     pub public_key: Vec<u8>,
     /// Whether it may issue other certificates.
     pub is_authority: bool,
+    /// The encoded extension.
+    pub basic_constraints: Option<Vec<u8>>,
+    /// Whether it has no key usage, or one with `digitalSignature`.
+    pub may_sign_handshakes: bool,
     pub dns_names: Vec<String>,
     pub addresses: Vec<IpAddr>,
 }
@@ -68,6 +73,8 @@ impl Certificate {
             public_key: public_key.clone(),
             // Version 1 has no extension that could say so.
             is_authority: is_version_1 && issuer == subject,
+            basic_constraints: None,
+            may_sign_handshakes: true,
             dns_names: Vec::new(),
             addresses: Vec::new(),
         };
@@ -85,6 +92,10 @@ impl Certificate {
         if oid == BASIC_CONSTRAINTS {
             let is_true = |flag: &Vec<u8>| yasna::parse_ber(flag, |it| it.read_bool()) == Ok(true);
             self.is_authority = asn1::sequence(&value)?.first().is_some_and(is_true);
+            self.basic_constraints = Some(extension.to_vec());
+        } else if oid == KEY_USAGE {
+            // A BIT STRING: the tag, the length, the count of unused bits, and then this bit.
+            self.may_sign_handshakes = matches!(value[..], [0x03, _, _, 0x80..=0xff, ..]);
         } else if oid == SUBJECT_ALTERNATIVE_NAME {
             for name in asn1::sequence(&value)? {
                 if let Some(name) = asn1::implicit_octets(&name, 2) {

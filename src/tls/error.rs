@@ -37,8 +37,8 @@ pub fn explain(error: &Error) -> String {
             "the client sent no certificate, but ssl.client.auth is required. Set the client's \
              ssl.keystore.location (librdkafka: ssl.certificate.location and ssl.key.location) \
              to a certificate from a CA in the broker's trust store. A client also sends none if \
-             its key is of a type that the broker does not support, such as P-521: use RSA, P-256, \
-             P-384 or Ed25519"
+             its key is of a type that the broker does not support, such as Ed448: use RSA, P-256, \
+             P-384, P-521 or Ed25519"
         }
         Error::PeerIncompatible(
             PeerIncompatible::NoCipherSuitesInCommon | PeerIncompatible::NoKxGroupsInCommon,
@@ -79,8 +79,8 @@ pub(crate) fn explain_certificate(error: &CertificateError) -> String {
              SHA-256"
         }
         CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "the certificate or its CA has a key of an unsupported type, such as P-521, or one \
-             that does not suit the signature's hash. Use RSA, P-256, P-384 or Ed25519"
+            "the certificate or its CA has a key of an unsupported type, such as secp256k1, or one \
+             that does not suit the signature's hash. Use RSA, P-256, P-384, P-521 or Ed25519"
         }
         CertificateError::UnknownIssuer => {
             "the certificate is from an unknown CA. Add its CA to ssl.truststore.location, or \
@@ -101,7 +101,7 @@ pub(crate) fn explain_certificate(error: &CertificateError) -> String {
             "the extended key usage of the certificate does not allow this use. Issue it again \
              with serverAuth for a broker, or clientAuth for a client"
         }
-        // rustls has no variants for these errors of webpki, which it does not export.
+        // rustls has no variants for these errors of webpki.
         CertificateError::Other(other) => return explain_webpki(&in_words(&other.0)),
         other => return format!("the certificate is invalid: {}", in_words(other)),
     };
@@ -115,7 +115,8 @@ fn explain_webpki(words: &str) -> String {
         }
         "ca used as end entity" => {
             "the certificate is marked as a CA (CA:TRUE), and is not itself in the trust store. \
-             Add it to ssl.truststore.location, or issue it again with CA:FALSE"
+             Add it to ssl.truststore.location, or issue it again with CA:FALSE; a client's may \
+             instead have the key usage digitalSignature"
         }
         "unsupported critical extension" => {
             "the certificate or one of its chain has an unsupported critical extension, such as \

@@ -10,6 +10,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 use crate::error::TlsError;
+use crate::signatures::with_p521;
 use crate::store::{self, Passwords, Store, StoreError};
 
 /// A bundle of all public CAs has about 200 KiB.
@@ -208,7 +209,7 @@ fn read_suites(
     Ok(suites)
 }
 
-/// Returns the algorithms of ring, with all suites.
+/// Returns the algorithms of ring, with all suites, and with signatures by P-521.
 ///
 /// Key exchange by P-384 is left out. A rustls server chooses it whenever the client supports it,
 /// which costs Java and OpenSSL a second round trip, and both sides much more processor time.
@@ -217,10 +218,12 @@ fn read_suites(
     reason = "ring has no post-quantum algorithms, but builds much faster"
 )]
 pub(crate) fn provider() -> CryptoProvider {
+    let of_ring = rustls::crypto::ring::default_provider();
     CryptoProvider {
         cipher_suites: default_suites(),
         kx_groups: vec![kx_group::X25519, kx_group::SECP256R1],
-        ..rustls::crypto::ring::default_provider()
+        signature_verification_algorithms: with_p521(of_ring.signature_verification_algorithms),
+        ..of_ring
     }
 }
 

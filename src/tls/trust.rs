@@ -1,7 +1,8 @@
 //! Decides whether the other side's certificate is trusted.
 //!
 //! rustls verifies chains and signatures. This adds what Java also accepts: a certificate that is
-//! itself in the trust store, and a host that is named only by the common name.
+//! itself in the trust store, a client's certificate that is marked as a CA, and a host that is
+//! named only by the common name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use thalweg_base::WallMs;
 
 use crate::certificate::Certificate;
 use crate::error::{TlsError, explain};
+use crate::marked_as_ca;
 use crate::sessions::TicketSuspension;
 use crate::settings::{Source, provider};
 use crate::subject::format_name;
@@ -244,7 +246,14 @@ impl ClientCertVerifier for ClientVerifier {
         if !self.trust.lists(leaf, now)? {
             let chains = self.chains.as_ref();
             let chains = chains.ok_or(CertificateError::UnknownIssuer)?;
-            chains.verify_client_cert(leaf, issuers, now)?;
+            match chains.verify_client_cert(leaf, issuers, now) {
+                Ok(_) => {}
+                Err(error) if marked_as_ca::is_cause_of(&error) => {
+                    let (roots, algorithms) = (&self.trust.authorities, self.trust.algorithms.all);
+                    marked_as_ca::verify(leaf, issuers, roots, algorithms, now)?;
+                }
+                Err(error) => return Err(error),
+            }
         }
         let now_ms = now.as_secs().cast_signed().saturating_mul(1000);
         let end_ms = |der: &[u8]| Certificate::parse(der).map_or(now_ms, |it| it.not_after.0);

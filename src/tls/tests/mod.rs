@@ -1,5 +1,6 @@
 //! Tests of the crate. Sessions run in memory, and every key is made when the test runs.
 
+mod clients;
 mod handshakes;
 mod programs;
 mod stores;

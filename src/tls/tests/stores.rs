@@ -262,7 +262,6 @@ fn a_certificate_of_a_trusted_ca_is_refused_with_its_true_cause() {
     let server = server(&with(0), ClientAuth::Required);
 
     for (extension, hash, cause) in [
-        ("basicConstraints=CA:TRUE", "sha256", "CA:TRUE"),
         ("extendedKeyUsage=anyExtendedKeyUsage", "sha256", "usage"),
         ("certificatePolicies=critical,1.2.3", "sha256", "critical"),
         ("basicConstraints=CA:FALSE", "sha224", "signature algorithm"),
