@@ -4,6 +4,8 @@
 step differential       ci        150 alone  java 'every difference in the responses is a listed one'
 step differential_three rotating  180 alone  java 'the same with three nodes of each'
 step decisions          rotating  120 alone  java 'logins and ACLs are decided as Kafka decides them'
+step rights             ci         40 alone  java 'each request type needs the ACLs that it needs in Kafka'
+step rights_whole       rotating  300 alone  java 'the same in every version and form, and with more users'
 step commands           rotating  240 alone  python,java,go 'tools print the same, and Kafka passes our tests'
 step failover           long     5400 last   root,python,java,go,release 'the unavailability after each fault is measured'
 step beside_moves       long     1800 last   python,java,release 'moves and balancing are measured'
@@ -20,10 +22,16 @@ compare_responses() { # the number of nodes of each
     return 1
 }
 
-step_decisions() {
+step_decisions() { compare_decisions decisions; }
+
+step_rights() { compare_decisions rights --table newest; }
+
+step_rights_whole() { compare_decisions rights-whole --table whole; }
+
+compare_decisions() { # the folder, and more flags
     "$TARGET/tests/differential" --security --thalweg "$TARGET/tests/thalweg" \
-        --loadgen "$TARGET/tests/loadgen" --folder "$SCRATCH/decisions" && return
-    log_ends "$SCRATCH"/decisions/*/*.log
+        --loadgen "$TARGET/tests/loadgen" --folder "$SCRATCH/$1" "${@:2}" && return
+    log_ends "$SCRATCH/$1"/*/*.log
     return 1
 }
 

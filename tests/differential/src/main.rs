@@ -50,6 +50,14 @@ struct Arguments {
     /// Compare logins and authorization, on single brokers with SASL and ACLs
     #[arg(long, conflicts_with = "nodes")]
     security: bool,
+    /// With --security: play the table of request types by users' rights, instead of the seeds
+    #[arg(
+        long,
+        value_name = "EXTENT",
+        requires = "security",
+        conflicts_with = "seeds"
+    )]
+    table: Option<security::Extent>,
     /// Run only scripts whose `Api version case` contains one of these, and skip the check for
     /// obsolete listed differences
     #[arg(long)]

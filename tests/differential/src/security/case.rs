@@ -19,6 +19,8 @@ pub enum Step {
     /// Waits until the broker has applied all earlier metadata changes.
     Barrier,
     Connect,
+    /// Closes a user's connection. That user's next call logs in again.
+    Disconnect(&'static str),
     /// Sends a SASL token as a bare frame, as clients do after SaslHandshake version 0.
     Token(&'static str),
 }
@@ -52,6 +54,13 @@ pub const fn generator(
     }
 }
 
+/// The source of a generator's choices.
+pub enum Choices {
+    Random(Random),
+    /// The form with this number: it names all resources, and takes that item of each other choice.
+    Form(usize),
+}
+
 pub struct Case {
     pub api: &'static str,
     pub name: &'static str,
@@ -59,7 +68,7 @@ pub struct Case {
     pub user: &'static str,
     /// A time in milliseconds since 1970 that is later than that of every earlier case.
     pub time: i64,
-    pub random: Random,
+    choices: Choices,
     pub steps: Vec<Step>,
 }
 
@@ -69,7 +78,7 @@ impl Case {
         version: i16,
         user: &'static str,
         time: i64,
-        random: Random,
+        choices: Choices,
     ) -> Self {
         let mut case = Self {
             api: of.api,
@@ -77,7 +86,7 @@ impl Case {
             version,
             user,
             time,
-            random,
+            choices,
             steps: Vec::new(),
         };
         (of.generate)(&mut case);
@@ -132,18 +141,27 @@ impl Case {
     }
 
     pub fn one_in(&mut self, count: u64) -> bool {
-        self.random.one_in(count)
+        match &mut self.choices {
+            Choices::Random(random) => random.one_in(count),
+            Choices::Form(form) => *form % 2 == 1,
+        }
     }
 
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        pick(&mut self.random, items)
+        match &mut self.choices {
+            Choices::Random(random) => pick(random, items),
+            Choices::Form(form) => items[*form % items.len()],
+        }
     }
 
     /// Draws one to three different items.
     pub fn some<T: Copy>(&mut self, items: &[T]) -> Vec<T> {
         let mut rest = items.to_vec();
-        let count = 1 + below(&mut self.random, rest.len().min(3));
-        let take = |_| rest.swap_remove(below(&mut self.random, rest.len()));
+        let Choices::Random(random) = &mut self.choices else {
+            return rest;
+        };
+        let count = 1 + below(random, rest.len().min(3));
+        let take = |_| rest.swap_remove(below(random, rest.len()));
         (0..count).map(take).collect()
     }
 

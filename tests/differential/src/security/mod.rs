@@ -2,7 +2,8 @@
 //!
 //! A seed determines the ACLs of all users (`acls`) and a list of cases (`requests`), each a
 //! request by one user. Only what depends on authorization is compared (`answer`). Fixed `scripts`
-//! compare logins and the requests that manage ACLs, credentials and quotas.
+//! compare logins and the requests that manage ACLs, credentials and quotas. With `--table`, every
+//! request type is instead sent with each of a fixed list of rights (`table`).
 //!
 //! Requests are JSON values with the field names of Kafka's message definitions (`schema`). To add
 //! an API, add a function in `requests/` and a line in its table.
@@ -18,6 +19,7 @@ mod report;
 mod requests;
 mod schema;
 mod scripts;
+mod table;
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -30,10 +32,11 @@ use crate::Arguments;
 use crate::broker::{Brokers, Shape};
 use crate::sequences::draw::pick;
 use acls::{Acl, USERS};
-use case::{ADMIN, Case, Generator, generator};
+use case::{ADMIN, Case, Choices, Generator, generator};
 use player::{Played, Player, password};
-use report::Report;
+use report::{Coverage, Report};
 use schema::Schemas;
+pub use table::Extent;
 
 const DEFAULT_SEEDS: Range<u64> = 0..28;
 /// How many cases of each generator a seed has.
@@ -68,6 +71,9 @@ fn allows_everyone(seed: u64) -> bool {
 /// Runs the comparison on up to two pairs of brokers at once, and returns whether it passed.
 pub fn run(arguments: &Arguments, now: i64) -> Result<bool, String> {
     let schemas = Schemas::load(&arguments.loadgen)?;
+    if let Some(extent) = arguments.table {
+        return run_table(arguments, extent, &schemas, now);
+    }
     let seeds = arguments.chosen_seeds().unwrap_or(DEFAULT_SEEDS.collect());
     let report = Mutex::new(Report::new(arguments.show_answers));
     let run_pair = |allow_everyone: bool| {
@@ -82,16 +88,7 @@ pub fn run(arguments: &Arguments, now: i64) -> Result<bool, String> {
             return Ok(true);
         }
         let mut brokers = start(arguments, allow_everyone)?;
-        let mut pair = Pair {
-            players: brokers
-                .each_ref()
-                .map(|it| Player::new(it.sasl_address(), &schemas)),
-            schemas: &schemas,
-            report: &report,
-            only: &arguments.only,
-            time: now,
-        };
-        pair.run(has_scripts, &seeds)?;
+        Pair::new(&brokers, &schemas, &report, &arguments.only, now).run(has_scripts, &seeds)?;
         Ok::<_, String>(brokers.iter_mut().all(Brokers::survived))
     };
     let (strict, permissive) = thread::scope(|scope| {
@@ -101,9 +98,37 @@ pub fn run(arguments: &Arguments, now: i64) -> Result<bool, String> {
             permissive.join().expect("cases do not panic"),
         )
     });
-    let is_full = arguments.seeds.is_none() && arguments.only.is_empty();
+    let coverage = match arguments.seeds.is_none() && arguments.only.is_empty() {
+        true => Coverage::Full(COMBINATIONS_MIN),
+        false => Coverage::Any,
+    };
     let report = report.into_inner().map_err(|error| error.to_string())?;
-    Ok(strict? & permissive? & report.conclude(is_full.then_some(COMBINATIONS_MIN)))
+    Ok(strict? & permissive? & report.conclude(coverage))
+}
+
+fn run_table(
+    arguments: &Arguments,
+    extent: Extent,
+    schemas: &Schemas,
+    now: i64,
+) -> Result<bool, String> {
+    let (rows, columns) = (table::rows(extent, schemas)?, table::columns(extent));
+    let report = Mutex::new(Report::new(arguments.show_answers));
+    let mut brokers = start(arguments, false)?;
+    let mut pair = Pair::new(&brokers, schemas, &report, &arguments.only, now);
+    let started = Instant::now();
+    pair.create_fixture()?;
+    for column in &columns {
+        pair.run_column(column, &rows)?;
+    }
+    let (height, width, elapsed) = (rows.len(), columns.len(), started.elapsed());
+    println!("{height} requests by {width} users played in {elapsed:.0?}");
+    let coverage = match arguments.only.is_empty() {
+        true => Coverage::Outcomes,
+        false => Coverage::Any,
+    };
+    let report = report.into_inner().map_err(|error| error.to_string())?;
+    Ok(brokers.iter_mut().all(Brokers::survived) & report.conclude(coverage))
 }
 
 /// Starts Kafka and Thalweg.
@@ -149,11 +174,32 @@ struct Pair<'a> {
     time: i64,
 }
 
-impl Pair<'_> {
+impl<'a> Pair<'a> {
+    fn new(
+        brokers: &[Brokers; 2],
+        schemas: &'a Schemas,
+        report: &'a Mutex<Report>,
+        only: &'a [String],
+        time: i64,
+    ) -> Self {
+        let addresses = brokers.each_ref().map(Brokers::sasl_address);
+        Self {
+            players: addresses.map(|it| Player::new(it, schemas)),
+            schemas,
+            report,
+            only,
+            time,
+        }
+    }
+
+    fn create_fixture(&mut self) -> Result<(), String> {
+        let fixture = self.fixed(&generator("Metadata", "fixture", fixture::create), 0);
+        self.play("fixture", &[], &[fixture])
+    }
+
     fn run(&mut self, has_scripts: bool, seeds: &[u64]) -> Result<(), String> {
         let started = Instant::now();
-        let fixture = self.fixed(&generator("Metadata", "fixture", fixture::create), 0);
-        self.play("fixture", &[], &[fixture])?;
+        self.create_fixture()?;
         for script in scripts::generators().into_iter().filter(|_| has_scripts) {
             for version in self.schemas.request(script.api).versions.clone() {
                 let case = self.fixed(script, version);
@@ -176,14 +222,30 @@ impl Pair<'_> {
 
     fn fixed(&mut self, of: &Generator, version: i16) -> Case {
         self.time += 1;
-        Case::new(of, version, ADMIN, self.time, Random::with_seed(0))
+        let choices = Choices::Random(Random::with_seed(0));
+        Case::new(of, version, ADMIN, self.time, choices)
+    }
+
+    /// Returns the case that replaces all ACLs.
+    fn setting(&mut self, acls: &[Acl]) -> Case {
+        let mut case = self.fixed(&generator("CreateAcls", "replacing all", |_| {}), 3);
+        fixture::set_acls(&mut case, acls);
+        case
+    }
+
+    fn run_column(&mut self, column: &table::Column, rows: &[table::Row]) -> Result<(), String> {
+        let mut cases = vec![self.setting(&column.acls)];
+        for row in rows {
+            self.time += 1;
+            cases.extend(Some(row.case(self.time)).filter(|it| self.is_chosen(it)));
+        }
+        self.play(&column.name, &column.acls, &cases)
     }
 
     fn run_seed(&mut self, seed: u64) -> Result<(), String> {
         let mut random = Random::with_seed(seed);
         let acls = acls::draw(&mut random, allows_everyone(seed));
-        let mut cases = vec![self.fixed(&generator("CreateAcls", "of a seed", |_| {}), 3)];
-        fixture::set_acls(&mut cases[0], &acls);
+        let mut cases = vec![self.setting(&acls)];
         for generator in requests::generators().repeat(CASES_PER_GENERATOR) {
             let versions = Vec::from_iter(self.schemas.request(generator.api).versions.clone());
             let first = if random.one_in(3) {
@@ -194,7 +256,8 @@ impl Pair<'_> {
             let version = pick(&mut random, &versions[first..]);
             let user = pick(&mut random, &USERS);
             self.time += 1;
-            let case = Case::new(generator, version, user, self.time, random.fork(0));
+            let choices = Choices::Random(random.fork(0));
+            let case = Case::new(generator, version, user, self.time, choices);
             if self.is_chosen(&case) {
                 cases.push(case);
             }

@@ -64,6 +64,7 @@ impl<'a> Player<'a> {
             }
             Step::Barrier => self.barrier()?,
             Step::Connect => self.connect(NO_LOGIN)?,
+            Step::Disconnect(user) => drop(self.connections.remove(user)),
             Step::Token(token) => {
                 let connection = self.connection(NO_LOGIN)?;
                 let length = (token.len() as u32).to_be_bytes();

@@ -6,11 +6,22 @@ use super::acls::Acl;
 use super::answer::is_denial;
 use super::case::{ADMIN, Case, Step};
 use super::player::Played;
+use super::table::FOR_EVERYONE;
 use crate::compare::Difference;
 use crate::listed::{Line, security_lines};
 
 /// How many failing cases of one generator are printed in full.
 const PRINTED_MAX: usize = 2;
+
+/// What a run must have covered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Coverage {
+    Any,
+    /// Both outcomes of each API.
+    Outcomes,
+    /// Also this many combinations, and every listed difference.
+    Full(usize),
+}
 
 /// What the cases of one generator gave.
 #[derive(Default)]
@@ -25,7 +36,7 @@ pub struct Report {
     /// The intended differences, and how often each occurred.
     listed: Vec<(Line, usize)>,
     tallies: BTreeMap<(&'static str, &'static str), Tally>,
-    /// The number of random cases.
+    /// The number of cases by users without special rights.
     combinations: usize,
     show_answers: bool,
 }
@@ -68,9 +79,8 @@ impl Report {
         }
     }
 
-    /// Prints the summary and returns whether the run passed. A full run must also have
-    /// `combinations_min` combinations, every listed difference, and both outcomes of each API.
-    pub fn conclude(&self, combinations_min: Option<usize>) -> bool {
+    /// Prints the summary and returns whether the run passed.
+    pub fn conclude(&self, coverage: Coverage) -> bool {
         let failed: usize = self.tallies.values().map(|it| it.failed).sum();
         let denied: usize = self.tallies.values().map(|it| it.denied).sum();
         let listed: usize = self.listed.iter().map(|(_, count)| count).sum();
@@ -79,22 +89,25 @@ impl Report {
              {failed} cases with others",
             self.combinations
         );
-        let Some(combinations_min) = combinations_min else {
+        if coverage == Coverage::Any {
             return failed == 0;
-        };
-        let mut gaps = Vec::new();
-        if self.combinations < combinations_min {
-            gaps.push(format!(
-                "TOO FEW  a whole run has at least {combinations_min} combinations"
-            ));
         }
-        for (line, _) in self.listed.iter().filter(|(_, count)| *count == 0) {
-            gaps.push(format!("GONE     {line:?}"));
+        let mut gaps = Vec::new();
+        if let Coverage::Full(combinations_min) = coverage {
+            if self.combinations < combinations_min {
+                gaps.push(format!(
+                    "TOO FEW  a whole run has at least {combinations_min} combinations"
+                ));
+            }
+            for (line, _) in self.listed.iter().filter(|(_, count)| *count == 0) {
+                gaps.push(format!("GONE     {line:?}"));
+            }
         }
         for ((api, name), tally) in &self.tallies {
             // These leave out what is denied.
             let is_list = *name == "all" || *api == "DescribeCluster";
-            if (tally.denied == 0) != (tally.allowed == 0) && !is_list {
+            let has_one_outcome = is_list || *name == FOR_EVERYONE;
+            if (tally.denied == 0) != (tally.allowed == 0) && !has_one_outcome {
                 gaps.push(format!("UNASKED  {api} {name}: always or never denied"));
             }
         }
@@ -107,7 +120,7 @@ fn label(step: &Step) -> &str {
     match step {
         Step::Call(call) | Step::Until(call, _) => &call.label,
         Step::Token(_) => "a bare token",
-        Step::Barrier | Step::Connect => "",
+        Step::Barrier | Step::Connect | Step::Disconnect(_) => "",
     }
 }
 
