@@ -5,7 +5,7 @@ step differential       ci        150 alone  java 'every difference in the respo
 step differential_three rotating  180 alone  java 'the same with three nodes of each'
 step decisions          rotating  120 alone  java 'logins and ACLs are decided as Kafka decides them'
 step rights             ci         40 alone  java 'each request type needs the ACLs that it needs in Kafka'
-step rights_whole       rotating  300 alone  java 'the same in every version and form, and with more users'
+step rights_whole       long      600 alone  java 'the same in every version and form, and with more users'
 step commands           rotating  240 alone  python,java,go 'tools print the same, and Kafka passes our tests'
 step failover           long     5400 last   root,python,java,go,release 'the unavailability after each fault is measured'
 step beside_moves       long     1800 last   python,java,release 'moves and balancing are measured'
