@@ -199,6 +199,38 @@ mod tests {
     }
 
     #[test]
+    fn in_version_2_the_lowest_limit_of_all_levels_counts_whether_max_or_high() {
+        let check = |path: &str, [top, pod, container]: [(&str, &str); 3], limit: Option<u64>| {
+            let membership = format!("0::{path}\n");
+            let files = [
+                ("proc/self/cgroup", membership.as_str()),
+                ("sys/fs/cgroup/memory.max", top.0),
+                ("sys/fs/cgroup/memory.high", top.1),
+                ("sys/fs/cgroup/memory.current", "50000\n"),
+                ("sys/fs/cgroup/pod/memory.max", pod.0),
+                ("sys/fs/cgroup/pod/memory.high", pod.1),
+                ("sys/fs/cgroup/pod/memory.current", "50000\n"),
+                ("sys/fs/cgroup/pod/box/memory.max", container.0),
+                ("sys/fs/cgroup/pod/box/memory.high", container.1),
+                ("sys/fs/cgroup/pod/box/memory.current", "50000\n"),
+            ];
+            let machine = Machine::with("version-2", &files);
+            assert_eq!(memory_below(&machine.0).cgroup_limit, limit, "{files:?}");
+            let left = headroom(&machine.0).map(|it| it.left);
+            assert_eq!(left, Some(limit.map_or(500 << 10, |it| it - 50_000)));
+        };
+        let none = ("max\n", "max\n");
+        let (max, high) = (("70000\n", "max\n"), ("80000\n", "60000\n"));
+
+        check("/pod/box", [none, none, none], None);
+        check("/pod/box", [none, high, max], Some(60_000));
+        check("/pod/box", [none, max, high], Some(60_000));
+        check("/pod/box", [none, max, none], Some(70_000));
+        // In a cgroup namespace, the container's own cgroup is the root.
+        check("/", [max, high, high], Some(70_000));
+    }
+
+    #[test]
     fn a_cgroup_of_version_1_counts_those_below_it_and_their_files() {
         let machine = Machine::with(
             "version-1",
