@@ -1,12 +1,15 @@
 //! The division of the machine's or the cgroup's memory among the broker's buffers and caches.
 
+use std::sync::OnceLock;
+
 use thalweg_admin::BrokerConfig;
 use thalweg_base::limits::{
-    FRAME_BYTES_MAX, GROUP_MEMORY_BYTES, INDEX_CACHE_BYTES, REQUEST_MEMORY_BYTES,
+    BATCH_BYTES_MAX, CACHE_FLOOR_BYTES, COLD_FLOOR_BYTES, GROUP_MEMORY_BYTES, REQUEST_MEMORY_BYTES,
     REQUEST_MEMORY_BYTES_MIN, REQUEST_MEMORY_PART,
 };
 use thalweg_base::{ByteCount, Metric, Reading};
-use thalweg_shard::ShardConfig;
+use thalweg_runtime::IDLE_BYTES_MAX;
+use thalweg_shard::{MemoryLimits, ShardConfig};
 
 use super::{Failure, config_file};
 
@@ -15,10 +18,48 @@ static BUDGET: Metric = Metric::gauge(
     "The parts into which the memory of the machine or cgroup is divided.",
 );
 
-/// The memory that is not divided: for the program, TLS and the console, and for each shard's
-/// connections, sessions and groups.
-const PROCESS_BYTES: ByteCount = ByteCount::mib(64);
-const SHARD_BYTES: ByteCount = ByteCount::mib(16);
+/// The least memory of the part `other`: for the program, and for what exceeds an estimate.
+const PROGRAM_BYTES: ByteCount = ByteCount::mib(32);
+
+/// The least memory for the state that clients create, and what each shard adds to it. A shard adds
+/// more than the minimum from a quarter of the memory that it does not need.
+const STATE_BYTES: ByteCount = ByteCount::mib(32);
+const SHARD_STATE_BYTES_MIN: ByteCount = ByteCount::mib(16);
+const SHARD_STATE_BYTES_MAX: ByteCount = ByteCount::mib(64);
+
+/// A kind of that state: its name in the metrics, and its share in 32nds.
+type StatePart = (&'static str, u64);
+const CONNECTIONS: StatePart = ("connections", 13);
+const SESSIONS: StatePart = ("sessions", 3);
+const GROUPS: StatePart = ("groups", 6);
+const TRANSACTIONS: StatePart = ("transactions", 2);
+const PRODUCERS: StatePart = ("producers", 2);
+const PARTITIONS: StatePart = ("partitions", 4);
+const CONSOLE: StatePart = ("console", 2);
+const STATE_PARTS: [StatePart; 7] = [
+    CONNECTIONS,
+    SESSIONS,
+    GROUPS,
+    TRANSACTIONS,
+    PRODUCERS,
+    PARTITIONS,
+    CONSOLE,
+];
+
+/// The memory of a partition in a fetch or its session, in a share session, and of a producer's
+/// state in one partition, each with the unused capacity of its table.
+const FETCHED_PARTITION_BYTES: u64 = 256;
+const SHARE_PARTITION_BYTES: u64 = 512;
+const PRODUCER_BYTES: u64 = 192;
+
+/// If each shard's cache can give up this much, all limits on state are at their maximum.
+const SPARE_BYTES_MAX: ByteCount = ByteCount::mib(512);
+
+/// The cache of a broker in 256 MiB, where all limits on state fit into the memory at once.
+const SMALL_BROKER_CACHE_BYTES: ByteCount = ByteCount::mib(72);
+
+/// What the process needs beside its shards.
+const PROCESS_BYTES: ByteCount = ByteCount(PROGRAM_BYTES.0 + STATE_BYTES.0);
 
 /// What a shard needs under load. Its cache must hold 32 MiB of unwritten batches and 8 MiB that
 /// were read from disk.
@@ -27,13 +68,18 @@ const SHARD_BYTES_MIN: ByteCount = ByteCount::mib(96);
 /// The memory below which a broker does not start.
 pub const MEMORY_BYTES_MIN: ByteCount = ByteCount(PROCESS_BYTES.0 + SHARD_BYTES_MIN.0);
 
-/// The most free blocks that a shard keeps, and the default `log.cleaner.dedupe.buffer.size`.
-const IDLE_BYTES_MAX: ByteCount = ByteCount::mib(128);
-const COMPACTION_BYTES_MAX: ByteCount = ByteCount::mib(128);
-
 /// With less than 2 GiB, the kernel takes 64 KiB of unsent bytes per connection instead of 4 MiB.
 const FULL_SOCKET_BUFFERS_FROM: ByteCount = ByteCount::mib(2 << 10);
 const UNSENT_SOCKET_BYTES: u32 = 64 << 10;
+
+/// With less than 2 GiB, a decompressed batch may take 1/32 of a shard's memory. Recompression and
+/// compaction each need up to four times as much, and run once per core at a time.
+const FULL_DECOMPRESSION_FROM: ByteCount = ByteCount::mib(2 << 10);
+const DECOMPRESSED_PART: u64 = 32;
+const DECOMPRESSED_BYTES_MIN: ByteCount = ByteCount::mib(4);
+
+/// The limit on decompression of the broker in this process, for its console.
+static DECOMPRESSED_BYTES: OnceLock<ByteCount> = OnceLock::new();
 
 const INDEX_KEY: &str = "index.cache.bytes";
 const COMPACTION_KEY: &str = "log.cleaner.dedupe.buffer.size";
@@ -55,6 +101,14 @@ pub struct MemoryBudget {
     indexes: ByteCount,
     /// The free blocks of one shard.
     idle: ByteCount,
+    /// The memory of all `STATE_PARTS`.
+    state: ByteCount,
+    /// What the default cache of one shard gives up under memory pressure. Any state may use it.
+    spare: ByteCount,
+    /// What a kind of state whose refusal stops a client may take beyond its part, in all shards.
+    /// The cache gives up `spare` of it. The rest is what requests, responses and other state leave
+    /// unused, since they are rarely all at their limits.
+    overcommit: ByteCount,
 }
 
 impl MemoryBudget {
@@ -62,7 +116,11 @@ impl MemoryBudget {
     pub fn new(total: ByteCount, shards: usize, broker: &BrokerConfig) -> Self {
         let (total, shards) = (total.max(MEMORY_BYTES_MIN), shards.max(1) as u64);
         // More shards than `shards_max` must not take the memory of the other parts.
-        let fixed = PROCESS_BYTES.0 + SHARD_BYTES.0 * shards.min(shards_max(total) as u64);
+        let counted = shards.min(shards_max(total) as u64);
+        let surplus = total.0 - PROCESS_BYTES.0 - SHARD_BYTES_MIN.0 * counted;
+        let of_shards = SHARD_STATE_BYTES_MIN.0 * counted + surplus / 4;
+        let state = STATE_BYTES.0 + of_shards.min(SHARD_STATE_BYTES_MAX.0 * counted);
+        let fixed = PROGRAM_BYTES.0 + state;
         // The shares below add up to 90 % of this.
         let divided = total.0.min(total.0.saturating_sub(fixed) / 9 * 10);
         let given = |key| {
@@ -74,15 +132,82 @@ impl MemoryBudget {
         let share = ByteCount(divided / REQUEST_MEMORY_PART / shards).min(REQUEST_MEMORY_BYTES);
         let sixteenth = ByteCount(divided / 16);
         let of_shard = ByteCount(sixteenth.0 / shards);
+        let cache = ByteCount(divided / 10 * 4);
+        let floors = CACHE_FLOOR_BYTES.0 + COLD_FLOOR_BYTES.0;
+        let spare = (cache.0 / shards).saturating_sub(floors);
+        let overcommit = cache.0.saturating_sub(SMALL_BROKER_CACHE_BYTES.0) / 4 * 3;
         Self {
             total,
             shards,
-            cache: given("cache.bytes").unwrap_or(ByteCount(divided / 10 * 4)),
-            compaction: given(COMPACTION_KEY).unwrap_or(sixteenth.min(COMPACTION_BYTES_MAX)),
+            cache: given("cache.bytes").unwrap_or(cache),
+            compaction: given(COMPACTION_KEY).unwrap_or(sixteenth.min(default_of(COMPACTION_KEY))),
             requests: requests.map_or(share, |it| it.max(REQUEST_MEMORY_BYTES_MIN)),
-            indexes: given(INDEX_KEY).unwrap_or(of_shard.min(INDEX_CACHE_BYTES)),
-            idle: of_shard.min(IDLE_BYTES_MAX),
+            indexes: given(INDEX_KEY).unwrap_or(of_shard.min(default_of(INDEX_KEY))),
+            idle: of_shard.min(ByteCount(IDLE_BYTES_MAX as u64)),
+            state: ByteCount(state),
+            spare: ByteCount(spare),
+            overcommit: ByteCount(overcommit.max(spare * shards)),
         }
+    }
+
+    fn bytes_of(&self, (_, share): StatePart) -> u64 {
+        self.state.0 / 32 * share
+    }
+
+    /// Returns the memory of a part in all shards, with what the cache gives up.
+    fn available(&self, part: StatePart) -> u64 {
+        self.bytes_of(part) + self.spare.0 * self.shards
+    }
+
+    /// Returns the memory that the console's history may take.
+    pub fn history(&self) -> ByteCount {
+        ByteCount(self.available(CONSOLE))
+    }
+
+    /// Returns the limits on the state of each shard.
+    fn limits(&self) -> MemoryLimits {
+        let max = MemoryLimits::MAX;
+        if self.spare >= SPARE_BYTES_MAX {
+            return max;
+        }
+        let of_node = |part| self.bytes_of(part) + self.overcommit.0;
+        let of_shard = |part| of_node(part) / self.shards;
+        let (sessions, groups) = (self.available(SESSIONS) / self.shards, of_shard(GROUPS));
+        let shares = of_shard(SESSIONS) / 4;
+        let count = |bytes: u64, each: u64, max: usize| max.min((bytes / each) as usize);
+        let waiting = count(
+            sessions / 2,
+            FETCHED_PARTITION_BYTES,
+            max.waiting_partitions,
+        );
+        MemoryLimits {
+            connections: ByteCount(of_node(CONNECTIONS)),
+            topics: ByteCount(of_node(PARTITIONS)),
+            session_partitions: count(
+                sessions / 4,
+                FETCHED_PARTITION_BYTES,
+                max.session_partitions,
+            ),
+            waiting_partitions: waiting,
+            small_fetch_partitions: max.small_fetch_partitions.min(waiting / 64),
+            share_partitions: count(shares, SHARE_PARTITION_BYTES, max.share_partitions),
+            groups: ByteCount(groups),
+            share_groups: ByteCount(groups / 8),
+            // A transactional id takes about twice its estimate.
+            transactions: ByteCount(of_shard(TRANSACTIONS) / 2).min(max.transactions),
+            producers: count(of_shard(PRODUCERS), PRODUCER_BYTES, max.producers),
+            converted: ByteCount(self.requests.0 / 4 + self.spare.0).min(max.converted),
+            decompressed: self.decompressed(),
+        }
+    }
+
+    fn decompressed(&self) -> ByteCount {
+        if self.total >= FULL_DECOMPRESSION_FROM {
+            return BATCH_BYTES_MAX;
+        }
+        let share = (self.total.0 / self.shards / DECOMPRESSED_PART).max(DECOMPRESSED_BYTES_MIN.0);
+        // An eighth is added, because a machine reports a little less than its nominal memory.
+        ByteCount(1 << (share + share / 8).ilog2()).min(BATCH_BYTES_MAX)
     }
 
     /// Returns each part's name and its bytes over all shards.
@@ -96,6 +221,7 @@ impl MemoryBudget {
             ("compaction", self.compaction.0),
             ("free_buffers", all(self.idle)),
         ];
+        parts.extend(STATE_PARTS.map(|part| (part.0, self.bytes_of(part))));
         let left = |left: u64, part: &(&str, u64)| left.saturating_sub(part.1);
         let other = parts.iter().fold(self.total.0, left);
         parts.push(("other", other));
@@ -125,12 +251,12 @@ impl MemoryBudget {
     pub fn lower_defaults(&self, broker: &mut BrokerConfig) {
         // The oldest request that is being received may exceed the request memory.
         let frame = ByteCount(self.total.0 / REQUEST_MEMORY_PART);
-        for (key, bytes, default) in [
-            (INDEX_KEY, self.indexes, INDEX_CACHE_BYTES),
-            (COMPACTION_KEY, self.compaction, COMPACTION_BYTES_MAX),
-            (FRAME_KEY, frame, FRAME_BYTES_MAX),
+        for (key, bytes) in [
+            (INDEX_KEY, self.indexes),
+            (COMPACTION_KEY, self.compaction),
+            (FRAME_KEY, frame),
         ] {
-            if bytes < default && broker.given(key).is_none() {
+            if bytes < default_of(key) && broker.given(key).is_none() {
                 let bytes = bytes.max(ByteCount::mib(1));
                 let set = config_file::set(broker, key, &bytes.0.to_string());
                 set.expect("each of these keys takes 1 MiB up to its default");
@@ -141,17 +267,32 @@ impl MemoryBudget {
     /// Sets a shard's limits that have no key, or whose key does not allow so small a value.
     pub fn limit_shard(&self, config: &mut ShardConfig) {
         config.request_memory = self.requests;
-        let groups = ByteCount(self.total.0 / REQUEST_MEMORY_PART / self.shards);
-        config.groups.memory = groups.min(GROUP_MEMORY_BYTES);
+        let limits = self.limits();
+        // New groups are refused below half of this estimate, so existing ones can still grow.
+        config.groups.memory = limits.groups.min(GROUP_MEMORY_BYTES);
+        config.defaults.memory = limits;
     }
 
-    /// Sets the limits of the driver.
+    /// Sets the limits of the driver and of the console's record reader.
     pub fn limit_buffers(&self) {
+        DECOMPRESSED_BYTES.get_or_init(|| self.limits().decompressed);
         thalweg_runtime::limit_idle_blocks(self.idle);
         if self.total < FULL_SOCKET_BUFFERS_FROM {
             thalweg_runtime::limit_unsent_socket_bytes(UNSENT_SOCKET_BYTES);
         }
     }
+}
+
+/// Returns the limit on the decompressed size of a stored batch in this process.
+pub fn decompressed_bytes_max(batch: &[u8]) -> usize {
+    let max = DECOMPRESSED_BYTES.get().unwrap_or(&BATCH_BYTES_MAX);
+    thalweg_log::stored_bytes_max(batch, max.as_usize())
+}
+
+/// Returns the default of a key that is a size.
+fn default_of(key: &str) -> ByteCount {
+    let bytes = BrokerConfig::default().number(key);
+    ByteCount(bytes.expect("the key has a default").unsigned_abs())
 }
 
 /// Returns how many shards fit into `memory` under load.

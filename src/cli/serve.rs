@@ -88,6 +88,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
             options,
             settings: &settings,
             machine: &machine,
+            memory: divide_memory(&machine, &data_dir, &settings),
             data_dir: &data_dir,
             addresses: &addresses,
             storage: &storage,
@@ -138,6 +139,11 @@ fn wanted(settings: &Settings, cores: usize) -> data_dir::Wanted {
         cores,
         segment_bytes: settings.segment_bytes,
     }
+}
+
+fn divide_memory(machine: &Machine, data_dir: &DataDir, settings: &Settings) -> MemoryBudget {
+    let shards = data_dir.manifest.shards.len();
+    MemoryBudget::new(machine.memory, shards, &settings.broker)
 }
 
 /// Returns `cpu.pinning.enable`, if it is set.
@@ -196,6 +202,7 @@ struct Startup<'a> {
     options: &'a Serve,
     settings: &'a Settings,
     machine: &'a Machine,
+    memory: MemoryBudget,
     data_dir: &'a DataDir,
     addresses: &'a Addresses,
     storage: &'a Storage,
@@ -228,13 +235,14 @@ impl Startup<'_> {
         report_startup(stats.clone(), self.options, start, self.next_command());
         let shards = self.shard_configs();
         let (security, disks) = (self.security.clone(), DataDisks::of(&homes, &shards));
-        let memory = self.memory();
+        let memory = self.memory;
         memory.limit_buffers();
         let of_process = move || {
             let (security, disks) = (security.readings(), disks.readings());
             [security, disks, logs::readings(), memory.readings()].concat()
         };
-        let served = servers.start(stats.clone(), self.data_dir.manifest.node, of_process);
+        let node = self.data_dir.manifest.node;
+        let served = servers.start(stats.clone(), node, memory.history(), of_process);
         served.map_err(|error| Failure::unavailable(format!("console and metrics: {error}")))?;
         let config = Config {
             cores: self.machine.cores.clone(),
@@ -252,15 +260,10 @@ impl Startup<'_> {
         code.map_err(|error| run_failure(&error))
     }
 
-    fn memory(&self) -> MemoryBudget {
-        let shards = self.data_dir.manifest.shards.len();
-        MemoryBudget::new(self.machine.memory, shards, &self.settings.broker)
-    }
-
     fn shard_configs(&self) -> Vec<ShardConfig> {
         let manifest = &self.data_dir.manifest;
         let ids: Vec<ShardId> = manifest.shards.iter().map(|shard| shard.id).collect();
-        let memory = self.memory();
+        let memory = self.memory;
         let cache = ByteCount(memory.cache.0 / ids.len().max(1) as u64);
         let mut broker = self.settings.broker.clone();
         memory.lower_defaults(&mut broker);
@@ -310,7 +313,7 @@ impl Startup<'_> {
         let notes = self.settings.notes.iter().chain(&self.machine.notes);
         let notes = notes.chain(&self.storage.notes).cloned();
         let notes = notes.chain(note_sizes(self.settings, self.data_dir, cores));
-        let notes: Vec<String> = notes.chain(self.memory().note()).collect();
+        let notes: Vec<String> = notes.chain(self.memory.note()).collect();
         if self.options.output == Output::Json {
             let firsts = listeners.addresses().iter().copied();
             let summary = json!({
@@ -325,7 +328,7 @@ impl Startup<'_> {
                 "driver": self.machine.driver.name(),
                 "durability": mode,
                 "devices": self.storage.devices,
-                "cache_bytes": self.memory().cache.0,
+                "cache_bytes": self.memory.cache.0,
                 "metrics": metrics,
                 "console": servers.console_url(),
                 "console_notes": servers.remarks(),
@@ -344,7 +347,7 @@ impl Startup<'_> {
         lines.extend(self.security.summary(&self.settings.listeners));
         let devices = self.storage.devices.iter();
         lines.extend(devices.map(|device| format!("  device       {device}")));
-        lines.push(format!("  cache        {}", self.memory().cache));
+        lines.push(format!("  cache        {}", self.memory.cache));
         if self.settings.layout == Layout::Ports {
             lines.push(
                 "  layout       a port for each shard, which serves all connections to that port"

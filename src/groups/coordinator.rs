@@ -18,7 +18,7 @@ use super::state::State;
 use super::streams::StreamsHeartbeat;
 use super::topics::Topics;
 use thalweg_base::random::Random;
-use thalweg_base::{ByName, Now, Ticks, WallMs, is_planted};
+use thalweg_base::{ByName, ByteCount, Now, Ticks, WallMs, is_planted};
 
 /// The maximum number of groups checked for expired offsets per tick.
 const EXPIRY_GROUPS_PER_TICK: usize = 1_000;
@@ -57,6 +57,8 @@ pub struct Groups {
     expiry_cursor: Option<GroupId>,
     /// The number of groups that were created, modulo 2^31.
     created: u32,
+    /// The memory of all groups from which no group is created.
+    pub(super) new_groups_until: ByteCount,
 }
 
 /// A split borrow of the coordinator: the groups and the operation context.
@@ -81,6 +83,7 @@ impl Groups {
             expiry_due: Ticks(0),
             expiry_cursor: None,
             created: 0,
+            new_groups_until: ByteCount(u64::MAX),
         }
     }
 
@@ -190,7 +193,7 @@ impl Groups {
             None => Err(GroupError::NotCoordinator),
             _ if is_planted("coordinator answers before it has loaded") => Ok(()),
             Some(hosted) if !hosted.is_loaded => Err(GroupError::Loading),
-            Some(_) => Ok(()),
+            Some(_) => self.check_new_group(request),
         }
     }
 

@@ -54,6 +54,7 @@ mod progress;
 mod view;
 
 mod expiry;
+mod memory;
 mod restore;
 mod written;
 

@@ -31,6 +31,19 @@ impl Groups {
         producer_id: Option<i64>,
         now: Now,
     ) -> bool {
+        // The groups of other partitions are served meanwhile.
+        self.raise_limits_for_stored();
+        self.replay_record(partition, key, value, producer_id, now)
+    }
+
+    fn replay_record(
+        &mut self,
+        partition: u32,
+        key: &[u8],
+        value: Option<Bytes>,
+        producer_id: Option<i64>,
+        now: Now,
+    ) -> bool {
         let Some(change) = Change::decode(key, value.clone()) else {
             return false;
         };
@@ -206,6 +219,7 @@ impl Groups {
         if let Some(hosted) = self.partitions.get_mut(&partition) {
             hosted.is_loaded = true;
         }
+        self.raise_limits_for_stored();
         let (groups, mut cx) = self.parts(now, out);
         let here = groups
             .values_mut()

@@ -2,10 +2,11 @@
 //! offsets, leader epoch and timestamps.
 
 use super::config::TopicConfig;
+use super::decompression::{Decompression, cause_of};
 use super::error::LogError;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::ProducerBatch;
-use thalweg_base::limits::{BATCH_BYTES_MAX, TIME_WALK_BYTES_MAX};
+use thalweg_base::limits::TIME_WALK_BYTES_MAX;
 use thalweg_base::{WallMs, crc};
 use thalweg_journal::Note;
 use thalweg_wire::batch::{
@@ -37,14 +38,14 @@ pub(super) enum MaxTimestamp {
 }
 
 /// Validates a batch against its topic's configuration: `max.message.bytes`, then the records,
-/// unless they are compressed and need no inspection. Adds the decompressed bytes to `walked`.
+/// unless they are compressed and need no inspection. Adds the decompressed bytes to `work`.
 /// Returns `None` if it needs another turn; the next call resumes from `check`.
 pub(super) fn admit(
     config: &TopicConfig,
     batch: &CheckedBatch,
     check: &mut Option<Box<RecordCheck>>,
     now: WallMs,
-    walked: &mut usize,
+    work: &mut Decompression,
 ) -> Result<Option<MaxTimestamp>, LogError> {
     check_size(batch, config.batch_bytes_max())?;
     let header = &batch.header;
@@ -58,8 +59,8 @@ pub(super) fn admit(
     // If the configuration has changed since, all records are checked again.
     let begun = check.as_mut().filter(|begun| begun.config == *config);
     let outcome = match begun {
-        Some(begun) => begun.step(batch, walked),
-        None => start_check(config, batch, check, now, walked),
+        Some(begun) => begun.step(batch, work),
+        None => start_check(config, batch, check, now, work),
     };
     match outcome {
         Err(LogError::TooLargeInside { .. }) if !must_be_walked => Ok(Some(MaxTimestamp::Unknown)),
@@ -127,9 +128,9 @@ type Walked = Result<Option<i64>, LogError>;
 
 impl RecordCheck {
     /// Continues validation. Once finished, returns the cached result.
-    fn step(&mut self, batch: &CheckedBatch, walked: &mut usize) -> Walked {
+    fn step(&mut self, batch: &CheckedBatch, work: &mut Decompression) -> Walked {
         if self.outcome == Ok(None) {
-            self.outcome = step(&mut self.walk, &self.wanted, batch, walked);
+            self.outcome = step(&mut self.walk, &self.wanted, batch, work);
         }
         self.outcome
     }
@@ -140,15 +141,15 @@ fn start_check(
     batch: &CheckedBatch,
     check: &mut Option<Box<RecordCheck>>,
     now: WallMs,
-    walked: &mut usize,
+    work: &mut Decompression,
 ) -> Walked {
     let wanted = Wanted {
         key: config.cleanup.compact,
         times: timestamp_limits(config, now),
     };
-    let walk = Walk::new(batch, wanted, BATCH_BYTES_MAX.as_usize());
+    let walk = Walk::new(batch, wanted, work.bytes_max);
     let mut walk = walk.map_err(|_| LogError::InvalidRecord)?;
-    let outcome = step(&mut walk, &wanted, batch, walked);
+    let outcome = step(&mut walk, &wanted, batch, work);
     if outcome == Ok(None) {
         *check = Some(Box::new(RecordCheck {
             config: *config,
@@ -161,20 +162,32 @@ fn start_check(
 }
 
 /// Validates the next `TIME_WALK_BYTES_MAX` of decompressed records.
-fn step(walk: &mut Walk, wanted: &Wanted, batch: &CheckedBatch, walked: &mut usize) -> Walked {
+fn step(
+    walk: &mut Walk,
+    wanted: &Wanted,
+    batch: &CheckedBatch,
+    work: &mut Decompression,
+) -> Walked {
     let before = walk.cost();
     let has_ended = walk.walk_until(batch, before + TIME_WALK_BYTES_MAX.as_usize());
-    *walked += walk.cost() - before;
+    work.walked += walk.cost() - before;
     match has_ended {
         Ok(true) => Ok(Some(walk.latest())),
         Ok(false) => Ok(None),
-        Err(flaw) => Err(refusal(flaw, wanted)),
+        Err(flaw) => Err(refusal(flaw, wanted, batch, work.bytes_max)),
     }
 }
 
-pub(super) fn refusal(flaw: Flaw, wanted: &Wanted) -> LogError {
+/// Returns the error for a flaw of a batch that was decompressed with the limit `bytes_max`.
+#[cold]
+pub(super) fn refusal(
+    flaw: Flaw,
+    wanted: &Wanted,
+    batch: &CheckedBatch,
+    bytes_max: usize,
+) -> LogError {
     let [earliest, latest] = wanted.times;
-    match flaw {
+    match cause_of(flaw, batch, bytes_max) {
         Flaw::Malformed { record } => LogError::MalformedRecord { record },
         Flaw::NoKey { record } => LogError::NoKey { record },
         Flaw::Time { record, time } => LogError::InvalidTimestamp {
@@ -186,7 +199,7 @@ pub(super) fn refusal(flaw: Flaw, wanted: &Wanted) -> LogError {
         Flaw::Decompression => LogError::InvalidRecord,
         Flaw::Compression => LogError::NotConverted,
         Flaw::TooLarge => LogError::TooLargeInside {
-            max: BATCH_BYTES_MAX.0,
+            max: bytes_max as u64,
         },
     }
 }

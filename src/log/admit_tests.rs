@@ -2,6 +2,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::config::Overrides;
+use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord, check_produced, records};
 
 const NOW: WallMs = WallMs(1_000_000_000_000);
@@ -37,12 +38,16 @@ fn admit(
     now: WallMs,
     walked: &mut usize,
 ) -> Result<(), LogError> {
-    super::admit(config, batch, &mut None, now, walked).map(drop)
+    let mut work = Decompression::default();
+    let admitted = super::admit(config, batch, &mut None, now, &mut work);
+    *walked += work.walked;
+    admitted.map(drop)
 }
 
 /// Validates a batch and assigns it an offset and leader epoch.
 fn appended(config: &TopicConfig, batch: &CheckedBatch) -> Stamped {
-    let latest = super::admit(config, batch, &mut None, NOW, &mut 0).expect("a good batch");
+    let latest = super::admit(config, batch, &mut None, NOW, &mut Decompression::default())
+        .expect("a good batch");
     let latest = latest.expect("one turn is enough");
     let position = (Offset(1_234), LeaderEpoch(5));
     Stamped::new(config, batch, position, NOW, latest)
@@ -165,7 +170,15 @@ fn a_large_batch_is_validated_incrementally_and_once_per_configuration() {
     let batch = checked(BatchBuilder::new().codec(Codec::Gzip).record(record));
     let mut check = None;
     let mut calls = |config: &TopicConfig| {
-        let mut admit = || super::admit(config, &batch, &mut check, NOW, &mut 0);
+        let mut admit = || {
+            super::admit(
+                config,
+                &batch,
+                &mut check,
+                NOW,
+                &mut Decompression::default(),
+            )
+        };
         (1..100).find(|_| matches!(admit(), Ok(Some(_))))
     };
 
@@ -288,7 +301,15 @@ fn a_batch_too_large_to_decompress_uses_append_time_or_fails_strict_validation()
     let batch = checked(BatchBuilder::new().codec(Codec::Zstd).value(5, &value));
     let admit = |config: &TopicConfig| {
         let mut check = None;
-        let mut calls = (0..1_000).map(|_| super::admit(config, &batch, &mut check, NOW, &mut 0));
+        let mut calls = (0..1_000).map(|_| {
+            super::admit(
+                config,
+                &batch,
+                &mut check,
+                NOW,
+                &mut Decompression::default(),
+            )
+        });
         calls.find(|outcome| *outcome != Ok(None))
     };
 

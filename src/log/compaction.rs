@@ -23,13 +23,16 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use super::admit::NO_PRODUCER;
+use super::decompression::stored_bytes_max;
 use super::offset::Offset;
 use super::replaced::Replaced;
 use super::transactions::Aborted;
 use thalweg_base::limits::{BATCH_BYTES_MAX, COMPACTION_KEYS_MIN};
 use thalweg_base::{ByteCount, Ticks, is_planted};
 use thalweg_journal::{EntryHead, Slice, StreamId};
-use thalweg_wire::batch::{BatchHeader, RecordView, Thinned, bare, look_at_records, thin};
+use thalweg_wire::batch::{
+    BatchError, BatchHeader, RecordView, Thinned, bare, look_at_records, thin,
+};
 
 /// The size of an offset map slot: a key hash, an offset and the hash table's control byte.
 const SLOT_BYTES: u64 = size_of::<(Key, i64)>() as u64 + 1;
@@ -204,6 +207,10 @@ pub struct Round {
     pub before: Amount,
     pub after: Amount,
     pub began: Ticks,
+    /// See `Partitions::limit_decompression`.
+    pub(super) decompressed_bytes_max: usize,
+    /// The offset of the first batch that was retained because that limit is lowered.
+    pub too_large: Option<Offset>,
 }
 
 /// The outcome of compaction for one batch.
@@ -232,6 +239,8 @@ impl Round {
             before: Amount::default(),
             after: Amount::default(),
             began,
+            decompressed_bytes_max: BATCH_BYTES_MAX.as_usize(),
+            too_large: None,
         }
     }
 
@@ -263,9 +272,10 @@ impl Round {
         if is_marker(&header) || self.is_aborted(&header) {
             return;
         }
+        let bytes_max = stored_bytes_max(batch, self.decompressed_bytes_max);
         let keys = &mut self.keys;
         // A batch with unreadable records is retained unchanged.
-        let _ = look_at_records(batch, BATCH_BYTES_MAX.as_usize(), |record| {
+        let _ = look_at_records(batch, bytes_max, |record| {
             if let Some(key) = record.key {
                 keys.put(key, record.offset);
             }
@@ -337,7 +347,7 @@ impl Round {
             let has_value = record.has_value || !drops_tombstones;
             !is_aborted && has_value && record.key.is_some_and(is_newest)
         };
-        let bytes_max = BATCH_BYTES_MAX.as_usize();
+        let bytes_max = stored_bytes_max(&slice.payload, self.decompressed_bytes_max);
         match thin(&slice.payload, bytes_max, self.task.removal_ms, retains) {
             Ok(Thinned::Same) => BatchAction::Retain,
             Ok(Thinned::Fewer(payload)) => BatchAction::Replace(payload),
@@ -352,6 +362,12 @@ impl Round {
                     Some(payload) => BatchAction::Replace(payload),
                     None => BatchAction::Delete,
                 }
+            }
+            Err(BatchError::TooLarge { .. } | BatchError::Decompression)
+                if bytes_max < BATCH_BYTES_MAX.as_usize() =>
+            {
+                self.too_large.get_or_insert(slice.head.first.into());
+                BatchAction::Retain
             }
             // Fetches serve a batch whose records can't be read as it is, so it stays.
             Err(_) => BatchAction::Retain,
@@ -375,7 +391,7 @@ impl Round {
         } else if self.is_due(header) {
             return BatchAction::Delete;
         }
-        let bytes_max = BATCH_BYTES_MAX.as_usize();
+        let bytes_max = stored_bytes_max(&slice.payload, self.decompressed_bytes_max);
         match thin(&slice.payload, bytes_max, self.task.removal_ms, |_| true) {
             Ok(Thinned::Fewer(payload)) => BatchAction::Replace(payload),
             Ok(Thinned::Same | Thinned::Empty) | Err(_) => BatchAction::Retain,

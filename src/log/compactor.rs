@@ -1,6 +1,8 @@
 //! The compaction driver: picks the next partition and advances its round. The journal reads and
 //! stages the batches, and a worker thread decides what to retain (`compaction`).
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::compaction::{MapCapacity, Round, Task};
@@ -19,6 +21,8 @@ const WORK_BYTES: usize = 2 << 20;
 const COMPRESSION_RATIO: usize = 8;
 /// The pause after a round was aborted, for example for lack of disk space.
 const BACKOFF: Span = Span::seconds(60);
+/// The pause between the rounds of a partition that has a batch which is too large to decompress.
+const TOO_LARGE_BACKOFF: Span = Span::seconds(600);
 /// How long to wait for the checkpoint that makes a rolled segment eligible for compaction.
 const CHECKPOINT_WAIT: Span = Span::seconds(2);
 
@@ -31,6 +35,8 @@ pub struct Compactor {
     /// Whether a round has made progress since the last scan, so that more work may be left.
     made_progress: bool,
     backoff_until: Ticks,
+    /// The partitions in `TOO_LARGE_BACKOFF`, each with its end.
+    paused: BTreeMap<StreamId, Ticks>,
     /// The segment last rolled early for the due partitions, so that one round covers all their
     /// records.
     rolled: Option<EarlyRoll>,
@@ -128,6 +134,8 @@ impl Compactor {
     fn find(&mut self, partitions: &mut Partitions, journal: &mut Journal, time: RetentionTime) {
         let (due, waits) = partitions.dirty(journal, time);
         self.due = due;
+        self.paused.retain(|_, until| time.ticks < *until);
+        self.due.retain(|it| !self.paused.contains_key(it));
         if waits
             && time.ticks >= self.next_roll
             && let Some(segment) = journal.end_segment()
@@ -162,11 +170,15 @@ impl Compactor {
             && let Some(stream) = self.due.pop()
         {
             let task = partitions.task(journal, stream, time, has_full_isr, capacity);
-            self.active = task.map(|task| ActiveRound {
-                reads: KeyReads::new(&task),
-                round: Some(Box::new(Round::new(task, time.ticks))),
-                next_job: None,
-                reached: None,
+            self.active = task.map(|task| {
+                let mut round = Box::new(Round::new(task, time.ticks));
+                round.decompressed_bytes_max = partitions.decompression.bytes_max;
+                ActiveRound {
+                    reads: KeyReads::new(&round.task),
+                    round: Some(round),
+                    next_job: None,
+                    reached: None,
+                }
             });
         }
     }
@@ -213,7 +225,7 @@ impl Compactor {
             Rewriting::Done(end) => {
                 let end = Offset::from(end);
                 if end <= reached || end >= round.learned {
-                    return (None, self.end(end.max(reached)));
+                    return (None, self.end(end.max(reached), now));
                 }
                 active.reached = Some(end);
                 journal.rewrite(request(&round.task, end));
@@ -224,9 +236,16 @@ impl Compactor {
     }
 
     /// Finishes the round with batches rewritten up to `reached`, where the next round continues.
-    fn end(&mut self, reached: Offset) -> Option<Round> {
+    fn end(&mut self, reached: Offset, now: Ticks) -> Option<Round> {
         let mut round = self.active.take()?.round?;
         round.learned = round.learned.min(reached);
+        if round.too_large.is_some() {
+            // The batch may have values that the dirty records delete. Those stay dirty, so that
+            // their tombstones remain until a broker with more memory has applied them.
+            round.learned = round.learned.min(round.task.from);
+            let until = now + TOO_LARGE_BACKOFF;
+            self.paused.insert(round.task.stream, until);
+        }
         self.made_progress |= round.learned > round.task.from;
         Some(*round)
     }

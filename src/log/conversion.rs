@@ -3,8 +3,14 @@
 use super::admit::{check_size, refusal};
 use super::config::TopicConfig;
 use super::error::LogError;
+use thalweg_base::ByteCount;
 use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_wire::batch::{CheckedBatch, Codec, Compression, Wanted, recode};
+
+/// Below this limit on decompression, the zstd level is limited too. The tables of higher levels
+/// take up to 16 times the size of the batch.
+const ALL_LEVELS_FROM: ByteCount = ByteCount::mib(32);
+const SMALL_ZSTD_LEVEL_MAX: i32 = 8;
 
 /// The recompression that a batch needs before it is appended. Too slow for a shard's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +44,23 @@ impl Conversion {
         batch: &CheckedBatch,
         cost: &mut usize,
     ) -> Result<CheckedBatch, LogError> {
+        self.convert_within(batch, BATCH_BYTES_MAX, cost)
+    }
+
+    /// Like `convert`, with a limit on the decompressed size.
+    pub fn convert_within(
+        &self,
+        batch: &CheckedBatch,
+        decompressed_max: ByteCount,
+        cost: &mut usize,
+    ) -> Result<CheckedBatch, LogError> {
         check_size(batch, self.bytes_max)?;
-        let converted = recode(batch, self.to, BATCH_BYTES_MAX.as_usize(), cost);
-        let converted = converted.map_err(|flaw| refusal(flaw, &Wanted::ANYTHING))?;
+        let (mut to, max) = (self.to, decompressed_max.as_usize());
+        if to.codec == Codec::Zstd && decompressed_max < ALL_LEVELS_FROM {
+            to.level = to.level.min(SMALL_ZSTD_LEVEL_MAX);
+        }
+        let converted = recode(batch, to, max, cost);
+        let converted = converted.map_err(|flaw| refusal(flaw, &Wanted::ANYTHING, batch, max))?;
         check_size(&converted, self.bytes_max)?;
         Ok(converted)
     }

@@ -164,7 +164,7 @@ impl Partitions {
         let slot = self.slot(stream)?;
         let partition = partition_at(&mut self.slots, slot);
         let producers = std::mem::replace(partition, complete).producers.len();
-        (self.producer_count).changed(producers, &mut partition.producers);
+        self.producer_count.changed(producers, partition);
         self.compacted
             .extend(state.compacted.map(|it| (stream, it)));
         Ok(journal.try_save_state(stream, self)?)

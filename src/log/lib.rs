@@ -21,6 +21,8 @@ mod table;
 
 mod admit;
 mod conversion;
+mod decompression;
+mod producer_count;
 mod producers;
 mod transactions;
 
@@ -83,6 +85,7 @@ pub use config::{CleanupPolicy, ConfigError, Overrides, TopicConfig};
 pub use config_table::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
 pub use conversion::Conversion;
 pub use damage::{DamagedRange, RepairStatus};
+pub use decompression::stored_bytes_max;
 pub use describe::ProducerFacts;
 pub use epochs::RELEASED_EPOCHS_MAX;
 pub use error::LogError;
@@ -92,6 +95,7 @@ pub use key_reads::COMPACTION_READ;
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 pub use offset_search::OffsetSearch;
 pub use partitions::{Append, Appended, Deleted, PartitionFacts, Partitions, PartitionsSettings};
+pub use producer_count::EvictedProducers;
 pub use producers::FirstSequence;
 pub use read::{
     FetchParams, Isolation, OffsetFound, OffsetPlan, OffsetSpec, ReadPlan, RecordSearch, SearchPlan,

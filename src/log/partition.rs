@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::admit::{BatchMetadata, RecordCheck, Role, Stamped, admit, claim_of, decode_note};
 use super::config::TopicConfig;
+use super::decompression::Decompression;
 use super::epochs::Epochs;
 use super::error::LogError;
 use super::future::CopyState;
@@ -112,7 +113,7 @@ impl Partition {
         self.high_watermark == self.end || self.high_watermark >= self.epoch_start()
     }
 
-    /// Validates a batch without changing the partition. See `admit` for `check` and `walked`.
+    /// Validates a batch without changing the partition. See `admit` for `check` and `work`.
     pub fn validate(
         &self,
         batch: &CheckedBatch,
@@ -120,7 +121,7 @@ impl Partition {
         check: &mut Option<Box<RecordCheck>>,
         now: Now,
         expiration: Span,
-        walked: &mut usize,
+        work: &mut Decompression,
     ) -> Result<Verdict, LogError> {
         if batch.header.is_control() {
             return self.validate_marker(batch, now);
@@ -131,7 +132,7 @@ impl Partition {
         if let Some(kept) = claim.and_then(|claim| self.producers.find_duplicate(&claim)) {
             return Ok(Verdict::Duplicate(kept));
         }
-        let admitted = admit(&self.config, batch, check, now.wall, walked)?;
+        let admitted = admit(&self.config, batch, check, now.wall, work)?;
         let Some(latest) = admitted else {
             return Ok(Verdict::Unfinished);
         };
@@ -258,10 +259,12 @@ impl Partition {
                 if let Some(transactions) = &mut self.transactions {
                     transactions.end(claim.id, base, commits);
                 }
-                return self.producers.on_marker(claim, coordinator_epoch, now);
+                self.producers.on_marker(claim, coordinator_epoch, now);
+                return self.producers.enforce_limit(self.transactions.as_deref());
             }
         }
         self.producers.note(claim, base, metadata.append_time, now);
+        self.producers.enforce_limit(self.transactions.as_deref());
     }
 
     /// Raises the high watermark to `end`, up to which records are as durable as the topic

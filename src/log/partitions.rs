@@ -7,13 +7,15 @@ use super::admit::RecordCheck;
 use super::cleanable::Compacted;
 use super::config::TopicConfig;
 use super::damage::Damage;
+use super::decompression::Decompression;
 use super::error::LogError;
 use super::follower_reads::ReadableSets;
 use super::former::FormerReplicas;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
-use super::producers::{CachedBatch, FirstSequence, ProducerCount};
+use super::producer_count::{EvictedProducers, ProducerCount};
+use super::producers::{CachedBatch, FirstSequence};
 use super::removal::UncleanElections;
 use super::replicated::SetId;
 use super::set_aside::SetAside;
@@ -146,8 +148,7 @@ pub struct Partitions {
     pub(super) compacted_cursor: StreamId,
     /// The number of records truncated because a new leader did not have them.
     pub truncated: u64,
-    /// Decompressed bytes validated by appends since the last `take_walked`.
-    walked: usize,
+    pub(super) decompression: Decompression,
 }
 
 impl Partitions {
@@ -186,8 +187,27 @@ impl Partitions {
             compacted: BTreeMap::new(),
             compacted_cursor: StreamId(0),
             truncated: 0,
-            walked: 0,
+            decompression: Decompression::default(),
         }
+    }
+
+    /// Sets the number of producer states beyond which those of idle producers are evicted.
+    pub fn limit_producers(&mut self, count: usize) {
+        self.producer_count.limit = count;
+    }
+
+    /// Limits the decompressed size of the batches that are validated, compacted or searched.
+    pub fn limit_decompression(&mut self, bytes: ByteCount) {
+        self.decompression.bytes_max = bytes.as_usize();
+    }
+
+    pub fn decompressed_bytes_max(&self) -> ByteCount {
+        ByteCount(self.decompression.bytes_max as u64)
+    }
+
+    /// Returns how many producer states were evicted since the start.
+    pub fn evicted_producers(&self) -> EvictedProducers {
+        self.producer_count.evicted
     }
 
     /// Sets `producer.id.expiration.ms`, effective from each producer's next check.
@@ -229,8 +249,8 @@ impl Partitions {
             return Err(LogError::NotLeader);
         }
         let expiration = self.settings.producer_expiration;
-        let walked = &mut self.walked;
-        let stamped = match partition.validate(batch, first, check, now, expiration, walked)? {
+        let work = &mut self.decompression;
+        let stamped = match partition.validate(batch, first, check, now, expiration, work)? {
             Verdict::Append(stamped) => stamped,
             Verdict::Duplicate(kept) => {
                 return self.on_duplicate(slot, kept, token).map(Append::Done);
@@ -242,8 +262,7 @@ impl Partitions {
         let placed = journal.stage(&entry)?;
         let producers = partition.producers.len();
         let base_offset = partition.appended(&stamped, batch, now);
-        self.producer_count
-            .changed(producers, &mut partition.producers);
+        self.producer_count.appended(producers, partition);
         let pending = Pending {
             group: placed.group,
             copy: journal.last_copy(),
@@ -293,12 +312,12 @@ impl Partitions {
     /// Returns and resets the decompressed bytes that appends have validated. This CPU cost depends
     /// on the topic and the client, and does not follow from the batch size.
     pub fn take_walked(&mut self) -> usize {
-        std::mem::take(&mut self.walked)
+        std::mem::take(&mut self.decompression.walked)
     }
 
     #[cfg(any(test, feature = "testing"))]
     pub fn walked(&self) -> usize {
-        self.walked
+        self.decompression.walked
     }
 
     /// Responds to a duplicate batch with the original's result, and no earlier than to the

@@ -267,14 +267,14 @@ fn producers_are_counted_over_all_partitions_through_a_crash_and_a_deletion() {
     }
     world.append_to(Q, &produced(1, 0)).expect("appended");
     world.flush();
-    assert_eq!(world.partitions.producer_count.0, 6);
+    assert_eq!(world.partitions.producer_count.total, 6);
 
     world.crash();
-    assert_eq!(world.partitions.producer_count.0, 6);
+    assert_eq!(world.partitions.producer_count.total, 6);
     let (partitions, journal) = (&mut world.partitions, &mut world.journal);
     partitions.delete(journal, P).expect("deleted");
 
-    assert_eq!(world.partitions.producer_count.0, 1);
+    assert_eq!(world.partitions.producer_count.total, 1);
 }
 
 #[test]

@@ -1,17 +1,16 @@
 //! A partition's idempotent producer state (KIP-98, KIP-360).
 //!
 //! The state is a function of the log's batches alone, so recovery rebuilds it exactly. The
-//! exceptions are expiry, which depends on the clock, and eviction under the shard's limit, which
-//! depends on other partitions. Both only make validation more lenient, as in Kafka.
+//! exceptions are expiry, which depends on the clock, and eviction under the shard's limits, which
+//! depends on other partitions (`producer_count`). Both only make validation more lenient.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use super::error::LogError;
 use super::offset::Offset;
-use thalweg_base::limits::{
-    PRODUCER_BATCHES_KEPT, PRODUCERS_PER_PARTITION_MAX, PRODUCERS_PER_PARTITION_MIN,
-    PRODUCERS_PER_SHARD,
-};
+use super::transactions::Transactions;
+use thalweg_base::limits::{PRODUCER_BATCHES_KEPT, PRODUCERS_PER_PARTITION_MAX};
 use thalweg_base::scale::Limit;
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::batch::Marker;
@@ -87,24 +86,6 @@ pub(super) struct Restored<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Producers {
     list: Vec<Producer>,
-}
-
-/// The total number of producers tracked by a shard's partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ProducerCount(pub usize);
-
-impl ProducerCount {
-    /// Updates the total for a partition that had `before` producers, evicting some if the shard is
-    /// over its limit.
-    pub fn changed(&mut self, before: usize, producers: &mut Producers) {
-        self.0 = self.0 + producers.len() - before;
-        let after = producers.len();
-        if after > before && after > PRODUCERS_PER_PARTITION_MIN && self.0 > PRODUCERS_PER_SHARD {
-            producers.evict_oldest(PRODUCERS_PER_PARTITION_MIN);
-            producers.list.shrink_to_fit();
-            self.0 = self.0 + producers.len() - after;
-        }
-    }
 }
 
 /// Returns the sequence `steps` after `sequence`, wrapping from `i32::MAX` to 0.
@@ -266,7 +247,6 @@ impl Producers {
     pub fn on_marker(&mut self, claim: &ProducerBatch, coordinator_epoch: i32, now: Ticks) {
         let producer = self.entry(claim, now);
         producer.coordinator_epoch = coordinator_epoch;
-        self.enforce_limit();
     }
 
     /// Records a batch that was appended at `base_offset`.
@@ -287,14 +267,15 @@ impl Producers {
         if claim.has_sequence() {
             producer.push(batch);
         }
-        self.enforce_limit();
     }
 
-    fn enforce_limit(&mut self) {
+    /// Evicts producers if the partition has too many. Call it after `note` and `on_marker`.
+    #[inline]
+    pub fn enforce_limit(&mut self, transactions: Option<&Transactions>) {
         let max = Limit::Producers.scaled(PRODUCERS_PER_PARTITION_MAX, 6);
         if self.list.len() > max {
             Limit::Producers.note_overflow();
-            self.evict_oldest(max);
+            self.evict_oldest(max, transactions);
         }
     }
 
@@ -346,6 +327,26 @@ impl Producers {
         }
     }
 
+    /// Removes the producers that have not written for `idle`, and have no open transaction.
+    pub fn evict_idle(&mut self, now: Ticks, idle: Span, transactions: Option<&Transactions>) {
+        self.evict_unless(transactions, |producer| now.since(producer.seen) < idle);
+    }
+
+    /// Removes the producers that are neither `is_kept` nor in an open transaction.
+    fn evict_unless(
+        &mut self,
+        transactions: Option<&Transactions>,
+        is_kept: impl Fn(&Producer) -> bool,
+    ) {
+        let open = transactions.into_iter().flat_map(|it| &it.open);
+        let open: BTreeSet<i64> = open.map(|it| it.producer).collect();
+        let before = self.list.len();
+        self.list.retain(|it| is_kept(it) || open.contains(&it.id));
+        if self.list.len() < before {
+            self.list.shrink_to_fit();
+        }
+    }
+
     fn find(&self, id: i64) -> Result<usize, usize> {
         self.list.binary_search_by_key(&id, |producer| producer.id)
     }
@@ -363,14 +364,15 @@ impl Producers {
     ///
     /// Using offsets rather than time makes recovery evict the same ones. Evicting many at once
     /// avoids a scan per batch for a client that always uses a new id. Producers known only from a
-    /// transaction marker are all evicted.
-    fn evict_oldest(&mut self, max: usize) {
+    /// transaction marker are all evicted, and those with an open transaction never.
+    #[cold]
+    pub fn evict_oldest(&mut self, max: usize, transactions: Option<&Transactions>) {
         let surplus = self.list.len() - max;
         let count = surplus + max / 16;
         let mut last: Vec<Offset> = self.list.iter().map(Producer::last_offset).collect();
         let (_, bound, _) = last.select_nth_unstable(count);
         let bound = *bound;
-        self.list.retain(|producer| {
+        self.evict_unless(transactions, |producer| {
             producer
                 .last()
                 .is_some_and(|last| last.base_offset >= bound)

@@ -163,32 +163,13 @@ fn above_the_limit_producers_with_the_oldest_offsets_are_evicted() {
             ..claim(0, 0, 1)
         };
         producers.note(&claim, Offset(n), -1, NOW);
+        producers.enforce_limit(None);
     }
 
     assert!(producers.len() < PRODUCERS_PER_PARTITION_MAX);
     let known = |id| producers.find(id).is_ok();
     assert!(!known(1_000_000));
     assert!(known(1_000_000 - PRODUCERS_PER_PARTITION_MAX as i64));
-}
-
-#[test]
-fn with_too_many_producers_on_the_shard_a_partition_that_gets_another_keeps_few() {
-    let mut producers = Producers::default();
-    let mut count = ProducerCount(PRODUCERS_PER_SHARD);
-    for n in 0..=PRODUCERS_PER_PARTITION_MIN as i64 {
-        let before = producers.len();
-        let claim = ProducerBatch {
-            id: n,
-            ..claim(0, 0, 1)
-        };
-        producers.note(&claim, Offset(n), -1, NOW);
-        count.changed(before, &mut producers);
-    }
-
-    let kept = producers.len();
-    assert!(kept <= PRODUCERS_PER_PARTITION_MIN, "{kept}");
-    assert!(producers.find(PRODUCERS_PER_PARTITION_MIN as i64).is_ok());
-    assert_eq!(count, ProducerCount(PRODUCERS_PER_SHARD + kept));
 }
 
 /// A coordinator also ends transactions in partitions to which nothing was written.
@@ -206,6 +187,7 @@ fn producers_that_only_ended_transactions_are_bounded_too_and_are_forgotten_firs
             ..claim(0, -1, 1)
         };
         producers.on_marker(&ended, 1, NOW);
+        producers.enforce_limit(None);
     }
 
     let left: Vec<i64> = producers.iter().map(|producer| producer.id).collect();

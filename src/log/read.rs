@@ -8,7 +8,7 @@ use super::transactions::Aborted;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_journal::{ReadRequest, ReadToken, SearchRequest, Slice, StreamId};
-use thalweg_wire::batch::{BatchHeader, Marks, marks};
+use thalweg_wire::batch::{BatchHeader, Codec, Marks, marks};
 
 /// `isolation_level` of Fetch and ListOffsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -152,6 +152,12 @@ impl SearchPlan {
 
     /// Starts the search for the record within the batch that the journal found, if any.
     pub fn look_into(&self, found: Option<&Slice>) -> RecordSearch {
+        self.look_into_within(found, BATCH_BYTES_MAX.as_usize())
+    }
+
+    /// Like `look_into`, with a limit on the decompressed size of a zstd or snappy batch. The other
+    /// codecs need the same memory for any size.
+    pub fn look_into_within(&self, found: Option<&Slice>, bytes_max: usize) -> RecordSearch {
         let nothing = RecordSearch {
             plan: *self,
             time: 0,
@@ -191,7 +197,12 @@ impl SearchPlan {
                 time: latest,
                 leader_epoch: slice.head.term.0,
             };
-            search.walk = marks(&slice.payload, BATCH_BYTES_MAX.as_usize()).ok();
+            let batch = &slice.payload;
+            let bytes_max = match BatchHeader::parse(batch).ok().and_then(|it| it.codec()) {
+                Some(Codec::Zstd | Codec::Snappy) => crate::stored_bytes_max(batch, bytes_max),
+                _ => BATCH_BYTES_MAX.as_usize(),
+            };
+            search.walk = marks(batch, bytes_max).ok();
         }
         search
     }

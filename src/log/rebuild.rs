@@ -111,7 +111,6 @@ impl Partitions {
         partition.epochs = state.epochs;
         partition.producers = state.producers;
         partition.transactions = state.transactions;
-        self.producer_count
-            .changed(producers, &mut partition.producers);
+        self.producer_count.changed(producers, partition);
     }
 }

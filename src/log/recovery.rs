@@ -37,7 +37,7 @@ impl Replay for Partitions {
         partition.epochs = state.epochs;
         partition.producers = state.producers;
         partition.transactions = state.transactions;
-        count.changed(before, &mut partition.producers);
+        count.changed(before, partition);
         self.producer_count = count;
         if is_unreadable {
             self.unreadable.push(stream);
@@ -77,7 +77,7 @@ impl Replay for Partitions {
         }
         let before = partition.producers.len();
         partition.recovered(head, started);
-        count.changed(before, &mut partition.producers);
+        count.changed(before, partition);
         self.producer_count = count;
         if head.is_gap_marker() {
             self.note_gap_marker(head);
@@ -135,8 +135,7 @@ impl Partitions {
         let partition = partition_at(&mut self.slots, slot);
         let producers = partition.producers.len();
         partition.start_at(start);
-        self.producer_count
-            .changed(producers, &mut partition.producers);
+        self.producer_count.changed(producers, partition);
     }
 
     /// Truncates a partition's in-memory state to `end`. Must accompany `Journal::truncate`, or a
@@ -145,8 +144,7 @@ impl Partitions {
         let partition = partition_at(&mut self.slots, slot);
         let (stream, producers) = (partition.stream, partition.producers.len());
         partition.truncate(end);
-        self.producer_count
-            .changed(producers, &mut partition.producers);
+        self.producer_count.changed(producers, partition);
         if let Some(set) = partition.set() {
             self.pending.truncate(set, stream, end);
         }

@@ -278,8 +278,7 @@ impl Partitions {
         let partition = partition_at(&mut self.slots, slot);
         let producers = partition.producers.len();
         partition.apply_entry(&head, now.ticks);
-        self.producer_count
-            .changed(producers, &mut partition.producers);
+        self.producer_count.appended(producers, partition);
         let end = partition.end;
         if let Some(set) = partition.set() {
             let pending = pending(group, entry.stream, end, head.length);

@@ -104,7 +104,7 @@ fn producers_whose_batches_a_leaders_batch_replaces_are_no_longer_counted() {
     }
     world.flush();
     world.trim(None).expect("trimmed");
-    assert_eq!(world.partitions.producer_count.0, 3);
+    assert_eq!(world.partitions.producer_count.total, 3);
     let entry = Entry {
         stream: P,
         first: Index(3),
@@ -122,7 +122,7 @@ fn producers_whose_batches_a_leaders_batch_replaces_are_no_longer_counted() {
     let followed = partitions.follow(journal, &entry, Sequence(1), world.now);
 
     assert_eq!(followed, Ok(Followed::Taken));
-    assert_eq!(world.partitions.producer_count.0, 1);
+    assert_eq!(world.partitions.producer_count.total, 1);
     assert_eq!(world.end(P), 12);
 }
 
@@ -152,7 +152,7 @@ fn a_replica_that_skips_deleted_records_does_not_block_the_last_stable_offset() 
         assert_eq!(partition.high_watermark, Offset(31), "{restarts}");
         assert_eq!(partition.last_stable_offset(), Offset(31), "{restarts}");
         // The producer's last batch was deleted too, so any sequence may follow.
-        assert_eq!(world.partitions.producer_count.0, 0, "{restarts}");
+        assert_eq!(world.partitions.producer_count.total, 0, "{restarts}");
         world.append(&produced(5, 100)).expect("appended");
     }
 }

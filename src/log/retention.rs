@@ -90,11 +90,9 @@ impl Partitions {
         let Some(partition) = &mut self.slots[slot] else {
             return Ok(Some(0));
         };
-        let producers = partition.producers.len();
         let expiration = self.settings.producer_expiration;
-        partition.producers.expire(time.ticks, expiration);
         self.producer_count
-            .changed(producers, &mut partition.producers);
+            .expire(partition, time.ticks, expiration);
         // Followers mirror the leader's log start offset, since their clocks and segments differ.
         let is_refused = self.damage.refuses_writes(partition, &self.led);
         if is_refused && !is_planted("a follower trims by itself") {

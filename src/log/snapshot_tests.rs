@@ -95,7 +95,7 @@ impl World {
             &mut None,
             NOW,
             DAY,
-            &mut 0,
+            &mut Default::default(),
         ) {
             Ok(Verdict::Append(stamped)) => stamped,
             Ok(Verdict::Duplicate(_)) => return,

@@ -189,7 +189,7 @@ impl Partitions {
             return false;
         };
         if let Some(partition) = self.slots[slot as usize].take() {
-            self.producer_count.0 -= partition.producers.len();
+            self.producer_count.total -= partition.producers.len();
         }
         self.free.push(slot);
         self.compacted.remove(&stream);

@@ -16,7 +16,7 @@ pub fn limit_idle_blocks(bytes: ByteCount) {
 
 /// Limits the unsent bytes that the kernel takes for each new connection (`TCP_NOTSENT_LOWAT`).
 /// Otherwise a peer that does not read holds up to 4 MiB there, which count against a cgroup of
-/// version 2. Bytes in flight are not limited.
+/// version 2. Bytes in flight are not limited. TLS encrypts half as much ahead of the socket.
 pub fn limit_unsent_socket_bytes(bytes: u32) {
     UNSENT_BYTES.store(bytes, Ordering::Relaxed);
 }

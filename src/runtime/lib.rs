@@ -55,6 +55,7 @@ pub use event::{
     DialRefusal, DialTicket, Errand, Event, ListenerId, Send,
 };
 pub use machine::{Boot, Machine};
+pub use pool::IDLE_BYTES_MAX;
 pub use prefault::{Prefaulter, Urgency};
 pub use screen::{Screen, ScreenSize};
 pub use system::{end_with_closed_pipe, keep_freed_memory, lower_priority};

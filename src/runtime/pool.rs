@@ -22,7 +22,7 @@ use thalweg_base::limits::FRAME_BYTES_MAX;
 /// Maximum idle bytes in the free lists, and again in the remote-free stacks. It covers all chunks
 /// of a maximum-size request. With 64 MiB, a third of them was unmapped and faulted in again per
 /// request, stalling the core for 2 to 10 ms (`benches/stalls.rs`).
-const IDLE_BYTES_MAX: usize = FRAME_BYTES_MAX.as_usize() + 28 * (1 << 20);
+pub const IDLE_BYTES_MAX: usize = FRAME_BYTES_MAX.as_usize() + 28 * (1 << 20);
 
 /// A pool that may keep fewer idle bytes than this has no memory to spare for the prefault thread:
 /// it exchanges no allocations, and unmaps at once instead of queueing for that thread.

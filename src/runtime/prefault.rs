@@ -35,6 +35,13 @@ const SPARE_BYTES_MAX: usize = FRAME_BYTES_MAX.as_usize() + HUGE;
 
 /// Interval between memory pressure checks, which start with the first prefault request.
 const PRESSURE_INTERVAL: Duration = Duration::from_secs(1);
+/// With less available memory than this, a burst of requests could use it up between two checks. So
+/// they start with the thread, and are more frequent.
+const FREQUENT_BELOW: ByteCount = ByteCount::mib(256);
+const FREQUENT_INTERVAL: Duration = Duration::from_millis(100);
+/// With less available memory than this, each check purges the allocator's free memory. In a cgroup
+/// of 256 MiB, thousands of stalled consumers left 45 MiB of it between two regular purges.
+const PURGED_BELOW: ByteCount = ByteCount::mib(80);
 /// Memory pressure starts when less than 1/16 of memory is available.
 const SHORT_SHARE: u64 = 16;
 /// Memory pressure ends when 1/8 of memory is available again.
@@ -286,6 +293,13 @@ struct PressureMonitor {
 }
 
 impl PressureMonitor {
+    /// Starts the checks at once if little memory is available.
+    fn start(&mut self) {
+        if headroom(&self.root).is_some_and(|it| it.left < FREQUENT_BELOW.0) {
+            self.check_at = Some(Instant::now());
+        }
+    }
+
     fn poll(&mut self) {
         if self.check_at.is_none_or(|at| at > Instant::now()) {
             return;
@@ -296,6 +310,12 @@ impl PressureMonitor {
         let Some(left) = headroom(&self.root) else {
             return;
         };
+        if left.left < FREQUENT_BELOW.0 {
+            self.check_at = Some(Instant::now() + FREQUENT_INTERVAL);
+        }
+        if left.left < PURGED_BELOW.0 {
+            system::purge_freed();
+        }
         let is_short = left.is_below(share);
         if is_short == was_short {
             return;
@@ -333,6 +353,7 @@ fn run(commands: &Receiver<Command>, unfreed: &AtomicUsize, pressure: PressureMo
         collect_at: Some(Instant::now() + FREED_MEMORY_WAIT),
         ..Worker::default()
     };
+    worker.pressure.start();
     loop {
         let command = match worker.next_at() {
             None => commands.recv().map_err(RecvTimeoutError::from),

@@ -59,6 +59,8 @@ impl Shard {
             return Err(ShardError::NotListed { shard: boot.shard });
         }
         let mut partitions = Partitions::new(config.partitions, boot.now);
+        partitions.limit_decompression(config.defaults.memory.decompressed);
+        partitions.limit_producers(config.defaults.memory.producers);
         if config.cluster.is_some() {
             partitions.track_damage();
         }
@@ -80,17 +82,13 @@ impl Shard {
         let mut shard = Self {
             id: boot.shard,
             access: AccessControl::new(&config.security, &mut secrets),
-            coordinators: Coordinators {
-                groups: GroupCoordinator::new(config.groups, random.fork(MEMBER_IDS)),
-                transactions: TransactionCoordinator::new(config.transactions),
-                shares: ShareCoordinator::new(config.shares),
-            },
+            coordinators: open_coordinators(&config, random.fork(MEMBER_IDS)),
             lag: None,
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, (random, secrets)),
             nodes: open_cluster_state(&boot, &config, controller.as_ref()),
             clients: Clients::new(&config, boot.pool),
-            requests: Requests::new(config.defaults.fetch_sessions),
+            requests: Requests::new(&config.defaults),
             owner: Owner::new(journal, partitions),
             metadata: MetadataCopy::new(metadata, &config),
             controller,
@@ -106,6 +104,16 @@ impl Shard {
             let _ = shard.open_partitions();
         }
         Ok(shard)
+    }
+}
+
+/// Creates the coordinators, without any partition. `random` generates member ids.
+fn open_coordinators(config: &ShardConfig, random: Random) -> Coordinators {
+    let memory = &config.defaults.memory;
+    Coordinators {
+        groups: GroupCoordinator::new(config.groups, memory.groups, random),
+        transactions: TransactionCoordinator::new(config.transactions, memory.transactions),
+        shares: ShareCoordinator::new(config.shares, memory.share_groups),
     }
 }
 

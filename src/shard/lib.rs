@@ -86,6 +86,7 @@ pub use config::awaited::{AWAITED_TAG, Awaited};
 pub use config::cluster::{ClusterConfig, Peer};
 pub use config::layout::Layout;
 pub use config::manifest::{Manifest, ShardPlace};
+pub use config::memory::MemoryLimits;
 pub use config::security::{ListenerSecurity, PeerTls, SecurityConfig};
 pub use config::set_aside;
 pub use machine::Shard;

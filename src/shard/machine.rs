@@ -302,6 +302,7 @@ impl Shard {
         self.end_fetches_of(connection);
         self.end_share_sessions_of(connection);
         self.requests.forget_amendments(connection);
+        self.drop_held_request(connection);
         self.clients.closed(connection, &mut self.turn);
     }
 
@@ -351,6 +352,8 @@ impl Shard {
                 Timer::QuotaUsage => self.report_usage(),
                 Timer::ConnectionQuota => self.clients.connection_quota_timer(turn),
                 Timer::Memory => self.clients.check_memory(turn),
+                // `resume_paused_fetches` does the work, below.
+                Timer::HeldRequests => {}
                 Timer::Groups => self.coordinators.groups.wake(turn),
                 Timer::GroupLoad => self.coordinators.groups.load_groups(owner, known, turn),
                 Timer::Transactions => self.coordinators.transactions.wake(turn),

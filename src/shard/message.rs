@@ -526,11 +526,10 @@ pub enum OffloadResult {
 /// A connection quota message between shard 0, which keeps the counts, and a connection's shard.
 #[derive(Clone, Copy, Debug)]
 pub enum QuotaMessage {
-    /// Requests admission of a connection from shard 0.
-    Acquire {
-        connection: ConnectionId,
-        key: QuotaKey,
-    },
+    /// Requests admission from shard 0, for a connection of the given shard.
+    Acquire(ShardId, ConnectionId, QuotaKey),
+    /// Requests the memory of a connection that has not logged in, for one of the given shard.
+    Evict(ShardId, ConnectionId, QuotaKey),
     /// The response to `Acquire`. On `Ok`, the connection is counted until `Release`.
     Acquired {
         connection: ConnectionId,

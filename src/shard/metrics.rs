@@ -65,6 +65,10 @@ static STALLED: Metric = Metric::counter(
     "thalweg_connections_stalled_total",
     "Connections that were closed because their unread responses held memory that others needed.",
 );
+static EVICTED_PRODUCERS: Metric = Metric::counter(
+    "thalweg_producers_evicted_total",
+    "Producer states that partitions have removed before they expired, because of a limit.",
+);
 static PARTITIONS: Metric = Metric::gauge("thalweg_partitions", "Partitions that are here.");
 static FAILED: Metric = Metric::gauge(
     "thalweg_journal_failed",
@@ -172,6 +176,8 @@ impl Shard {
         whole(&LOGIN_MEMORY, self.clients.login_memory.reserved());
         whole(&MEMORY_TIMEOUTS, connections.reply_memory.expired_waits);
         whole(&STALLED, connections.reply_memory.closed_connections);
+        let evicted = self.owner.partitions.evicted_producers();
+        whole(&EVICTED_PRODUCERS, evicted.idle + evicted.oldest);
         whole(&PARTITIONS, self.owner.partitions.count() as u64);
         whole(&FAILED, u64::from(self.owner.has_failed()));
         let oldest = self

@@ -56,7 +56,7 @@ impl Shard {
             Message::Quorum(seen) => self.on_quorum_status(*seen),
             Message::Drained => _ = self.lifecycle.drained.insert(from),
             Message::Listeners(all) => self.apply_listeners(all),
-            Message::ConnectionQuota(it) => self.clients.quota_message(from, it, &mut self.turn),
+            Message::ConnectionQuota(it) => self.clients.quota_message(it, &mut self.turn),
             Message::KnownClient(client) => self.clients.learn(client, &self.turn),
             Message::Access(message) => self.on_access_message(message),
             Message::Offloaded(ended) => self.on_offload_done(*ended),

@@ -41,6 +41,7 @@ impl Shard {
         }
 
         self.announce_full_disk();
+        self.owner.log_evicted_producers(self.turn.now.ticks);
         self.empty_former_replicas();
         let rate = (self.owner).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(nodes) = &mut self.nodes {

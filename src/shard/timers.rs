@@ -28,6 +28,8 @@ pub enum Timer {
     ConnectionQuota,
     /// Request memory may still be used up, by frames that make no progress.
     Memory,
+    /// Requests with large responses may no longer have to wait for memory.
+    HeldRequests,
     /// A member's session or a rebalance may have timed out.
     Groups,
     /// Reads the next slice of `__consumer_offsets`.

@@ -16,10 +16,14 @@ use super::request::{
     ShareRequest, ShareResponse, TopicIdPartition,
 };
 use thalweg_base::limits::{GROUP_BATCH_BYTES, SHARERS_BYTES};
-use thalweg_base::{ByName, Now, Ticks};
+use thalweg_base::{ByName, ByteCount, Now, Ticks};
 
 /// Estimated memory of a group, excluding members.
 const GROUP_BYTES: usize = 256;
+
+/// The memory of a group with its metrics, and of the state of one of its share partitions.
+const REPORTED_GROUP_BYTES: usize = 4 << 10;
+const STATE_BYTES: usize = 256;
 
 /// An upper bound of the size of a record without runs, not counting the group's id.
 const INITIAL_RECORD_BYTES: usize = 128;
@@ -61,6 +65,10 @@ pub struct ShareGroups {
     /// The keys in each in-flight write of a heartbeat.
     initializing: BTreeMap<WriteId, (GroupId, Vec<TopicIdPartition>)>,
     last_write: u64,
+    /// The memory from which no group is created.
+    pub memory: ByteCount,
+    /// Whether a heartbeat was refused for lack of memory. The caller logs and resets it.
+    pub has_refused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +91,8 @@ impl ShareGroups {
             writes: BTreeMap::new(),
             initializing: BTreeMap::new(),
             last_write: 0,
+            memory: ByteCount(u64::MAX),
+            has_refused: false,
         }
     }
 
@@ -223,12 +233,9 @@ impl ShareGroups {
         now: Ticks,
     ) -> Result<HeartbeatResult, ShareError> {
         let id = heartbeat.group.clone();
-        if heartbeat.topics.is_some() {
-            let groups = self.groups.values();
-            let groups = groups.map(|group| GROUP_BYTES + group.members.bytes());
-            if groups.sum::<usize>() + heartbeat.bytes() > SHARERS_BYTES.as_usize() {
-                return Err(ShareError::GroupIsFull);
-            }
+        if heartbeat.topics.is_some() && !self.has_memory_for(&heartbeat) {
+            self.has_refused = true;
+            return Err(ShareError::GroupIsFull);
         }
         let group = self.groups.entry(id.clone()).or_default();
         group.partition = partition;
@@ -238,6 +245,22 @@ impl ShareGroups {
         group.exists |= result.is_ok();
         self.remove_if_unused(&id);
         result
+    }
+
+    /// Returns whether a member with this subscription fits, and its group if that is new.
+    fn has_memory_for(&self, heartbeat: &ShareHeartbeat) -> bool {
+        let (mut members, mut states) = (heartbeat.bytes(), 0);
+        for group in self.groups.values() {
+            members += GROUP_BYTES + group.members.bytes();
+            states += REPORTED_GROUP_BYTES + group.states.len() * STATE_BYTES;
+        }
+        let is_known = self.groups.contains_key(&heartbeat.group);
+        let limit = match is_known {
+            // Each group adds to the limit, because stored groups may exceed it by themselves.
+            true => self.memory.as_usize().saturating_add(states),
+            false => self.memory.as_usize().saturating_sub(states),
+        };
+        members <= limit.min(SHARERS_BYTES.as_usize())
     }
 
     /// Handles a request that changes persistent state, responding once the change is durable.

@@ -11,7 +11,7 @@ use super::records::Record;
 use super::request::{Caller, Id, Producer, TopicPartition, TxnRequest, TxnResponse};
 use super::transaction::{State, Transaction, Transition};
 use thalweg_base::limits::TRANSACTION_MEMORY_BYTES;
-use thalweg_base::{Now, Span, Ticks, WallMs, is_planted};
+use thalweg_base::{ByteCount, Now, Span, Ticks, WallMs, is_planted};
 
 /// The delay before unconfirmed markers are resent and waiting requests fail with
 /// CONCURRENT_TRANSACTIONS.
@@ -116,7 +116,9 @@ pub struct Transactions {
     timers: BTreeSet<(Ticks, Id)>,
     writes: BTreeMap<WriteId, PendingWrite>,
     /// Estimated memory used by all transactional ids.
-    usage: usize,
+    pub(super) usage: usize,
+    /// The usage from which new transactional ids are refused.
+    pub memory: ByteCount,
     next_write: u64,
     /// The id at which the expiration scan resumes.
     expiry_cursor: Id,
@@ -158,6 +160,7 @@ impl Transactions {
             timers: BTreeSet::new(),
             writes: BTreeMap::new(),
             usage: 0,
+            memory: TRANSACTION_MEMORY_BYTES,
             next_write: 0,
             expiry_cursor: "".into(),
         }
@@ -221,7 +224,7 @@ impl Transactions {
             return;
         };
         if matches!(request, TxnRequest::Begin(_)) && !self.entries.contains_key(&id) {
-            if self.usage >= TRANSACTION_MEMORY_BYTES.as_usize() {
+            if self.usage >= self.memory.as_usize() {
                 return out.answers.push((caller, request.refused(TxnError::Full)));
             }
             self.insert(id.clone(), Entry::new(partition, None));

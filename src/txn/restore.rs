@@ -5,7 +5,8 @@ use bytes::Bytes;
 use super::coordinator::{Effects, Entry, StatePartition, Transactions};
 use super::records::{decode, decode_key};
 use super::request::Id;
-use thalweg_base::Now;
+use thalweg_base::limits::TRANSACTION_MEMORY_BYTES;
+use thalweg_base::{ByteCount, Now};
 
 impl Transactions {
     /// Starts loading a partition. Requests for its ids are rejected until `loaded` is called.
@@ -26,6 +27,10 @@ impl Transactions {
         let is_read = transaction.is_some();
         if is_read {
             self.insert(id, Entry::new(partition, transaction));
+            // An earlier release or another node may have stored more ids than the limit allows.
+            // Clients that take a new id for each transaction must go on as their old ids expire.
+            let stored = ByteCount(self.usage as u64 / 4 * 5).min(TRANSACTION_MEMORY_BYTES);
+            self.memory = self.memory.max(stored);
         }
         is_read
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thalweg_admin::share_a_port;
 use thalweg_base::address::HostPort;
-use thalweg_base::{NodeId, Reading};
+use thalweg_base::{ByteCount, NodeId, Reading};
 use thalweg_console::{Backend, ConsoleConfig, Endpoint, Figures, serve_console, serve_metrics_as};
 use thalweg_runtime::real::Stats;
 use thalweg_shard::Addresses;
@@ -173,12 +173,14 @@ impl Servers {
         self,
         stats: Arc<Stats>,
         node: NodeId,
+        history: ByteCount,
         of_process: impl Fn() -> Vec<Reading> + Send + Sync + 'static,
     ) -> io::Result<()> {
         if self.console.is_none() && self.metrics.is_none() && !self.is_clustered {
             return Ok(());
         }
         let figures = Figures::start(stats, node, of_process)?;
+        figures.limit_history(history.as_usize());
         if let Some((endpoint, login)) = self.metrics {
             let login = login.map(|it| it as Arc<dyn Backend>);
             serve_metrics_as(self.hosts.clone(), endpoint, figures.clone(), login)?;

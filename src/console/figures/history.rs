@@ -95,6 +95,8 @@ struct Entry {
 pub(super) struct History {
     entries: BTreeMap<Subject, Entry>,
     bytes: usize,
+    /// The limit of `bytes`: `HISTORY_BYTES_MAX` or less.
+    pub bytes_max: usize,
     /// The number of seconds that were recorded.
     clock: usize,
 }
@@ -104,6 +106,7 @@ impl Default for History {
         let mut history = Self {
             entries: BTreeMap::new(),
             bytes: 0,
+            bytes_max: HISTORY_BYTES_MAX,
             clock: 0,
         };
         history.start(Subject::Cluster);
@@ -119,9 +122,9 @@ impl History {
 
     /// Starts a subject's history if it has none and memory is free.
     pub fn start(&mut self, subject: Subject) {
-        if self.bytes + 2 * SERIES_BYTES > HISTORY_BYTES_MAX
+        if self.bytes + 2 * SERIES_BYTES > self.bytes_max
             || self.entries.contains_key(&subject)
-            || self.bytes + subject.bytes() > HISTORY_BYTES_MAX
+            || self.bytes + subject.bytes() > self.bytes_max
         {
             return;
         }
@@ -144,12 +147,10 @@ impl History {
         self.entries.insert(subject, entry);
     }
 
-    /// Marks a subject as viewed, and starts its history. If the 32 MiB are in use, evicts the
+    /// Marks a subject as viewed, and starts its history. If the memory is used up, evicts the
     /// least recently viewed subjects first.
     pub fn view(&mut self, subject: &Subject) {
-        while !self.entries.contains_key(subject)
-            && self.bytes + subject.bytes() > HISTORY_BYTES_MAX
-        {
+        while !self.entries.contains_key(subject) && self.bytes + subject.bytes() > self.bytes_max {
             let named = self.entries.iter().filter(|(it, _)| it.name().is_some());
             let Some((evicted, _)) = named.min_by_key(|(_, entry)| entry.viewed_at) else {
                 return;

@@ -71,6 +71,11 @@ impl Figures {
         Ok(figures)
     }
 
+    /// Lowers the memory of the history from its default of 32 MiB.
+    pub fn limit_history(&self, bytes: usize) {
+        lock(&self.model).history.bytes_max = bytes.min(history::HISTORY_BYTES_MAX);
+    }
+
     /// Answers a request for figures in memory. Returns `None` if it is for another route.
     pub fn get(
         &self,

@@ -168,6 +168,49 @@ fn at_the_memory_limit_new_offsets_are_rejected_but_existing_ones_advance() {
     assert_eq!(rejected.error, Some(GroupError::GroupFull));
 }
 
+#[test]
+fn beyond_the_memory_for_new_groups_an_existing_one_still_grows() {
+    let mut world = World::new();
+    world.groups.limit_new_groups(thalweg_base::ByteCount(0));
+    let refused = GroupResponse::Committed(vec![Err(GroupError::CommitTooLarge)]);
+    assert_eq!(world.call(commit("", -1, "t", 1)), refused);
+    assert!(world.groups.is_refusal_for_memory(&refused));
+    let rejected = world.call(join("", None, &["range"]));
+    assert!(world.groups.is_refusal_for_memory(&rejected));
+    assert_eq!(joined(rejected).error, Some(GroupError::GroupFull));
+
+    world.groups.limit_new_groups(thalweg_base::ByteCount(1));
+
+    for topic in ["t", "u"] {
+        let committed = world.call(commit("", -1, topic, 1));
+        assert_eq!(committed, GroupResponse::Committed(vec![Ok(())]));
+    }
+}
+
+#[test]
+fn stored_groups_beyond_the_limits_get_members_and_offsets_and_leave_space_for_a_new_group() {
+    let mut before = World::new();
+    commit_partitions(&mut before, 500);
+    let limit = thalweg_base::ByteCount::kib(4);
+    let mut world = World::with(|config| config.memory = limit);
+    world.groups.limit_new_groups(limit);
+    world.groups.open(PARTITION);
+    for record in &before.log {
+        let (key, value) = (&record.key, record.value.clone());
+        assert!(world.groups.replay(PARTITION, key, value, None, world.now));
+    }
+    world.act(|groups, now, out| groups.loaded(PARTITION, &|_| true, now, out));
+    let GroupRequest::Commit(mut new_group) = commit("", -1, "t", 1) else {
+        unreachable!()
+    };
+    new_group.member.group = "new".into();
+
+    for request in [commit("", -1, "u", 1), GroupRequest::Commit(new_group)] {
+        assert_eq!(world.call(request), GroupResponse::Committed(vec![Ok(())]));
+    }
+    assert_eq!(world.stable(2).len(), 2);
+}
+
 /// Commits an offset for each of the first `partitions` partitions of topic `t`.
 fn commit_partitions(world: &mut World, partitions: i32) {
     let GroupRequest::Commit(mut request) = commit("", -1, "t", 1) else {

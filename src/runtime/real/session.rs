@@ -23,6 +23,8 @@ pub(crate) struct Session {
     pub(super) unread: Vec<u8>,
     /// The bytes at the front of the connection's `Outgoing` whose ciphertext waits in `tls`.
     encrypted_bytes: usize,
+    /// `ENCRYPTED_BYTES_MAX`, or less after `limit_unsent_socket_bytes`.
+    encrypted_bytes_max: usize,
 }
 
 impl std::fmt::Debug for Session {
@@ -67,10 +69,12 @@ impl Session {
     pub(super) fn new(mut tls: rustls::Connection) -> Self {
         // `send` applies its own limit.
         tls.set_buffer_limit(None);
+        let unsent = crate::buffer_limits::unsent_bytes_max();
         Self {
             tls,
             unread: Vec::new(),
             encrypted_bytes: 0,
+            encrypted_bytes_max: unsent.map_or(ENCRYPTED_BYTES_MAX, |it| it.div_ceil(2) as usize),
         }
     }
 
@@ -140,7 +144,7 @@ impl Session {
     /// ciphertext has left, so that a state machine's accounting of its memory stays true.
     pub(super) fn send(&mut self, socket: &Endpoint, outgoing: &mut Outgoing) -> Progress {
         if self.encrypted_bytes == 0 {
-            let slices = outgoing.slices(ENCRYPTED_BYTES_MAX);
+            let slices = outgoing.slices(self.encrypted_bytes_max);
             match self.tls.writer().write_vectored(&slices) {
                 Ok(0) if !slices.is_empty() => return Progress::Broken,
                 Ok(count) => self.encrypted_bytes = count,

@@ -225,7 +225,8 @@ fn invalid_record(record: u32, why: &str) -> ApiError {
 fn decompressed_too_large(max: u64) -> ApiError {
     let message = format!(
         "decompressed, the batch has more than {max} bytes of records, and this topic's \
-         configuration requires validating or recompressing them"
+         configuration requires validating or recompressing them; below 2 GiB, the limit follows \
+         from the broker's memory"
     );
     ApiError::new(ErrorCode::MessageTooLarge, message)
 }

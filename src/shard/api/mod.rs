@@ -31,6 +31,7 @@ mod features;
 mod fields;
 mod groups;
 mod init_producer_id;
+mod large_responses;
 mod leader_hints;
 mod long_work;
 mod lookup;
@@ -116,8 +117,10 @@ impl Shard {
         self.clients.note_client(context, client_id, &mut self.turn);
         (self.clients).begin_timing(&context, header.client_id.as_deref());
         match request {
-            Some(request) => self.handle_request(context, request, header.client_id),
-            None => self.decode_offloaded(context, header, frame),
+            Some(request) if is_produce_or_fetch(header.api) => {
+                self.handle_request(context, request, header.client_id);
+            }
+            request => self.start_or_hold(context, (header, frame), request),
         }
     }
 
@@ -251,7 +254,8 @@ impl Shard {
                 reply::encode(to, &metadata::describe_cluster(view, context, it))
             }
             Request::DescribeConfigs(it) => {
-                reply::encode(to, &configs::describe_configs(view, context, it))
+                let pieces = configs::describe_configs(view, context, it);
+                return self.send_reply(context, pieces);
             }
             Request::ListConfigResources(it) => {
                 reply::encode(to, &configs::list_config_resources(view, context, it))
@@ -281,7 +285,6 @@ impl Shard {
         bytes: usize,
     ) -> Option<RequestContext> {
         let connection = self.clients.connections.get_mut(id)?;
-        connection.slicing = has_large_response(to.api);
         self.requests.metrics.request(to.api);
         Some(RequestContext {
             connection: id,
@@ -359,8 +362,8 @@ impl Shard {
         let Some(slot) = context.slot else {
             return;
         };
-        if has_large_response(context.to.api) {
-            self.clients.resume_decoding(context.connection);
+        if !is_produce_or_fetch(context.to.api) {
+            self.on_other_response(context);
         }
         let is_changed =
             !self.requests.amendments.is_empty() || !self.metadata.access().quotas.is_empty();
@@ -449,6 +452,11 @@ impl Clients {
             self.connections.reply(id, slot, vec![reply]);
         }
     }
+}
+
+#[inline]
+fn is_produce_or_fetch(api: ApiKey) -> bool {
+    matches!(api, ApiKey::Produce | ApiKey::Fetch)
 }
 
 /// Returns true if a request of a few bytes may get a reply of megabytes. A client may have only

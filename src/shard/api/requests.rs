@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::config::Defaults;
 use crate::connection::slots::Slot;
 use crate::message::LoginReply;
 use crate::timers::Token;
@@ -16,6 +17,7 @@ use super::calls::Calls;
 use super::fetch::redirects::Redirects;
 use super::fetch::sessions::Sessions;
 use super::init_producer_id::ProducerIds;
+use super::large_responses::LargeResponses;
 use super::long_work::LongWork;
 use super::metadata::cache::MetadataCache;
 use super::metadata::held::HeldMetadata;
@@ -36,6 +38,7 @@ pub struct Requests {
     pub redirects: Redirects,
     /// Sliced work that takes more than one turn.
     pub long: LongWork,
+    pub large: LargeResponses,
     /// Batches to be stored in another codec.
     pub conversions: WaitingConversions,
     /// Rejected Produce requests that wait for the new leader to take over, with their deadlines.
@@ -57,14 +60,17 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Creates empty state. `fetch_sessions` limits the total partitions of all fetch sessions.
-    pub fn new(fetch_sessions: usize) -> Self {
+    /// Creates empty state, with the limits of `defaults`.
+    pub fn new(defaults: &Defaults) -> Self {
+        let mut sessions = Sessions::new(defaults.fetch_sessions);
+        sessions.partitions_max = defaults.memory.session_partitions;
         Self {
             apis: ApiSet::ENGINE,
             calls: Calls::default(),
-            sessions: Sessions::new(fetch_sessions),
+            sessions,
             redirects: Redirects::default(),
             long: LongWork::default(),
+            large: LargeResponses::default(),
             conversions: WaitingConversions::default(),
             refusals: Vec::new(),
             held_metadata: Vec::new(),

@@ -3,16 +3,18 @@
 //!
 //! The shard that accepted a connection asks shard 0 and reads nothing before the answer. The quota
 //! is given back when the connection is closed; one that moves to another shard keeps it.
+//!
+//! Connections that have not logged in may take all free memory. When it is used up, a request goes
+//! from shard to shard until one closes such a connection, so that they lock no client out.
 
 use std::fmt;
-use std::net::IpAddr;
 
 use crate::connection::{QuotaError, QuotaKey};
 use crate::message::{Message, QuotaMessage};
 use crate::timers::Timer;
 use crate::turn::Turn;
 use thalweg_base::ShardId;
-use thalweg_runtime::{ConnectionId, ListenerId};
+use thalweg_runtime::ConnectionId;
 
 use super::Clients;
 use super::quotas::{MAX, PendingConnection, QUEUE_SECONDS_MAX, RATE};
@@ -45,17 +47,22 @@ impl fmt::Display for Reason<'_> {
                 "{max} connections wait for listener {listener} already, the most that it admits \
                  in {QUEUE_SECONDS_MAX} s ({RATE})"
             ),
+            QuotaError::Memory { max } => write!(
+                f,
+                "the broker's connections take all {max} of memory that they may have: close some, \
+                 or raise the memory limit"
+            ),
             QuotaError::ListenerClosed => write!(f, "its listener was closed"),
         }
     }
 }
 
 impl Clients {
-    pub fn quota_message(&mut self, from: ShardId, message: QuotaMessage, turn: &mut Turn) {
+    pub fn quota_message(&mut self, message: QuotaMessage, turn: &mut Turn) {
         match message {
-            QuotaMessage::Acquire { connection, key } => {
+            QuotaMessage::Acquire(shard, connection, key) => {
                 let pending = PendingConnection {
-                    shard: from,
+                    shard,
                     connection,
                     key,
                 };
@@ -69,6 +76,14 @@ impl Clients {
                 key,
                 result,
             } => self.connection_quota_acquired(connection, key, result, turn),
+            // No shard has a connection to close.
+            QuotaMessage::Evict(shard, connection, key) if shard == turn.shard_id => {
+                let max = self.quotas.bytes_max;
+                self.refuse_connection(connection, key, QuotaError::Memory { max });
+            }
+            QuotaMessage::Evict(shard, connection, key) => {
+                self.evict_for(shard, connection, key, turn);
+            }
             QuotaMessage::Release(key) => self.quotas.release(key),
         }
     }
@@ -107,13 +122,32 @@ impl Clients {
             }
             // The connection was closed while it waited.
             (Ok(()), None) => release_quota(Some(key), turn),
-            (Err(error), Some(_)) => {
-                let listener = self.listeners.addresses.listener(key.listener);
-                let reason = Reason(error, listener.map_or("", |listener| &listener.name));
-                self.connections.refuse(id, &reason, true);
+            (Err(QuotaError::Memory { .. }), Some(_)) => {
+                self.evict_for(turn.shard_id, id, key, turn);
             }
+            (Err(error), Some(_)) => self.refuse_connection(id, key, error),
             (Err(_), None) => {}
         }
+    }
+
+    /// Closes a connection that has not logged in, and repeats the request for the connection `id`
+    /// of `shard`. Without such a connection, passes the request to the next shard.
+    fn evict_for(&mut self, shard: ShardId, id: ConnectionId, key: QuotaKey, turn: &mut Turn) {
+        let (to, message) = if let Some(freed) = self.close_oldest_login() {
+            release_quota(Some(freed), turn);
+            (ShardId::ZERO, QuotaMessage::Acquire(shard, id, key))
+        } else {
+            let mut rest = self.shards.iter().skip_while(|it| **it != turn.shard_id);
+            let next = rest.nth(1).or(self.shards.first()).unwrap_or(&shard);
+            (*next, QuotaMessage::Evict(shard, id, key))
+        };
+        turn.send(to, Message::ConnectionQuota(message));
+    }
+
+    fn refuse_connection(&mut self, id: ConnectionId, key: QuotaKey, error: QuotaError) {
+        let listener = self.listeners.addresses.listener(key.listener);
+        let reason = Reason(error, listener.map_or("", |listener| &listener.name));
+        self.connections.refuse(id, &reason, true);
     }
 }
 
@@ -127,17 +161,8 @@ fn respond_to_pending(pending: PendingConnection, result: Result<(), QuotaError>
 }
 
 /// Asks shard 0 to admit a connection that was accepted here.
-pub(super) fn acquire_quota(
-    connection: ConnectionId,
-    peer: IpAddr,
-    listener: ListenerId,
-    turn: &mut Turn,
-) {
-    let key = QuotaKey {
-        ip: peer.to_canonical(),
-        listener,
-    };
-    let message = QuotaMessage::Acquire { connection, key };
+pub(super) fn acquire_quota(connection: ConnectionId, key: QuotaKey, turn: &mut Turn) {
+    let message = QuotaMessage::Acquire(turn.shard_id, connection, key);
     turn.send(ShardId::ZERO, Message::ConnectionQuota(message));
 }
 

@@ -3,7 +3,7 @@
 //! Events only change state. The actions for the driver are collected and handed over at the end of
 //! the turn, so that all replies of a turn to one connection leave in one send.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::config::address::Addresses;
 use crate::config::{ConnectionLimits, ShardConfig};
@@ -50,6 +50,8 @@ pub struct Connections {
     attaching: VecDeque<Connection>,
     pub request_memory: RequestMemory,
     pub reply_memory: ReplyMemory,
+    /// The connections whose `unsent_bytes_max` is lowered.
+    limited: BTreeSet<ConnectionId>,
     /// The stages of completed requests, if metrics have a reader.
     pub stages: Option<Box<StageStats>>,
     limits: ConnectionLimits,
@@ -72,6 +74,7 @@ impl Connections {
             attaching: VecDeque::new(),
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
+            limited: BTreeSet::new(),
             stages: None,
             limits: config.connections,
             warned: LogThrottle::default(),
@@ -112,10 +115,10 @@ impl Connections {
             return self.closes.push((id, true));
         };
         let advertised = (listener.id, addresses.endpoint(listener, peer, local));
-        self.map.insert(
-            id,
-            Connection::new(peer, advertised, now, self.limits.frame_bytes_max),
-        );
+        let mut connection = Connection::new(peer, advertised, now, self.limits.frame_bytes_max);
+        let (send_bytes_max, _) = self.reply_memory.progress_min();
+        connection.outbound.send_bytes_max = send_bytes_max.as_usize();
+        self.map.insert(id, connection);
         timers.set(
             now + self.check_interval().min(HANDSHAKE_WAIT),
             Timer::Connection(id),
@@ -176,6 +179,7 @@ impl Connections {
     /// Removes a connection that is closed or migrates, and releases its memory.
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
         let mut connection = self.map.remove(&id)?;
+        self.limited.remove(&id);
         if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
             stats.clients.on_removed(id, &mut timings.client);
         }
@@ -346,14 +350,15 @@ impl Connections {
         self.request_memory.is_short()
     }
 
-    /// Closes stalled connections whose responses hold the memory that fetches wait for. A reset
+    /// Closes stalled connections whose responses hold the memory that others wait for. A reset
     /// also frees what the kernel has queued.
     pub fn close_stalled(&mut self, now: Ticks) {
-        let sending = self.map.iter().filter_map(|(id, connection)| {
+        let sending = self.map.iter_mut().filter_map(|(id, connection)| {
             Some(Sending {
                 since: connection.outbound.waiting_since()?,
                 id: *id,
                 bytes: connection.unsent_bytes,
+                has_resumed: connection.outbound.check_resumed(now),
             })
         });
         for id in self.reply_memory.choose_stalled(sending.collect(), now) {
@@ -362,12 +367,30 @@ impl Connections {
             };
             thalweg_base::warn!(
                 peer = %connection.peer,
-                "closing the connection: it does not read its responses, and other fetches wait \
+                "closing the connection: it does not read its responses, and other clients wait \
                  for their memory (request.memory.bytes)"
             );
             connection.draining = true;
             connection.closing = true;
             self.resets.push(id);
+        }
+    }
+
+    /// Decodes a connection's requests only while it has no unsent response, until
+    /// `restore_unsent_limits`.
+    pub fn limit_unsent(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.map.get_mut(&id) {
+            connection.unsent_bytes_max = 1;
+            self.limited.insert(id);
+        }
+    }
+
+    pub fn restore_unsent_limits(&mut self) {
+        for id in std::mem::take(&mut self.limited) {
+            if let Some(connection) = self.map.get_mut(&id) {
+                connection.unsent_bytes_max = limits::UNSENT_BYTES_MAX.as_usize();
+                touch(&mut self.touched, id, connection);
+            }
         }
     }
 
@@ -380,6 +403,11 @@ impl Connections {
         let mut ids: Vec<ConnectionId> = blocked.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids
+    }
+
+    /// Returns the size of all share sessions, in partitions.
+    pub fn share_sessions_size(&self) -> usize {
+        self.map.values().map(|it| it.shares.size()).sum()
     }
 
     /// Schedules a connection for decoding in the next turn.

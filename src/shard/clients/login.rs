@@ -1,5 +1,9 @@
 //! The bounds on connections that have not authenticated, and their end.
 
+use std::sync::Arc;
+
+use crate::config::security::ListenerSecurity;
+use crate::connection::QuotaKey;
 use crate::connection::access::ConnectionAccess;
 use thalweg_access::Principal;
 use thalweg_access::acl::Permissions;
@@ -16,14 +20,23 @@ const LOGIN_FRAME_BYTES_MAX: ByteCount = ByteCount::kib(512);
 pub const UNAUTHENTICATED_MAX: usize = 4_096;
 
 impl Clients {
+    /// Returns the TLS and SASL settings of a listener, if it has any.
+    pub(super) fn security_of(&self, listener: ListenerId) -> Option<Arc<ListenerSecurity>> {
+        let listener = self.listeners.addresses.listener(listener)?;
+        self.security.listeners.get(&listener.name).cloned()
+    }
+
     /// Applies the security of its listener to a new connection.
-    pub(super) fn begin_login(&mut self, id: ConnectionId, listener: ListenerId) {
-        let listener = self.listeners.addresses.listener(listener);
-        let Some(security) = listener.and_then(|it| self.security.listeners.get(&it.name)) else {
+    pub(super) fn begin_login(
+        &mut self,
+        id: ConnectionId,
+        security: Option<Arc<ListenerSecurity>>,
+    ) {
+        let Some(security) = security else {
             return self.authenticate(id, Principal::anonymous());
         };
         if let Some(connection) = self.connections.get_mut(id) {
-            connection.access = ConnectionAccess::new(Some(security.clone()));
+            connection.access = ConnectionAccess::new(Some(security));
             let max = self.frame_bytes_max.min(LOGIN_FRAME_BYTES_MAX);
             connection.inbound.set_max(max);
         }
@@ -34,6 +47,18 @@ impl Clients {
             let why = "too many connections have not logged in, and it is the oldest";
             self.connections.refuse(oldest, &why, true);
         }
+    }
+
+    /// Closes the oldest admitted connection that has not logged in, and returns its quota.
+    pub(super) fn close_oldest_login(&mut self) -> Option<QuotaKey> {
+        let connections = &mut self.connections;
+        let mut waiting = self.unauthenticated.iter();
+        let (id, key) =
+            waiting.find_map(|id| Some((*id, connections.get_mut(*id)?.quota.take()?)))?;
+        self.unauthenticated.remove(&id);
+        let why = "the memory for connections is used up, and it has not logged in yet";
+        connections.refuse(id, &why, true);
+        Some(key)
     }
 
     /// Completes a connection's login as `principal`.

@@ -30,10 +30,11 @@ use std::sync::Arc;
 use crate::config::ShardConfig;
 use crate::config::layout::Layout;
 use crate::config::security::SecurityConfig;
+use crate::connection::QuotaKey;
 use crate::connection::view::View;
 use crate::turn::Turn;
 use thalweg_admin::InForce;
-use thalweg_base::ByteCount;
+use thalweg_base::{ByteCount, ShardId};
 use thalweg_runtime::{BlockPool, ConnectionId};
 
 use admission::{acquire_quota, release_quota};
@@ -62,6 +63,8 @@ pub struct Clients {
     /// `socket.request.max.bytes`, which applies after the login.
     frame_bytes_max: ByteCount,
     layout: Layout,
+    /// The shards of this node.
+    shards: Vec<ShardId>,
     pool: BlockPool,
     pub budget: Budget,
     received_bytes: u64,
@@ -77,9 +80,11 @@ pub struct Clients {
 impl Clients {
     pub fn new(config: &ShardConfig, pool: BlockPool) -> Self {
         let quotas = QuotaConfig::new(InForce::fixed(&config.broker), &config.addresses);
+        let mut quotas = ConnectionQuotas::new(quotas);
+        quotas.bytes_max = config.defaults.memory.connections;
         Self {
             connections: Connections::new(config),
-            quotas: ConnectionQuotas::new(quotas),
+            quotas,
             known_clients: KnownClients::default(),
             routing: RoutingCounts::default(),
             listeners: Listeners::new(config.addresses.clone()),
@@ -88,6 +93,7 @@ impl Clients {
             login_memory: LoginMemory::beside(config.request_memory),
             frame_bytes_max: config.connections.frame_bytes_max,
             layout: config.layout,
+            shards: config.shards.clone(),
             pool,
             budget: Budget::default(),
             received_bytes: 0,
@@ -112,8 +118,14 @@ impl Clients {
         {
             known.view = View::new(self.layout);
             let listener = known.listener;
-            acquire_quota(id, peer.ip(), listener, turn);
-            self.begin_login(id, listener);
+            let security = self.security_of(listener);
+            let key = QuotaKey {
+                ip: peer.ip().to_canonical(),
+                listener,
+                is_tls: security.as_ref().is_some_and(|it| it.tls.is_some()),
+            };
+            acquire_quota(id, key, turn);
+            self.begin_login(id, security);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Connection quotas: `max.connections`, `max.connections.per.ip` with its overrides, and
 //! `max.connection.creation.rate`; the first and the last also per listener
-//! (`listener.name.NAME.max.connections`).
+//! (`listener.name.NAME.max.connections`). The memory for connections is a further limit.
 //!
 //! Plain state of shard 0, which counts the connections of the whole process; `admission` asks it.
 //! A connection beyond the creation rate waits in its listener's queue, as in Kafka. The queues are
@@ -14,7 +14,7 @@ use crate::config::address::Addresses;
 use crate::connection::{QuotaError, QuotaKey};
 use thalweg_admin::InForce;
 use thalweg_admin::broker_config::ip_limits;
-use thalweg_base::{ShardId, Ticks};
+use thalweg_base::{ByteCount, ShardId, Ticks};
 use thalweg_runtime::{ConnectionId, ListenerId};
 
 use super::rate_limiter::RateLimiter;
@@ -49,6 +49,9 @@ struct ListenerQuotaConfig {
 pub struct ConnectionQuotas {
     config: QuotaConfig,
     count: usize,
+    /// The memory of the admitted connections, and its limit.
+    bytes: u64,
+    pub bytes_max: ByteCount,
     /// The connection count of each address that has connections.
     count_by_ip: HashMap<IpAddr, usize>,
     rate: RateLimiter,
@@ -135,6 +138,8 @@ impl ConnectionQuotas {
                 .collect(),
             config,
             count: 0,
+            bytes: 0,
+            bytes_max: ByteCount(u64::MAX),
             count_by_ip: HashMap::new(),
             next_listener: 0,
             timer_at: None,
@@ -246,15 +251,20 @@ impl ConnectionQuotas {
             return Err(QuotaError::Listener { max });
         }
         let max = self.config.max_of(key.ip);
-        match self.count_by_ip.get(&key.ip) {
-            Some(count) if *count >= max => Err(QuotaError::Ip { max }),
-            None if max == 0 => Err(QuotaError::Ip { max }),
-            Some(_) | None => Ok(()),
+        if self.count_by_ip.get(&key.ip).copied().unwrap_or(0) >= max {
+            return Err(QuotaError::Ip { max });
         }
+        // The memory comes last, because another connection may be closed for this error.
+        let max = self.bytes_max;
+        if self.bytes + key.bytes() > max.0 {
+            return Err(QuotaError::Memory { max });
+        }
+        Ok(())
     }
 
     fn acquire(&mut self, key: QuotaKey) {
         self.count += 1;
+        self.bytes += key.bytes();
         if let Some(listener) = self.listener_mut(key.listener) {
             listener.count += 1;
         }
@@ -263,9 +273,10 @@ impl ConnectionQuotas {
 
     /// Releases the quota of a closed connection.
     pub fn release(&mut self, key: QuotaKey) {
-        let QuotaKey { ip, listener } = key;
+        let QuotaKey { ip, listener, .. } = key;
         assert!(self.count > 0, "more connections released than acquired");
         self.count -= 1;
+        self.bytes -= key.bytes();
         if let Some(listener) = self.listener_mut(listener) {
             listener.count -= 1;
         }

@@ -30,6 +30,7 @@ fn at(listener: u32, last: u8) -> QuotaKey {
     QuotaKey {
         ip: IpAddr::from([10, 0, 0, last]),
         listener: ListenerId(listener),
+        is_tls: false,
     }
 }
 
@@ -245,4 +246,20 @@ fn a_removed_listener_drops_its_count_and_the_others_keep_theirs() {
     assert_eq!(quotas.admit(at(2, 2)), Ok(()));
     quotas.release(from(1));
     assert_eq!(quotas.admit(from(3)), Ok(()));
+}
+
+#[test]
+fn connections_are_admitted_while_their_memory_fits_and_tls_takes_more() {
+    let mut quotas = quotas(&[]);
+    let is_tls = true;
+    let (plain, tls) = (from(1), QuotaKey { is_tls, ..from(1) });
+    let max = ByteCount(tls.bytes() + plain.bytes());
+    quotas.bytes_max = max;
+
+    assert_eq!(quotas.admit(tls), Ok(()));
+    assert_eq!(quotas.admit(tls), Err(QuotaError::Memory { max }));
+    assert_eq!(quotas.admit(plain), Ok(()));
+    assert_eq!(quotas.admit(plain), Err(QuotaError::Memory { max }));
+    quotas.release(tls);
+    assert_eq!(quotas.admit(tls), Ok(()));
 }

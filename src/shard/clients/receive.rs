@@ -9,7 +9,7 @@ use crate::timers::Timer;
 use crate::turn::Turn;
 use thalweg_base::limits::{
     REQUEST_BYTES_PER_TURN_MAX, REQUESTS_PER_CONNECTION_MAX, REQUESTS_PER_TURN_MAX,
-    SHORT_MEMORY_SILENCE, UNSENT_BYTES_MAX,
+    SHORT_MEMORY_SILENCE,
 };
 use thalweg_base::{ByteCount, Ticks};
 use thalweg_runtime::event::Receive;
@@ -89,6 +89,16 @@ impl Clients {
         let before = std::mem::replace(&mut connection.reserved_bytes, held);
         self.connections.request_memory.release(before);
         self.connections.request_memory.reserve(held);
+    }
+
+    /// Moves the requests after the one just decoded to a smaller buffer, for a long pause. Returns
+    /// the memory that they hold.
+    pub fn shrink_inbound(&mut self, id: ConnectionId) -> usize {
+        let connection = self.connections.get_mut(id);
+        connection.filter(|it| !it.receiving).map_or(0, |it| {
+            it.inbound.shrink(&self.pool);
+            it.inbound.release_consumed()
+        })
     }
 
     /// Pauses request decoding on a connection until `resume_decoding`.
@@ -272,7 +282,7 @@ fn may_decode(connection: &mut Connection, turn: u64, busy: bool) -> Decode {
     }
     let over = connection.in_flight() >= REQUESTS_PER_CONNECTION_MAX;
     // This includes the replies of this turn, which have not been sent yet.
-    let full = connection.unsent_bytes >= UNSENT_BYTES_MAX.as_usize();
+    let full = connection.unsent_bytes >= connection.unsent_bytes_max;
     if over || full || busy {
         return Decode::Blocked;
     }

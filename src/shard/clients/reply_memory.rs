@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::timers::Token;
-use thalweg_base::limits::{REPLY_BYTES_MIN, REPLY_MEMORY_SHARE};
+use thalweg_base::limits::{REPLY_BYTES_MIN, REPLY_MEMORY_SHARE, SEND_BYTES_MAX};
 use thalweg_base::{ByteCount, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
@@ -19,8 +19,12 @@ const MEMORY_WAIT_MAX: Span = Span::millis(500);
 /// One fetch may wait for each 16 KiB of the limit, because a waiting fetch takes memory too.
 const BYTES_PER_WAITING_FETCH: u64 = 16 << 10;
 
-/// While fetches wait, a connection that completes no send for this long counts as stalled.
-const STALL_MAX: Span = Span::seconds(2);
+/// While fetches wait, a connection that completes no send for this long counts as stalled. A small
+/// budget is soon used up, so it has short sends, and a short timeout until a peer has shown that
+/// it reads slowly. TCP then reports progress in steps that grow with the peer's receive buffer.
+const STALL_MAX: Span = Span::seconds(10);
+const SMALL_STALL_MAX: Span = Span::seconds(2);
+const SMALL_SEND_BYTES_MAX: ByteCount = ByteCount::kib(64);
 const STALL_CHECK_WAIT: Span = Span::millis(100);
 
 /// Bytes of batches that are being read for a client, or that its socket has not taken yet.
@@ -36,6 +40,8 @@ pub struct ReplyMemory {
     tight_from: u64,
     /// The fetches that wait for memory, each with the end of its wait.
     waiting: VecDeque<(Token, Ticks)>,
+    /// Whether requests other than fetches may wait for memory. `api` keeps those.
+    pub is_holding: bool,
     next_stall_check: Ticks,
     /// The number of fetches that were answered without records for lack of memory.
     pub expired_waits: u64,
@@ -57,6 +63,8 @@ pub struct Sending {
     pub since: Ticks,
     pub id: ConnectionId,
     pub bytes: usize,
+    /// Whether it has made progress after a pause.
+    pub has_resumed: bool,
 }
 
 impl ReplyMemory {
@@ -66,9 +74,19 @@ impl ReplyMemory {
             reserved: 0,
             tight_from: if limit < SMALL_LIMIT { 0 } else { limit.0 },
             waiting: VecDeque::new(),
+            is_holding: false,
             next_stall_check: Ticks::default(),
             expired_waits: 0,
             closed_connections: 0,
+        }
+    }
+
+    /// Returns the largest send, and the time in which a new consumer must complete one.
+    pub fn progress_min(&self) -> (ByteCount, Span) {
+        if self.limit < SMALL_LIMIT.0 {
+            (SMALL_SEND_BYTES_MAX, SMALL_STALL_MAX)
+        } else {
+            (SEND_BYTES_MAX, STALL_MAX)
         }
     }
 
@@ -105,7 +123,7 @@ impl ReplyMemory {
         self.is_full() || !self.waiting.is_empty()
     }
 
-    fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.reserved >= self.limit.saturating_add(self.limit / 2)
     }
 
@@ -145,7 +163,8 @@ impl ReplyMemory {
 
     /// Returns whether to look for stalled connections now, and if so schedules the next check.
     pub fn begin_stall_check(&mut self, now: Ticks) -> bool {
-        let is_due = !self.waiting.is_empty() && self.is_full() && self.next_stall_check <= now;
+        let has_waiting = !self.waiting.is_empty() || self.is_holding;
+        let is_due = has_waiting && self.is_full() && self.next_stall_check <= now;
         if is_due {
             self.next_stall_check = now + STALL_CHECK_WAIT;
         }
@@ -156,7 +175,9 @@ impl ReplyMemory {
     /// would be free. Reservations for reads do not count, because they may never be used.
     pub fn choose_stalled(&mut self, mut sending: Vec<Sending>, now: Ticks) -> Vec<ConnectionId> {
         let mut left: u64 = sending.iter().map(|it| it.bytes as u64).sum();
-        sending.retain(|it| now.since(it.since) >= STALL_MAX);
+        let (_, stall_max) = self.progress_min();
+        let timeout = |it: &Sending| if it.has_resumed { STALL_MAX } else { stall_max };
+        sending.retain(|it| now.since(it.since) >= timeout(it));
         sending.sort_unstable();
         let mut chosen = Vec::new();
         for connection in sending {
@@ -186,13 +207,27 @@ impl ReplyMemory {
     }
 }
 
+/// Copies the `bytes` of `pieces` into one buffer for each send, so that a completed send frees the
+/// memory that it releases.
 #[cold]
 fn copy(pieces: &[Bytes], bytes: usize) -> Vec<Bytes> {
-    let mut whole = BytesMut::with_capacity(bytes);
-    for piece in pieces {
-        whole.extend_from_slice(piece);
-    }
-    vec![whole.freeze()]
+    let send_bytes = SMALL_SEND_BYTES_MAX.as_usize();
+    let mut rest = pieces.iter().map(|piece| &piece[..]);
+    let mut piece: &[u8] = &[];
+    let copies = (0..bytes).step_by(send_bytes).map(|start| {
+        let length = send_bytes.min(bytes - start);
+        let mut buffer = Vec::with_capacity(length);
+        while buffer.len() < length {
+            if piece.is_empty() {
+                piece = rest.next().expect("the pieces have that many bytes");
+            }
+            let (front, back) = piece.split_at(piece.len().min(length - buffer.len()));
+            buffer.extend_from_slice(front);
+            piece = back;
+        }
+        Bytes::from(buffer)
+    });
+    copies.collect()
 }
 
 #[cfg(test)]

@@ -85,18 +85,51 @@ fn the_longest_stalled_connections_are_closed_until_half_is_free() {
         since: START + Span::millis(ms),
         id: ConnectionId(id),
         bytes: 4 * MIB,
+        has_resumed: id == 4,
     };
     let chosen = |now_ms| {
-        let all = [(1, 300), (2, 100), (3, 200)].map(sending).to_vec();
+        let all = [(1, 300), (2, 100), (3, 200), (4, 0)].map(sending).to_vec();
         full().choose_stalled(all, START + Span::millis(now_ms))
     };
 
     assert!(chosen(2_000).is_empty());
     assert_eq!(chosen(2_100), [ConnectionId(2)]);
-    assert_eq!(chosen(9_000), [ConnectionId(2), ConnectionId(3)]);
+    assert_eq!(chosen(9_000), [2, 3, 1].map(ConnectionId));
+    assert_eq!(chosen(10_000), [4, 2, 3].map(ConnectionId));
     let late = START + Span::seconds(9);
     let beside_reservations = full().choose_stalled(vec![sending((1, 0))], late);
     assert!(beside_reservations.is_empty());
+}
+
+#[test]
+fn a_consumer_that_reads_128_kib_a_second_is_not_stalled_with_any_budget() {
+    for mib in [8, 63, 64, 256] {
+        let mut memory = ReplyMemory::new(ByteCount::mib(mib));
+        let (send_bytes, _) = memory.progress_min();
+        let sending = Sending {
+            since: START,
+            id: ConnectionId(1),
+            bytes: 400 * MIB,
+            has_resumed: false,
+        };
+
+        let sent_at = START + Span::millis(send_bytes.0 * 1_000 / (128 << 10));
+
+        assert!(memory.choose_stalled(vec![sending], sent_at).is_empty());
+        let late = START + STALL_MAX;
+        assert_eq!(memory.choose_stalled(vec![sending], late), [sending.id]);
+    }
+}
+
+#[test]
+fn a_copy_has_all_bytes_in_one_buffer_for_each_send() {
+    let piece = |length: usize| Bytes::from_iter((0..length).map(|it| (it % 251) as u8));
+    let pieces = [10, 0, 150_000, 7].map(piece);
+
+    let copies = copy(&pieces, 150_017);
+
+    assert!(copies.concat() == pieces.concat());
+    assert!(copies.iter().map(Bytes::len).eq([65_536, 65_536, 18_945]));
 }
 
 #[test]

@@ -10,6 +10,7 @@ pub mod awaited;
 pub mod cluster;
 pub mod groups;
 pub mod layout;
+pub mod memory;
 #[cfg(feature = "testing")]
 pub mod overrides;
 pub mod security;
@@ -35,6 +36,7 @@ use thalweg_txn::TxnConfig;
 use address::Addresses;
 use cluster::ClusterConfig;
 use layout::Layout;
+use memory::MemoryLimits;
 use security::SecurityConfig;
 
 /// The value of `replica.selector.class` that sends consumers to a replica in their rack.
@@ -94,6 +96,8 @@ pub struct Defaults {
     pub fetch_bytes_max: ByteCount,
     /// This shard's part of `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions: usize,
+    /// The limits that follow from the memory. `ShardConfig::apply` keeps them.
+    pub memory: MemoryLimits,
 }
 
 /// Limits of each connection.
@@ -122,6 +126,7 @@ impl Default for Defaults {
             delete_topics: true,
             fetch_bytes_max: FETCH_BYTES_MAX,
             fetch_sessions: FETCH_SESSIONS_MAX,
+            memory: MemoryLimits::MAX,
         }
     }
 }
@@ -192,7 +197,7 @@ impl ShardConfig {
             fetch_bytes_max: number("fetch.max.bytes").map_or(FETCH_BYTES_MAX, |bytes| {
                 ByteCount(bytes).min(FETCH_BYTES_MAX)
             }),
-            fetch_sessions: self.defaults.fetch_sessions,
+            ..self.defaults
         };
         let slots = number("max.incremental.fetch.session.cache.slots");
         if let Some(slots) = slots {

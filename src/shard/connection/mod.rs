@@ -28,7 +28,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::config::address::Endpoint;
 use crate::config::layout::Layout;
 use crate::timers::Token;
-use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT};
+use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT, UNSENT_BYTES_MAX};
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_runtime::ListenerId;
 
@@ -58,6 +58,8 @@ pub struct Connection {
     pub timings: Option<Box<Timings>>,
     /// The reply bytes not yet written to the socket, charged to `ReplyMemory`.
     pub unsent_bytes: usize,
+    /// The `unsent_bytes` from which no request is decoded.
+    pub unsent_bytes_max: usize,
     /// The quota key, set once shard 0 admits the connection. Nothing is read until then.
     pub quota: Option<QuotaKey>,
     /// Whether a receive is in flight.
@@ -115,6 +117,15 @@ pub struct QuotaKey {
     /// The peer's address; IPv4-mapped addresses as IPv4.
     pub ip: IpAddr,
     pub listener: ListenerId,
+    pub is_tls: bool,
+}
+
+impl QuotaKey {
+    /// Returns the memory of the connection beside its requests and responses. One without TLS took
+    /// 3.4 kB, and 1.5 kB in the kernel. TLS added 32 kB, and encrypts 32 KiB ahead of the socket.
+    pub fn bytes(self) -> u64 {
+        if self.is_tls { 68 << 10 } else { 5 << 10 }
+    }
 }
 
 /// The quota that rejected a connection.
@@ -132,6 +143,10 @@ pub enum QuotaError {
     /// The listener's queue is full: `QUEUE_SECONDS_MAX` of the creation rate.
     Queue {
         max: u64,
+    },
+    /// The memory for connections is used up.
+    Memory {
+        max: ByteCount,
     },
     /// The listener was closed before the connection was admitted.
     ListenerClosed,
@@ -185,6 +200,7 @@ impl Connection {
             outbound: Outbound::default(),
             timings: None,
             unsent_bytes: 0,
+            unsent_bytes_max: UNSENT_BYTES_MAX.as_usize(),
             quota: None,
             receiving: false,
             eof: false,
@@ -238,6 +254,7 @@ impl Connection {
         self.touched = false;
         self.runnable = false;
         self.reserved_bytes = held;
+        self.unsent_bytes_max = UNSENT_BYTES_MAX.as_usize();
         // Turn numbers are per shard.
         (self.turn, self.turn_requests, self.turn_bytes) = (0, 0, 0);
         self

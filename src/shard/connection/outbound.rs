@@ -4,21 +4,40 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use thalweg_base::Ticks;
 use thalweg_base::limits::SEND_BYTES_MAX;
+use thalweg_base::{Span, Ticks};
 use thalweg_runtime::{ConnectionId, Send};
 
+/// Progress after a pause of this length shows that the peer reads. Earlier, its kernel may take
+/// more bytes on its own.
+const PAUSE_MIN: Span = Span::millis(400);
+
 /// The in-flight sends of one connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Outbound {
     /// The size of each in-flight send, oldest first.
     sends: VecDeque<usize>,
     /// The time at which the last send completed, or else the oldest one started.
     since: Ticks,
+    /// The start of the first pause of `PAUSE_MIN` that `check_resumed` has seen.
+    first_pause: Option<Ticks>,
+    /// The largest send. Progress is seen only when a send completes.
+    pub send_bytes_max: usize,
+}
+
+impl Default for Outbound {
+    fn default() -> Self {
+        Self {
+            sends: VecDeque::new(),
+            since: Ticks::default(),
+            first_pause: None,
+            send_bytes_max: SEND_BYTES_MAX.as_usize(),
+        }
+    }
 }
 
 impl Outbound {
-    /// Hands `pieces` to the driver, in sends of at most `SEND_BYTES_MAX`.
+    /// Hands `pieces` to the driver, in sends of at most `send_bytes_max`.
     pub fn send(
         &mut self,
         connection: ConnectionId,
@@ -28,7 +47,7 @@ impl Outbound {
     ) {
         pieces.retain(|piece| !piece.is_empty());
         let whole: usize = pieces.iter().map(Bytes::len).sum();
-        if whole <= SEND_BYTES_MAX.as_usize() {
+        if whole <= self.send_bytes_max {
             if whole > 0 {
                 self.note_send(whole, now);
                 out.push(Send { connection, pieces });
@@ -38,8 +57,8 @@ impl Outbound {
         let mut gathered = Vec::new();
         let mut bytes = 0;
         for mut piece in pieces {
-            while bytes + piece.len() > SEND_BYTES_MAX.as_usize() {
-                let part = piece.split_to(SEND_BYTES_MAX.as_usize() - bytes);
+            while bytes + piece.len() > self.send_bytes_max {
+                let part = piece.split_to(self.send_bytes_max - bytes);
                 bytes += part.len();
                 gathered.push(part);
                 self.note_send(bytes, now);
@@ -83,6 +102,15 @@ impl Outbound {
         (!self.sends.is_empty()).then_some(self.since)
     }
 
+    /// Notes a pause of the sends in flight. Returns whether the peer has read on after an earlier
+    /// one, as a slow consumer does and a stalled one does not.
+    pub fn check_resumed(&mut self, now: Ticks) -> bool {
+        let since = self.waiting_since();
+        let pause = since.filter(|since| now.since(*since) >= PAUSE_MIN);
+        self.first_pause = self.first_pause.or(pause);
+        self.first_pause.is_some() && self.first_pause != since
+    }
+
     fn note_send(&mut self, bytes: usize, now: Ticks) {
         if self.sends.is_empty() {
             self.since = now;
@@ -114,5 +142,19 @@ mod tests {
         let left: Vec<usize> = sizes.iter().map(|_| outbound.sent(Ticks(9))).collect();
         assert_eq!(left, sizes);
         assert!(outbound.is_empty());
+    }
+
+    #[test]
+    fn only_progress_after_a_pause_shows_a_slow_reader() {
+        let at = |ms| Ticks(0) + Span::millis(ms);
+        let mut outbound = Outbound::default();
+        let pieces = vec![Bytes::from(vec![7; 3 << 20])];
+        outbound.send(ConnectionId(1), pieces, at(0), &mut Vec::new());
+
+        assert!(!outbound.check_resumed(at(100)));
+        outbound.sent(at(200));
+        assert!(!outbound.check_resumed(at(700)) && !outbound.check_resumed(at(1_500)));
+        outbound.sent(at(1_600));
+        assert!(outbound.check_resumed(at(1_700)) && outbound.check_resumed(at(9_000)));
     }
 }

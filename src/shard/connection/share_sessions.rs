@@ -40,6 +40,8 @@ pub enum SessionError {
     NotFound,
     InvalidEpoch,
     TooMany,
+    /// The shard's sessions have too many partitions.
+    NoMemory,
 }
 
 impl ShareSessions {
@@ -95,6 +97,14 @@ impl ShareSessions {
             |session: &ShareSession| *session.group == *group && *session.member == *member;
         let index = self.0.iter().position(matches)?;
         Some(self.0.remove(index))
+    }
+
+    /// Returns the partitions of all sessions. A session counts as one more, and as another for
+    /// each 256 bytes of its names.
+    pub fn size(&self) -> usize {
+        let names = |it: &ShareSession| (it.group.len() + it.member.len()) / 256;
+        let sizes = self.0.iter().map(|it| it.partitions.len() + 1 + names(it));
+        sizes.sum()
     }
 
     /// Removes and returns all sessions when the connection closes.

@@ -6,7 +6,7 @@ use crate::partitions::Owner;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_base::random::Random;
-use thalweg_base::{Now, ShardId, Ticks, WallMs};
+use thalweg_base::{ByteCount, Now, ShardId, Ticks, WallMs};
 use thalweg_cluster::{Metadata, Topic};
 use thalweg_groups::{
     Caller, Effects, GroupConfig, GroupError, GroupRequest, Groups, OFFSETS_TOPIC, WriteId,
@@ -29,9 +29,11 @@ pub struct GroupState {
 }
 
 impl GroupCoordinator {
-    pub fn new(config: GroupConfig, random: Random) -> Self {
+    pub fn new(config: GroupConfig, memory: ByteCount, random: Random) -> Self {
+        let mut groups = Groups::new(config, random);
+        groups.limit_new_groups(memory);
         Self::with_state(GroupState {
-            groups: Groups::new(config, random),
+            groups,
             knows_topics: false,
         })
     }
@@ -168,6 +170,12 @@ impl StateMachine for GroupState {
             coordinator.append(write.id.0, write.partition, records, transaction, turn);
         }
         for (caller, response) in effects.answers {
+            if coordinator.state.groups.is_refusal_for_memory(&response) {
+                super::log_memory_refusal(
+                    "a new group, member or offset",
+                    "delete unused groups, lower offsets.retention.minutes",
+                );
+            }
             let message = Message::Grouped {
                 token: Token(caller.token),
                 place: PartIndex(caller.part),

@@ -3,7 +3,7 @@
 use crate::message::{Message, PartIndex, ShareMessage};
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
-use thalweg_base::{Now, ShardId, Ticks};
+use thalweg_base::{ByteCount, Now, ShardId, Ticks};
 use thalweg_cluster::{Metadata, Uuid};
 use thalweg_log::LogError;
 use thalweg_shares::{
@@ -17,8 +17,10 @@ use super::runtime::{Coordinator, StateMachine};
 pub type ShareCoordinator = Coordinator<ShareGroups>;
 
 impl ShareCoordinator {
-    pub fn new(config: ShareConfig) -> Self {
-        Self::with_state(ShareGroups::new(config))
+    pub fn new(config: ShareConfig, memory: ByteCount) -> Self {
+        let mut groups = ShareGroups::new(config);
+        groups.memory = memory;
+        Self::with_state(groups)
     }
 
     /// Handles a request from any shard for a share group coordinated here.
@@ -98,6 +100,9 @@ impl StateMachine for ShareGroups {
     }
 
     fn perform(coordinator: &mut Coordinator<Self>, effects: Effects, turn: &mut Turn) {
+        if std::mem::take(&mut coordinator.state.has_refused) {
+            super::log_memory_refusal("a new share group or member", "delete unused share groups");
+        }
         for write in effects.writes {
             let records = write.records.into_iter().map(|it| (it.key, it.value));
             coordinator.append(write.id.0, write.partition, records, None, turn);

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::message::{Message, PartIndex, TxnMessage};
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
-use thalweg_base::{Now, ShardId, Span, Ticks, WallMs};
+use thalweg_base::{ByteCount, Now, ShardId, Span, Ticks, WallMs};
 use thalweg_cluster::Metadata;
 use thalweg_log::LogError;
 use thalweg_txn::request::Id;
 use thalweg_txn::{
     Caller, Effects, TRANSACTIONS_TOPIC, Transactions, TxnConfig, TxnError, TxnMarker, TxnRequest,
-    WriteId,
+    TxnResponse, WriteId,
 };
 
 use super::loader::{LogEntry, Undecodable};
@@ -42,9 +42,11 @@ pub struct TxnState {
 }
 
 impl TransactionCoordinator {
-    pub fn new(config: TxnConfig) -> Self {
+    pub fn new(config: TxnConfig, memory: ByteCount) -> Self {
+        let mut txns = Transactions::new(config);
+        txns.memory = memory;
         Self::with_state(TxnState {
-            txns: Transactions::new(config),
+            txns,
             markers: BTreeMap::new(),
             in_flight: BTreeSet::new(),
         })
@@ -140,6 +142,14 @@ impl StateMachine for TxnState {
 
     fn perform(coordinator: &mut Coordinator<Self>, effects: Effects, turn: &mut Turn) {
         effects.log_warnings();
+        for (_, response) in &effects.answers {
+            if matches!(response, TxnResponse::Begun(Err(TxnError::Full))) {
+                super::log_memory_refusal(
+                    "a new transactional id",
+                    "lower transactional.id.expiration.ms",
+                );
+            }
+        }
         for marker in &effects.marks {
             coordinator.state.txns.assert_decided(marker);
         }

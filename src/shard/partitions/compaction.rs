@@ -62,6 +62,15 @@ impl Owner {
                 let found = places.find(|place| place.stream == round.task.stream)?;
                 Some(format!("{}-{}", topic.name, found.partition))
             });
+            if let Some(offset) = round.too_large {
+                thalweg_base::warn!(
+                    partition = place.as_deref().unwrap_or("deleted"),
+                    offset = offset.0,
+                    "compaction cannot decompress a batch within {}, and keeps it and all newer \
+                     tombstones: give the broker more memory",
+                    self.partitions.decompressed_bytes_max()
+                );
+            }
             let (before, after) = (round.before, round.after);
             thalweg_base::debug!(
                 partition = place.as_deref().unwrap_or("deleted"),

@@ -34,8 +34,8 @@ use thalweg_journal::{
     FIRST_COPY, Journal, JournalError, READ_BACK, ReadDone, ReadToken, StreamId,
 };
 use thalweg_log::{
-    AckToken, COMPACTION_READ, Compactor, Decided, FetchToken, LeaderEpoch, LogError, Partitions,
-    Round, SET_ASIDE_READ, Settled, WatchToken,
+    AckToken, COMPACTION_READ, Compactor, Decided, EvictedProducers, FetchToken, LeaderEpoch,
+    LogError, Partitions, Round, SET_ASIDE_READ, Settled, WatchToken,
 };
 use thalweg_replication::ShardStorage;
 use thalweg_replication::replicator::FIRST_READ;
@@ -102,6 +102,8 @@ pub struct Owner {
     failed: bool,
     /// Whether the last append failed because the disk is full.
     full: bool,
+    /// The evictions of producers that are logged, and the earliest time to log further ones.
+    logged_evictions: (EvictedProducers, Ticks),
     /// Whether this node has lost the quorum, and so redirects clients of replicated partitions.
     is_isolated: bool,
     /// Whether this node's leadership may be stale; see `not_leader_if_stale`.
@@ -147,6 +149,7 @@ impl Owner {
             budget: Budget::default(),
             failed: false,
             full: false,
+            logged_evictions: (EvictedProducers::default(), Ticks(0)),
             is_isolated: false,
             may_be_stale: false,
             was_current: false,

@@ -4,6 +4,7 @@
 //! scanned per turn.
 
 use crate::message::{ListOffsetsQuery, Outbox, QueryPart, QueryResult};
+use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_journal::{ReadDone, StreamId};
 use thalweg_log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
 
@@ -79,7 +80,8 @@ impl Owner {
         let plan = query.search.plan();
         match done.result {
             Ok(slices) => {
-                let batch = plan.look_into(slices.first());
+                let bytes_max = self.partitions.decompressed_bytes_max().as_usize();
+                let batch = plan.look_into_within(slices.first(), bytes_max);
                 self.long_searches.push_back(LongSearch { query, batch });
             }
             Err(error) => {
@@ -91,13 +93,16 @@ impl Owner {
     }
 
     /// Continues the searches within batches until the turn's budget is spent. The search that
-    /// exhausts it moves to the back of the queue.
+    /// exhausts it moves to the back of the queue, unless memory allows only one decoder.
     #[inline(always)]
     pub(super) fn continue_searches(&mut self, out: &mut Outbox) {
         while self.budget.searched > 0
             && let Some(mut first) = self.long_searches.pop_front()
         {
             let Some(found) = first.batch.step(&mut self.budget.searched) else {
+                if self.partitions.decompressed_bytes_max() < BATCH_BYTES_MAX {
+                    return self.long_searches.push_front(first);
+                }
                 return self.long_searches.push_back(first);
             };
             let LongSearch { mut query, batch } = first;

@@ -22,6 +22,9 @@ use super::refusals::Batch;
 /// the partition did not exist yet.
 const NEW_PARTITION_SPAN: Span = Span::seconds(10);
 
+/// The least time between two warnings about evicted producers.
+const EVICTION_LOG_INTERVAL: Span = Span::seconds(600);
+
 /// The shard and connection that a request came from; no connection means an internal write.
 /// Batches of one origin are appended in order.
 pub type Origin = (ShardId, Option<ConnectionId>);
@@ -357,6 +360,30 @@ impl Owner {
             thalweg_base::info!("the disk has free space again; producers are served");
         }
         self.full = full || self.full && error.is_some();
+    }
+
+    /// Warns of the producers that were evicted since the last warning.
+    pub fn log_evicted_producers(&mut self, now: Ticks) {
+        let (evicted, (logged, due)) = (self.partitions.evicted_producers(), self.logged_evictions);
+        if evicted == logged || now < due {
+            return;
+        }
+        self.logged_evictions = (evicted, now + EVICTION_LOG_INTERVAL);
+        if evicted.idle > logged.idle {
+            thalweg_base::warn!(
+                count = evicted.idle - logged.idle,
+                "the memory for producers is used up, so partitions have evicted producers that \
+                 had not written for an hour, and would append their retries again: reuse \
+                 producers, or restart the broker with a higher memory limit"
+            );
+        }
+        if evicted.oldest > logged.oldest {
+            thalweg_base::warn!(
+                count = evicted.oldest - logged.oldest,
+                "partitions with too many producers have evicted their oldest ones, and would \
+                 append their retries again: reuse producers, or lower producer.id.expiration.ms"
+            );
+        }
     }
 
     /// Fails all remaining batches with `error`.

@@ -385,3 +385,19 @@ fn a_heartbeat_fails_with_its_write_and_the_next_one_writes_the_records_again() 
     assert_eq!(retried, [joined.clone(), joined]);
     assert_eq!(fixture.fail_over().start_offsets(), [-1; 4]);
 }
+
+#[test]
+fn a_stored_group_beyond_the_memory_gets_members_and_a_new_group_does_not() {
+    let (mut empty, mut before) = (Fixture::new(), Fixture::new());
+    before.heartbeat("a", 0).expect("it joins");
+    let mut stored = before.fail_over();
+    for fixture in [&mut empty, &mut stored] {
+        fixture.groups.memory = thalweg_base::ByteCount(1);
+    }
+
+    let (new, existing) = (empty.heartbeat("a", 0), stored.heartbeat("a", 0));
+
+    assert_eq!(new, Err(ShareError::GroupIsFull));
+    assert!(empty.groups.has_refused);
+    assert!(existing.is_ok() && !stored.groups.has_refused);
+}

@@ -527,3 +527,28 @@ fn new_transactional_ids_are_rejected_at_the_memory_limit() {
 
     assert_eq!(refused, Some(TxnError::Full));
 }
+
+#[test]
+fn stored_ids_beyond_the_memory_limit_leave_space_for_a_quarter_more() {
+    let accepted = |world: &mut World, numbers: std::ops::Range<i64>| {
+        let accepted = numbers.filter(|number| {
+            let TxnRequest::Begin(mut request) = init_request(None, *number) else {
+                unreachable!()
+            };
+            request.id = number.to_string().into();
+            let response = world.call(TxnRequest::Begin(request));
+            matches!(response, TxnResponse::Begun(Ok(_)))
+        });
+        accepted.count()
+    };
+    let (mut before, mut world) = (World::start(), World::start());
+    assert_eq!(accepted(&mut before, 100..200), 100);
+    world.transactions.memory = thalweg_base::ByteCount::kib(1);
+
+    for record in &before.log {
+        let (key, value) = (&record.key, record.value.clone());
+        assert!(world.transactions.replay(0, key, value));
+    }
+
+    assert_eq!(accepted(&mut world, 200..300), 25);
+}

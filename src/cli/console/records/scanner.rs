@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Round};
 use crate::consume::aborted::Aborted;
 use crate::consume::fetch::{fetch_request, whole_batches};
 use crate::group::offsets::{EARLIEST, LATEST, OffsetLookup};
-use thalweg_base::limits::BATCH_BYTES_MAX;
+use crate::memory::decompressed_bytes_max;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BatchError, Record, records};
 use thalweg_wire::messages::FetchResponse;
@@ -284,7 +284,7 @@ impl Scanner {
         range: &mut Range<i64>,
         sink: &mut Sink<'_, T>,
     ) -> Result<bool, BatchError> {
-        for record in records(batch, BATCH_BYTES_MAX.as_usize())? {
+        for record in records(batch, decompressed_bytes_max(batch))? {
             let record = record?;
             self.scanned_bytes += size_of_record(&record) as u64;
             // A batch is fetched whole even when the range begins or ends inside it.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use bytes::{BufMut, Bytes, BytesMut};
+
 use super::loggers::described_loggers;
 use crate::api::error::ApiError;
 use crate::api::fields::text_of;
@@ -15,12 +17,13 @@ use thalweg_admin::{Described, ResourceKind};
 use thalweg_base::limits::DESCRIBED_RESOURCES_MAX;
 use thalweg_cluster::{Refusal, check_topic_name};
 use thalweg_log::{ConfigKind, Overrides};
+use thalweg_wire::messages::DescribeConfigsRequest;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use thalweg_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use thalweg_wire::{ErrorCode, StrBytes};
+use thalweg_wire::reply::Encodable;
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError};
 
 /// The first version whose response has config types and documentation.
 const TYPES_SINCE: i16 = 3;
@@ -33,22 +36,25 @@ struct ResponseOptions {
     documentation: bool,
 }
 
+/// Returns the response frame. Each result is encoded before the next is built, because its decoded
+/// form is several times larger. Resources beyond `request.memory.bytes` of results get an error.
 pub fn describe_configs(
     view: &BrokerView<'_>,
     context: RequestContext,
     request: DescribeConfigsRequest,
-) -> DescribeConfigsResponse {
+) -> Result<Vec<Bytes>, WireError> {
     let options = ResponseOptions {
         version: context.to.version,
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
     };
-    let refusal = refusal(&request.resources);
+    let mut refusal = refusal(&request.resources);
     // Deduplicate: a resource takes a few bytes of request and up to 10 KB of reply.
     let mut seen = BTreeSet::new();
     let mut resources = request.resources;
     resources.retain(|entry| seen.insert(identity(entry)));
-    let results = resources.into_iter().map(|resource| {
+    let (mut results, mut bytes) = (Vec::with_capacity(resources.len()), 0);
+    for resource in resources {
         let described = match &refusal {
             Some(error) => Err(error.clone()),
             None => describe_resource(view, &resource, options),
@@ -57,14 +63,53 @@ pub fn describe_configs(
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name)
             .with_error_message(Some(StrBytes::default()));
-        match described {
+        let result = match described {
             Ok(configs) => result.with_configs(configs),
             Err(error) => result
                 .with_error_code(error.code.code())
                 .with_error_message(Some(error.message.unwrap_or_default())),
+        };
+        let encoded = encode_result(&result, options.version).ok_or(WireError::Unencodable)?;
+        bytes += encoded.len();
+        results.push(encoded);
+        if bytes >= view.config.request_memory.as_usize() && refusal.is_none() {
+            let message = "the response exceeds request.memory.bytes: describe fewer resources";
+            refusal = Some(ApiError::new(ErrorCode::InvalidRequest, message));
         }
-    });
-    DescribeConfigsResponse::default().with_results(results.collect())
+    }
+    frame_of(context.to, results).ok_or(WireError::Unencodable)
+}
+
+fn encode_result(result: &DescribeConfigsResult, version: i16) -> Option<Bytes> {
+    let mut out = BytesMut::with_capacity(result.compute_size(version).ok()?);
+    result.encode(&mut out, version).ok()?;
+    Some(out.freeze())
+}
+
+/// Builds a response frame around its encoded results.
+fn frame_of(to: ReplyTo, results: Vec<Bytes>) -> Option<Vec<Bytes>> {
+    let mut head = BytesMut::new();
+    head.put_i32(0); // the frame length
+    to.write_header(&mut head);
+    head.put_i32(0); // `throttle_time_ms`
+    let mut tagged_fields = None;
+    if to.is_flexible() {
+        // The length of a compact array is the varint of its count plus one (KIP-482).
+        let mut rest = results.len() + 1;
+        while rest >= 0x80 {
+            head.put_u8(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        head.put_u8(rest as u8);
+        tagged_fields = Some(Bytes::from_static(&[0]));
+    } else {
+        head.put_i32(i32::try_from(results.len()).ok()?);
+    }
+    let rest: usize = results.iter().chain(&tagged_fields).map(Bytes::len).sum();
+    let length = i32::try_from(head.len() - 4 + rest).ok()?;
+    head[..4].copy_from_slice(&length.to_be_bytes());
+    let pieces = std::iter::once(head.freeze()).chain(results);
+    Some(pieces.chain(tagged_fields).collect())
 }
 
 fn describe_resource(

@@ -46,7 +46,8 @@ impl Shard {
         true
     }
 
-    /// Frees memory for the fetches that wait, and continues those whose wait has ended.
+    /// Frees memory for the fetches that wait, and continues those whose wait has ended. Held
+    /// requests with large responses go first.
     pub(crate) fn resume_paused_fetches(&mut self) {
         let now = self.turn.now.ticks;
         let connections = &mut self.clients.connections;
@@ -56,12 +57,16 @@ impl Shard {
                 self.end_fetches_of(id);
             }
         }
+        if self.clients.connections.reply_memory.is_holding {
+            self.resume_held_requests();
+        }
         for _ in 0..TURN_REQUESTS_MAX {
             let connections = &mut self.clients.connections;
             let Some((token, end)) = connections.reply_memory.take_resumed(now) else {
                 return;
             };
             let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
+                self.resume_share_fetch(token, end);
                 continue;
             };
             if end == WaitEnd::Expired || connections.get(call.context.connection).is_none() {

@@ -31,10 +31,7 @@ use crate::metadata::MetadataCopy;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
-use thalweg_base::limits::{
-    FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX, FETCH_SESSION_PARTS_PER_LOOK,
-    WAITING_PARTITIONS_MAX,
-};
+use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
 use thalweg_base::stages::Stage;
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
 use thalweg_cluster::{PartitionLocation, Topic};
@@ -168,8 +165,9 @@ impl Shard {
             return false;
         };
         let parts = call.part_count();
-        let is_small = parts <= FETCH_SESSION_PARTS_PER_LOOK && client.waiting_fetches.is_empty();
-        is_small || self.requests.calls.fetched_parts() + parts <= WAITING_PARTITIONS_MAX
+        let limits = &self.config.defaults.memory;
+        let is_small = parts <= limits.small_fetch_partitions && client.waiting_fetches.is_empty();
+        is_small || self.requests.calls.fetched_parts() + parts <= limits.waiting_partitions
     }
 
     /// Requests the next slice of partitions from one owning shard, with a wait if the fetch is

@@ -292,6 +292,8 @@ impl Session {
 #[derive(Debug)]
 pub struct Sessions {
     slots: usize,
+    /// The limit on the partitions of all sessions.
+    pub partitions_max: usize,
     open: BTreeMap<SessionId, Session>,
 }
 
@@ -299,6 +301,7 @@ impl Sessions {
     pub fn new(slots: usize) -> Self {
         Self {
             slots,
+            partitions_max: FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
             open: BTreeMap::new(),
         }
     }
@@ -309,12 +312,12 @@ impl Sessions {
 
     /// Returns how many more partitions this shard's sessions may cache in total.
     pub fn free_capacity(&self) -> usize {
-        FETCH_SESSION_PARTITIONS_PER_SHARD_MAX.saturating_sub(self.partitions())
+        self.partitions_max.saturating_sub(self.partitions())
     }
 
     /// Returns true if the sessions have more partitions than a shard may keep.
     pub fn is_over_limit(&self) -> bool {
-        self.partitions() > FETCH_SESSION_PARTITIONS_PER_SHARD_MAX
+        self.partitions() > self.partitions_max
     }
 
     fn partitions(&self) -> usize {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::api::calls::Call;
 use crate::api::fields::GROUP_OPERATIONS;
 use crate::api::topics::create_topics::{create_topic_command, partitions_of};
+use crate::api::topics::memory::TopicMemory;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_base::Quoted;
@@ -101,13 +102,14 @@ impl Shard {
             return response;
         };
         let (mut commands, mut failures) = (Vec::new(), Vec::new());
+        let mut memory = TopicMemory::of(&self.view());
         for topic in std::mem::take(&mut result.missing) {
             if !self.authorize_creation(context, &topic.name) {
                 failures.push(format!("{} (an ACL must allow Create on it)", topic.name));
                 continue;
             }
             let id = self.turn.new_topic_id();
-            let decided = create_topic_command(&self.view(), &creatable(&topic), id);
+            let decided = create_topic_command(&self.view(), &creatable(&topic), id, &mut memory);
             match decided {
                 Ok((command, kind)) => {
                     if self.try_charge_mutation(context.connection, partitions_of(&kind)) {

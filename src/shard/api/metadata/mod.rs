@@ -21,6 +21,7 @@ use std::sync::Arc;
 use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::topics::memory::TopicMemory;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::metadata::MetadataCopy;
@@ -104,8 +105,12 @@ impl Shard {
                 .filter_map(|topic| is_creatable(&self.metadata, topic))
                 .filter(|name| visible.describes_topic(name) && visible.may_create_topic(name));
             created.extend(wanted.take(CREATED_TOPICS_MAX).cloned());
-            // So are those beyond the client's mutation quota.
+            // So are those beyond the node's memory or the client's mutation quota.
             let partitions = self.config.defaults.partitions;
+            let mut memory = TopicMemory::of(&self.view());
+            let is_internal = |name: &str| INTERNAL_TOPICS.contains(&name);
+            created
+                .retain(|name| is_internal(name.as_str()) || memory.take_topic(partitions).is_ok());
             created.retain(|_| self.try_charge_mutation(context.connection, partitions));
         }
         if created.is_empty() {

@@ -11,7 +11,8 @@ use crate::api::calls::Call;
 use crate::machine::Shard;
 use crate::message::{Conversions, OffloadResult, RequestContext};
 use crate::timers::Token;
-use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_MAX, CONVERTED_BYTES_PER_LOT_MAX};
+use thalweg_base::ByteCount;
+use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_PER_LOT_MAX};
 use thalweg_log::LogError;
 
 use super::call::ProduceCall;
@@ -35,8 +36,8 @@ impl WaitingConversions {
     }
 
     /// Dequeues the next recompression job, if the memory and concurrency limits allow.
-    fn start_next(&mut self) -> Option<(RequestContext, Conversions)> {
-        let is_full = self.converted_bytes >= CONVERTED_BYTES_MAX.as_usize();
+    fn start_next(&mut self, bytes_max: ByteCount) -> Option<(RequestContext, Conversions)> {
+        let is_full = self.converted_bytes >= bytes_max.as_usize();
         if is_full || self.in_flight >= CONVERSIONS_MAX {
             return None;
         }
@@ -61,9 +62,12 @@ impl Shard {
     }
 
     fn start_conversions(&mut self) {
-        while let Some((context, next)) = self.requests.conversions.start_next() {
-            // `CONVERSIONS_MAX` limits the jobs' memory, so no request memory is reserved.
-            self.offload(context, 0, move || OffloadResult::Batches(convert(next)));
+        let bytes_max = self.config.defaults.memory.converted;
+        let decompressed_max = self.config.defaults.memory.decompressed;
+        while let Some((context, next)) = self.requests.conversions.start_next(bytes_max) {
+            // No request memory is reserved: a core runs one job at a time, of a limited size.
+            let work = move || OffloadResult::Batches(convert(next, decompressed_max));
+            self.offload(context, 0, work);
         }
     }
 
@@ -154,14 +158,16 @@ fn conversions_of(token: Token, slice: Slice) -> Conversions {
 }
 
 /// Recompresses waiting batches up to one job's byte limit. Runs on the worker thread.
-fn convert(mut batches: Conversions) -> Conversions {
+fn convert(mut batches: Conversions, decompressed_max: ByteCount) -> Conversions {
     let mut cost = 0;
     while cost < CONVERTED_BYTES_PER_LOT_MAX.as_usize()
         && let Some((owner, mut part, conversion)) = batches.waiting.pop_front()
     {
         if let Some(conversion) = conversion {
             // A panic in a third-party codec must not end the process.
-            let convert = AssertUnwindSafe(|| conversion.convert(&part.batch, &mut cost));
+            let convert = AssertUnwindSafe(|| {
+                conversion.convert_within(&part.batch, decompressed_max, &mut cost)
+            });
             match catch_unwind(convert).unwrap_or(Err(LogError::NotConverted)) {
                 Ok(batch) => {
                     batches.made.push((part.place, batch.bytes.len()));

@@ -3,7 +3,7 @@
 //! The request is split among the shards that own the partitions, where
 //! `SharePartitionManager::acquire_records` runs. Owners acquire records only on request, and every
 //! response is awaited, so no record is acquired for a reply that was already sent. An owner
-//! without records sends `Woken` later and is queried again.
+//! without records sends `Woken` later and is queried again. For waits for memory see `memory`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::clients::reply_memory::ReplyMemory;
 use crate::connection::share_sessions::{
     FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession, ShareSessions,
 };
@@ -43,10 +44,14 @@ pub struct ShareCall {
     pub(super) group: Arc<str>,
     member: Arc<str>,
     pub(super) parts: Vec<Part>,
-    limits: Limits,
-    deadline: Ticks,
+    pub(super) limits: Limits,
+    pub(super) deadline: Ticks,
+    /// The response memory that is reserved until all owners in flight have responded.
+    pub(super) reserved: usize,
+    /// Whether the call waits for response memory.
+    pub(super) is_paused: bool,
     /// Owner shards that have yet to be queried.
-    queued: VecDeque<ShardId>,
+    pub(super) queued: VecDeque<ShardId>,
     /// Owner shards with a request in flight.
     in_flight: BTreeSet<ShardId>,
     /// Owner shards that will send `Woken` when records become available.
@@ -54,11 +59,31 @@ pub struct ShareCall {
 }
 
 impl ShareCall {
+    /// Queries the queued owners, at once or when there is memory for their records.
+    fn query_owners(
+        &mut self,
+        token: Token,
+        memory: &mut ReplyMemory,
+        metadata: &MetadataCopy,
+        turn: &mut Turn,
+    ) {
+        if !self.pause(token, memory, turn.now.ticks) {
+            self.send_queries(token, memory, metadata, turn);
+        }
+    }
+
     /// Queries the queued owners: in parallel, or one at a time if the record limit is strict.
-    fn query_owners(&mut self, token: Token, turn: &mut Turn) {
+    pub(super) fn send_queries(
+        &mut self,
+        token: Token,
+        memory: &mut ReplyMemory,
+        metadata: &MetadataCopy,
+        turn: &mut Turn,
+    ) {
         while (self.in_flight.is_empty() || !self.limits.is_exact)
             && let Some(owner) = self.queued.pop_front()
         {
+            self.reserve_read(owner, memory, metadata);
             self.query_owner(token, owner, turn);
         }
     }
@@ -133,7 +158,7 @@ impl ShareCall {
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) id: (Uuid, i32),
-    home: Option<(ShardId, StreamId, LeaderEpoch)>,
+    pub(super) home: Option<(ShardId, StreamId, LeaderEpoch)>,
     acks: Vec<Ack>,
     /// Whether the acknowledgements have a result, or there are none.
     is_acked: bool,
@@ -191,6 +216,8 @@ impl SessionRequest {
             parts,
             limits: self.limits,
             deadline: self.deadline,
+            reserved: 0,
+            is_paused: false,
             queued: owners.into_iter().collect(),
             in_flight: BTreeSet::new(),
             waiting: BTreeSet::new(),
@@ -208,11 +235,15 @@ impl Shard {
         let (id, now) = (context.connection, self.turn.now.ticks);
         let started = request.and_then(|mut request| {
             request.limit_to(self.fetch_allowance(id), now);
-            let memory = &self.clients.connections.reply_memory;
-            request.limit_to(memory.is_tight().then(|| memory.grant(usize::MAX)), now);
+            // Acknowledgements never wait for memory: the end of the session could overtake them.
+            if !request.acks.is_empty() && self.clients.connections.reply_memory.must_wait() {
+                request.limit_to(Some(0), now);
+            }
             let client = self.clients.connections.get_mut(id);
             let sessions = client.map(|it| &mut it.shares);
+            let before = sessions.as_ref().map_or(0, |it| it.size());
             let partitions = request.advance_session(sessions, &self.metadata, &mut self.turn)?;
+            self.limit_share_sessions(id, &request, before)?;
             let ends = request.epoch == FINAL_EPOCH;
             let visible = self.view().visibility(id);
             Ok((request.into_call(context, partitions, visible), ends))
@@ -232,7 +263,8 @@ impl Shard {
             }
             None => call.deadline = now,
         }
-        call.query_owners(token, &mut self.turn);
+        let memory = &mut self.clients.connections.reply_memory;
+        call.query_owners(token, memory, &self.metadata, &mut self.turn);
         if ends_session
             && let Some(client) = self.clients.connections.get_mut(id)
             && let Some(session) = client.shares.end(&call.group, &call.member)
@@ -255,7 +287,8 @@ impl Shard {
             return;
         };
         call.on_acquired(from, parts, waits);
-        call.query_owners(token, &mut self.turn);
+        let memory = &mut self.clients.connections.reply_memory;
+        call.query_owners(token, memory, &self.metadata, &mut self.turn);
         self.try_complete_share_call(token);
     }
 
@@ -265,7 +298,8 @@ impl Shard {
             && call.waiting.contains(&from)
         {
             call.queued.push_back(from);
-            call.query_owners(token, &mut self.turn);
+            let memory = &mut self.clients.connections.reply_memory;
+            call.query_owners(token, memory, &self.metadata, &mut self.turn);
         }
     }
 
@@ -289,13 +323,17 @@ impl Shard {
     }
 
     /// Replies once all owners have responded and there is a result or the deadline has passed.
-    fn try_complete_share_call(&mut self, token: Token) {
+    pub(super) fn try_complete_share_call(&mut self, token: Token) {
         let now = self.turn.now.ticks;
         let Some(Call::Share(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let may_wait = call.deadline > now && !call.parts.iter().any(Part::has_result);
-        if !call.in_flight.is_empty() || may_wait {
+        if !call.in_flight.is_empty() || call.is_paused {
+            return;
+        }
+        let memory = &mut self.clients.connections.reply_memory;
+        memory.release(std::mem::take(&mut call.reserved));
+        if call.deadline > now && !call.parts.iter().any(Part::has_result) {
             return;
         }
         let Some(Call::Share(call)) = self.requests.calls.close(token) else {
@@ -336,7 +374,7 @@ impl Shard {
 
 impl ShareSession {
     /// Releases the records that the member of an ended session has acquired.
-    fn release(&self, metadata: &MetadataCopy, turn: &mut Turn) {
+    pub(super) fn release(&self, metadata: &MetadataCopy, turn: &mut Turn) {
         release_records((&self.group, &self.member), self.all(), metadata, turn);
     }
 }

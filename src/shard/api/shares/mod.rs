@@ -11,6 +11,7 @@ mod acks;
 mod claims;
 mod links;
 mod listing;
+mod memory;
 mod offsets;
 mod responses;
 

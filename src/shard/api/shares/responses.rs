@@ -89,6 +89,10 @@ impl From<SessionError> for ApiError {
                 ErrorCode::ShareSessionLimitReached,
                 "this connection has too many share sessions",
             ),
+            SessionError::NoMemory => (
+                ErrorCode::ShareSessionLimitReached,
+                "the broker's memory for share sessions is used up",
+            ),
         };
         Self::new(code, message)
     }

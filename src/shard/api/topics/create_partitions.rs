@@ -2,6 +2,7 @@
 //! applied it.
 
 use super::create_topics::dry_run;
+use super::memory::TopicMemory;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::{Named, dedup_by_name};
@@ -36,7 +37,7 @@ impl Shard {
             results: Vec::with_capacity(request.topics.len()),
             proposed: Vec::new(),
         };
-        let mut commands = Vec::new();
+        let (mut commands, mut memory) = (Vec::new(), TopicMemory::of(&self.view()));
         for named in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
             let (topic, command) = match named {
                 Named::Once(topic) => {
@@ -49,9 +50,10 @@ impl Shard {
                 }
             };
             let command = command.and_then(|command| {
+                let existing = self.metadata.topic_named(&topic.name)?.partition_count();
+                let added = topic.count.unsigned_abs().saturating_sub(existing);
+                memory.take_partitions(added)?;
                 if !request.validate_only {
-                    let existing = self.metadata.topic_named(&topic.name)?.partition_count();
-                    let added = topic.count.unsigned_abs().saturating_sub(existing);
                     self.charge_mutation(context, added)?;
                 }
                 Ok(command)

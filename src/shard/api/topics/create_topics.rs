@@ -1,6 +1,7 @@
 //! CreateTopics 2-7: validated here, decided by the controller, answered when every shard has
 //! applied it.
 
+use super::memory::TopicMemory;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::{Named, dedup_by_name, text_of};
@@ -42,7 +43,7 @@ impl Shard {
             results: Vec::with_capacity(request.topics.len()),
             proposed: Vec::new(),
         };
-        let mut commands = Vec::new();
+        let (mut commands, mut memory) = (Vec::new(), TopicMemory::of(&self.view()));
         let too_many = request.topics.len() > CREATED_TOPICS_MAX;
         for named in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
             let (topic, decided) = match named {
@@ -53,7 +54,7 @@ impl Shard {
                 }
                 Named::Once(topic) => {
                     let id = self.turn.new_topic_id();
-                    let decided = create_topic_command(&self.view(), &topic, id);
+                    let decided = create_topic_command(&self.view(), &topic, id, &mut memory);
                     (topic, decided)
                 }
                 Named::Repeatedly(topic) => {
@@ -92,6 +93,7 @@ pub(in crate::api) fn create_topic_command(
     view: &BrokerView<'_>,
     topic: &CreatableTopic,
     id: Uuid,
+    memory: &mut TopicMemory,
 ) -> Result<(Command, ChangeKind), ApiError> {
     let metadata = view.metadata.loaded()?;
     // Checked first, as in Kafka: create-if-absent clients ignore only TOPIC_ALREADY_EXISTS.
@@ -105,6 +107,7 @@ pub(in crate::api) fn create_topic_command(
     let command = command.map_err(|error| ApiError::from(&error))?;
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
+    memory.take_topic(partitions_of(&change.kind))?;
     Ok((command, change.kind))
 }
 

@@ -162,6 +162,19 @@ fn metadata_creates_a_topic_only_for_a_user_who_may_create_it() {
 }
 
 #[test]
+fn the_creation_of_a_coordinators_topic_is_audited() {
+    let (mut broker, admin) = secured(1);
+    let request = FindCoordinatorRequest::default().with_key(text("g"));
+
+    broker.call(admin, &request, 3);
+
+    let created = audited(AuditKind::Admin).pop().unwrap();
+    let resource = created.resource.as_deref();
+    assert_eq!(resource, Some("Topic:__consumer_offsets"));
+    assert_eq!(created.via, "FindCoordinator");
+}
+
+#[test]
 fn every_denial_of_a_request_is_audited_or_counted_as_lost() {
     let (mut broker, _) = secured(1);
     let bob = broker.session("bob");

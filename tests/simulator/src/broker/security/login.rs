@@ -160,6 +160,45 @@ fn connections_that_never_log_in_make_way_for_one_that_does() {
     assert!(!broker.is_closed(admin));
 }
 
+#[test]
+fn unfinished_frames_before_the_login_are_closed_and_delay_nobody() {
+    let (mut broker, admin) = secured(1);
+    let unfinished = framed(&vec![0; 500 << 10]).slice(..490 << 10);
+    let crowd: Vec<SocketId> = (0..300).map(|_| broker.connect()).collect();
+    for socket in &crowd {
+        broker.world.send(*socket, unfinished.clone());
+    }
+    broker.advance(Span::millis(500));
+
+    let request = produce_of("a", 0, -1, batch_of(&[0; 300 << 10]));
+    broker.send(admin, &request, 9);
+
+    assert!(broker.frame_within(admin, Span::millis(500)).is_some());
+    let closed = crowd.iter().filter(|socket| broker.is_closed(**socket));
+    let closed = closed.count();
+    assert!((200..300).contains(&closed), "{closed}");
+    broker.session("ann");
+}
+
+#[test]
+fn pending_logins_take_all_free_memory_for_connections_and_then_make_way() {
+    let mut broker = Broker::start_with(3, |config| {
+        config.security = Arc::new(security(|_| {}));
+        config.defaults.memory.connections = ByteCount::kib(6 * 68);
+    });
+    let silent: Vec<SocketId> = (0..6).map(|_| broker.connect()).collect();
+    broker.advance(Span::millis(100));
+    assert!(silent.iter().all(|it| !broker.is_closed(*it)));
+
+    let sessions: Vec<SocketId> = (0..6).map(|_| broker.session("ann")).collect();
+    let surplus = broker.connect();
+    broker.advance(Span::millis(100));
+
+    assert!(silent.iter().all(|it| broker.is_closed(*it)));
+    assert!(sessions.iter().all(|it| !broker.is_closed(*it)));
+    assert!(broker.is_closed(surplus));
+}
+
 fn with_short_sessions() -> (Broker, SocketId) {
     let mut broker = Broker::start_with(1, |config| {
         config.security = Arc::new(with_sessions_of(5_000));

@@ -1,0 +1,75 @@
+use super::*;
+use crate::retention_clock::RetentionTime;
+use crate::test_world::{P, World, produced, transactional};
+use thalweg_base::WallMs;
+
+/// The producer with an open transaction, and with the oldest offset.
+const IN_TRANSACTION: i64 = 1_000;
+
+fn with_producers(mut world: World, count: i64) -> World {
+    let batches = (0..count).map(|id| produced(id, 0));
+    for batch in std::iter::once(transactional(IN_TRANSACTION, 5)).chain(batches) {
+        world.append(&batch).expect("appended");
+    }
+    world.flush();
+    world
+}
+
+fn check_retention_after(world: &mut World, span: Span) {
+    world.now.ticks = world.now.ticks + span;
+    let time = RetentionTime {
+        at: WallMs(0),
+        held_back_ms: 0,
+        ticks: world.now.ticks,
+    };
+    let removed = world.partitions.retain(&mut world.journal, time, 10);
+    assert_eq!(removed, Ok(0));
+}
+
+fn is_known(world: &World, producer: i64) -> bool {
+    world.partitions.knows_producer(P, producer, 0)
+}
+
+#[test]
+fn the_memory_limit_evicts_only_idle_producers_without_an_open_transaction() {
+    let mut world = World::with(&[]);
+    world.partitions.limit_producers(1);
+    let mut world = with_producers(world, 100);
+
+    check_retention_after(&mut world, Span::seconds(3_000));
+    assert_eq!(world.facts(P).producers, 101);
+    let (retry, _) = world.append(&produced(0, 0)).expect("it is a duplicate");
+    assert!(retry.duplicate);
+    world.append(&produced(7, 3)).expect("appended");
+    check_retention_after(&mut world, Span::seconds(600));
+
+    assert!(is_known(&world, IN_TRANSACTION) && is_known(&world, 7));
+    assert_eq!(world.partitions.producer_count.total, 2);
+    let (idle, oldest) = (99, 0);
+    let evicted = world.partitions.evicted_producers();
+    assert_eq!(evicted, EvictedProducers { idle, oldest });
+}
+
+#[test]
+fn below_the_memory_limit_idle_producers_stay_until_they_expire() {
+    let mut world = with_producers(World::with(&[]), 10);
+
+    check_retention_after(&mut world, Span::seconds(80_000));
+
+    assert_eq!(world.partitions.producer_count.total, 11);
+}
+
+#[test]
+fn the_fixed_limit_evicts_and_counts_the_oldest_producers_without_an_open_transaction() {
+    let mut world = World::with(&[]);
+    world.partitions.producer_count.total = PRODUCERS_PER_SHARD;
+    let count = PRODUCERS_PER_PARTITION_MIN;
+
+    let world = with_producers(world, count as i64);
+
+    assert!(is_known(&world, IN_TRANSACTION) && !is_known(&world, 0));
+    assert!(is_known(&world, count as i64 - 1));
+    let (kept, counted) = (world.facts(P).producers, world.partitions.producer_count);
+    assert_eq!(counted.total, PRODUCERS_PER_SHARD + kept);
+    assert_eq!(counted.evicted.oldest, (count + 1 - kept) as u64);
+}

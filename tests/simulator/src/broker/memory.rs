@@ -1,0 +1,92 @@
+//! The limits that a small memory budget sets on ShareFetch and on the state of clients.
+
+use super::shares::{ACCEPT, Member};
+use super::*;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+
+/// Returns the reserved response memory, and the number of waits for it that have expired.
+fn response_memory(broker: &Broker) -> (u64, u64) {
+    let machine = broker.world.machine(ShardId(0)).expect("it is up");
+    let memory = &machine.parts().clients.connections.reply_memory;
+    (memory.reserved(), memory.expired_waits)
+}
+
+#[test]
+fn share_fetches_wait_for_response_memory_and_their_acknowledgements_do_not() {
+    let mut broker = Broker::start_with(1, |config| config.request_memory = ByteCount::mib(8));
+    broker.create_topic_with("t", 1, &[("max.message.bytes", "2100000")]);
+    let (writer, mut honest) = (broker.connect(), Member::join(&mut broker, "honest"));
+    assert!(honest.values(&mut broker, &[]).is_empty());
+    for _ in 0..24 {
+        broker.produce(writer, "t", 0, &vec![7; 2_000_000]);
+    }
+    assert_eq!(honest.values(&mut broker, &[]).len(), 1);
+    for _ in 0..20 {
+        let mut stalled = Member::join(&mut broker, "stalled");
+        broker.world.stall(stalled.socket, true);
+        broker.send(stalled.socket, &stalled.reader.fetch(500, &[]), 1);
+    }
+
+    broker.advance(Span::millis(700));
+
+    let (reserved, expired_waits) = response_memory(&broker);
+    assert!(reserved < ByteCount::mib(15).0, "they hold {reserved}");
+    assert!(expired_waits > 0);
+    let began = broker.world.now();
+    assert!(honest.values(&mut broker, &[(0, 0, ACCEPT)]).is_empty());
+    assert!(broker.world.now().since(began) < Span::millis(100));
+    broker.advance(Span::seconds(2));
+    assert_eq!(honest.values(&mut broker, &[]).len(), 1);
+    broker.advance(Span::seconds(130));
+    assert_eq!(response_memory(&broker).0, 0);
+}
+
+#[test]
+fn a_share_session_beyond_the_limit_is_refused_until_another_ends() {
+    let mut broker = Broker::start_with(1, |config| config.defaults.memory.share_partitions = 3);
+    broker.create_topic("t", 1);
+    let mut first = Member::join(&mut broker, "first");
+    let mut second = Member::join(&mut broker, "second");
+    first.values(&mut broker, &[]);
+    let opening = second.reader.fetch(0, &[]);
+
+    let refused = broker.call(second.socket, &opening, 1);
+
+    let limit_reached = ErrorCode::ShareSessionLimitReached.code();
+    assert_eq!(refused.error_code, limit_reached);
+    first.values(&mut broker, &[]);
+    broker.world.finish_sending(first.socket);
+    broker.advance(Span::seconds(1));
+    assert_eq!(broker.call(second.socket, &opening, 1).error_code, 0);
+}
+
+#[test]
+fn topics_beyond_the_memory_are_refused_by_each_request_that_creates_them() {
+    // Two topics of two partitions take 16 KiB.
+    let limit = |config: &mut ShardConfig| config.defaults.memory.topics = ByteCount::kib(17);
+    let mut broker = Broker::start_with(1, limit);
+    let socket = broker.connect();
+    let topics = ["a", "b", "c"].map(|topic| {
+        let topic = CreatableTopic::default().with_name(name(topic));
+        topic.with_num_partitions(2).with_replication_factor(1)
+    });
+    let create = CreateTopicsRequest::default().with_topics(topics.to_vec());
+    let more = CreatePartitionsTopic::default().with_name(name("a"));
+    let more = more.with_count(3).with_assignments(None);
+    let grow = CreatePartitionsRequest::default().with_topics(vec![more]);
+    let unknown = MetadataRequestTopic::default().with_name(Some(name("d")));
+    let auto_create = MetadataRequest::default().with_topics(Some(vec![unknown]));
+
+    let created = broker.call(socket, &create, 5).topics;
+    let grown = broker.call(socket, &grow, 2).results;
+    let listed = broker.call(socket, &auto_create, 9).topics;
+
+    let refused = ErrorCode::PolicyViolation.code();
+    let errors = Vec::from_iter(created.iter().map(|it| it.error_code));
+    assert_eq!(errors, [0, 0, refused]);
+    assert_eq!(grown[0].error_code, refused);
+    let unknown = ErrorCode::UnknownTopicOrPartition.code();
+    assert_eq!(listed[0].error_code, unknown);
+}
