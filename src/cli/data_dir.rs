@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 use thalweg_base::limits::SMALL_SEGMENT_BYTES;
 use thalweg_base::{ByteCount, NodeId};
 use thalweg_runtime::probe;
-use thalweg_shard::Manifest;
+use thalweg_shard::{Manifest, ShardPlace};
 
 use super::Failure;
+use super::shard_lookup::{NamedDirectories, parent_of};
 use super::volume::{Volumes, segment_bytes_for};
 
 /// The id of a node that is given none.
 pub(super) const NODE: NodeId = NodeId(1);
+
+const OTHER_DIRECTORY: &str = "; stop that one first, or choose another directory with --data-dir";
 
 /// Parameters for creating a data directory.
 #[derive(Clone, Debug)]
@@ -44,7 +47,7 @@ impl DataDir {
     /// Locks and opens `paths`; the first holds the manifest. A new directory gets `shards` shards,
     /// or one per core. An existing one grows to one shard per core unless `shards` is set. A small
     /// volume gets fewer. New shard i is placed in directory i mod n of `paths`, which the manifest
-    /// records.
+    /// records. An existing shard is looked up in `paths` first: see `shard_lookup`.
     pub fn open(paths: &[PathBuf], new: Wanted) -> Result<Self, Failure> {
         Self::open_for(paths, new, false)
     }
@@ -55,56 +58,39 @@ impl DataDir {
         new: Wanted,
         has_peers: bool,
     ) -> Result<Self, Failure> {
-        let Wanted {
-            node,
-            shards,
-            cores,
-            ..
-        } = new;
         let locks = paths.iter().map(|path| {
             fs::create_dir_all(path).map_err(|error| io_failure("create", path, &error))?;
-            lock(
-                path,
-                "; stop that one first, or choose another directory with --data-dir",
-            )
+            lock(path, OTHER_DIRECTORY)
         });
-        let locks: Vec<File> = locks.collect::<Result<_, _>>()?;
+        let mut locks: Vec<File> = locks.collect::<Result<_, _>>()?;
         let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
+        let named = NamedDirectories::new(paths);
         let found = read_manifest(path)?;
-        let is_new = found.is_none();
         let volumes = Volumes::of(paths);
-        let count = shard_count(found.as_ref(), shards, cores, volumes);
-        let (manifest, known) = match found {
-            None => {
-                let incarnations = new_incarnations(count);
-                let node = node.unwrap_or(NODE);
-                let cluster_id = new.cluster_id.unwrap_or_else(random_id);
-                let manifest = Manifest::new(node, cluster_id, &incarnations);
-                let fitting = volumes.segment_bytes(count, new.segment_bytes);
-                let needed = segment_bytes_for(new.batch_bytes_max).min(new.segment_bytes);
-                let segment_bytes = fitting.max(needed).0;
-                (
-                    Manifest {
-                        segment_bytes,
-                        created_with_peers: has_peers,
-                        ..manifest
-                    },
-                    0,
-                )
-            }
-            Some(manifest) => {
-                check_existing(path, &manifest, node)?;
-                let known = manifest.shards.len();
-                (manifest.with_more(&new_incarnations(count - known)), known)
+        let count = shard_count(found.as_ref(), new.shards, new.cores, volumes);
+        let known = found.as_ref().map_or(0, |it| it.shards.len());
+        let manifest = match &found {
+            None => new_manifest(new, count, volumes, has_peers),
+            Some(stored) => {
+                let manifest = with_shards_found(stored.clone(), &named)?;
+                check_existing(path, &manifest, new.node)?;
+                locks.extend(lock_shards(path, &manifest.shards, &named)?);
+                manifest.with_more(&new_incarnations(count - known))
             }
         };
         check_empty(paths, known, manifest.shards.len())?;
         check_free_space(paths, known, &manifest)?;
-        let manifest = create_shards(paths, manifest, known)?;
+        let mut manifest = create_shards(paths, manifest, known)?;
+        locks.extend(lock_shards(path, &manifest.shards[known..], &named)?);
+        if found.as_ref() != Some(&manifest) {
+            manifest = write_manifest(path, manifest)?;
+        }
+        let stored = found.as_ref().map_or(&[][..], |it| &it.shards);
+        record_owners(path, &manifest.shards, stored, &named);
         Ok(Self {
             path: path.to_owned(),
             manifest,
-            is_new,
+            is_new: found.is_none(),
             _locks: locks,
         })
     }
@@ -144,6 +130,79 @@ impl DataDir {
         // Fails, as intended, if the directory is not empty.
         let _ = fs::remove_dir(&self.path);
         Ok(())
+    }
+}
+
+fn new_manifest(new: Wanted, shards: usize, volumes: Volumes, has_peers: bool) -> Manifest {
+    let node = new.node.unwrap_or(NODE);
+    let cluster_id = new.cluster_id.unwrap_or_else(random_id);
+    let fitting = volumes.segment_bytes(shards, new.segment_bytes);
+    let needed = segment_bytes_for(new.batch_bytes_max).min(new.segment_bytes);
+    Manifest {
+        segment_bytes: fitting.max(needed).0,
+        created_with_peers: has_peers,
+        ..Manifest::new(node, cluster_id, &new_incarnations(shards))
+    }
+}
+
+/// Returns the manifest with the directories in which its shards are now.
+fn with_shards_found(
+    mut manifest: Manifest,
+    named: &NamedDirectories<'_>,
+) -> Result<Manifest, Failure> {
+    for shard in &mut manifest.shards {
+        shard.directory = named.find(shard)?;
+    }
+    Ok(manifest)
+}
+
+/// Locks the shard directories that exist. The locks of the data directories do not cover a shard
+/// that lies elsewhere.
+fn lock_shards(
+    path: &Path,
+    shards: &[ShardPlace],
+    named: &NamedDirectories<'_>,
+) -> Result<Vec<File>, Failure> {
+    let mut locks = Vec::new();
+    for directory in shards.iter().map(|shard| path.join(&shard.directory)) {
+        let (Some(parent), Ok(file)) = (parent_of(&directory), File::open(&directory)) else {
+            continue;
+        };
+        // Release 0.2.0 locks only data directories. Not every file system can lock a directory.
+        let is_locked = matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
+        if is_locked || !named.contains(&directory) && is_held(&parent) {
+            return Err(Failure::data_dir(format!(
+                "{} is in use by a broker; stop that one first",
+                directory.display()
+            )));
+        }
+        locks.push(file);
+    }
+    Ok(locks)
+}
+
+/// Records the shards' owner, and logs those that are not where `stored` or the command says.
+fn record_owners(
+    path: &Path,
+    shards: &[ShardPlace],
+    stored: &[ShardPlace],
+    named: &NamedDirectories<'_>,
+) {
+    for (index, shard) in shards.iter().enumerate() {
+        let directory = path.join(&shard.directory);
+        let (id, shown) = (shard.id, directory.display());
+        if let Some(before) = stored.get(index).filter(|it| *it != shard) {
+            let before = path.join(&before.directory);
+            thalweg_base::warn!("shard {id} is now in {shown}, not in {}", before.display());
+        } else if !named.contains(&directory) {
+            thalweg_base::warn!(
+                "shard {id} is in {shown}, outside --data-dir; a backup must include it"
+            );
+        }
+        // A full disk must not prevent the start that deletes records.
+        if let Err(error) = named.record_owner(&directory) {
+            thalweg_base::warn!("cannot record the owner of {shown}: {error}");
+        }
     }
 }
 
@@ -205,11 +264,21 @@ pub(super) fn peer_address(path: &Path) -> Option<String> {
     read_manifest(path).ok()??.peer_address
 }
 
-/// Locks an existing data directory and reads its manifest.
+/// Locks an existing data directory and reads its manifest. `path` may list all directories of the
+/// node, separated by commas.
 ///
 /// # Errors
-/// A broker is using the directory, or it is not a data directory.
+/// A broker is using the directory, it is not a data directory, or a shard may be another node's.
 pub fn hold(path: &Path) -> Result<DataDir, Failure> {
+    match path.to_str().filter(|_| !has_manifest(path)) {
+        Some(list) => hold_all(&Vec::from_iter(list.split(',').map(PathBuf::from))),
+        None => hold_all(&[path.to_owned()]),
+    }
+}
+
+/// Does what `hold` does, for the directories `paths`.
+pub(super) fn hold_all(paths: &[PathBuf]) -> Result<DataDir, Failure> {
+    let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
     if !has_manifest(path) {
         return Err(Failure::data_dir(format!(
             "{} is not a data directory: it has no manifest; name the one that 'thalweg serve' was \
@@ -217,14 +286,19 @@ pub fn hold(path: &Path) -> Result<DataDir, Failure> {
             path.display()
         )));
     }
-    let lock = lock(path, "; stop that one first")?;
+    let existing = paths.iter().filter(|it| it.is_dir());
+    let locks = existing.map(|it| lock(it, "; stop that one first"));
+    let mut locks: Vec<File> = locks.collect::<Result<_, _>>()?;
     let manifest = read_manifest(path)?
         .ok_or_else(|| Failure::data_dir(format!("{}: the manifest is missing", path.display())))?;
+    let named = NamedDirectories::new(paths);
+    let manifest = with_shards_found(manifest, &named)?;
+    locks.extend(lock_shards(path, &manifest.shards, &named)?);
     Ok(DataDir {
         path: path.to_owned(),
         manifest,
         is_new: false,
-        _locks: vec![lock],
+        _locks: locks,
     })
 }
 
@@ -236,12 +310,20 @@ pub fn is_held(path: &Path) -> bool {
     matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock))
 }
 
-/// Returns the shard directories, or an empty list if there is no readable manifest.
+/// Returns the shard directories, or an empty list if there is no readable manifest. Omits those
+/// that may be another node's.
 pub fn shard_directories(path: &Path) -> Vec<PathBuf> {
+    shard_directories_in(&[path.to_owned()])
+}
+
+/// Does what `shard_directories` does, for a node with the directories `paths`.
+pub(super) fn shard_directories_in(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
     let manifest = read_manifest(path).ok().flatten();
     let shards = manifest.map_or_else(Vec::new, |manifest| manifest.shards);
-    let directories = shards.iter().map(|shard| path.join(&shard.directory));
-    directories.collect()
+    let named = NamedDirectories::new(paths);
+    let found = shards.iter().filter_map(|shard| named.find(shard).ok());
+    found.map(|directory| path.join(directory)).collect()
 }
 
 /// Checks the node id, and that every shard directory in the manifest exists. An unmounted disk
@@ -334,7 +416,7 @@ fn check_free_space(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Res
     Ok(())
 }
 
-/// Creates the directories of the shards from `known` on, then records them in the manifest.
+/// Creates the directories of the shards from `known` on, and returns the manifest with them.
 fn create_shards(
     paths: &[PathBuf],
     mut manifest: Manifest,
@@ -352,10 +434,7 @@ fn create_shards(
             shard.directory = directory.display().to_string();
         }
     }
-    if known == manifest.shards.len() {
-        return Ok(manifest);
-    }
-    write_manifest(path, manifest)
+    Ok(manifest)
 }
 
 /// Generates random incarnation ids, so that a restored or wiped directory can be detected.

@@ -33,8 +33,7 @@ const SHOWN_MAX: usize = 3;
 /// # Errors
 /// A new directory contains files of Kafka or of another program.
 pub fn check(paths: &[PathBuf], config: Option<&Path>) -> Result<Vec<String>, Failure> {
-    let first = paths.first().map_or(Path::new("."), PathBuf::as_path);
-    let shards = data_dir::shard_directories(first);
+    let shards = data_dir::shard_directories_in(paths);
     let mut notes = Vec::new();
     for path in paths {
         let foreign = ForeignFiles::in_directory(path, config);

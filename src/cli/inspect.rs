@@ -33,7 +33,7 @@ use thalweg_shard::{Committed, ShardPlace, read_committed};
 /// Flags of `inspect`.
 #[derive(Args, Clone, Debug)]
 pub struct Inspect {
-    /// A data directory; its broker must be stopped.
+    /// A data directory, or all of a node separated by commas; its broker must be stopped.
     #[arg(value_name = "DIR", value_parser = paths::parser())]
     pub directory: PathBuf,
     /// Read every write group and verify its checksums.

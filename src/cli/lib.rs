@@ -57,6 +57,7 @@ pub mod security;
 pub mod serve;
 mod set_aside;
 pub mod settings;
+mod shard_lookup;
 pub mod status;
 pub mod table;
 pub mod time;

@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 20;
 /// Flags of `cluster recover`.
 #[derive(Args, Clone, Debug)]
 pub struct Recover {
-    /// Data directory of the surviving node; its broker must be stopped.
+    /// Data directories of the surviving node, separated by commas; its broker must be stopped.
     #[arg(long, value_name = "DIR", value_parser = paths::parser())]
     pub data_dir: PathBuf,
     /// Another node that still has its data and will rejoin with --join; may be repeated.

@@ -1,6 +1,7 @@
 //! Journal introspection for `thalweg inspect`. Not on the data path.
 
-use crate::format::group::rows;
+use crate::format::group::{UNIT, rows};
+use crate::format::superblock::Superblock;
 use crate::recovery::scan::{Item, Reader, ScanFilter, ScannedGroup, bytes_of, scan};
 use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{Directory, FileId};
@@ -49,6 +50,13 @@ pub struct SegmentCheck {
     pub bad: Vec<Position>,
     /// Entries with a payload checksum mismatch: stream, first index and exclusive end.
     pub spoilt: Vec<(StreamId, Index, Index)>,
+}
+
+/// Returns the incarnation of the journal whose file 0 has these bytes, or `None` if neither slot
+/// of the superblock can be read.
+pub fn incarnation_in(superblock: &[u8]) -> Option<u64> {
+    let mut slots = superblock.chunks(UNIT).take(2);
+    slots.find_map(|slot| Some(Superblock::read(slot)?.ok()?.incarnation))
 }
 
 impl Journal {

@@ -59,7 +59,7 @@ pub use damage::{Damage, LostRange};
 pub use entry::{Entry, EntryHead, Index, Note, Placed, Sequence, Slice, StreamId, Term};
 pub use error::JournalError;
 pub use index::changes::{ChangedStreams, Generation};
-pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts};
+pub use inspect::{SegmentCheck, SegmentFacts, StreamFacts, incarnation_in};
 pub use journal::Journal;
 pub use requests::{
     Extent, FIRST_COPY, READ_BACK, ROWS_ONLY, ReadDone, ReadRequest, ReadToken, Replay,

@@ -16,7 +16,7 @@ use thalweg_base::WallMs;
 
 /// Records in the manifest that the current wall clock time is correct.
 pub fn accept(options: &Doctor) -> Result<u8, Failure> {
-    let mut dir = data_dir::hold(&options.data_dir[0])?;
+    let mut dir = data_dir::hold_all(&options.data_dir)?;
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.map_err(|_| Failure::failed("the clock is before 1970; set it first"))?;
     let now = WallMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX));
