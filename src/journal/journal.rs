@@ -37,6 +37,8 @@ pub struct Journal {
     memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
+    /// What `note_missing_segments` has yet to store.
+    missed: Option<Index>,
     was_closed: bool,
     /// The index ranges that recovery found only in the write buffer.
     pub(super) buffered: Vec<(StreamId, Index, Index)>,
@@ -94,6 +96,7 @@ impl Journal {
             memory: Memory::new(growth, indexed_from),
             tickets: Tickets::default(),
             damage: found.damage,
+            missed: found.missed,
             was_closed: found.was_closed,
             buffered,
             lost_indexes: found.lost_indexes,
@@ -144,9 +147,11 @@ impl Journal {
     /// # Errors
     /// The journal takes no write now.
     pub fn note_missing_segments(&mut self) -> Result<(), JournalError> {
-        let index = crate::recovery::returned::index_of_missed(&self.writer.catalog, &self.damage);
-        let stored = index.map(|index| self.trim(StreamId::MISSING_SEGMENTS, index));
-        stored.transpose().map(drop)
+        if let Some(index) = self.missed {
+            self.trim(StreamId::MISSING_SEGMENTS, index)?;
+            self.missed = None;
+        }
+        Ok(())
     }
 
     /// Allows checkpoints after damage. Call once after `reconcile`, when startup is certain to

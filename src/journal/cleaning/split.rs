@@ -35,7 +35,10 @@ impl Cleaner {
                 }
                 return;
             }
-            (split.segment, split.run) = (split.segment + 1, 0);
+            // Recovery may have skipped a million numbers.
+            let mut later = context.writer.catalog.segments.range(split.segment + 1..);
+            let next = later.next().map_or(u32::MAX, |(number, _)| *number);
+            (split.segment, split.run) = (next.min(split.victims.last), 0);
         }
         for _ in 0..RUNS_PER_TURN {
             let Some(record) = self.run_of(split, context) else {

@@ -29,6 +29,9 @@ impl Recovery<'_> {
     ) -> Result<Discovery, JournalError> {
         self.find_segments(closed)?;
         self.load_table(&mut superblock)?;
+        self.resolve_overlaps()?;
+        // The clean stop was that of the superseded segments.
+        superblock.clean &= self.superseded.is_empty();
         let (mut sources, before) = self.sources(&superblock);
         let (losses, before_scan) = self.check_sealed(&mut sources)?;
         let missing = self.missing(&superblock);
@@ -52,7 +55,8 @@ impl Recovery<'_> {
     fn is_consistent(&self, discovery: &Discovery) -> bool {
         let verdict = &discovery.verdict;
         let is_missed = |missing: &MissingSegment| self.spare.contains(&missing.file);
-        discovery.losses.is_empty()
+        discovery.superblock.clean
+            && discovery.losses.is_empty()
             && verdict.losses.is_empty()
             && verdict.kept == discovery.items.len()
             && verdict.last == discovery.superblock.flushed

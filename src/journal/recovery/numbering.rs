@@ -23,6 +23,8 @@ pub struct Numbered {
     pub spare: Vec<FileId>,
     /// Those of them that hold a segment of another journal.
     pub foreign: Vec<FileId>,
+    /// Files that begin with a segment which is assigned to another file, with its number.
+    pub displaced: Vec<(u32, Found)>,
     /// The highest segment number found in any file, or 0 if there is none.
     pub last: u32,
 }
@@ -74,7 +76,14 @@ fn number_by(
             _ => disputed.extend(files.into_iter().map(|found| (number, found))),
         }
     }
-    resolve_conflicts(directory, disputed, incarnation, &mut numbered)?;
+    resolve_conflicts(directory, &disputed, incarnation, &mut numbered)?;
+    for (number, found) in disputed {
+        let is_assigned = numbered.segments.values().any(|it| it.file == found.file);
+        let mut reader = Reader::with_window(directory, found, HEAD_WINDOW_BYTES);
+        if !is_assigned && front_of(&mut reader, incarnation)? == Some(number) {
+            numbered.displaced.push((number, found));
+        }
+    }
     Ok(numbered)
 }
 
@@ -86,16 +95,17 @@ fn number_by(
 /// since it may hold the only copy of the misdirected group.
 fn resolve_conflicts(
     directory: &mut dyn Directory,
-    disputed: Vec<(u32, Found)>,
+    disputed: &[(u32, Found)],
     incarnation: u64,
     numbered: &mut Numbered,
 ) -> Result<(), JournalError> {
     let mut owners: BTreeMap<u32, Claimant> = BTreeMap::new();
-    for (number, found) in disputed {
+    for (number, found) in disputed.iter().copied() {
         thalweg_base::error!(
             file = found.file.0,
             segment = number,
-            "several files hold groups of this segment: a write was misdirected"
+            "several files hold groups of this segment, and one of them is served: a file was \
+             copied or put back, or a write was misdirected"
         );
         let mut others = groups_by_segment(&mut Reader::new(directory, found), incarnation)?;
         let mut contender = others.remove_entry(&number).map(|held| Claimant {

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use crate::damage::Damage;
-use crate::entry::Sequence;
+use crate::entry::{Index, Sequence};
 use crate::error::JournalError;
 use crate::format::group::{Kind, rows};
 use crate::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
@@ -23,7 +23,6 @@ use thalweg_runtime::{BlockPool, Directory, FileId};
 use super::buffered::{BufferedEntries, read_write_buffer};
 use super::numbering::{HEAD_WINDOW_BYTES, number_files, number_fronts};
 use super::rebuild::Rebuild;
-use super::returned::missed_segments;
 use super::scan::{Item, Reader, ScanFilter, group_at, scan};
 use super::slots;
 use super::sources::{FooterReader, MissingSegment, Source};
@@ -41,6 +40,8 @@ pub struct Recovered {
     pub damage: Vec<Damage>,
     /// An upper bound on the indexes in lost write groups whose rows are unknown.
     pub lost_indexes: i64,
+    /// The index to store for the segments that this start has missed: see `returned`.
+    pub missed: Option<Index>,
     /// Files that hold no segment.
     pub spare: Vec<FileId>,
     /// Sealed segments without a footer.
@@ -60,7 +61,9 @@ pub struct Recovery<'a> {
     /// The file of each segment.
     pub segments: BTreeMap<u32, FoundFile>,
     /// The newest table of segments that is durable, if there is one.
-    table: BTreeMap<u32, SavedSegment>,
+    pub table: BTreeMap<u32, SavedSegment>,
+    /// The segment in which the superblock places that table, or 0.
+    pub table_segment: u32,
     /// The write group since which every stream has been checkpointed, according to `table`.
     pub saved_from: Sequence,
     /// Segments from this one on have never been freed.
@@ -74,6 +77,10 @@ pub struct Recovery<'a> {
     unlisted: Vec<(u32, FileId)>,
     /// The spare files that hold a segment of another journal.
     foreign: Vec<FileId>,
+    /// The files whose place in the log another file has, with their segments. They are kept.
+    pub displaced: Vec<(u32, FoundFile)>,
+    /// The files with nothing but seals, whose place returned segments have taken again.
+    pub superseded: Vec<FileId>,
 }
 
 /// The result of the read-only scan of the journal's files.
@@ -117,8 +124,8 @@ pub fn recover(
 ) -> Result<Recovered, JournalError> {
     let mut recovery = Recovery::new(settings, directory, pool)?;
     let mut superblock = recovery.superblock()?;
-    let was_closed = superblock.clean;
     let mut log = recovery.find_log(&mut superblock)?;
+    let was_closed = superblock.clean;
     recovery.keep_foreign_files()?;
     let buffered = read_write_buffer(recovery.directory, &settings, &log.items, &log.verdict)?;
     let Rebuilt {
@@ -129,6 +136,7 @@ pub fn recover(
     recovery.keep_returned_files(&catalog, &damage);
     let (tail, superblock) = recovery.end_log(&log, superblock, &mut catalog)?;
     Ok(Recovered {
+        missed: recovery.index_of_missed(&catalog, &damage),
         footers_due: footers_due(&catalog, &tail),
         next_segment: recovery.next_segment,
         next_file: recovery.next_file,
@@ -167,12 +175,15 @@ impl<'a> Recovery<'a> {
             files,
             segments: BTreeMap::new(),
             table: BTreeMap::new(),
+            table_segment: 0,
             saved_from: Sequence(0),
             freed_below: u32::MAX,
             next_segment: 1,
             spare: Vec::new(),
             unlisted: Vec::new(),
             foreign: Vec::new(),
+            displaced: Vec::new(),
+            superseded: Vec::new(),
         })
     }
 
@@ -244,17 +255,17 @@ impl<'a> Recovery<'a> {
     fn keep_returned_files(&mut self, catalog: &Catalog, damage: &[Damage]) {
         let gone = damage.iter().filter(|it| it.gone);
         self.next_file = gone.fold(self.next_file, |next, it| next.max(it.file.0 + 1));
-        let missed = missed_segments(catalog);
-        for (number, file) in &self.unlisted {
-            if missed.as_ref().is_some_and(|it| it.contains(number)) {
-                thalweg_base::error!(
-                    file = file.name(),
-                    "this file may be that of a segment which an earlier start has missed; it is \
-                     neither served nor deleted. To get its records back, restore the whole data \
-                     directory from a backup; to free its space, delete it"
-                );
-                self.spare.retain(|spare| spare != file);
-            }
+        let unlisted = self.unlisted.iter();
+        let returned = unlisted.filter(|it| Self::was_missed(catalog, it.0));
+        let displaced = self.displaced.iter().map(|it| it.1.file);
+        for file in returned.map(|it| it.1).chain(displaced) {
+            thalweg_base::error!(
+                file = file.name(),
+                "this file may be that of a segment which an earlier start has missed; it is \
+                 neither served nor deleted. To get its records back, restore the whole data \
+                 directory from a backup; to free its space, delete it"
+            );
+            self.spare.retain(|spare| *spare != file);
         }
     }
 
@@ -293,6 +304,7 @@ impl<'a> Recovery<'a> {
         self.segments = numbered.segments;
         (self.spare, self.unlisted) = (numbered.spare, Vec::new());
         self.foreign = numbered.foreign;
+        (self.displaced, self.superseded) = (numbered.displaced, Vec::new());
         self.next_segment = self.next_segment.max(numbered.last + 1);
         Ok(())
     }
@@ -303,9 +315,15 @@ impl<'a> Recovery<'a> {
         let Some((segment, at)) = superblock.table else {
             return Ok(());
         };
-        if let Some(file) = self.segments.get(&segment).copied() {
-            let mut reader = Reader::new(self.directory, file);
+        self.table_segment = segment;
+        let others = self.displaced.iter().filter(|it| it.0 == segment);
+        let files = self.segments.get(&segment).into_iter();
+        for file in files.chain(others.map(|it| &it.1)) {
+            let mut reader = Reader::new(self.directory, *file);
             (self.table, self.saved_from) = table_at(&mut reader, at, self.settings.incarnation)?;
+            if !self.table.is_empty() {
+                break;
+            }
         }
         let Some(newest) = self.table.keys().next_back().copied() else {
             thalweg_base::error!(
@@ -318,6 +336,13 @@ impl<'a> Recovery<'a> {
             return Ok(());
         };
         let table = &self.table;
+        // Of several files with one segment, the log continues from the one that the table lists.
+        for (number, found) in &mut self.displaced {
+            let is_listed = table.get(number).is_some_and(|it| it.file == found.file);
+            if let Some(chosen) = self.segments.get_mut(number).filter(|_| is_listed) {
+                std::mem::swap(chosen, found);
+            }
+        }
         let (spare, unlisted) = (&mut self.spare, &mut self.unlisted);
         self.segments.retain(|number, found| {
             let known = table
@@ -501,7 +526,7 @@ impl<'a> Recovery<'a> {
 }
 
 /// Returns a segment's first sequence, or the maximum if there is no segment or it is unreadable.
-fn first_of(
+pub(super) fn first_of(
     directory: &mut dyn Directory,
     incarnation: u64,
     segment: Option<(&u32, &FoundFile)>,

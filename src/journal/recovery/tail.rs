@@ -30,6 +30,9 @@ impl Recovery<'_> {
         let superblock = next_session(before, &log.items, log.verdict.last);
         slots::store(&superblock, self.directory, self.pool)?;
         self.remove_torn(kept, torn, catalog)?;
+        if before.flushed > last_group(kept).map_or(Sequence(0), |it| it.1.header.sequence) {
+            self.skip_numbers();
+        }
         let mut tail = self.tail(kept, &log.verdict, catalog)?;
         self.seal(&mut tail, &superblock, catalog)?;
         Ok((tail, superblock))
@@ -76,6 +79,9 @@ impl Recovery<'_> {
                 self.directory.remove(file.file)?;
             }
         }
+        for file in &self.superseded {
+            self.directory.remove(*file)?;
+        }
         Ok(())
     }
 
@@ -88,11 +94,7 @@ impl Recovery<'_> {
         catalog: &mut Catalog,
     ) -> Result<Tail, JournalError> {
         let sequence = Sequence(verdict.last.0 + 1);
-        let last = kept.iter().rev().find_map(|found| match &found.item {
-            Item::Group(group) => Some((found.segment, group)),
-            Item::Gap { .. } => None,
-        });
-        match last {
+        match last_group(kept) {
             Some((segment, group)) if group.header.sequence == verdict.last => Ok(Tail {
                 segment,
                 file: catalog.segments[&segment].file,
@@ -167,6 +169,14 @@ impl Recovery<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the last group among `items`, and its segment.
+fn last_group(items: &[Found]) -> Option<(u32, &ScannedGroup)> {
+    items.iter().rev().find_map(|found| match &found.item {
+        Item::Group(group) => Some((found.segment, group)),
+        Item::Gap { .. } => None,
+    })
 }
 
 /// Returns the superblock for the session that starts after `last`.

@@ -6,8 +6,13 @@
 //! unreadable group, which may be intact. `Diagnosis` lists the cases.
 
 use crate::entry::Sequence;
+use crate::format::group::Header;
 
 use super::scan::{Item, ScannedGroup};
+
+/// The segment numbers that are skipped after a loss at the end of the log: see `returned`. Far
+/// fewer segments follow the newest that is known, and the numbers suffice for 2,000 such losses.
+pub(super) const SKIPPED: u32 = 1 << 20;
 
 /// An item of a scan and the segment that it lies in.
 #[derive(Clone, Debug)]
@@ -113,9 +118,12 @@ pub fn classify(items: &[Found], known: LogBounds) -> Verdict {
         };
         let sequence = group.header.sequence;
         let claim = claims[number].max(implied_claim(group, std::mem::take(&mut unreadable) > 0));
-        // Freed segments are not a loss. Only flushed segments are freed, so a missing one without
-        // a flush claim was torn entirely.
-        if may_be_freed(items, number, known.freed_below) && claim.0 + 1 >= sequence.0 {
+        if follows_skip(&group.header) {
+            // The loss for which numbers were skipped must stay visible until it is checkpointed.
+            last_known = Some(verdict.last);
+        } else if may_be_freed(items, number, known.freed_below) && claim.0 + 1 >= sequence.0 {
+            // Freed segments are not a loss. Only flushed segments are freed, so a missing one
+            // without a flush claim was torn entirely.
             last_known = None;
         }
         let follows_loss = last_known.is_some_and(|last| sequence.0 > last.0 + 1);
@@ -146,6 +154,12 @@ fn implied_claim(group: &ScannedGroup, is_gap_refused: bool) -> Sequence {
         (false, true) => Sequence(sequence.0 - 1),
         (false, false) => Sequence(0),
     }
+}
+
+/// Returns whether this group is the seal that follows skipped numbers. Only recovery starts a
+/// segment without the checksum of a previous group.
+fn follows_skip(header: &Header) -> bool {
+    header.segment > SKIPPED && (header.at, header.rows, header.previous) == (0, 0, 0)
 }
 
 /// Returns whether segments are missing before this item and may have been freed. `sweep` frees
@@ -239,7 +253,7 @@ fn gap_before(items: &[Found], number: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::group::{Header, VERSION};
+    use crate::format::group::VERSION;
 
     fn group(sequence: u64, flushed: u64, whole: bool) -> Found {
         group_in(1, sequence, flushed, whole)

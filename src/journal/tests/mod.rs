@@ -15,6 +15,7 @@ mod packing;
 mod relaxed;
 mod relocated;
 mod replacing;
+mod returned;
 mod rewriting;
 mod scheduled;
 mod serve;
