@@ -156,6 +156,9 @@ impl Shard {
             let decode = || request::decode(&held.header, held.body.clone()).ok();
             let request = held.is_short.then(decode).flatten();
             self.start_request(held.context, (held.header, held.body), request);
+            if self.clients.budget.is_spent() {
+                break;
+            }
         }
         let connections = &mut self.clients.connections;
         if connections.reply_memory.is_full() || !self.requests.large.held.is_empty() {
@@ -178,6 +181,11 @@ impl Shard {
     ) {
         if has_large_response(header.api) {
             self.clients.hold_decoding(context.connection);
+        }
+        if let Some(Request::DescribeConfigs(it)) = &request {
+            // Several such responses in one turn would take so long that their readers, which get
+            // nothing meanwhile, count as stalled.
+            self.clients.budget.requests += it.resources.len();
         }
         match request {
             Some(request) => self.handle_request(context, request, header.client_id),
