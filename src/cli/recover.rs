@@ -5,24 +5,22 @@
 //! manifest. The next startup applies the request as a normal metadata change (`cluster::recover`).
 //! A stale request is ignored.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
 
+use super::accept_metadata::{self, survey};
 use super::arguments::Output;
 use super::data_dir::{self, DataDir};
 use super::inspect::{Nothing, open_journal, unreadable};
 use super::{Failure, paths, print_line};
 use thalweg_base::NodeId;
-use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
 use thalweg_journal::StreamId;
-use thalweg_log::CopyId;
 
 /// Maximum number of partitions listed in text output. JSON lists all.
 const NAMED_MAX: usize = 20;
@@ -39,6 +37,9 @@ pub struct Recover {
     /// On an additional survivor: join the recovered cluster with this id, keeping the records.
     #[arg(long, value_name = "CLUSTER_ID", allow_hyphen_values = true)]
     pub join: Option<String>,
+    /// Instead of a recovery: let a node start whose shard 0 is older than its other shards.
+    #[arg(long, conflicts_with_all = ["join", "survivor"])]
+    pub accept_metadata: bool,
     /// Perform the recovery. Data that existed only on other nodes is permanently lost.
     #[arg(long)]
     pub execute: bool,
@@ -49,15 +50,26 @@ pub struct Recover {
 
 /// Reports what would be recovered and, with `--execute`, schedules the recovery.
 pub fn run(options: &Recover) -> Result<u8, Failure> {
+    if options.accept_metadata {
+        return accept_metadata::run(options);
+    }
     let mut dir = data_dir::hold(&options.data_dir)?;
     let (metadata, end, committed) = read_metadata(&dir)?;
     let recovery = plan_recovery(options, &metadata, end)?;
     check_same_history(&recovery, committed)?;
-    let (node, unknown) = (dir.manifest.node, count_unknown_partitions(&dir, &metadata));
-    let report = RecoveryReport::of((&metadata, end), node, &recovery.survivors, unknown);
+    let (node, shards) = (dir.manifest.node, survey(&dir, &metadata));
+    let unknown = shards.iter().map(|it| it.unknown).sum();
+    let report = RecoveryReport {
+        needs_acceptance: (shards.iter()).any(|it| it.lacked.is_some() && it.unknown > 0),
+        ..RecoveryReport::of((&metadata, end), node, &recovery.survivors, unknown)
+    };
     if options.execute {
         let mut manifest = dir.manifest.clone();
         manifest.recovery = Some(recovery.clone());
+        // A recovery accepts the loss of changes, but not that of the records on this node.
+        let known = shards.iter().filter(|it| it.unknown == 0);
+        let positions = known.filter_map(|it| Some((it.shard.0, it.lacked?)));
+        manifest.accepted_history.extend(positions);
         dir.rewrite(manifest)?;
     }
     match options.output {
@@ -66,27 +78,6 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
         Output::Json => print_line(report.to_json(options.execute.then_some(&recovery.to)))?,
     }
     Ok(0)
-}
-
-/// Counts the partitions with records that were created after the last change of `metadata`.
-fn count_unknown_partitions(dir: &DataDir, metadata: &Metadata) -> usize {
-    let mut count = 0;
-    for shard in &dir.manifest.shards[1..] {
-        // A shard that cannot be read must not prevent the recovery of the others.
-        let Ok((journal, _)) = open_journal(dir, shard, &mut Nothing) else {
-            continue;
-        };
-        let is_foreign = HistoryPosition::stored_in(&journal).is_some_and(|it| metadata.lacks(it));
-        let streams = journal.streams().into_iter();
-        let streams = streams.filter(|it| !it.stream.is_internal() && it.first < it.end);
-        let streams = BTreeSet::from_iter(streams.map(|it| it.stream));
-        let newer = streams.range(metadata.next_stream()..);
-        count += match is_foreign {
-            true => streams.len() - metadata.locate(&streams).count(),
-            false => newer.filter(|it| CopyId::of(**it).is_none()).count(),
-        };
-    }
-    count
 }
 
 /// Validates the flags against the node's metadata, and returns the recovery request.
@@ -217,6 +208,8 @@ struct RecoveryReport {
     lost: Vec<String>,
     /// The number of partitions with records on this node that its metadata does not know.
     unknown: usize,
+    /// Whether a shard with such records refuses to start without `--accept-metadata`.
+    needs_acceptance: bool,
 }
 
 impl RecoveryReport {
@@ -251,6 +244,7 @@ impl RecoveryReport {
             older,
             lost,
             unknown,
+            needs_acceptance: false,
         }
     }
 
@@ -282,8 +276,9 @@ impl RecoveryReport {
         format!(
             "{directory} has node {node} of cluster {}. It joins cluster {new_id} with its \
              records, and discards its metadata, which is not newer than the first survivor's.\n\
-             {next}",
-            self.cluster
+             {next}{}",
+            self.cluster,
+            self.unknown_warning(", unless the first survivor's does")
         )
     }
 
@@ -339,17 +334,24 @@ impl RecoveryReport {
                  --execute"
             )
         };
-        text + &self.unknown_warning()
+        text + &self.unknown_warning("")
     }
 
     /// Returns the report's last line, or an empty string if the metadata knows all partitions.
-    fn unknown_warning(&self) -> String {
+    fn unknown_warning(&self, exception: &str) -> String {
+        let acceptance = match self.needs_acceptance {
+            true => {
+                " The node refuses to delete them, and stops, until you run this command \
+                     again with only --data-dir, --accept-metadata and --execute."
+            }
+            false => "",
+        };
         match self.unknown {
             0 => String::new(),
             count => format!(
                 "\nWARNING: the recovery also deletes the records of {count} partitions on this \
-                 node, which its metadata does not know. The directory of shard 0 may be older \
-                 than the others: copy the data directory first."
+                 node, which its metadata does not know{exception}. The directory of shard 0 may \
+                 be older than the others: copy the data directory first.{acceptance}"
             ),
         }
     }
@@ -393,6 +395,7 @@ mod tests {
             data_dir: "n1".into(),
             survivor: Vec::new(),
             join: None,
+            accept_metadata: false,
             execute: true,
             output: Output::Text,
         };

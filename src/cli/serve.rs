@@ -297,6 +297,7 @@ impl Startup<'_> {
             config.cluster = self.cluster.clone();
             config.security = security.clone();
             config.apply(broker.clone());
+            config.defaults.accepted_history = manifest.accepted_history.get(&shard.id.0).copied();
             memory.limit_shard(&mut config);
             config
         });

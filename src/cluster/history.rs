@@ -33,7 +33,8 @@ const ID_BITS: u32 = NAME_BITS + TERM_BITS;
 pub(super) struct History(Arc<Vec<(u64, u32)>>);
 
 /// A version of the metadata and the id of its epoch, as one number that grows with the version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct HistoryPosition(i64);
 
 impl HistoryPosition {
@@ -43,7 +44,7 @@ impl HistoryPosition {
         Some(Self(first.0))
     }
 
-    /// Replaces the position that a shard has stored. It goes back only after a recovery.
+    /// Replaces the position that a shard has stored. It goes back only after an accepted loss.
     ///
     /// # Errors
     /// The journal takes no write now.

@@ -26,15 +26,7 @@ impl MetadataOwner {
         journal: &mut Journal,
         directory: &mut dyn Directory,
     ) -> Self {
-        if journal.range(StreamId::QUORUM).is_none() {
-            return Self::classify(local_node, log, Some(RaftLogSummary::default()));
-        }
-        let slices = read_records(journal, directory, StreamId::QUORUM);
-        let summary = slices.ok().and_then(|slices| {
-            let records = slices.iter().map(|slice| &slice.payload[..]);
-            RaftLogSummary::of(&records.collect::<Vec<_>>())
-        });
-        Self::classify(local_node, log, summary)
+        Self::classify(local_node, log, read_summary(journal, directory))
     }
 
     /// Determines the owner from a summary of the Raft log, which is `None` if that is unreadable.
@@ -61,4 +53,22 @@ impl MetadataOwner {
             Self::Shared
         }
     }
+}
+
+impl MetadataLog {
+    /// Returns true if the stored Raft log has later changes, which a standalone start leaves out.
+    /// A crash of a single node with a peer port can leave it so.
+    pub fn is_behind_raft_log(&self, journal: &mut Journal, directory: &mut dyn Directory) -> bool {
+        read_summary(journal, directory).is_some_and(|it| it.last > self.metadata().version())
+    }
+}
+
+/// Returns a summary of the stored Raft log, or `None` if that is unreadable.
+fn read_summary(journal: &mut Journal, directory: &mut dyn Directory) -> Option<RaftLogSummary> {
+    if journal.range(StreamId::QUORUM).is_none() {
+        return Some(RaftLogSummary::default());
+    }
+    let slices = read_records(journal, directory, StreamId::QUORUM).ok()?;
+    let records = slices.iter().map(|slice| &slice.payload[..]);
+    RaftLogSummary::of(&records.collect::<Vec<_>>())
 }

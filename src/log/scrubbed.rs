@@ -74,6 +74,22 @@ impl Partitions {
         self.damage.ranges = ranges;
     }
 
+    /// Makes the next attempt to repair each of the shard's gaps due at once.
+    pub fn retry_all_gaps(&mut self) {
+        for range in self.damage.ranges.values_mut() {
+            if range.status == RepairStatus::Gap {
+                range.retry_at = Ticks(0);
+            }
+        }
+    }
+
+    /// Returns whether this replica may be unable to read a record in `from..until`.
+    pub fn has_damage_in(&self, stream: StreamId, (from, until): (Offset, Offset)) -> bool {
+        let mut ranges = self.damage.ranges_of(stream);
+        self.damage.unlisted.contains(&stream)
+            || ranges.any(|it| !it.is_intact() && it.first < until && from < it.end)
+    }
+
     /// Returns true until the attempts that `retry_gaps` has made due have ended.
     pub fn has_gaps_to_retry(&self, set: SetId) -> bool {
         self.damage.ranges.iter().any(|((stream, _), range)| {

@@ -33,7 +33,8 @@ pub struct Divergence {
     /// The partitions that the follower copies from the leader's log start.
     pub refilled: Vec<StreamId>,
     /// The partitions in which the leader lacks records that are older than its process. They were
-    /// either never committed, or a rollback of the leader's disk has removed them.
+    /// either never committed, or a rollback of the leader's disk has removed them. Also the
+    /// discarded logs with records that are damaged on the leader.
     pub unproven: Vec<StreamId>,
 }
 
@@ -104,11 +105,11 @@ impl Reported {
                     let (common, is_unknown) = common_end(local, follower, may_lead, storage);
                     let is_stale = self.may_miss_tombstones(follower, common, storage);
                     let agreed = common.filter(|_| !is_stale);
-                    found
-                        .discarded
-                        .extend((is_stale || is_unknown).then_some(stream));
+                    let is_discarded = is_stale || is_unknown;
+                    found.discarded.extend(is_discarded.then_some(stream));
                     let lacked = common.unwrap_or(start).max(start).max(follower.start);
-                    let is_unproven = may_be_rolled_back(follower, lacked, followed_since);
+                    let is_unproven = may_be_rolled_back(follower, lacked, followed_since)
+                        || is_discarded && may_have_last_copy(follower, storage);
                     found.unproven.extend(is_unproven.then_some(stream));
                     // Without a common offset the follower truncates the whole log.
                     let end = agreed.unwrap_or(follower.start.min(start));
@@ -184,4 +185,12 @@ fn may_be_rolled_back(
     let written_in = follower.epochs.iter().rfind(|(_, start)| *start <= lacked);
     let has_followed = (written_in.zip(followed_since)).is_some_and(|(it, since)| since <= it.0);
     lacked < follower.end && !has_followed && !is_planted("a restarted leader has all records")
+}
+
+/// Returns true if the follower has offsets that the leader cannot read. That the follower had no
+/// copy at the last repair attempt proves nothing, because it may have had another disk then.
+fn may_have_last_copy(follower: &History, storage: &ShardStorage<'_>) -> bool {
+    let offsets = (follower.start, follower.end);
+    storage.partitions.has_damage_in(follower.stream, offsets)
+        && !is_planted("a refill ignores gaps")
 }

@@ -276,6 +276,7 @@ mod tests {
 
         let link = Link {
             is_up: true,
+            has_reported_logs: false,
             since: Ticks(0),
             sending,
             receiving: Default::default(),

@@ -49,6 +49,7 @@ impl Link {
         Self {
             is_up,
             since: now.ticks,
+            has_reported_logs: false,
             sending: Sending::new(journal.sealed()),
             receiving: Receiving::default(),
         }

@@ -229,6 +229,7 @@ impl Replicator {
         version: Option<u64>,
         storage: &mut ShardStorage<'_>,
     ) {
+        self.retry_gaps_on_new_link(from, storage);
         let (may_lead, may_request) = (self.may_lead(set, from.node), self.has_long_histories);
         let is_newer = version > Some(self.version);
         let followed_since = self.followed_since.get(&set).copied();
@@ -262,6 +263,16 @@ impl Replicator {
         }
         let differences = reported.find_divergence(&local, may_lead, followed_since, storage);
         self.start_catch_up(from, (set, epoch), differences, storage);
+    }
+
+    /// Retries the repair of gaps once for each link, because the follower may have another disk.
+    fn retry_gaps_on_new_link(&mut self, peer: NodeShard, storage: &mut ShardStorage<'_>) {
+        if let Some(link) = self.links.get_mut(&peer)
+            && !std::mem::replace(&mut link.has_reported_logs, true)
+            && !is_planted("gaps are retried only by time")
+        {
+            storage.partitions.retry_all_gaps();
+        }
     }
 
     /// Abandons a log reconciliation. The next `tick` starts another.

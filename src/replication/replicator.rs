@@ -126,6 +126,8 @@ pub struct Link {
     pub is_up: bool,
     /// The time at which the link last went up or down.
     pub since: Ticks,
+    /// Whether the other end has reported any logs since then, so that its partitions are open.
+    pub has_reported_logs: bool,
     pub sending: Sending,
     pub receiving: Receiving,
 }

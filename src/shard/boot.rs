@@ -76,7 +76,8 @@ impl Shard {
         let saved = read_committed(&mut journal, boot.directory).unwrap_or_default();
         partitions.restore_high_watermarks(saved.into_iter().map(|it| (it.0, it.1.into())));
         let opened = open_controller(&mut boot, &mut journal, &mut partitions, &config)?;
-        let (controller, metadata) = opened.unzip();
+        let is_tail_lost = opened.as_ref().is_some_and(|it| it.is_tail_lost);
+        let (controller, metadata) = opened.map(|it| (it.controller, it.metadata)).unzip();
         let mut random = Random::with_seed(boot.seed);
         let mut secrets = SecureRandom::new(boot.secret_seed);
         let mut shard = Self {
@@ -97,6 +98,7 @@ impl Shard {
             shard_moves: Box::default(),
             config,
         };
+        shard.metadata.history.is_tail_lost = is_tail_lost;
         // A cluster member must first catch up with the quorum's metadata.
         if shard.metadata.known.is_some() && shard.nodes.is_none() {
             shard.load_broker_configs();
@@ -128,14 +130,21 @@ fn open_cluster_state(
     Some(nodes)
 }
 
-/// Opens the controller and returns it with its committed metadata. Returns `None` except on shard
-/// 0.
+/// The controller of shard 0, with its committed metadata.
+struct OpenedController {
+    controller: Controller,
+    metadata: Metadata,
+    /// Whether the last changes may be lost, and no other node has them.
+    is_tail_lost: bool,
+}
+
+/// Opens the controller. Returns `None` except on shard 0.
 fn open_controller(
     boot: &mut Boot<'_>,
     journal: &mut Journal,
     partitions: &mut Partitions,
     config: &ShardConfig,
-) -> Result<Option<(Controller, Metadata)>, ShardError> {
+) -> Result<Option<OpenedController>, ShardError> {
     let shards = &config.shards;
     if boot.shard != ShardId::ZERO {
         return Ok(None);
@@ -154,16 +163,23 @@ fn open_controller(
                 archive.metadata().clone()
             }
         };
-        let controller = Controller::for_cluster(log, boot.shard, shards);
-        return Ok(Some((controller, metadata)));
+        return Ok(Some(OpenedController {
+            controller: Controller::for_cluster(log, boot.shard, shards),
+            metadata,
+            is_tail_lost: partitions.is_metadata_cut_short(),
+        }));
     }
     let log = MetadataLog::open(journal, boot.directory).map_err(ShardError::Metadata)?;
     check_standalone(
         MetadataOwner::of(config.node, &log, journal, boot.directory),
         &log,
     )?;
-    let metadata = log.metadata().clone();
-    Ok(Some((Controller::new(log, boot.shard, shards), metadata)))
+    let is_behind = log.is_behind_raft_log(journal, boot.directory);
+    Ok(Some(OpenedController {
+        metadata: log.metadata().clone(),
+        controller: Controller::new(log, boot.shard, shards),
+        is_tail_lost: is_behind || partitions.is_metadata_cut_short(),
+    }))
 }
 
 /// Rejects a standalone start of a cluster member, whose metadata would diverge from the cluster's.
@@ -440,7 +456,8 @@ fn write_metadata(f: &mut std::fmt::Formatter<'_>, error: &MetadataError) -> std
         f,
         ". Nothing was changed; starting without the metadata would lose topics. Copy the data \
          directory to another disk, check the device (dmesg, smartctl), and start again: the error \
-         may have been temporary. If it is not, restore the directory of shard 0 from a backup"
+         may have been temporary. If it is not, restore the directories of all shards from one \
+         backup, or that of shard 0 and run 'thalweg cluster recover --accept-metadata'"
     )
 }
 

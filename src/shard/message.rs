@@ -68,6 +68,8 @@ pub type Outcome = Result<Change, Refusal>;
 pub enum Message {
     /// Requests the metadata from shard 0, once at startup.
     Join,
+    /// Precedes `Snapshot` if the last changes of a single node's metadata may be lost.
+    MetadataTailLost,
     /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
     Snapshot { metadata: Box<Metadata> },
     /// Notifies shard 0 that the sender has opened its partitions, whose latest leader epoch is

@@ -36,6 +36,7 @@ impl Shard {
     pub(super) fn deliver(&mut self, from: ShardId, message: Message) {
         match message {
             Message::Join => self.join_requested(from),
+            Message::MetadataTailLost => self.metadata.history.is_tail_lost = true,
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),

@@ -61,6 +61,11 @@ impl Shard {
         {
             let cluster_id = self.config.cluster_id.clone();
             commands.push(Command::FirstStart { cluster_id });
+        } else if self.nodes.is_none() {
+            // Precedes the changes of this start, or failed starts on a backup would reach the
+            // positions of the original. Naming the cluster begins the first epoch.
+            let term = u64::from_le_bytes(self.turn.secrets.bytes());
+            self.propose_detached([Command::BeginEpoch { term }]);
         }
         let (node, shards) = (self.config.node, self.config.shards.clone());
         commands.push(Command::RegisterNode { node, shards });
@@ -140,6 +145,9 @@ impl Shard {
             return;
         };
         if controller.join(shard, metadata.version()).is_ok() {
+            if self.metadata.history.is_tail_lost {
+                self.turn.send(shard, Message::MetadataTailLost);
+            }
             let metadata = Box::new(metadata.clone());
             self.turn.send(shard, Message::Snapshot { metadata });
         }
@@ -213,12 +221,7 @@ impl Shard {
             // Only the founder has unreplicated partitions.
             return self.leaders_elected(&[]);
         }
-        let mut commands = vec![Command::ElectLeaders { after }];
-        if self.nodes.is_none() {
-            let term = u64::from_le_bytes(self.turn.secrets.bytes());
-            commands.push(Command::BeginEpoch { term });
-        }
-        self.propose(commands, Call::Election);
+        self.propose(vec![Command::ElectLeaders { after }], Call::Election);
     }
 
     /// Continues startup after every shard has applied the new leader epoch.
@@ -258,6 +261,7 @@ impl Shard {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
             self.accept_damage();
+            self.store_history_position();
             self.empty_former_replicas();
             self.report_kept_copies();
             if self.id == ShardId::ZERO {
@@ -367,6 +371,9 @@ impl Shard {
                  ignores flushes; its replicas lead only where no complete one is left",
                 self.id
             );
+        }
+        if self.metadata.history.is_replaced_early {
+            self.store_history_position();
         }
         self.report_logs();
         self.turn.set_tick();

@@ -10,7 +10,7 @@ use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs};
 use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::ScrubSettings;
-use thalweg_log::{ClockEvent, RetentionClock};
+use thalweg_log::{ClockEvent, RetentionClock, RetentionTime};
 
 use super::machine::Shard;
 use super::partitions::damage::report_scrub;
@@ -43,6 +43,7 @@ impl Shard {
         self.announce_full_disk();
         self.owner.log_evicted_producers(self.turn.now.ticks);
         self.empty_former_replicas();
+        self.store_history_position();
         let rate = (self.owner).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(nodes) = &mut self.nodes {
             nodes.replicator.set_scrub_rate(rate);
@@ -53,6 +54,16 @@ impl Shard {
         };
         log_clock_event(event, &self.turn);
         self.propose_detached(saves);
+        if self.turn.now.ticks >= self.metadata.history.cleanup_resumes_at {
+            self.clean_up(time);
+        }
+        self.owner.journal.survey();
+        self.coordinators.groups.tick(time.at, &mut self.turn);
+        self.coordinators.transactions.tick(time.at, &mut self.turn);
+    }
+
+    /// Applies retention to the next partitions, and finds those that need compaction.
+    fn clean_up(&mut self, time: RetentionTime) {
         let owner = &mut self.owner;
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(owner.partitions.count(), round);
@@ -62,10 +73,7 @@ impl Shard {
                 "retention was interrupted and is retried in a few seconds"
             );
         }
-        self.owner.check_compaction(time);
-        self.owner.journal.survey();
-        self.coordinators.groups.tick(time.at, &mut self.turn);
-        self.coordinators.transactions.tick(time.at, &mut self.turn);
+        owner.check_compaction(time);
     }
 }
 

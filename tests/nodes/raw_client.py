@@ -76,15 +76,15 @@ def zstd_batch(size):
 
 
 def produce_frame(topic, partitions, records):
-    """A Produce of version 3 with acks=all, which has the same batch for each partition."""
+    """A Produce of version 7 with acks=all, which has the same batch for each partition."""
     parts = (struct.pack(">ii", it, len(records)) + records for it in partitions)
-    return frame(0, 3, struct.pack(">hhi", -1, -1, 30_000) + array([string(topic) + array(parts)]))
+    return frame(0, 7, struct.pack(">hhi", -1, -1, 30_000) + array([string(topic) + array(parts)]))
 
 
 def produce_errors(response):
     """The error of each partition in the response to a `produce_frame`."""
     first = 10 + number_at(response, 4)
-    return [number_at(response, at + 4) for at in range(first, len(response) - 4, 22)]
+    return [number_at(response, at + 4) for at in range(first, len(response) - 4, 30)]
 
 
 def create_topic_frame(name, partitions):

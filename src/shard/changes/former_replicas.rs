@@ -7,7 +7,7 @@ use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
 use thalweg_base::is_planted;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
-use thalweg_cluster::Metadata;
+use thalweg_cluster::{Metadata, PartitionLocation};
 use thalweg_journal::StreamId;
 use thalweg_log::OtherReplicas;
 
@@ -42,10 +42,18 @@ impl Shard {
                 || is_planted("a leader runs until it is fenced")
         };
         let has_missed_switch = self.shard_moves.has_missed_switch;
-        let others = located.map(|(_, place)| match has_missed_switch {
-            true => (place.stream, OtherReplicas::Lost),
-            false => (place.stream, known.other_replicas(place, is_running)),
-        });
+        // A partition without a set has never left the founder, according to this metadata.
+        let has_missed_move = |place: PartitionLocation| {
+            place.set.is_none()
+                && !self.metadata.holds(place)
+                && !is_planted("the founder has all records")
+        };
+        let others = located.map(
+            |(_, place)| match has_missed_switch || has_missed_move(place) {
+                true => (place.stream, OtherReplicas::Lost),
+                false => (place.stream, known.other_replicas(place, is_running)),
+            },
+        );
         let others = BTreeMap::from_iter(others);
         // The deletion of a topic, which is applied in slices, removes its former replicas.
         let others_of = |stream| {

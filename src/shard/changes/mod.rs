@@ -123,6 +123,9 @@ impl Shard {
         if is_deletion {
             self.delete_copies_of_deleted_topics();
         }
+        if *what == TopicChange::Configured {
+            self.note_config_change();
+        }
         self.owner.note_in_history(self.id, topic, *what, first);
         let (known, turn) = (self.metadata.known(), &mut self.turn);
         (self.coordinators).on_topic_change((topic, *what), &self.owner, known, turn);
@@ -146,6 +149,7 @@ impl Shard {
             ChangeKind::BrokerConfig { .. } => {
                 self.listener_config_applied();
                 self.broker_configs_changed();
+                self.note_config_change();
             }
             ChangeKind::GroupConfig { group, .. } => self.configure_group(group),
             ChangeKind::Access(change) => self.access_changed(Some(change)),

@@ -21,6 +21,7 @@ impl Shard {
         self.create_partitions_of(&after);
         // Configures, moves and deletes partitions.
         self.open_partitions()?;
+        self.note_config_change();
         self.update_coordinators(&before, &after);
         self.replicas_changed();
         self.report_logs();

@@ -2,6 +2,7 @@
 //!
 //! Converts it to and from text. Callers read, write and flush the file.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use thalweg_base::limits::{ALIGN_BYTES, RESERVE_SEGMENTS, SEGMENT_BYTES, SMALL_SEGMENT_BYTES};
 use thalweg_base::{ByteCount, NodeId, ShardId, WallMs};
 use thalweg_cluster::Recovery;
+use thalweg_cluster::history::HistoryPosition;
 use thalweg_journal::Settings;
 
 /// The newest layout of a data directory that this version reads and writes.
@@ -31,6 +33,9 @@ pub struct Manifest {
     /// The recovery order written by `thalweg cluster recover`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
+    /// By shard, the stored position that the operator has allowed the metadata to lack.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted_history: BTreeMap<u16, HistoryPosition>,
     /// The directory was created for a node of a cluster. Releases up to 0.2.0 did not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created_with_peers: bool,
@@ -108,6 +113,7 @@ impl Manifest {
             node,
             clock_accepted: None,
             recovery: None,
+            accepted_history: BTreeMap::new(),
             created_with_peers: false,
             peer_address: None,
             has_added_shards: false,

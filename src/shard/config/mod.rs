@@ -26,6 +26,7 @@ use thalweg_base::limits::{
     PARTITIONS_PER_TOPIC_MAX, REQUEST_MEMORY_BYTES, REQUEST_MEMORY_BYTES_MIN,
 };
 use thalweg_base::{ByteCount, NodeId, ShardId, Span, WallMs};
+use thalweg_cluster::history::HistoryPosition;
 use thalweg_groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
 use thalweg_journal::Settings;
 use thalweg_log::PartitionsSettings;
@@ -98,6 +99,9 @@ pub struct Defaults {
     pub fetch_sessions: usize,
     /// The limits that follow from the memory. `ShardConfig::apply` keeps them.
     pub memory: MemoryLimits,
+    /// The position that the operator has allowed the metadata to lack, if this shard has stored it
+    /// (`thalweg cluster recover`). `ShardConfig::apply` keeps it.
+    pub accepted_history: Option<HistoryPosition>,
 }
 
 /// Limits of each connection.
@@ -127,6 +131,7 @@ impl Default for Defaults {
             fetch_bytes_max: FETCH_BYTES_MAX,
             fetch_sessions: FETCH_SESSIONS_MAX,
             memory: MemoryLimits::MAX,
+            accepted_history: None,
         }
     }
 }

@@ -18,10 +18,11 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::config::ShardConfig;
 use thalweg_access::AccessState;
 use thalweg_admin::InForce;
-use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_base::{NodeId, ShardId, Ticks, is_planted};
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
 use thalweg_groups::partition_of;
+use thalweg_journal::StreamId;
 use thalweg_log::LeaderEpoch;
 
 use log_reports::LogReports;
@@ -54,8 +55,24 @@ pub struct MetadataCopy {
     pub log_reports: LogReports,
     /// The controller's timeouts, while this node leads the quorum.
     pub timeouts: Timeouts,
+    /// How this shard's records relate to the history of the metadata.
+    pub history: HistoryCheck,
     /// What `access` returns while there is no metadata: no user and no ACL.
     no_access: AccessState,
+}
+
+/// The state of `changes::history`.
+#[derive(Debug, Default)]
+pub struct HistoryCheck {
+    /// `Metadata::assigned_numbers` when this process last stored the position of the metadata, or
+    /// `None` if another change has made that due.
+    pub numbers_at_stored_position: Option<(LeaderEpoch, StreamId)>,
+    /// Whether shard 0 of a single node has found that its last changes may be lost.
+    pub is_tail_lost: bool,
+    /// Whether the stored position is replaced without waiting for the end of the start.
+    pub is_replaced_early: bool,
+    /// The time before which neither retention nor compaction runs.
+    pub cleanup_resumes_at: Ticks,
 }
 
 /// The metadata changes that this shard has not fully applied.
@@ -87,6 +104,7 @@ impl MetadataCopy {
             quorum: QuorumStatus::default(),
             log_reports: LogReports::default(),
             timeouts: Timeouts::default(),
+            history: HistoryCheck::default(),
             no_access: AccessState::default(),
         }
     }

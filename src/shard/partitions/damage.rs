@@ -137,7 +137,8 @@ pub fn report_repairs(events: &[RepairEvent], metadata: &Metadata) {
                 first = range.first.0,
                 last = range.end.0 - 1,
                 seek_to = range.end.0,
-                "records are lost: no replica has an intact copy; {ADVICE}"
+                "records are lost: no replica has an intact copy. If a node runs without its disk, \
+                 bring that back first, and they are repaired. Otherwise {ADVICE}"
             ),
             RepairEvent::EndUnconfirmed { stream, end } => thalweg_base::error!(
                 partition = name_of(*stream, &names),
@@ -188,7 +189,7 @@ pub fn report_lost_metadata(shard: ShardId, stream: StreamId) {
          of the metadata, in the journal of shard 0, are lost or cannot be read. Nothing was \
          deleted; the broker stops. Copy the data directory to another disk, check the device of \
          shard 0 (dmesg, smartctl), and start again: the error may have been temporary. If it is \
-         not, restore the directory of shard 0 from a backup"
+         not, restore the directories of all shards from one backup"
     );
 }
 

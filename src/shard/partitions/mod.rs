@@ -34,8 +34,8 @@ use thalweg_journal::{
     FIRST_COPY, Journal, JournalError, READ_BACK, ReadDone, ReadToken, StreamId,
 };
 use thalweg_log::{
-    AckToken, COMPACTION_READ, Compactor, Decided, EvictedProducers, FetchToken, LeaderEpoch,
-    LogError, Partitions, Round, SET_ASIDE_READ, Settled, WatchToken,
+    AckToken, COMPACTION_READ, Compactor, Decided, EvictedProducers, FetchToken, LogError,
+    Partitions, Round, SET_ASIDE_READ, Settled, WatchToken,
 };
 use thalweg_replication::ShardStorage;
 use thalweg_replication::replicator::FIRST_READ;
@@ -83,8 +83,6 @@ pub struct Owner {
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
     pub created_at: Option<Ticks>,
-    /// `Metadata::assigned_numbers` when this process last stored the position of the metadata.
-    pub numbers_at_stored_position: Option<(LeaderEpoch, StreamId)>,
     /// When a partition of a standalone node last moved to this shard from another.
     pub moved_in_at: Option<Ticks>,
     /// The topic deletions that decide which producers must start at sequence 0 in an empty
@@ -140,7 +138,6 @@ impl Owner {
             unverified: Unverified::default(),
             refusals: Refusals::default(),
             created_at: None,
-            numbers_at_stored_position: None,
             moved_in_at: None,
             topic_history: TopicHistory::default(),
             pending_queries: VecDeque::new(),

@@ -476,6 +476,62 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
     }
 }
 
+/// Lets a follower's disk return with a record that has become a gap while that disk was away.
+/// Returns whether the leader has the record afterwards, and whether the follower has a copy.
+fn after_a_refill_over_a_gap() -> (bool, bool) {
+    let mut cluster = Cluster::formed(97);
+    cluster.create_compacted_on(2, "0");
+    let request = edit_of(2, TOPIC, &[("min.insync.replicas", 0, Some("1"))]);
+    assert_eq!(cluster.call(0, &request, 1).responses[0].error_code, 0);
+    cluster.write_one("a key", Some("the only value"));
+    cluster.advance(Span::seconds(1));
+    let (leader, nodes) = (cluster.leads(), cluster.set_of(TOPIC, 0).nodes.clone());
+    let mut nodes = nodes.iter().map(|it| usize::from(it.0));
+    let follower = nodes.find(|it| *it != leader).expect("there are two");
+    cluster.kill(follower);
+    let (disk, number) = (cluster.snapshot_disk(follower), cluster.wiped[follower]);
+    cluster.advance(Span::seconds(3));
+    cluster.write_one("another key", None);
+    for round in 0..3 {
+        cluster.write(20 * round..20 * (round + 1));
+        cluster.advance(Span::seconds(40));
+    }
+    cluster.kill(leader);
+    damage_the_only_value(&mut cluster, leader);
+    cluster.boot(leader);
+    cluster.advance(Span::seconds(5));
+    cluster.wipe(follower);
+    cluster.boot(follower);
+    cluster.until_healthy();
+    cluster.kill(follower);
+    cluster.advance(Span::seconds(3));
+
+    *cluster.net.world(follower).disk(ShardId::ZERO) = disk;
+    cluster.wiped[follower] = number;
+    cluster.boot(follower);
+    cluster.until_healthy();
+    cluster.advance(Span::seconds(2));
+
+    let reply = cluster.call(leader, &fetch_of(&[(TOPIC, 0, 0)], 0, 0), 11);
+    let is_repaired = reply.responses[0].partitions[0].error_code == 0;
+    (is_repaired, !cluster.set_aside_on(follower).is_empty())
+}
+
+#[test]
+fn a_gap_is_repaired_from_a_returning_disk_or_its_log_is_set_aside_before_the_refill() {
+    let with = |bugs| {
+        let _planted = plant(bugs);
+        after_a_refill_over_a_gap()
+    };
+
+    let both = with("gaps are retried only by time + a refill ignores gaps");
+    let without_retry = with("gaps are retried only by time");
+    let (is_repaired, _) = after_a_refill_over_a_gap();
+
+    assert_eq!((both, without_retry), ((false, false), (false, true)));
+    assert!(is_repaired);
+}
+
 /// Clients reach the other nodes just as those detect the leader's failure.
 #[test]
 fn metadata_does_not_name_a_leader_that_has_just_failed() {

@@ -52,6 +52,7 @@ mod repair;
 mod replacement;
 mod replicas;
 mod replication;
+mod restored_shards;
 mod restored_voters;
 mod roster;
 mod scale;
@@ -89,6 +90,7 @@ use crate::broker::{config, create_topic_request};
 use thalweg_admin::replicas::replicate;
 use thalweg_admin::{BrokerConfig, BrokerKey};
 use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::{Metadata, PartitionLocation, Recovery};
 use thalweg_journal::Settings;
 use thalweg_runtime::sim::{BootFailure, DiskFaults, Net, Notice, SimDisk, SocketId, World};
@@ -159,6 +161,8 @@ pub struct Cluster {
     stopping: BTreeSet<usize>,
     /// A node and the recovery mode that the operator has set for its next starts.
     recovery: Option<(usize, Recovery)>,
+    /// Whether the operator runs `--accept-metadata` before each start. By default, in a recovery.
+    accepts_metadata: Option<bool>,
 }
 
 impl Cluster {
@@ -238,6 +242,7 @@ impl Cluster {
             closed: BTreeSet::new(),
             stopping: BTreeSet::new(),
             recovery: None,
+            accepts_metadata: None,
         }
     }
 
@@ -270,6 +275,7 @@ impl Cluster {
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
         let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
         let has_added_shards = self.deployment.enlarged.contains(&machine);
+        let accepts_metadata = self.accepts_metadata.unwrap_or(self.recovery.is_some());
         let world = self.net.world(machine);
         let booted = world.boot(cores, None, |boot| -> Result<Shard, ShardError> {
             let mut config = config(cores as u16);
@@ -288,7 +294,11 @@ impl Cluster {
                 balance::turn_off_by_default(&mut config);
                 replicate(Arc::make_mut(&mut config.broker), cluster.peers.len());
             }
-            Shard::open(boot, config)
+            let mut shard = Shard::open(boot, config)?;
+            let stored = HistoryPosition::stored_in(&shard.parts().owner.journal);
+            let defaults = &mut shard.parts_mut().config.defaults;
+            defaults.accepted_history = stored.filter(|_| accepts_metadata);
+            Ok(shard)
         });
         booted.map_err(|failure| match failure {
             BootFailure::Refused(_, error) => error,

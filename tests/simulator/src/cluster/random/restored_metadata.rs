@@ -53,7 +53,11 @@ pub fn start_with_backup(sim: &mut Sim) {
 
     // The first step of growing a cluster must not get around the check.
     let has_peer_port = sim.random.one_in(3);
-    if starts(&mut sim.cluster, has_peer_port) {
+    // Nor must the operator's acceptance of the older metadata.
+    let before = sim.cluster.accepts_metadata.replace(true);
+    let has_started = starts(&mut sim.cluster, has_peer_port);
+    sim.cluster.accepts_metadata = before;
+    if has_started {
         sim.event(STARTED, "");
         check_shards_of_partitions(sim);
         sim.cluster.kill(0);

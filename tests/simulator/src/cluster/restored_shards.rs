@@ -1,0 +1,190 @@
+//! Nodes of two shards whose directories are from different times.
+
+use super::Cluster;
+use super::planted::check;
+use super::scripted::TOPIC;
+use crate::broker::configs::{self, SET, edit_of};
+use crate::broker::{batch_of, create_topic_request, produce_of};
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::Recovery;
+use thalweg_journal::StreamId;
+use thalweg_runtime::sim::SimDisk;
+use thalweg_shard::testing::EXIT_STORAGE;
+
+const SECOND: ShardId = ShardId(1);
+
+/// Boots a node, and returns whether it serves clients. Otherwise it has refused to start.
+fn starts(cluster: &mut Cluster, node: usize, has_peer_port: bool) -> bool {
+    cluster.may_exit.push(node);
+    cluster.boot_as(node, has_peer_port);
+    cluster.until("the start ends", |it| it.serves(node) || !it.is_up(node));
+    cluster.advance(Span::millis(100));
+    cluster.may_exit.pop();
+    let code = cluster.exit_codes.remove(&node);
+    assert!(code.is_none_or(|code| code == EXIT_STORAGE), "{code:?}");
+    code.is_none()
+}
+
+fn single_node(seed: u64) -> Cluster {
+    let mut cluster = Cluster::down_of(seed, &[2]);
+    assert!(starts(&mut cluster, 0, false));
+    cluster
+}
+
+/// Writes a record to both partitions, and returns the stream of the one on the second shard.
+fn write(cluster: &mut Cluster, node: usize, topic: &str) -> StreamId {
+    for partition in 0..2 {
+        let request = produce_of(topic, partition, -1, batch_of(b"a record"));
+        cluster.until("the record is written", |it| {
+            it.call(node, &request, 9).responses[0].partition_responses[0].error_code == 0
+        });
+    }
+    let places = [0, 1].map(|partition| cluster.place(topic, partition));
+    let second = places.iter().find(|it| it.shard == SECOND);
+    second.expect("the partitions are spread").stream
+}
+
+fn has_records(cluster: &mut Cluster, node: usize, stream: StreamId) -> bool {
+    let shard = cluster.net.world(node).machine(SECOND).expect("it runs");
+    let range = shard.parts().owner.journal.range(stream);
+    range.is_some_and(|(first, end)| first < end)
+}
+
+fn replace(cluster: &mut Cluster, (node, shard): (usize, ShardId), disk: SimDisk) -> SimDisk {
+    std::mem::replace(cluster.net.world(node).disk(shard), disk)
+}
+
+#[test]
+fn a_single_node_refuses_a_shard_whose_streams_a_backup_has_given_to_another_topic() {
+    for has_peer_port in [false, true] {
+        check("records are not tied to a history", [false, true], || {
+            let mut cluster = single_node(6_730);
+            cluster.kill(0);
+            let backup = [ShardId::ZERO, SECOND].map(|it| cluster.net.world(0).disk(it).clone());
+            assert!(starts(&mut cluster, 0, false));
+            cluster.create_topic(0, TOPIC, 2);
+            write(&mut cluster, 0, TOPIC);
+            cluster.kill(0);
+            let [first, second] = backup;
+            replace(&mut cluster, (0, ShardId::ZERO), first);
+            let real = replace(&mut cluster, (0, SECOND), second);
+            assert!(starts(&mut cluster, 0, false));
+            cluster.create_topic(0, "other", 2);
+            cluster.kill(0);
+
+            replace(&mut cluster, (0, SECOND), real);
+
+            starts(&mut cluster, 0, has_peer_port)
+        });
+    }
+}
+
+#[test]
+fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause() {
+    let mut cluster = single_node(6_731);
+    let short = [("retention.ms", "1000"), ("segment.ms", "1000")];
+    let created = cluster.call(0, &create_topic_request(TOPIC, 2, &short), 7);
+    assert_eq!(created.topics[0].error_code, 0);
+    let backup = cluster.snapshot_disk(0);
+    let lift = edit_of(configs::TOPIC, TOPIC, &[("retention.ms", SET, Some("-1"))]);
+    assert_eq!(cluster.call(0, &lift, 1).responses[0].error_code, 0);
+    let stream = write(&mut cluster, 0, TOPIC);
+    cluster.kill(0);
+    replace(&mut cluster, (0, ShardId::ZERO), backup);
+
+    // Each failed start adds to the restored metadata.
+    for attempt in 0..5 {
+        assert!(!starts(&mut cluster, 0, false), "attempt {attempt}");
+    }
+    cluster.accepts_metadata = Some(true);
+    assert!(starts(&mut cluster, 0, false));
+    cluster.advance(Span::seconds(60));
+    assert!(has_records(&mut cluster, 0, stream));
+
+    cluster.kill(0);
+    cluster.accepts_metadata = None;
+    assert!(starts(&mut cluster, 0, false));
+    cluster.advance(Span::seconds(60));
+    assert!(!has_records(&mut cluster, 0, stream));
+}
+
+#[test]
+fn a_single_node_starts_after_a_power_cut_at_any_moment_of_a_config_change() {
+    for (had_peer_port, has_peer_port) in [(false, false), (true, true), (true, false)] {
+        let mut cluster = single_node(6_732);
+        cluster.create_topic(0, TOPIC, 2);
+        let stream = write(&mut cluster, 0, TOPIC);
+        for wait in 0..30 {
+            cluster.kill(0);
+            assert!(starts(&mut cluster, 0, had_peer_port));
+            let bytes = (1_000_000 + wait).to_string();
+            let edits = [("retention.bytes", SET, Some(&bytes[..]))];
+            cluster.send_request(0, &edit_of(configs::TOPIC, TOPIC, &edits), 1);
+            cluster.advance(Span::micros(200 * wait));
+
+            cluster.cut_power(0);
+
+            assert!(starts(&mut cluster, 0, has_peer_port), "wait {wait}");
+            assert!(has_records(&mut cluster, 0, stream));
+        }
+    }
+}
+
+/// Recovers from a backup of node 0, from before a topic of its days as a single node has moved to
+/// node 1. Node 1 is to join with that backup of its first shard, and is still down.
+fn recovered_from_before_a_move() -> Cluster {
+    let mut cluster = Cluster::elastic(6_733, &[2, 2], 2);
+    assert!(starts(&mut cluster, 0, false));
+    cluster.create_topic(0, TOPIC, 2);
+    cluster.kill(0);
+    let boot_both = |cluster: &mut Cluster| {
+        (0..2).for_each(|node| cluster.boot(node));
+        cluster.until_healthy();
+        cluster.advance(Span::seconds(1));
+    };
+    boot_both(&mut cluster);
+    let from = cluster.metadata(0).expect("it is up").cluster_id();
+    let order = Recovery {
+        from: from.to_owned(),
+        to: "recovered".to_owned(),
+        survivors: vec![NodeId(1)],
+        joins: false,
+    };
+    (0..2).for_each(|node| cluster.kill(node));
+    let places = [(0, ShardId::ZERO), (0, SECOND), (1, ShardId::ZERO)];
+    let backup = places.map(|(node, shard)| cluster.net.world(node).disk(shard).clone());
+    boot_both(&mut cluster);
+    cluster.move_all(TOPIC, &[1]);
+    write(&mut cluster, 1, TOPIC);
+    (0..2).for_each(|node| cluster.kill(node));
+    for (place, disk) in places.into_iter().zip(backup) {
+        replace(&mut cluster, place, disk);
+    }
+    cluster.recovery = Some((0, order.clone()));
+    assert!(starts(&mut cluster, 0, true));
+    let joins = true;
+    cluster.recovery = Some((1, Recovery { joins, ..order }));
+    cluster
+}
+
+#[test]
+fn a_recovery_does_not_open_a_shard_that_is_ahead_of_it_without_the_operators_consent() {
+    check("records are not tied to a history", [false, true], || {
+        let mut cluster = recovered_from_before_a_move();
+        cluster.accepts_metadata = Some(false);
+
+        starts(&mut cluster, 1, true)
+    });
+}
+
+#[test]
+fn a_survivor_sets_aside_a_partition_that_the_recovered_metadata_leaves_on_the_founder() {
+    check("the founder has all records", [1, 0], || {
+        let mut cluster = recovered_from_before_a_move();
+
+        assert!(starts(&mut cluster, 1, true));
+        cluster.advance(Span::seconds(5));
+
+        cluster.set_aside_on(1).len()
+    });
+}
