@@ -72,6 +72,11 @@ pub const MEMORY_BYTES_MIN: ByteCount = ByteCount(PROCESS_BYTES.0 + SHARD_BYTES_
 const FULL_SOCKET_BUFFERS_FROM: ByteCount = ByteCount::mib(2 << 10);
 const UNSENT_SOCKET_BYTES: u32 = 64 << 10;
 
+/// With less than 768 MiB, receive buffers stay at the size with which the kernel begins. Making
+/// them smaller would drop data that a peer has already been allowed to send.
+const GROWING_RECEIVE_BUFFERS_FROM: ByteCount = ByteCount::mib(768);
+const RECEIVE_SOCKET_BYTES: ByteCount = ByteCount::kib(64);
+
 /// With less than 2 GiB, a decompressed batch may take 1/32 of a shard's memory. Recompression and
 /// compaction each need up to four times as much, and run once per core at a time.
 const FULL_DECOMPRESSION_FROM: ByteCount = ByteCount::mib(2 << 10);
@@ -279,6 +284,9 @@ impl MemoryBudget {
         thalweg_runtime::limit_idle_blocks(self.idle);
         if self.total < FULL_SOCKET_BUFFERS_FROM {
             thalweg_runtime::limit_unsent_socket_bytes(UNSENT_SOCKET_BYTES);
+        }
+        if self.total < GROWING_RECEIVE_BUFFERS_FROM {
+            thalweg_runtime::limit_receive_socket_bytes(RECEIVE_SOCKET_BYTES);
         }
     }
 }

@@ -8,6 +8,8 @@ use thalweg_base::ByteCount;
 static IDLE_BYTES: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// 0 leaves the kernel's default.
 static UNSENT_BYTES: AtomicU32 = AtomicU32::new(0);
+/// 0 lets the kernel grow each receive buffer.
+static RECEIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Limits the free blocks that each `BlockPool` created from now on keeps for reuse.
 pub fn limit_idle_blocks(bytes: ByteCount) {
@@ -19,6 +21,16 @@ pub fn limit_idle_blocks(bytes: ByteCount) {
 /// version 2. Bytes in flight are not limited. TLS encrypts half as much ahead of the socket.
 pub fn limit_unsent_socket_bytes(bytes: u32) {
     UNSENT_BYTES.store(bytes, Ordering::Relaxed);
+}
+
+/// Fixes the kernel's receive buffer of each new connection (`SO_RCVBUF`, which the kernel
+/// doubles). Otherwise a producer whose requests wait for memory holds megabytes there.
+pub fn limit_receive_socket_bytes(bytes: ByteCount) {
+    RECEIVE_BYTES.store(bytes.as_usize(), Ordering::Relaxed);
+}
+
+pub(crate) fn receive_bytes_max() -> Option<usize> {
+    Some(RECEIVE_BYTES.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
 }
 
 pub(crate) fn idle_bytes_max() -> usize {

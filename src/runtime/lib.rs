@@ -48,7 +48,7 @@ pub mod counting;
 
 pub use allocator::Allocator;
 pub use block::{Block, BlockPool};
-pub use buffer_limits::{limit_idle_blocks, limit_unsent_socket_bytes};
+pub use buffer_limits::{limit_idle_blocks, limit_receive_socket_bytes, limit_unsent_socket_bytes};
 pub use disk::{Directory, DiskDone, DiskError, DiskOp, DiskOutput, DiskSpace, FileId, Ticket};
 pub use event::{
     Actions, Bind, BindRefusal, Bound, CloseReason, ConnectionId, DetachedSocket, Dial,

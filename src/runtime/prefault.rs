@@ -38,7 +38,7 @@ const PRESSURE_INTERVAL: Duration = Duration::from_secs(1);
 /// With less available memory than this, a burst of requests could use it up between two checks. So
 /// they start with the thread, and are more frequent.
 const FREQUENT_BELOW: ByteCount = ByteCount::mib(256);
-const FREQUENT_INTERVAL: Duration = Duration::from_millis(100);
+const FREQUENT_INTERVAL: Duration = Duration::from_millis(50);
 /// With less available memory than this, each check purges the allocator's free memory. In a cgroup
 /// of 256 MiB, thousands of stalled consumers left 45 MiB of it between two regular purges.
 const PURGED_BELOW: ByteCount = ByteCount::mib(80);
@@ -293,11 +293,8 @@ struct PressureMonitor {
 }
 
 impl PressureMonitor {
-    /// Starts the checks at once if little memory is available.
-    fn start(&mut self) {
-        if headroom(&self.root).is_some_and(|it| it.left < FREQUENT_BELOW.0) {
-            self.check_at = Some(Instant::now());
-        }
+    fn has_little_memory(&self) -> bool {
+        headroom(&self.root).is_some_and(|it| it.left < FREQUENT_BELOW.0)
     }
 
     fn poll(&mut self) {
@@ -346,14 +343,17 @@ struct Worker {
 
 /// Runs the prefault thread. It checks for commands between slabs, so that none waits long.
 fn run(commands: &Receiver<Command>, unfreed: &AtomicUsize, pressure: PressureMonitor) {
-    system::lower_priority();
     system::disable_auto_purge();
     let mut worker = Worker {
         pressure,
         collect_at: Some(Instant::now() + FREED_MEMORY_WAIT),
         ..Worker::default()
     };
-    worker.pressure.start();
+    // This thread also frees memory, so with little of it, it must not wait for busy cores.
+    match worker.pressure.has_little_memory() {
+        true => worker.pressure.check_at = Some(Instant::now()),
+        false => system::lower_priority(),
+    }
     loop {
         let command = match worker.next_at() {
             None => commands.recv().map_err(RecvTimeoutError::from),

@@ -121,6 +121,8 @@ fn the_last_segments_are_kept_if_they_return_after_a_start_without_them() {
 
         start(world);
         assert_eq!(world.read_range(StreamId(21), 0, 200).len(), 200);
+        // The read has left a window in flight, which the next process must not get.
+        world.settle();
         check_kept(world, away);
     });
 }
@@ -177,6 +179,7 @@ fn a_returned_segment_and_newer_groups_with_its_sequences_are_both_kept() {
 
     start(&mut world);
     assert_eq!(world.read_range(StreamId(21), 0, 3).len(), 3);
+    world.settle();
     check_kept(&mut world, &away);
 }
 

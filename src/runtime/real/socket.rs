@@ -115,6 +115,9 @@ pub(super) fn prepare(socket: &Socket) -> Option<(SocketAddr, SocketAddr)> {
     if let Some(bytes) = crate::buffer_limits::unsent_bytes_max() {
         let _ = socket.set_tcp_notsent_lowat(bytes);
     }
+    if let Some(bytes) = crate::buffer_limits::receive_bytes_max() {
+        let _ = socket.set_recv_buffer_size(bytes);
+    }
     if peer.ip() == local.ip() {
         let _ = socket.set_tcp_congestion(LOCAL_CONGESTION_CONTROL);
     }

@@ -171,10 +171,13 @@ impl SimDisk {
         self.in_flight.keys().copied().collect()
     }
 
-    /// Returns true if a write or flush is in flight.
+    /// Returns true if a flush is in flight, or a write of anything but zeroes.
     pub fn is_writing(&self) -> bool {
         let mut ops = self.in_flight.values().map(|in_flight| &in_flight.op);
-        ops.any(|op| matches!(op, DiskOp::Write { .. } | DiskOp::Flush { .. }))
+        ops.any(|op| match op {
+            DiskOp::Write { data, .. } => data.iter().any(|byte| *byte != 0),
+            _ => matches!(op, DiskOp::Flush { .. }),
+        })
     }
 
     /// Completes an operation.

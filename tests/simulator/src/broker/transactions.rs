@@ -251,15 +251,12 @@ fn a_decided_transaction_completes_in_all_partitions_after_a_crash() {
         broker.boot(2);
         broker.advance(Span::seconds(1));
 
-        let ends: Vec<i64> = [0, 1]
-            .map(|partition| committed(&mut broker, partition, 0).last_stable_offset)
-            .into();
-        let all_or_nothing = ends == [2, 2] || ends == [0, 0];
-        assert!(all_or_nothing, "torn after {micros} us: {ends:?}");
-        assert!(
-            answered.is_none() || ends == [2, 2],
-            "lost after {micros} us"
-        );
+        // A restarted coordinator resends all markers, so a partition may have two.
+        let read = [0, 1].map(|partition| first_values(&committed(&mut broker, partition, 0)));
+        let is_whole = read == [[b"one"], [b"two"]];
+        let is_empty = read.iter().all(Vec::is_empty);
+        assert!(is_whole || is_empty, "torn after {micros} us: {read:?}");
+        assert!(answered.is_none() || is_whole, "lost after {micros} us");
     }
 }
 

@@ -502,7 +502,9 @@ fn after_a_refill_over_a_gap() -> (bool, bool) {
     cluster.advance(Span::seconds(5));
     cluster.wipe(follower);
     cluster.boot(follower);
-    cluster.until_healthy();
+    let lines = logged(|| cluster.until_repaired());
+    let is_gap = |line: &String| line.contains("no replica has an intact copy");
+    assert!(lines.iter().any(is_gap), "{lines:#?}");
     cluster.kill(follower);
     cluster.advance(Span::seconds(3));
 
@@ -524,8 +526,12 @@ fn a_gap_is_repaired_from_a_returning_disk_or_its_log_is_set_aside_before_the_re
         after_a_refill_over_a_gap()
     };
 
-    let both = with("gaps are retried only by time + a refill ignores gaps");
-    let without_retry = with("gaps are retried only by time");
+    // The leader was restarted to empty its cache, which alone would protect the follower's log.
+    let without_retry = with("a restarted leader has all records + gaps are retried only by time");
+    let both = with(
+        "a restarted leader has all records + gaps are retried only by time + \
+         a refill ignores gaps",
+    );
     let (is_repaired, _) = after_a_refill_over_a_gap();
 
     assert_eq!((both, without_retry), ((false, false), (false, true)));
