@@ -8,7 +8,7 @@ use super::{Cluster, NODES, create_topic_request};
 use crate::broker::configs::edit_of;
 use crate::broker::{fetch_of, produce_of};
 use thalweg_base::plant::plant;
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_log::Offset;
 use thalweg_runtime::sim::{LinkSpeed, logged};
 use thalweg_wire::batch::{BatchBuilder, BatchHeader, NewRecord, records};
@@ -479,7 +479,12 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
 /// Lets a follower's disk return with a record that has become a gap while that disk was away.
 /// Returns whether the leader has the record afterwards, and whether the follower has a copy.
 fn after_a_refill_over_a_gap() -> (bool, bool) {
-    let mut cluster = Cluster::formed(97);
+    // Without a cache, the leader finds the damage while it runs. A restart would begin a new
+    // leader epoch, which alone protects the follower's log.
+    let mut cluster = Cluster::down(97, 1);
+    cluster.journal.cache_bytes = ByteCount(0);
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
     cluster.create_compacted_on(2, "0");
     let request = edit_of(2, TOPIC, &[("min.insync.replicas", 0, Some("1"))]);
     assert_eq!(cluster.call(0, &request, 1).responses[0].error_code, 0);
@@ -490,16 +495,17 @@ fn after_a_refill_over_a_gap() -> (bool, bool) {
     let follower = nodes.find(|it| *it != leader).expect("there are two");
     cluster.kill(follower);
     let (disk, number) = (cluster.snapshot_disk(follower), cluster.wiped[follower]);
-    cluster.advance(Span::seconds(3));
+    // The leader drops a tombstone only if all replicas have it.
+    cluster.wipe(follower);
+    cluster.boot(follower);
+    cluster.until_healthy();
     cluster.write_one("another key", None);
     for round in 0..3 {
         cluster.write(20 * round..20 * (round + 1));
         cluster.advance(Span::seconds(40));
     }
-    cluster.kill(leader);
+    cluster.kill(follower);
     damage_the_only_value(&mut cluster, leader);
-    cluster.boot(leader);
-    cluster.advance(Span::seconds(5));
     cluster.wipe(follower);
     cluster.boot(follower);
     let lines = logged(|| cluster.until_repaired());
@@ -526,12 +532,8 @@ fn a_gap_is_repaired_from_a_returning_disk_or_its_log_is_set_aside_before_the_re
         after_a_refill_over_a_gap()
     };
 
-    // The leader was restarted to empty its cache, which alone would protect the follower's log.
-    let without_retry = with("a restarted leader has all records + gaps are retried only by time");
-    let both = with(
-        "a restarted leader has all records + gaps are retried only by time + \
-         a refill ignores gaps",
-    );
+    let both = with("gaps are retried only by time + a refill ignores gaps");
+    let without_retry = with("gaps are retried only by time");
     let (is_repaired, _) = after_a_refill_over_a_gap();
 
     assert_eq!((both, without_retry), ((false, false), (false, true)));
