@@ -53,14 +53,14 @@ impl<'a> NamedDirectories<'a> {
                 one.display(),
                 other.display()
             ),
-            // Release 0.2.0 recorded no owner, and used the stored path whatever was named.
-            ([copy], None) if stored.is_dir() && is_changed(&stored, copy) => format!(
-                "{} is a copy of {shown}, and a broker has run on one of them since. Release \
-                 0.2.0 used {shown} whatever --data-dir named: to go on with it, name its parent \
-                 in --data-dir. To use the copy, write its path into {}",
-                copy.display(),
-                self.first().join("manifest.toml").display()
-            ),
+            // The copy may be outdated. Release 0.2.0 recorded no owner.
+            ([copy], owner)
+                if owner.as_ref().is_none_or(|it| self.is_first(it))
+                    && stored.is_dir()
+                    && is_changed(&stored, copy) =>
+            {
+                self.changed_copy(&stored, copy)
+            }
             ([copy], _) => return Ok(self.notation(copy, name)),
             ([], _) if !stored.is_dir() => return Ok(shard.directory.clone()),
             ([], Some(owner)) if !self.is_first(&owner) => format!(
@@ -79,6 +79,18 @@ impl<'a> NamedDirectories<'a> {
             ([], _) => return Ok(shard.directory.clone()),
         };
         Err(Failure::data_dir(refusal))
+    }
+
+    /// Returns the refusal of a copy that differs from the shard at the `stored` path.
+    fn changed_copy(&self, stored: &Path, copy: &Path) -> String {
+        let shown = stored.display();
+        format!(
+            "{} is a copy of {shown}, and a broker has run on one of them since. The manifest \
+             names {shown}: to go on with it, name its parent in --data-dir. To use the copy, \
+             write its path into {}",
+            copy.display(),
+            self.first().join("manifest.toml").display()
+        )
     }
 
     /// Returns whether `shard` exists directly in one of the directories, and is not a symbolic

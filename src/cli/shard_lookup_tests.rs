@@ -118,6 +118,14 @@ fn a_moved_disk_is_found_and_two_copies_of_it_are_refused() {
 }
 
 #[test]
+fn an_outdated_copy_of_a_second_disk_is_refused() {
+    let disks = Disks::new("outdated");
+    disks.run("a,b");
+
+    disks.check_refused("a,copy-b", "a broker has run on one of them");
+}
+
+#[test]
 fn an_incomplete_copy_never_uses_the_shard_of_the_original() {
     let disks = Disks::new("incomplete");
     fs::remove_file(disks.0.join("copy-b/shard-1/00000000.journal")).expect("ours");
