@@ -3,11 +3,11 @@
     memory_cap.py THALWEG FOLDER [--stalled N] [--seed N]
 
 First every kind of state is filled to its limit (`memory_state`). Then come consumers that read
-slowly, TLS connections up to their limit, admin clients with large responses, and batches that
-are large when decompressed. At last, consumers and share consumers request a backlog of small,
-medium and large batches and never read it, beside thousands of idle connections. Meanwhile one
-client writes, and another reads the whole backlog. The script needs root, and exits with 77 if it
-cannot make a memory cgroup.
+slowly, TLS connections up to their limit, admin clients with large responses, producers that
+pipeline large requests, and batches that are large when decompressed. At last, consumers and share
+consumers request a backlog of small, medium and large batches and never read it, beside thousands
+of idle connections. Meanwhile one client writes, and another reads the whole backlog. The script
+needs root, and exits with 77 if it cannot make a memory cgroup.
 """
 
 import argparse
@@ -306,6 +306,17 @@ class Load:
             await_true(self.process, "the closing of admin clients that do not read",
                        lambda: self.metric("connections_stalled_total") > closed)
 
+    def pipeline(self):
+        """Checks that producers with several large requests in flight wait for memory."""
+        def produce(connection):
+            return [produce_errors(it) for it in connection.call_all([request] * 3)]
+
+        request = produce_frame("live", [0], batch(os.urandom(900_000)))
+        with self.sockets() as sockets, ThreadPoolExecutor(300) as pool:
+            opened = [sockets.enter_context(Connection(self.port)) for _ in range(300)]
+            for errors in self.complete("producers", [pool.submit(produce, it) for it in opened]):
+                assert errors == [[0]] * 3
+
     def decompress(self):
         """Checks that batches are recompressed only if their records fit into the memory."""
         for mib, error in [(3, 0), (60, MESSAGE_TOO_LARGE)]:
@@ -351,8 +362,8 @@ class Load:
         run_phase(self.fill_state)
         with contextlib.ExitStack() as sockets:
             memory_state.fill_waiting_fetches(self.port, sockets)
-            for phase in (self.read_slowly, self.fill_tls, self.describe, self.decompress,
-                          self.stall):
+            for phase in (self.read_slowly, self.fill_tls, self.describe, self.pipeline,
+                          self.decompress, self.stall):
                 run_phase(phase)
         await_true(self.process, "the release of all responses",
                    lambda: self.metric("response_memory_bytes") == 0)

@@ -229,7 +229,22 @@ impl Clients {
         }
         if self.connections.request_memory.may_receive(id, size) {
             self.receive(id, turn.now.ticks, actions);
-        } else if !self.memory_watched {
+        } else {
+            self.wait_for_memory(id, turn);
+        }
+    }
+
+    /// Lets a partial frame wait for request memory. Its first bytes often follow the previous
+    /// frame in a large block, which each waiting producer would otherwise keep.
+    #[cold]
+    fn wait_for_memory(&mut self, id: ConnectionId, turn: &mut Turn) {
+        let held = self.shrink_inbound(id);
+        if let Some(connection) = self.connections.get_mut(id) {
+            let before = std::mem::replace(&mut connection.reserved_bytes, held);
+            self.connections.request_memory.release(before);
+            self.connections.request_memory.reserve(held);
+        }
+        if !self.memory_watched {
             self.memory_watched = true;
             let at = turn.now.ticks + SHORT_MEMORY_SILENCE;
             turn.timers.set(at, Timer::Memory);
@@ -237,9 +252,14 @@ impl Clients {
     }
 
     fn receive(&mut self, id: ConnectionId, now: Ticks, actions: &mut Actions<Message>) {
+        let others_wait = self.connections.request_memory.is_short();
         let Some(connection) = self.connections.get_mut(id) else {
             return;
         };
+        if others_wait {
+            // The buffer then ends with this frame, and takes little of the next.
+            connection.inbound.use_small_buffer();
+        }
         let buffer = match connection.lingering {
             Some(_) => ReceiveBuffer::DISCARD,
             None => connection.inbound.take_buffer(&self.pool),
