@@ -222,12 +222,14 @@ impl Clients {
             return self.receive(id, turn.now.ticks, actions);
         }
         let size = connection.inbound.next_frame_size();
+        // A small request that TCP has divided needs no more memory than a whole one.
+        let has_space = connection.inbound.fits_small_block();
         if connection.partial_frame.is_none() {
             let frame = self.connections.request_memory.begin_frame(id);
             let frame = Some((frame, turn.now.ticks));
             self.with(id, |connection| connection.partial_frame = frame);
         }
-        if self.connections.request_memory.may_receive(id, size) {
+        if has_space || self.connections.request_memory.may_receive(id, size) {
             self.receive(id, turn.now.ticks, actions);
         } else {
             self.wait_for_memory(id, turn);

@@ -242,6 +242,15 @@ impl Inbound {
         }
     }
 
+    /// Returns whether the block has the smallest size, and space for all of the partial frame.
+    pub fn fits_small_block(&self) -> bool {
+        self.block.as_ref().is_some_and(|block| {
+            let length = claimed_length(&block.filled_bytes()[self.start..]);
+            let end = self.start + PREFIX + length.map_or(0, |it| it.unsigned_abs() as usize);
+            end <= block.capacity() && block.capacity() <= FRAME_BUFFER_CLASSES[0].as_usize()
+        })
+    }
+
     /// Returns whether any byte of the next frame has been received.
     pub fn has_partial_frame(&self) -> bool {
         self.block

@@ -316,7 +316,8 @@ fn small_frames_that_never_end_and_hold_all_memory_do_not_stop_small_requests() 
     broker.advance(Span::seconds(1));
 
     let began = broker.world.now();
-    for _ in 0..5 {
+    // A third of these arrive in several pieces.
+    for _ in 0..50 {
         assert_eq!(broker.produce(honest, "t", 0, b"x").error_code, 0);
     }
     let new = broker.connect();
