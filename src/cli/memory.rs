@@ -65,8 +65,15 @@ const PROCESS_BYTES: ByteCount = ByteCount(PROGRAM_BYTES.0 + STATE_BYTES.0);
 /// were read from disk.
 const SHARD_BYTES_MIN: ByteCount = ByteCount::mib(96);
 
+/// The memory for each core that a broker uses by default. Under the load of the step `memory_cap`
+/// in 256 MiB, two shards peaked at 209 to 253 MiB, and one stayed near 190.
+const DEFAULT_SHARD_BYTES: ByteCount = ByteCount::mib(128);
+
 /// The memory below which a broker does not start.
 pub const MEMORY_BYTES_MIN: ByteCount = ByteCount(PROCESS_BYTES.0 + SHARD_BYTES_MIN.0);
+
+/// With less than this for the shares, buffers get less than theirs: see `transient_bytes`.
+const FULL_SHARES_FROM: ByteCount = ByteCount::mib(512);
 
 /// With less than 2 GiB, the kernel takes 64 KiB of unsent bytes per connection instead of 4 MiB.
 const FULL_SOCKET_BUFFERS_FROM: ByteCount = ByteCount::mib(2 << 10);
@@ -134,7 +141,8 @@ impl MemoryBudget {
         };
         let queued = given("queued.max.request.bytes").map(|it| ByteCount(it.0 / shards));
         let requests = given("request.memory.bytes").or(queued);
-        let share = ByteCount(divided / REQUEST_MEMORY_PART / shards).min(REQUEST_MEMORY_BYTES);
+        let buffers = divided - transient_bytes(divided);
+        let share = ByteCount(buffers / REQUEST_MEMORY_PART / shards).min(REQUEST_MEMORY_BYTES);
         let sixteenth = ByteCount(divided / 16);
         let of_shard = ByteCount(sixteenth.0 / shards);
         let cache = ByteCount(divided / 10 * 4);
@@ -148,7 +156,7 @@ impl MemoryBudget {
             compaction: given(COMPACTION_KEY).unwrap_or(sixteenth.min(default_of(COMPACTION_KEY))),
             requests: requests.map_or(share, |it| it.max(REQUEST_MEMORY_BYTES_MIN)),
             indexes: given(INDEX_KEY).unwrap_or(of_shard.min(default_of(INDEX_KEY))),
-            idle: of_shard.min(ByteCount(IDLE_BYTES_MAX as u64)),
+            idle: ByteCount((buffers / 16 / shards).min(IDLE_BYTES_MAX as u64)),
             state: ByteCount(state),
             spare: ByteCount(spare),
             overcommit: ByteCount(overcommit.max(spare * shards)),
@@ -291,6 +299,13 @@ impl MemoryBudget {
     }
 }
 
+/// Returns the part of `divided` from which requests, responses and free buffers get no share.
+/// While a response is read from disk and copied, it takes several times its size, and each shard
+/// may exceed its limits by a large batch. With more memory, the part `other` covers that.
+fn transient_bytes(divided: u64) -> u64 {
+    (FULL_SHARES_FROM.0.saturating_sub(divided) / 4).min(divided / 2)
+}
+
 /// Returns the limit on the decompressed size of a stored batch in this process.
 pub fn decompressed_bytes_max(batch: &[u8]) -> usize {
     let max = DECOMPRESSED_BYTES.get().unwrap_or(&BATCH_BYTES_MAX);
@@ -322,7 +337,8 @@ pub fn check_minimum(memory: ByteCount) -> Result<(), Failure> {
 
 /// Returns the cores whose shards fit into `memory`, with a note, if those are fewer than `cores`.
 pub fn fewer_cores(cores: usize, memory: ByteCount, notes: &mut Vec<String>) -> Option<u16> {
-    let max = u16::try_from(shards_max(memory)).ok();
+    let max = (memory.0.saturating_sub(PROCESS_BYTES.0) / DEFAULT_SHARD_BYTES.0).max(1);
+    let max = u16::try_from(max).ok();
     let max = max.filter(|max| usize::from(*max) < cores)?;
     notes.push(format!(
         "there are {memory} of memory: {max} of {cores} cores are used"

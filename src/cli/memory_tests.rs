@@ -143,10 +143,11 @@ fn sizes_that_are_set_are_kept_with_a_warning_if_they_do_not_fit() {
 fn little_memory_reduces_the_cores_and_too_little_is_refused() {
     let mut notes = Vec::new();
 
-    assert_eq!(fewer_cores(64, ByteCount::mib(8 << 10), &mut notes), None);
-    assert_eq!(fewer_cores(64, ByteCount::mib(256), &mut notes), Some(2));
+    assert_eq!(fewer_cores(64, ByteCount::mib(9 << 10), &mut notes), None);
+    assert_eq!(fewer_cores(64, ByteCount::mib(256), &mut notes), Some(1));
+    assert_eq!(fewer_cores(64, ByteCount::mib(320), &mut notes), Some(2));
 
-    assert_eq!(notes.len(), 1);
+    assert_eq!(notes.len(), 2);
     assert!(check_minimum(ByteCount::mib(160)).is_ok());
     assert!(check_minimum(ByteCount::mib(159)).is_err());
 }

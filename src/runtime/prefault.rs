@@ -77,6 +77,8 @@ pub struct Prefaulter {
     commands: Sender<Command>,
     /// Bytes queued for unmapping.
     unfreed: Arc<AtomicUsize>,
+    /// The limit on `unfreed`. With little memory it is 0, because the queue could use that up.
+    unfreed_max: usize,
     /// Whether memory is low, so that caches should shrink.
     short: Arc<AtomicBool>,
 }
@@ -98,6 +100,10 @@ impl Prefaulter {
             short: short.clone(),
             check_at: None,
         };
+        let unfreed_max = match pressure.has_little_memory() {
+            true => 0,
+            false => UNFREED_BYTES_MAX,
+        };
         std::thread::Builder::new()
             .name("memory".to_owned())
             .spawn(move || run(&commands, &freed, pressure))
@@ -105,6 +111,7 @@ impl Prefaulter {
         Ok(Self {
             commands: sender,
             unfreed,
+            unfreed_max,
             short,
         })
     }
@@ -118,7 +125,7 @@ impl Prefaulter {
     fn free(&self, raw: Raw) {
         let bytes = raw.size.bytes();
         let before = self.unfreed.fetch_add(bytes, Ordering::Relaxed);
-        if before + bytes > UNFREED_BYTES_MAX {
+        if before + bytes > self.unfreed_max {
             self.unfreed.fetch_sub(bytes, Ordering::Relaxed);
             return raw.free();
         }
@@ -349,7 +356,7 @@ fn run(commands: &Receiver<Command>, unfreed: &AtomicUsize, pressure: PressureMo
         collect_at: Some(Instant::now() + FREED_MEMORY_WAIT),
         ..Worker::default()
     };
-    // This thread also frees memory, so with little of it, it must not wait for busy cores.
+    // This thread also purges freed memory, which must not wait for busy cores if little is left.
     match worker.pressure.has_little_memory() {
         true => worker.pressure.check_at = Some(Instant::now()),
         false => system::lower_priority(),
