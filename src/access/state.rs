@@ -218,8 +218,11 @@ impl CredentialChange {
         })
     }
 
-    /// Returns this change with its revision, after its effect on the user's other credential. That
-    /// is deleted if it would keep the old password valid for a mechanism that nobody has named.
+    /// Returns this change with its revision, after any change of the user's other credential.
+    ///
+    /// Thalweg may have derived both credentials from one password. If the administrator then sets
+    /// a password for one mechanism, the other credential is deleted, because the old password
+    /// would still log in with it.
     fn effects(&self, users: &Users) -> Vec<Self> {
         let mut all = users.get(&self.user).into_iter().flatten();
         let Some((mechanism, other)) = all.clone().find(|(it, _)| **it != self.mechanism) else {

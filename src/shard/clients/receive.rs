@@ -240,12 +240,8 @@ impl Clients {
     /// frame in a large block, which each waiting producer would otherwise keep.
     #[cold]
     fn wait_for_memory(&mut self, id: ConnectionId, turn: &mut Turn) {
-        let held = self.shrink_inbound(id);
-        if let Some(connection) = self.connections.get_mut(id) {
-            let before = std::mem::replace(&mut connection.reserved_bytes, held);
-            self.connections.request_memory.release(before);
-            self.connections.request_memory.reserve(held);
-        }
+        self.shrink_inbound(id);
+        self.account(id);
         if !self.memory_watched {
             self.memory_watched = true;
             let at = turn.now.ticks + SHORT_MEMORY_SILENCE;

@@ -95,12 +95,9 @@ fn frame_of(to: ReplyTo, results: Vec<Bytes>) -> Option<Vec<Bytes>> {
     let mut tagged_fields = None;
     if to.is_flexible() {
         // The length of a compact array is the varint of its count plus one (KIP-482).
-        let mut rest = results.len() + 1;
-        while rest >= 0x80 {
-            head.put_u8(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        head.put_u8(rest as u8);
+        let mut count = Vec::new();
+        thalweg_base::varint::put(&mut count, u32::try_from(results.len() + 1).ok()?);
+        head.put_slice(&count);
         tagged_fields = Some(Bytes::from_static(&[0]));
     } else {
         head.put_i32(i32::try_from(results.len()).ok()?);

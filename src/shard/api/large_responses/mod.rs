@@ -183,8 +183,9 @@ impl Shard {
             self.clients.hold_decoding(context.connection);
         }
         if let Some(Request::DescribeConfigs(it)) = &request {
-            // Several such responses in one turn would take so long that their readers, which get
-            // nothing meanwhile, count as stalled.
+            // Each resource counts as one request, so that a turn builds one large response at
+            // most. Nothing is sent during a turn, and a small broker closes a connection as
+            // stalled after 2 s without a completed send.
             self.clients.budget.requests += it.resources.len();
         }
         match request {
