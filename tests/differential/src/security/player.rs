@@ -13,6 +13,8 @@ use super::schema::Schemas;
 use crate::connection::Connection;
 use crate::sequences::client::{Backoff, Fallible};
 
+const FETCH_SESSION_ID_NOT_FOUND: i64 = 70;
+
 /// What one step gave. Both are empty for a step without a response.
 #[derive(Default)]
 pub struct Played {
@@ -44,7 +46,18 @@ impl<'a> Player<'a> {
         }
     }
 
+    /// Plays a case. As a consumer does, it starts again once if its fetch session was lost, which
+    /// happens when Thalweg migrates the connection to another shard.
     pub fn play(&mut self, case: &Case) -> Fallible<Vec<Played>> {
+        let played = self.play_once(case)?;
+        let is_lost = |it: &Played| it.response["ErrorCode"] == FETCH_SESSION_ID_NOT_FOUND;
+        match played.iter().any(is_lost) {
+            true => self.play_once(case),
+            false => Ok(played),
+        }
+    }
+
+    fn play_once(&mut self, case: &Case) -> Fallible<Vec<Played>> {
         case.steps.iter().map(|step| self.step(step)).collect()
     }
 
