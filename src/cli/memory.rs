@@ -27,15 +27,19 @@ const STATE_BYTES: ByteCount = ByteCount::mib(32);
 const SHARD_STATE_BYTES_MIN: ByteCount = ByteCount::mib(16);
 const SHARD_STATE_BYTES_MAX: ByteCount = ByteCount::mib(64);
 
-/// A kind of that state: its name in the metrics, and its share in 32nds.
-type StatePart = (&'static str, u64);
-const CONNECTIONS: StatePart = ("connections", 13);
-const SESSIONS: StatePart = ("sessions", 3);
-const GROUPS: StatePart = ("groups", 6);
-const TRANSACTIONS: StatePart = ("transactions", 2);
-const PRODUCERS: StatePart = ("producers", 2);
-const PARTITIONS: StatePart = ("partitions", 4);
-const CONSOLE: StatePart = ("console", 2);
+/// The state up to which its kinds have their first share. That is about what 256 MiB leave.
+const SMALL_STATE_BYTES: ByteCount = ByteCount::mib(64);
+
+/// A kind of that state: its name in the metrics, and its shares in 32nds, of `SMALL_STATE_BYTES`
+/// and of all further memory.
+type StatePart = (&'static str, u64, u64);
+const CONNECTIONS: StatePart = ("connections", 13, 10);
+const SESSIONS: StatePart = ("sessions", 3, 3);
+const GROUPS: StatePart = ("groups", 6, 6);
+const TRANSACTIONS: StatePart = ("transactions", 2, 2);
+const PRODUCERS: StatePart = ("producers", 2, 2);
+const PARTITIONS: StatePart = ("partitions", 4, 8);
+const CONSOLE: StatePart = ("console", 2, 1);
 const STATE_PARTS: [StatePart; 7] = [
     CONNECTIONS,
     SESSIONS,
@@ -52,11 +56,8 @@ const FETCHED_PARTITION_BYTES: u64 = 256;
 const SHARE_PARTITION_BYTES: u64 = 512;
 const PRODUCER_BYTES: u64 = 192;
 
-/// If each shard's cache can give up this much, all limits on state are at their maximum.
-const SPARE_BYTES_MAX: ByteCount = ByteCount::mib(512);
-
-/// The cache of a broker in 256 MiB, where all limits on state fit into the memory at once.
-const SMALL_BROKER_CACHE_BYTES: ByteCount = ByteCount::mib(72);
+/// What producer states may take of the part `other`, since they are many and small.
+const OTHER_PRODUCER_BYTES: ByteCount = ByteCount::mib(16);
 
 /// What the process needs beside its shards.
 const PROCESS_BYTES: ByteCount = ByteCount(PROGRAM_BYTES.0 + STATE_BYTES.0);
@@ -97,8 +98,7 @@ const INDEX_KEY: &str = "index.cache.bytes";
 const COMPACTION_KEY: &str = "log.cleaner.dedupe.buffer.size";
 const FRAME_KEY: &str = "socket.request.max.bytes";
 
-/// The limits that follow from the memory. With 2 GiB per shard, all but the cache are at their
-/// maximum.
+/// The limits that follow from the memory. All of them can be reached at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
     total: ByteCount,
@@ -115,12 +115,8 @@ pub struct MemoryBudget {
     idle: ByteCount,
     /// The memory of all `STATE_PARTS`.
     state: ByteCount,
-    /// What the default cache of one shard gives up under memory pressure. Any state may use it.
+    /// What the default cache of one shard gives up under memory pressure. State may use it.
     spare: ByteCount,
-    /// What a kind of state whose refusal stops a client may take beyond its part, in all shards.
-    /// The cache gives up `spare` of it. The rest is what requests, responses and other state leave
-    /// unused, since they are rarely all at their limits.
-    overcommit: ByteCount,
 }
 
 impl MemoryBudget {
@@ -148,7 +144,6 @@ impl MemoryBudget {
         let cache = ByteCount(divided / 10 * 4);
         let floors = CACHE_FLOOR_BYTES.0 + COLD_FLOOR_BYTES.0;
         let spare = (cache.0 / shards).saturating_sub(floors);
-        let overcommit = cache.0.saturating_sub(SMALL_BROKER_CACHE_BYTES.0) / 4 * 3;
         Self {
             total,
             shards,
@@ -159,17 +154,16 @@ impl MemoryBudget {
             idle: ByteCount((buffers / 16 / shards).min(IDLE_BYTES_MAX as u64)),
             state: ByteCount(state),
             spare: ByteCount(spare),
-            overcommit: ByteCount(overcommit.max(spare * shards)),
         }
     }
 
-    fn bytes_of(&self, (_, share): StatePart) -> u64 {
-        self.state.0 / 32 * share
+    fn bytes_of(&self, part: StatePart) -> u64 {
+        share_of(self.state.0, part)
     }
 
-    /// Returns the memory of a part in all shards, with what the cache gives up.
+    /// Returns the memory of a part in all shards, with its share of what the cache gives up.
     fn available(&self, part: StatePart) -> u64 {
-        self.bytes_of(part) + self.spare.0 * self.shards
+        share_of(self.state.0 + self.spare.0 * self.shards, part)
     }
 
     /// Returns the memory that the console's history may take.
@@ -180,13 +174,12 @@ impl MemoryBudget {
     /// Returns the limits on the state of each shard.
     fn limits(&self) -> MemoryLimits {
         let max = MemoryLimits::MAX;
-        if self.spare >= SPARE_BYTES_MAX {
-            return max;
-        }
-        let of_node = |part| self.bytes_of(part) + self.overcommit.0;
-        let of_shard = |part| of_node(part) / self.shards;
-        let (sessions, groups) = (self.available(SESSIONS) / self.shards, of_shard(GROUPS));
-        let shares = of_shard(SESSIONS) / 4;
+        let of_shard = |part| self.available(part) / self.shards;
+        let sessions = of_shard(SESSIONS);
+        // Groups that grow take twice their limit. In a small broker, that counts against `other`.
+        let small = share_of(self.state.0.min(SMALL_STATE_BYTES.0), GROUPS);
+        let groups = (self.available(GROUPS) + small) / 2 / self.shards;
+        let producers = of_shard(PRODUCERS) + OTHER_PRODUCER_BYTES.0 / self.shards;
         let count = |bytes: u64, each: u64, max: usize| max.min((bytes / each) as usize);
         let waiting = count(
             sessions / 2,
@@ -194,8 +187,8 @@ impl MemoryBudget {
             max.waiting_partitions,
         );
         MemoryLimits {
-            connections: ByteCount(of_node(CONNECTIONS)),
-            topics: ByteCount(of_node(PARTITIONS)),
+            connections: ByteCount(self.available(CONNECTIONS)),
+            topics: ByteCount(self.available(PARTITIONS)),
             session_partitions: count(
                 sessions / 4,
                 FETCHED_PARTITION_BYTES,
@@ -203,12 +196,12 @@ impl MemoryBudget {
             ),
             waiting_partitions: waiting,
             small_fetch_partitions: max.small_fetch_partitions.min(waiting / 64),
-            share_partitions: count(shares, SHARE_PARTITION_BYTES, max.share_partitions),
+            share_partitions: count(sessions / 4, SHARE_PARTITION_BYTES, max.share_partitions),
             groups: ByteCount(groups),
             share_groups: ByteCount(groups / 8),
             // A transactional id takes about twice its estimate.
             transactions: ByteCount(of_shard(TRANSACTIONS) / 2).min(max.transactions),
-            producers: count(of_shard(PRODUCERS), PRODUCER_BYTES, max.producers),
+            producers: count(producers, PRODUCER_BYTES, max.producers),
             converted: ByteCount(self.requests.0 / 4 + self.spare.0).min(max.converted),
             decompressed: self.decompressed(),
         }
@@ -249,8 +242,8 @@ impl MemoryBudget {
     /// Returns a warning if the broker has too many shards, or sizes that are set too high.
     pub fn note(&self) -> Option<String> {
         let (total, shards) = (self.total, self.shards);
-        let problem = if shards > shards_max(total) as u64 {
-            let needed = ByteCount(PROCESS_BYTES.0 + shards * SHARD_BYTES_MIN.0);
+        let problem = if shards > default_shards_max(total) {
+            let needed = ByteCount(PROCESS_BYTES.0 + shards * DEFAULT_SHARD_BYTES.0);
             format!("{shards} shards need {needed} of memory, and there are {total}")
         } else if self.parts().contains(&("other", 0)) {
             format!("the sizes that are set leave nothing of the {total} of memory")
@@ -299,6 +292,12 @@ impl MemoryBudget {
     }
 }
 
+/// Returns the share of one kind in `state` bytes.
+fn share_of(state: u64, (_, first, further): StatePart) -> u64 {
+    let small = state.min(SMALL_STATE_BYTES.0);
+    small / 32 * first + (state - small) / 32 * further
+}
+
 /// Returns the part of `divided` from which requests, responses and free buffers get no share.
 /// While a response is read from disk and copied, it takes several times its size, and each shard
 /// may exceed its limits by a large batch. With more memory, the part `other` covers that.
@@ -323,6 +322,11 @@ fn shards_max(memory: ByteCount) -> usize {
     (memory.0.saturating_sub(PROCESS_BYTES.0) / SHARD_BYTES_MIN.0).max(1) as usize
 }
 
+/// Returns how many shards fit into `memory` with every limit reached.
+fn default_shards_max(memory: ByteCount) -> u64 {
+    (memory.0.saturating_sub(PROCESS_BYTES.0) / DEFAULT_SHARD_BYTES.0).max(1)
+}
+
 /// Refuses a start with less than `MEMORY_BYTES_MIN`. A `memory` of 0 is unknown.
 pub fn check_minimum(memory: ByteCount) -> Result<(), Failure> {
     if memory.0 == 0 || memory >= MEMORY_BYTES_MIN {
@@ -337,8 +341,7 @@ pub fn check_minimum(memory: ByteCount) -> Result<(), Failure> {
 
 /// Returns the cores whose shards fit into `memory`, with a note, if those are fewer than `cores`.
 pub fn fewer_cores(cores: usize, memory: ByteCount, notes: &mut Vec<String>) -> Option<u16> {
-    let max = (memory.0.saturating_sub(PROCESS_BYTES.0) / DEFAULT_SHARD_BYTES.0).max(1);
-    let max = u16::try_from(max).ok();
+    let max = u16::try_from(default_shards_max(memory)).ok();
     let max = max.filter(|max| usize::from(*max) < cores)?;
     notes.push(format!(
         "there are {memory} of memory: {max} of {cores} cores are used"

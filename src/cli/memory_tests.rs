@@ -24,7 +24,8 @@ fn the_default_parts_add_up_to_the_memory_and_leave_some_to_the_process() {
             assert!(other >= PROGRAM_BYTES.0, "{mib} MiB, {shards}: {parts:?}");
             let state = STATE_PARTS.map(|part| budget.bytes_of(part));
             assert_eq!(state.iter().sum::<u64>(), budget.state.0);
-            assert_eq!(budget.note(), None);
+            let fits = shards as u64 <= default_shards_max(ByteCount::mib(mib));
+            assert_eq!(budget.note().is_none(), fits, "{mib} MiB, {shards}");
         }
     }
 }
@@ -44,16 +45,11 @@ fn two_gib_per_shard_lower_no_default() {
 }
 
 #[test]
-fn a_large_machine_has_the_highest_limits_on_state_even_with_a_small_cache() {
-    // A machine of 2 GiB per core reports a little less.
+fn the_limits_on_state_do_not_depend_on_the_size_that_is_set_for_the_cache() {
     for (mib, shards) in [(1_900, 1), (7_600, 4), (120 << 10, 64)] {
-        let small_cache = [("cache.bytes", "67108864")];
+        let small_cache = budget(mib, shards, &[("cache.bytes", "67108864")]);
 
-        assert_eq!(budget(mib, shards, &[]).limits(), MemoryLimits::MAX);
-        assert_eq!(
-            budget(mib, shards, &small_cache).limits(),
-            MemoryLimits::MAX
-        );
+        assert_eq!(small_cache.limits(), budget(mib, shards, &[]).limits());
     }
 }
 
@@ -81,7 +77,7 @@ fn limits_on_state_fit_their_parts_in_256_mib_and_never_fall_with_more_memory() 
         1_536,
         6 << 20,
         1 << 20,
-        10_922,
+        54_613,
         8 << 20,
     ];
     assert_eq!(counts(256, 2), expected);
@@ -94,22 +90,32 @@ fn limits_on_state_fit_their_parts_in_256_mib_and_never_fall_with_more_memory() 
 }
 
 #[test]
-fn beyond_256_mib_each_kind_of_stored_state_may_take_an_eighth_of_the_memory() {
-    for (mib, shards) in [(512, 2), (768, 4), (1 << 10, 8), (2 << 10, 16)] {
-        let limits = budget(mib, shards, &[]).limits();
+fn all_limits_on_state_fit_at_once_beside_buffers_and_the_smallest_cache() {
+    for mib in [160, 256, 320, 512, 1 << 10, 2 << 10, 8 << 10, 64 << 10] {
+        for shards in 1..=default_shards_max(ByteCount::mib(mib)).min(64) {
+            let budget = budget(mib, shards as usize, &[]);
+            let limits = budget.limits();
+            let fetched = (limits.session_partitions + limits.waiting_partitions) as u64;
+            let of_shard = fetched * FETCHED_PARTITION_BYTES
+                + limits.share_partitions as u64 * SHARE_PARTITION_BYTES
+                + limits.groups.0
+                + limits.transactions.0 * 2
+                + limits.producers as u64 * PRODUCER_BYTES;
 
-        let of_shard = [
-            limits.groups.0,
-            limits.transactions.0 * 2,
-            limits.producers as u64 * PRODUCER_BYTES,
-            limits.topics.0 / shards as u64,
-        ];
+            let state = limits.connections.0 + limits.topics.0 + of_shard * shards;
 
-        for bytes in of_shard.map(|it| it * shards as u64) {
-            let expected = (mib << 20) / 8..(mib << 20) / 3;
-            assert!(expected.contains(&bytes), "{mib} MiB, {shards}: {bytes}");
+            let available = budget.state.0 + budget.spare.0 * shards + OTHER_PRODUCER_BYTES.0;
+            assert!(state + budget.history().0 <= available, "{mib}, {shards}");
         }
     }
+}
+
+#[test]
+fn four_gib_with_four_shards_take_140_000_partitions_and_5_000_tls_connections() {
+    let limits = budget(4 << 10, 4, &[]).limits();
+
+    assert!(limits.topics >= ByteCount::kib(140_000 * 2));
+    assert!(limits.connections >= ByteCount::kib(5_000 * 68));
 }
 
 #[test]
@@ -129,11 +135,11 @@ fn little_memory_lowers_the_defaults_but_not_what_is_set() {
 #[test]
 fn sizes_that_are_set_are_kept_with_a_warning_if_they_do_not_fit() {
     let requests = |key, value| budget(256, 2, &[(key, value)]).requests;
-    let large = budget(256, 2, &[("cache.bytes", "209715200")]);
+    let large = budget(256, 1, &[("cache.bytes", "209715200")]);
 
     assert_eq!(large.cache, ByteCount::mib(200));
     assert!(large.note().is_some_and(|it| it.contains("leave nothing")));
-    assert!(budget(256, 3, &[]).note().is_some());
+    assert!(budget(256, 2, &[]).note().is_some());
     assert_eq!(requests("request.memory.bytes", "134217728").0, 128 << 20);
     assert_eq!(requests("queued.max.request.bytes", "1000").0, 104 << 20);
     assert!(requests("queued.max.request.bytes", "-1").0 < 16 << 20);

@@ -54,6 +54,8 @@ pub enum LogError {
     /// An earlier batch of the producer is not in the log, and may have been refused with a
     /// retriable error (NOT_LEADER_OR_FOLLOWER). The producer resends its batches in order.
     EarlierBatchMissing,
+    /// The shard has no memory for the state of a further producer (POLICY_VIOLATION).
+    TooManyProducers,
     /// A newer producer with this id has written here (INVALID_PRODUCER_EPOCH).
     InvalidProducerEpoch { current: i16, found: i16 },
     /// A non-transactional batch from a producer with an open transaction (INVALID_TXN_STATE).

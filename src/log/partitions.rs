@@ -196,6 +196,11 @@ impl Partitions {
         self.producer_count.limit = count;
     }
 
+    /// Refuses new idempotent producers while the partitions have `count` producer states.
+    pub fn refuse_producers_from(&mut self, count: usize) {
+        self.producer_count.refused_from = count;
+    }
+
     /// Limits the decompressed size of the batches that are validated, compacted or searched.
     pub fn limit_decompression(&mut self, bytes: ByteCount) {
         self.decompression.bytes_max = bytes.as_usize();
@@ -257,6 +262,9 @@ impl Partitions {
             }
             Verdict::Unfinished => return Ok(Append::Unfinished),
         };
+        if self.producer_count.refuses(&batch.header, partition) {
+            return Err(LogError::TooManyProducers);
+        }
         let entry = partition.entry(&stamped, batch, &self.relaxed);
         let relaxed = entry.flush_within.is_some();
         let placed = journal.stage(&entry)?;

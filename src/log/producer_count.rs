@@ -3,11 +3,13 @@
 //! A partition does not recognise the retries of a producer that it has evicted. So the limit that
 //! follows from the memory evicts only producers that have stopped retrying. A replica stores a
 //! batch no earlier than its leader, so even with a lower limit it keeps every producer that may
-//! still retry. Only the fixed limits evict others.
+//! still retry. Only the fixed limits evict others. When the memory is used up by producers that
+//! may still retry, a leader refuses new ones.
 
 use super::partition::Partition;
 use thalweg_base::limits::{PRODUCERS_PER_PARTITION_MIN, PRODUCERS_PER_SHARD};
 use thalweg_base::{Span, Ticks};
+use thalweg_wire::batch::BatchHeader;
 
 /// How long after its last write a producer may still retry. By default, Java's client gives up
 /// after 2 minutes and librdkafka after 5 (`delivery.timeout.ms`).
@@ -28,6 +30,8 @@ pub(super) struct ProducerCount {
     pub total: usize,
     /// The total beyond which idle producers are evicted.
     pub limit: usize,
+    /// The total from which a leader refuses new producers.
+    pub refused_from: usize,
     pub evicted: EvictedProducers,
 }
 
@@ -36,12 +40,30 @@ impl Default for ProducerCount {
         Self {
             total: 0,
             limit: PRODUCERS_PER_SHARD,
+            refused_from: usize::MAX,
             evicted: EvictedProducers::default(),
         }
     }
 }
 
 impl ProducerCount {
+    /// Returns whether `header` would add a producer to `partition` beyond the memory limit.
+    /// Transactional producers are limited by their coordinator, and markers are never refused.
+    #[inline]
+    pub fn refuses(&self, header: &BatchHeader, partition: &Partition) -> bool {
+        self.total >= self.refused_from
+            && header.has_producer_id()
+            && !header.is_transactional()
+            && partition.producers.epoch_of(header.producer_id).is_none()
+    }
+
+    /// Like `changed`, for producers that are read from the disk at the start. An earlier release
+    /// may have stored more than the limit allows, and new producers must not wait an hour for that.
+    pub fn loaded(&mut self, before: usize, partition: &mut Partition) {
+        self.changed(before, partition);
+        self.refused_from = self.refused_from.max(self.total / 4 * 5);
+    }
+
     /// Updates the total after one batch, for a partition that had `before` producers.
     #[inline]
     pub fn appended(&mut self, before: usize, partition: &mut Partition) {

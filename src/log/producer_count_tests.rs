@@ -1,4 +1,5 @@
 use super::*;
+use crate::error::LogError;
 use crate::retention_clock::RetentionTime;
 use crate::test_world::{P, World, produced, transactional};
 use thalweg_base::WallMs;
@@ -72,4 +73,22 @@ fn the_fixed_limit_evicts_and_counts_the_oldest_producers_without_an_open_transa
     let (kept, counted) = (world.facts(P).producers, world.partitions.producer_count);
     assert_eq!(counted.total, PRODUCERS_PER_SHARD + kept);
     assert_eq!(counted.evicted.oldest, (count + 1 - kept) as u64);
+}
+
+#[test]
+fn new_idempotent_producers_are_refused_while_active_ones_use_up_the_memory() {
+    let mut world = World::with(&[]);
+    world.partitions.limit_producers(5);
+    world.partitions.refuse_producers_from(10);
+    let mut world = with_producers(world, 9);
+
+    let refused = world.append(&produced(9, 0)).err();
+
+    assert_eq!(refused, Some(LogError::TooManyProducers));
+    assert_eq!(world.facts(P).producers, 10);
+    world.append(&produced(0, 3)).expect("it is known");
+    world.append(&transactional(2_000, 5)).expect("appended");
+    world.flush();
+    check_retention_after(&mut world, RETRY_SPAN);
+    world.append(&produced(9, 0)).expect("memory is free again");
 }

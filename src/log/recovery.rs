@@ -37,7 +37,7 @@ impl Replay for Partitions {
         partition.epochs = state.epochs;
         partition.producers = state.producers;
         partition.transactions = state.transactions;
-        count.changed(before, partition);
+        count.loaded(before, partition);
         self.producer_count = count;
         if is_unreadable {
             self.unreadable.push(stream);
@@ -77,7 +77,7 @@ impl Replay for Partitions {
         }
         let before = partition.producers.len();
         partition.recovered(head, started);
-        count.changed(before, partition);
+        count.loaded(before, partition);
         self.producer_count = count;
         if head.is_gap_marker() {
             self.note_gap_marker(head);

@@ -14,6 +14,7 @@ use crate::partitions::Owner;
 use crate::partitions::committed::read_committed;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_access::SecureRandom;
+use thalweg_base::limits::PRODUCERS_PER_SHARD;
 use thalweg_base::plant::is_planted;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId};
@@ -60,7 +61,9 @@ impl Shard {
         }
         let mut partitions = Partitions::new(config.partitions, boot.now);
         partitions.limit_decompression(config.defaults.memory.decompressed);
-        partitions.limit_producers(config.defaults.memory.producers);
+        let producers = config.defaults.memory.producers;
+        partitions.limit_producers((producers / 2).min(PRODUCERS_PER_SHARD));
+        partitions.refuse_producers_from(producers);
         if config.cluster.is_some() {
             partitions.track_damage();
         }

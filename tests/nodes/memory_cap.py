@@ -1,6 +1,6 @@
-"""A broker with default settings is not killed in a cgroup of 256 MiB, and goes on serving.
+"""A broker with default settings is not killed in a small cgroup, and goes on serving.
 
-    memory_cap.py THALWEG FOLDER [--stalled N] [--seed N]
+    memory_cap.py THALWEG FOLDER [--mib N] [--stalled N] [--seed N]
 
 First every kind of state is filled to its limit (`memory_state`). Then come consumers that read
 slowly, TLS connections up to their limit, admin clients with large responses, producers that
@@ -12,6 +12,7 @@ needs root, and exits with 77 if it cannot make a memory cgroup.
 
 import argparse
 import contextlib
+import math
 import os
 import random
 import resource
@@ -42,7 +43,8 @@ from raw_client import (
 )
 
 MIB = 1 << 20
-CAP_MIB = 256
+#: The smallest cap. The loads that fill a limit grow with the cap in multiples of this.
+SMALL_MIB = 256
 SKIPPED = 77
 PARTITIONS = 20
 #: The size and number of the records of each topic. Together they exceed the cap.
@@ -176,6 +178,7 @@ class Load:
         self.config = {"bootstrap.servers": f"127.0.0.1:{self.port}", "log_level": 0}
         self.tls = ssl.create_default_context(cafile=f"{options.folder}/certificate.pem")
         self.medium_id = None
+        self.scale = math.ceil(options.mib / SMALL_MIB)
 
     def metric(self, name):
         return metric(self.metrics, f"thalweg_{name}")
@@ -190,12 +193,12 @@ class Load:
         with contextlib.ExitStack() as sockets:
             yield sockets
         # The waiting fetches stay, and librdkafka closes its connections when it likes.
-        left = memory_state.WAITING_FETCHES + 20
+        left = memory_state.WAITING_FETCHES * self.scale + 20
         await_true(self.process, "closes", lambda: self.metric("connections") <= left)
 
     def write_backlog(self):
         await_true(self.process, "its start", lambda: self.metric("memory_budget_bytes") > 0)
-        assert self.metric("memory_budget_bytes") == CAP_MIB * MIB
+        assert self.metric("memory_budget_bytes") == self.options.mib * MIB
         admin, large = AdminClient(self.config), {"max.message.bytes": str(7 * MIB)}
         topics = [NewTopic(it, PARTITIONS, config=large if it == "large" else {})
                   for it in [*BACKLOG, "live"]]
@@ -224,14 +227,14 @@ class Load:
                 (memory_state.offsets, 8_000),
                 (memory_state.members, 1_000),
                 (memory_state.transactional_ids, 5_000),
-                (memory_state.producer_states, 15_000),
+                (memory_state.producer_states, 100_000),
                 (memory_state.fetch_session_partitions, 3_000),
             ]:
                 check(fill.__name__, fill(connection), least)
             check("further partitions", memory_state.partitions(connection, self.rng), 1_000)
         log = Path(self.options.folder, "capped.log")
         for subject in ["share group or member", "group, member or offset", "transactional id",
-                        "topic or partition"]:
+                        "idempotent producer", "topic or partition"]:
             line = f"a new {subject} is refused"
             await_true(self.process, line, lambda line=line: line in log.read_text())
         with self.sockets() as sockets:
@@ -250,9 +253,9 @@ class Load:
                         left -= len(connection.read(min(left, SLOW_BYTES)))
                         time.sleep(0.1)
 
-        requests = [fetch_frame(self.rng, ["medium"]) for _ in range(100)]
-        with self.sockets():
-            self.complete("slow consumers", [self.pool.submit(read, it) for it in requests])
+        requests = [fetch_frame(self.rng, ["medium"]) for _ in range(100 * self.scale)]
+        with self.sockets(), ThreadPoolExecutor(len(requests)) as pool:
+            self.complete("slow consumers", [pool.submit(read, it) for it in requests])
         assert self.metric("fetch_memory_timeouts_total") > 0, "memory was never short"
         assert self.metric("connections_stalled_total") == 0
 
@@ -269,15 +272,16 @@ class Load:
         unfinished = struct.pack(">BHH", 22, 0x301, 16_000) + bytes(15_000)
         request = produce_frame("live", [0], batch(os.urandom(40_000)))
         with self.sockets() as sockets:
-            for _ in range(1_000):
+            for _ in range(1_000 * self.scale):
                 with contextlib.suppress(ConnectionError):
                     sockets.enter_context(Connection(self.tls_port)).socket.sendall(unfinished)
             await_true(self.process, "a TLS client beside unfinished handshakes",
                        lambda: sockets.enter_context(Connection(self.tls_port, self.tls)))
         with self.sockets() as sockets, ThreadPoolExecutor(16) as few:
-            opened = [sockets.enter_context(it) for it in few.map(connect, range(450)) if it]
+            tried = 500 * self.scale
+            opened = [sockets.enter_context(it) for it in few.map(connect, range(tried)) if it]
             print(f"  TLS connections: {len(opened)}", flush=True)
-            assert 300 <= len(opened) < 450
+            assert 0.4 * tried <= len(opened) < tried
             for response in few.map(lambda it: it.call(request), opened):
                 assert produce_errors(response) == [0]
             timeouts = self.metric("fetch_memory_timeouts_total")
@@ -299,7 +303,7 @@ class Load:
         assert min(self.complete("DescribeConfigs", jobs)) > MIB
         closed = self.metric("connections_stalled_total")
         with self.sockets() as sockets:
-            for requests in [all_topics * 80, configs] * 60:
+            for requests in [all_topics * 80, configs] * 60 * self.scale:
                 sockets.enter_context(Connection(self.port, None, 1 << 14)).socket.sendall(requests)
             self.call(frame(3, 1, array([string("live")])))
             assert produce_errors(self.call(produce_frame("live", [0], batch(b"x")))) == [0]
@@ -338,7 +342,7 @@ class Load:
     def stall(self):
         timeouts, stalled = self.metric("fetch_memory_timeouts_total"), self.options.stalled
         with self.sockets() as sockets:
-            for _ in range(CONNECTIONS - stalled):
+            for _ in range(CONNECTIONS * (self.options.mib // SMALL_MIB) - stalled):
                 sockets.enter_context(Connection(self.port)).socket.sendall(API_VERSIONS)
             jobs = [self.pool.submit(read_backlog, self.config)]
             for wave in range(WAVES):
@@ -361,7 +365,7 @@ class Load:
         run_phase(self.write_backlog)
         run_phase(self.fill_state)
         with contextlib.ExitStack() as sockets:
-            memory_state.fill_waiting_fetches(self.port, sockets)
+            memory_state.fill_waiting_fetches(self.port, sockets, self.scale)
             for phase in (self.read_slowly, self.fill_tls, self.describe, self.pipeline,
                           self.decompress, self.stall):
                 run_phase(phase)
@@ -386,7 +390,7 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("thalweg")
     parser.add_argument("folder")
-    for name, default in [("--stalled", 400), ("--seed", 1)]:
+    for name, default in [("--mib", SMALL_MIB), ("--stalled", 400), ("--seed", 1)]:
         parser.add_argument(name, type=int, default=default)
     options = parser.parse_args()
     print(f"seed {options.seed}", flush=True)
@@ -400,7 +404,7 @@ def main():
     with cgroup(128) as (group, _), broker(options, group, "refused", *flags) as process:
         assert process.wait(TIMEOUT_S) == os.EX_UNAVAILABLE
         assert "at least 160" in Path(options.folder, "refused.log").read_text()
-    with (ThreadPoolExecutor(100) as pool, cgroup(CAP_MIB) as (group, peak),
+    with (ThreadPoolExecutor(100) as pool, cgroup(options.mib) as (group, peak),
           broker(options, group, "capped", *flags) as process):
         Load(options, process, (port, tls_port, metrics), pool).run(group / peak)
 

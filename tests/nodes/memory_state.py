@@ -25,7 +25,7 @@ WIDE, EMPTY, WIDTH = "wide", "empty", 500
 INVALID_COMMIT_OFFSET_SIZE, POLICY_VIOLATION = 28, 44
 GROUP_MAX_SIZE_REACHED, SHARE_SESSION_LIMIT_REACHED = 81, 133
 #: A kind of state that takes more requests than this has no limit that fits a small cgroup.
-REQUESTS_MAX = 50_000
+REQUESTS_MAX = 99_000
 WAITING_FETCHES = 50
 
 
@@ -117,23 +117,31 @@ def transactional_ids(connection):
 
 
 def producer_states(connection):
-    """Producers are never refused, and none that may still retry is evicted."""
-    for _ in range(60):
+    """New producers are refused, and none that may still retry is evicted."""
+    accepted = 0
+    for _ in range(1_000):
         producer = number_at(connection.call_loaded(init_producer_frame(), 4), 6, ">q")
         response = connection.call(produce_frame(WIDE, range(WIDTH), batch(b"x", producer)))
-        assert produce_errors(response) == [0] * WIDTH
-    indexes = compact_array(struct.pack(">i", it) for it in range(WIDTH))
-    topics = compact_array([compact_string(WIDE) + indexes + b"\0"])
-    described = connection.call(frame(61, 0, b"\0" + topics + b"\0"))
-    # In the response to DescribeProducers, a partition takes 9 bytes, and a producer 37.
-    kept = (len(described) - 9 * WIDTH) // 37
-    assert kept >= 60 * WIDTH, kept
+        errors = produce_errors(response)
+        assert set(errors) <= {0, POLICY_VIOLATION}, set(errors)
+        if 0 not in errors:
+            break
+        accepted += errors.count(0)
+    else:
+        raise AssertionError("no producer was refused")
+    kept = 0
+    for index in range(WIDTH):
+        indexes = compact_array([struct.pack(">i", index)])
+        topics = compact_array([compact_string(WIDE) + indexes + b"\0"])
+        # In the response to DescribeProducers, a producer takes 37 bytes, and all else less.
+        kept += len(connection.call(frame(61, 0, b"\0" + topics + b"\0"))) // 37
+    assert kept == accepted, (kept, accepted)
     return kept
 
 
 def fetch_session_partitions(connection):
     """A fetch beyond the limit is served without a session."""
-    responses = [connection.call(empty_fetch_frame(0, 0)) for _ in range(50)]
+    responses = [connection.call(empty_fetch_frame(0, 0)) for _ in range(100)]
     assert {number_at(it, 4) for it in responses} == {0}
     sessions = sum(number_at(it, 6, ">i") != 0 for it in responses)
     assert 0 < sessions < len(responses)
@@ -159,10 +167,10 @@ def share_session_partitions(port, sockets, topic_id):
     raise AssertionError("no share session was refused")
 
 
-def fill_waiting_fetches(port, sockets):
+def fill_waiting_fetches(port, sockets, scale):
     """A fetch beyond the limit is answered at once, and not after ten minutes."""
     answered = select.poll()
-    for _ in range(WAITING_FETCHES):
+    for _ in range(WAITING_FETCHES * scale):
         connection = sockets.enter_context(Connection(port))
         connection.socket.sendall(empty_fetch_frame(-1, 600_000))
         answered.register(connection.socket, select.POLLIN)

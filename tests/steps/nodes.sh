@@ -8,7 +8,7 @@ step moves            rotating  90 alone  python,java 'replicas move under load 
 step members          rotating  90 alone  python,java 'nodes join, change their address and are removed under load'
 step elastic          rotating 150 alone  python,java,go 'transactions survive growing and shrinking with kills'
 step racks            rotating  30 alone  python 'a consumer reads in its rack, and outlives that node'
-step memory_cap       rotating  70 alone  root,python 'a broker in 256 MiB limits all state, and outlives stalled consumers'
+step memory_cap       rotating 170 alone  root,python 'a broker in 256 and 512 MiB limits all state, and outlives stalled consumers'
 step small_volume     rotating  90 alone  root,python3 '16 shards fill at least 70 % of a volume of 5 GiB'
 step storm            rotating  90 alone  python 'five nodes lose and repeat nothing under random faults'
 step secure_storm     rotating  90 alone  python 'the same on three nodes with SASL_SSL, ACLs and encrypted links'
@@ -86,15 +86,19 @@ step_racks() {
 }
 
 step_memory_cap() {
-    local status=0
+    local mib status=0
     "$CACHE/venv/bin/python" -B -m doctest tests/nodes/memory_cap.py || return 1
-    timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/memory_cap.py "$TARGET/tests/thalweg" \
-        "$SCRATCH" --stalled "$STALLED_CONSUMERS" --seed "$SEED" || status=$?
-    case $status in
-        0) ;;
-        77) skip 'needs a memory cgroup' ;;
-        *) log_ends "$SCRATCH"/*.log; return 1 ;;
-    esac
+    for mib in $MEMORY_CAPS; do
+        mkdir "$SCRATCH/$mib" || return 1
+        timeout -k 9 300 "$CACHE/venv/bin/python" -B tests/nodes/memory_cap.py \
+            "$TARGET/tests/thalweg" "$SCRATCH/$mib" --mib "$mib" --stalled "$STALLED_CONSUMERS" \
+            --seed "$SEED" || status=$?
+        case $status in
+            0) rm -r "${SCRATCH:?}/$mib" ;;
+            77) skip 'needs a memory cgroup'; return ;;
+            *) log_ends "$SCRATCH/$mib"/*.log; return 1 ;;
+        esac
+    done
 }
 
 step_small_volume() {

@@ -18,6 +18,7 @@ size() { # by default, with --long
 : "${STORM_SECONDS:=$(size 20 300)}"
 : "${SECURE_STORM_SECONDS:=$(size 1 300)}"
 : "${STALLED_CONSUMERS:=$(size 400 4000)}"
+: "${MEMORY_CAPS:=$(size 256 '256 512')}"
 : "${CRASH_STATES:=$(size 1000 50000)}"
 : "${KILLS:=$(size 12 100)}"
 : "${PLAIN_KILLS:=$(size 6 100)}"

@@ -74,6 +74,8 @@ const UNDER_MIN_ISR: &str =
     "fewer replicas are in sync than min.insync.replicas; nothing was written";
 const UNDER_MIN_ISR_AFTER_APPEND: &str = "fewer replicas are in sync than min.insync.replicas \
     since it was written; it becomes visible once there are enough";
+const TOO_MANY_PRODUCERS: &str = "the broker's memory for idempotent producers is used up by \
+    those of the last hour: reuse producers, or raise the broker's memory limit";
 
 fn out_of_order(expected: i32, found: i32) -> ApiError {
     let message = format!("sequence number {found} instead of {expected}");
@@ -117,6 +119,7 @@ impl From<LogError> for ApiError {
             }
             LogError::OutOfOrderSequence { expected, found }
             | LogError::DuplicateSequence { expected, found } => out_of_order(expected, found),
+            LogError::TooManyProducers => Self::new(Code::PolicyViolation, TOO_MANY_PRODUCERS),
             LogError::InvalidProducerEpoch { .. }
             | LogError::InvalidTransactionState
             | LogError::NotOfTransaction

@@ -3,8 +3,7 @@
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{
     BATCH_BYTES_MAX, CONVERTED_BYTES_MAX, FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
-    FETCH_SESSION_PARTS_PER_LOOK, PRODUCERS_PER_SHARD, TRANSACTION_MEMORY_BYTES,
-    WAITING_PARTITIONS_MAX,
+    FETCH_SESSION_PARTS_PER_LOOK, TRANSACTION_MEMORY_BYTES, WAITING_PARTITIONS_MAX,
 };
 
 /// The limits that follow from the memory of the machine or cgroup. Each is that of one shard,
@@ -29,7 +28,8 @@ pub struct MemoryLimits {
     pub share_groups: ByteCount,
     /// The estimated memory of transactional ids.
     pub transactions: ByteCount,
-    /// The producer states beyond which those of idle producers expire early.
+    /// The producer states from which new producers are refused. Beyond half as many, those of idle
+    /// producers expire early.
     pub producers: usize,
     /// The recompressed batches that wait to be appended.
     pub converted: ByteCount,
@@ -49,7 +49,7 @@ impl MemoryLimits {
         groups: ByteCount(u64::MAX),
         share_groups: ByteCount(u64::MAX),
         transactions: TRANSACTION_MEMORY_BYTES,
-        producers: PRODUCERS_PER_SHARD,
+        producers: usize::MAX,
         converted: CONVERTED_BYTES_MAX,
         decompressed: BATCH_BYTES_MAX,
     };

@@ -224,6 +224,7 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::OutOfOrderSequence { .. }
         | LogError::DuplicateSequence { .. }
         | LogError::EarlierBatchMissing
+        | LogError::TooManyProducers
         | LogError::NotVerified
         | LogError::OffsetOutOfRange { .. }
         | LogError::TimedOut

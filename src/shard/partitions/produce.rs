@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::coordinator::log_memory_refusal;
 use crate::message::{AckWait, Outbox, ProducePart};
 use crate::timers::Token;
 use crate::turn::Turn;
@@ -211,6 +212,10 @@ impl Owner {
                 }
                 Err(LogError::OutOfOrderSequence { expected, .. }) => {
                     return Err(self.out_of_order(part, expected, now.ticks));
+                }
+                refused @ Err(LogError::TooManyProducers) => {
+                    log_memory_refusal("a new idempotent producer", "reuse producers");
+                    return refused;
                 }
                 other => return other,
             }
