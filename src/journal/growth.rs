@@ -27,6 +27,8 @@ const STEP: u64 = CACHE_START_BYTES.0;
 const GROWTH_FACTOR: u64 = 4;
 /// The interval between shrink steps under memory pressure, which gives 800 MB/s.
 const SHRINK_INTERVAL: Span = Span::millis(20);
+/// How often an idle shard looks for memory pressure while it has memory to give back.
+const PRESSURE_POLL_INTERVAL: Span = Span::millis(100);
 /// How long the tail cache counts as too small after a miss.
 const MISS_WINDOW: Span = Span::seconds(1);
 
@@ -108,6 +110,7 @@ pub(super) struct Growth {
     pub keeps_unread: bool,
     /// The earliest time for the next shrink step.
     shrink_at: Ticks,
+    updated_at: Ticks,
     /// Whether the last grant went to the cold cache.
     was_cold: bool,
     pool: BlockPool,
@@ -130,6 +133,7 @@ impl Growth {
             missed_until: now,
             keeps_unread: false,
             shrink_at: now,
+            updated_at: now,
             was_cold: false,
             pool,
         }
@@ -147,10 +151,14 @@ impl Growth {
         &self.pool
     }
 
-    /// Returns the time of the next shrink step, if memory is low and a cache is above its floor.
+    /// Returns when `update` is due, if a cache is above its floor. Nothing else wakes an idle
+    /// shard when memory gets low.
     pub fn wake_at(&self) -> Option<Ticks> {
         let has_excess = self.tail.excess() + self.cold.excess() > 0;
-        (has_excess && self.pool.is_short()).then_some(self.shrink_at)
+        (has_excess && self.pool.watches_memory()).then(|| match self.pool.is_short() {
+            true => self.shrink_at,
+            false => self.updated_at + PRESSURE_POLL_INTERVAL,
+        })
     }
 
     /// Shrinks the cache that is further above its floor by one step.
@@ -168,6 +176,7 @@ impl Growth {
     /// Adjusts the cache limits to `demand`, as far as memory is available.
     #[inline]
     pub fn update(&mut self, now: Ticks, demand: Demand) {
+        self.updated_at = now;
         if self.pool.is_short() {
             if now >= self.shrink_at {
                 self.shrink(now);

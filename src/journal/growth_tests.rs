@@ -264,7 +264,8 @@ fn caches_shrink_to_their_floors_under_memory_pressure_and_regrow_afterwards() {
     };
     let grown = FLOOR + 4 * STEP;
     update_until(&mut growth, &|growth| growth.tail() >= grown);
-    assert_eq!(growth.wake_at(), None);
+    let poll_at = growth.updated_at + PRESSURE_POLL_INTERVAL;
+    assert_eq!(growth.wake_at(), Some(poll_at));
 
     set_available(10_000);
     update_until(&mut growth, &|growth| growth.tail() == FLOOR);

@@ -25,7 +25,7 @@ impl Memory {
         }
     }
 
-    /// Returns when the caches must next shrink because of memory pressure.
+    /// Returns when the caches must next look for memory pressure, or shrink because of it.
     pub fn wake_at(&self) -> Option<Ticks> {
         self.growth.wake_at()
     }

@@ -9,7 +9,8 @@
 //! cannot starve a follower that catches up, or the cleaner that frees their space. A journal
 //! without recent groups has no limit.
 //!
-//! The driver paces the steps in which it prepares and removes a file.
+//! The driver prepares and removes files in small steps. Writes of cleaning and catch-up
+//! are rows of write groups, so they are limited before they are staged.
 
 use std::collections::VecDeque;
 

@@ -176,6 +176,11 @@ impl BlockPool {
         ByteCount(reserve.claim(&self.pool, max.as_usize(), urgency) as u64)
     }
 
+    /// Returns whether `is_short` can become true.
+    pub fn watches_memory(&self) -> bool {
+        self.pool.reserve().is_some()
+    }
+
     /// Returns true if the host is low on memory, so that caches should shrink.
     pub fn is_short(&self) -> bool {
         self.pool.reserve().is_some_and(Reserve::is_short)

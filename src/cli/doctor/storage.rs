@@ -199,6 +199,9 @@ impl Volume<'_> {
             return finding("sync: every write is synchronous, even where that is not needed")
                 .flag(State::Advice, remount("async"));
         }
+        if self.found.file_system == "ext4" && !has("lazytime") {
+            return finding("no problems; with lazytime, relaxed topics wait less for the disk");
+        }
         finding("no problems")
     }
 

@@ -1,5 +1,5 @@
-//! The write buffer in random histories. Relaxed entries, flushed entries and truncations are
-//! interrupted by kills and power cuts, which also hit the start that follows.
+//! The write buffer in random histories. Relaxed entries, flushed entries, trims and truncations
+//! are interrupted by kills and power cuts, which also hit the start that follows.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -125,7 +125,8 @@ impl History {
             30 | 31 => self.truncate(stream),
             32..36 => self.now.ticks = self.now.ticks + Span::millis(self.random.below(30)),
             36..40 => self.read_newest(stream),
-            40..65 => self.end_turn(),
+            40..42 => self.trim(stream),
+            42..65 => self.end_turn(),
             _ => _ = self.complete_one(stall),
         }
     }
@@ -198,10 +199,24 @@ impl History {
         }
     }
 
+    fn first(&self, stream: StreamId) -> usize {
+        let range = self.journal.range(stream);
+        range.map_or(0, |(first, _)| first.0 as usize)
+    }
+
+    /// Trims a stream, and leaves it some entries. Its versions keep the trimmed payloads.
+    fn trim(&mut self, stream: StreamId) {
+        let first = self.newest(stream).payloads.len().saturating_sub(5);
+        if first > self.first(stream) {
+            _ = self.journal.trim(stream, Index(first as i64));
+        }
+    }
+
     fn truncate(&mut self, stream: StreamId) {
         let mut version = self.newest(stream);
         let count = 1 + self.random.below(2) as usize;
         if let Some(end) = version.payloads.len().checked_sub(count)
+            && (end > self.first(stream) || self.first(stream) == 0)
             && let Ok(placed) = self.journal.truncate(stream, Index(end as i64))
         {
             version.payloads.truncate(end);
@@ -256,9 +271,12 @@ impl History {
         let (mut last_kept, mut first_lost) = (CopyNumber(0), CopyNumber(u64::MAX));
         for (stream, versions) in &mut self.streams {
             let directory = &mut self.disk.directory(BlockPool::default(), None);
-            let slices = self.journal.read_at_boot(directory, *stream, Index(0));
+            let first = self.journal.range(*stream).map_or(Index(0), |it| it.0);
+            let slices = self.journal.read_at_boot(directory, *stream, first);
             let slices = slices.expect("it can be read").into_iter();
-            let payloads: Vec<_> = slices.map(|slice| slice.payload).collect();
+            let newest = versions.last().expect("a version");
+            let mut payloads = newest.payloads[..first.0 as usize].to_vec();
+            payloads.extend(slices.map(|slice| slice.payload));
             let promised = versions
                 .iter()
                 .rposition(is_promised)
@@ -321,6 +339,18 @@ fn entries_of_any_size_are_acknowledged_while_the_device_stalls_until_the_buffer
         assert_eq!(history.journal.stored_copy(), CopyNumber(copied as u64));
         history.crash();
     }
+}
+
+#[test]
+fn an_entry_behind_a_trim_is_acknowledged_while_the_device_stalls() {
+    let mut history = History::new(4);
+    (0..10).for_each(|_| _ = history.append(100, None));
+
+    history.trim(StreamId(16));
+
+    assert_eq!(history.first(StreamId(16)), 5);
+    assert!(history.append(100, Some(Stall::Device)));
+    history.crash();
 }
 
 #[test]

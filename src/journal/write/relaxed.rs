@@ -35,6 +35,8 @@ impl Writer {
         relaxed.last_copy = None;
         if matches!(row.kind, Kind::Entry | Kind::Trim | Kind::Truncate)
             && let Some(stream) = self.catalog.streams.get_mut(row.stream)
+            // Later entries do not depend on a trim that leaves the stream's end where it is.
+            && (row.kind != Kind::Trim || row.first >= stream.end)
         {
             let requires = stream.uncopied_in;
             let groups = Groups {
