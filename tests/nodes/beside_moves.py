@@ -220,9 +220,9 @@ class Watch:
             time.sleep(POLL_S)
 
 
-def p99_ms(samples, since, until):
-    latencies = [latency for due, latency in samples if since <= due <= until]
-    return 1e3 * statistics.quantiles(latencies, n=100)[-1]
+def p50_and_p99_ms(samples, since, until):
+    latencies = [1e3 * latency for due, latency in samples if since <= due <= until]
+    return statistics.median(latencies), statistics.quantiles(latencies, n=100)[-1]
 
 
 def percent_from_even(loads):
@@ -257,10 +257,11 @@ def balance_once(options, cluster, topic):
     leaders = Counter(it.leader for it in topic.partitions())
     with contextlib.closing(KafkaAdminClient(bootstrap_servers=cluster.members())) as topic.admin:
         sizes = [topic.bytes_on(node) for node in BROKER_IDS]
-    before = p99_ms(samples, joined - options.size.quiet_s, joined)
-    during = p99_ms(samples, first, last)
+    median_before, before = p50_and_p99_ms(samples, joined - options.size.quiet_s, joined)
+    median, during = p50_and_p99_ms(samples, first, last)
     return SimpleNamespace(
         before=before, during=during, ratio=during / before, seconds=last - first,
+        tail_before=before / median_before, tail=during / median,
         megabytes=sizes[-1] / 1e6, bytes=percent_from_even(sizes),
         leaders=percent_from_even([leaders[node] for node in BROKER_IDS]))
 
@@ -282,6 +283,8 @@ def measure_balancing(options):
                         ("before", "p99 before, ms", 1, ""),
                         ("during", "p99 during the moves, ms", 1, ""),
                         ("ratio", "during / before", 2, "target: 2"),
+                        ("tail_before", "p99 / median before", 2, "target: 3"),
+                        ("tail", "p99 / median during the moves", 2, "target: 3"),
                         ("leaders", "leaders per core, % from even", 1, "target: 10"),
                         ("bytes", "bytes per core, % from even", 1, "target: 10")]:
         show(row[0], [getattr(it, field) for it in rounds], *row[1:])
