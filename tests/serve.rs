@@ -39,6 +39,8 @@ mod output;
 mod ports;
 #[path = "serve/refusals.rs"]
 mod refusals;
+#[path = "serve/restores.rs"]
+mod restores;
 #[path = "serve/retention.rs"]
 mod retention;
 #[path = "serve/security.rs"]

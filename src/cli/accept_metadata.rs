@@ -120,6 +120,7 @@ fn to_text(shards: &[u16], unknown: usize, is_executed: bool) -> String {
     format!(
         "The metadata lacks changes that the shards {shards:?} have applied. A start with it:\n  \
          deletes the records of {unknown} partitions that it does not know;\n  \
+         has shard 0's partitions as they were in its backup, and uses later offsets again;\n  \
          may serve the records of a lost topic as those of one that was created on a backup;\n  \
          applies its own topic configs. Retention and compaction pause for an hour or until a \
          restart, so that you can correct them.\n{next}"

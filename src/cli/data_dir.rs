@@ -373,6 +373,14 @@ fn renamed(directory: &Path) -> Option<String> {
 
 /// Checks that the directories of new shards are empty, so that no data is overwritten.
 fn check_empty(paths: &[PathBuf], known: usize, shards: usize) -> Result<(), Failure> {
+    if known == 0
+        && let Some(first) = paths[1..].iter().find(|path| has_manifest(path))
+    {
+        return Err(Failure::data_dir(format!(
+            "{} has the manifest.toml of a node: name that directory first in --data-dir",
+            first.display()
+        )));
+    }
     let new = paths.iter().cycle().enumerate().take(shards).skip(known);
     for (shard, path) in new {
         let directory = path.join(format!("shard-{shard}"));

@@ -61,6 +61,7 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     let unknown = shards.iter().map(|it| it.unknown).sum();
     let report = RecoveryReport {
         needs_acceptance: (shards.iter()).any(|it| it.lacked.is_some() && it.unknown > 0),
+        has_newer_shards: shards.iter().any(|it| it.lacked.is_some()),
         ..RecoveryReport::of((&metadata, end), node, &recovery.survivors, unknown)
     };
     if options.execute {
@@ -144,7 +145,8 @@ fn explain(refusal: JoinRefusal, end: MetadataEnd) -> String {
     match refusal {
         JoinRefusal::UnknownId => {
             "--join: no recovery of this node's cluster has that id; name the \
-            one that 'cluster recover --execute' printed on the first survivor"
+            one that 'cluster recover --execute' printed on the first survivor. If this node has \
+            been recovered and started too, copy its directory, and start it with an empty one"
                 .to_owned()
         }
         JoinRefusal::Newer(first) => format!(
@@ -210,6 +212,8 @@ struct RecoveryReport {
     unknown: usize,
     /// Whether a shard with such records refuses to start without `--accept-metadata`.
     needs_acceptance: bool,
+    /// Whether a shard has applied changes that the metadata lacks.
+    has_newer_shards: bool,
 }
 
 impl RecoveryReport {
@@ -245,6 +249,7 @@ impl RecoveryReport {
             lost,
             unknown,
             needs_acceptance: false,
+            has_newer_shards: false,
         }
     }
 
@@ -337,7 +342,7 @@ impl RecoveryReport {
         text + &self.unknown_warning("")
     }
 
-    /// Returns the report's last line, or an empty string if the metadata knows all partitions.
+    /// Returns the report's last line, or an empty string if the metadata is as new as the shards.
     fn unknown_warning(&self, exception: &str) -> String {
         let acceptance = match self.needs_acceptance {
             true => {
@@ -347,6 +352,10 @@ impl RecoveryReport {
             false => "",
         };
         match self.unknown {
+            0 if self.has_newer_shards => "\nWARNING: the directory of shard 0 is older than the \
+                others, and so are its partitions and the configs of topics. Retention and \
+                compaction pause for an hour, or until this node restarts: check those configs."
+                .to_owned(),
             0 => String::new(),
             count => format!(
                 "\nWARNING: the recovery also deletes the records of {count} partitions on this \

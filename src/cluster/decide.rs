@@ -119,7 +119,7 @@ impl Metadata {
             | Command::AlterGroupConfig { .. }
             | Command::EditGroupConfig { .. } => self.decide_config(command),
             Command::NextProducerIdBlock => Ok(self.producer_ids(PRODUCER_IDS_PER_BLOCK)),
-            Command::SkipProducerIds => Ok(self.producer_ids(PRODUCER_IDS_SKIPPED)),
+            Command::SkipProducerIds => Ok(self.skipped_producer_ids()),
             Command::NoteRetentionClock { at } => Ok(ChangeKind::RetentionClock { at: *at }),
             Command::EnrollNode { .. }
             | Command::FenceNode { .. }
@@ -408,8 +408,15 @@ impl Metadata {
     }
 
     fn producer_ids(&self, count: u32) -> ChangeKind {
-        let first = self.next_producer_id;
+        let first = self.history.producer_ids_from(self.next_producer_id, count);
         ChangeKind::ProducerIds { first, count }
+    }
+
+    pub(super) fn skipped_producer_ids(&self) -> ChangeKind {
+        ChangeKind::ProducerIds {
+            first: self.next_producer_id,
+            count: PRODUCER_IDS_SKIPPED,
+        }
     }
 
     fn alter_broker(&self, scope: BrokerScope, configs: Overrides) -> Result<ChangeKind, Refusal> {

@@ -111,15 +111,15 @@ pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
             level: REASSIGNMENT_VERSION,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });
     }
     let (replicas, kind) = (Replicas::Factor(3), SetKind::default());
-    apply(Command::PrepareSets {
-        replicas: replicas.clone(),
-        kind: kind.clone(),
-    });
+    apply(Command::PrepareSets { replicas, kind });
+    let (replicas, kind) = (Replicas::Factor(3), SetKind::default());
     apply(Command::CreateTopic {
         name: "replicated".to_string(),
         id: Uuid::from_u128(77),

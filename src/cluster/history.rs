@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lineage::stable_hash;
 use super::metadata::Metadata;
+use thalweg_base::is_planted;
 use thalweg_journal::{Index, Journal, JournalError, StreamId};
 use thalweg_log::LeaderEpoch;
 
@@ -26,6 +27,11 @@ const EPOCHS_MAX: usize = 4_096;
 const NAME_BITS: u32 = 8;
 const TERM_BITS: u32 = 20;
 const ID_BITS: u32 = NAME_BITS + TERM_BITS;
+
+/// Producer ids are divided into ranges of 2^20, and an epoch uses one in 2^16 of these. Each epoch
+/// in which ids are allocated so skips about 2^35, which lasts for 2^28 epochs.
+const PRODUCER_RANGE_BITS: u32 = 20;
+const PRODUCER_RANGES: i64 = 1 << 16;
 
 /// The first version and the id of each epoch, in the order of the versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +81,23 @@ impl History {
             let epochs = Arc::make_mut(&mut self.0);
             epochs.push((version, id));
             epochs.drain(..epochs.len().saturating_sub(EPOCHS_MAX));
+        }
+    }
+
+    /// Returns the first of `count` producer ids for the current epoch, at or after `next`.
+    ///
+    /// Partitions and running producers remember ids that a restored backup of the metadata does
+    /// not. A new producer with such an id would have its batches taken for duplicates. The first
+    /// epoch continues no other, so it starts at 0 as Kafka does.
+    pub fn producer_ids_from(&self, next: i64, count: u32) -> i64 {
+        let [_, .., (_, id)] = self.0[..] else {
+            return next;
+        };
+        let last_range = next.saturating_add(i64::from(count) - 1) >> PRODUCER_RANGE_BITS;
+        let skipped = (i64::from(id) - last_range).rem_euclid(PRODUCER_RANGES);
+        match is_planted("a backup allocates producer ids again") {
+            true => next,
+            false => next.max((last_range + skipped).saturating_mul(1 << PRODUCER_RANGE_BITS)),
         }
     }
 
@@ -161,6 +184,23 @@ mod tests {
         assert!(!lacks(&continued, &original) && !lacks(&restored, &backup));
         assert!(lacks(&restored, &original) && lacks(&restored, &continued));
         assert!(lacks(&backup, &original));
+    }
+
+    #[test]
+    fn two_continuations_of_a_backup_allocate_different_producer_ids() {
+        let blocks = [2, 900].map(|number| {
+            let history = after(&cluster("a"), [term(number)]).history;
+            let next = |first: &i64| Some(history.producer_ids_from(first + 1_000, 1_000));
+            Vec::from_iter(std::iter::successors(Some(0), next).skip(1).take(3_000))
+        });
+
+        for firsts in &blocks {
+            let steps = Vec::from_iter(firsts.windows(2).map(|pair| pair[1] - pair[0]));
+            assert!(steps.iter().all(|step| *step >= 1_000));
+            assert_eq!(steps.iter().filter(|step| **step > 1_000).count(), 2);
+        }
+        let overlaps = |one: &i64| blocks[1].iter().any(|it| (it - one).abs() < 1_000);
+        assert!(!blocks[0].iter().any(overlaps));
     }
 
     #[test]

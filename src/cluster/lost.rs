@@ -91,6 +91,8 @@ mod tests {
             level,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         });
         let ended = metadata.member(node).map(|known| known.process);
         let found = Findings {

@@ -13,7 +13,7 @@ use super::replicas::{ReplicaSet, SetId};
 use super::replicate::{LAST_COPY_VERSION, REPAIR_VERSION};
 use super::roster::Roster;
 use thalweg_base::{NodeId, ShardId, WallMs};
-use thalweg_log::LeaderEpoch;
+use thalweg_log::{LeaderEpoch, Overrides};
 
 /// The liveness of a registered node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +60,13 @@ pub struct Registration {
     /// The node's defaults for `flush.messages` and `flush.ms` make topics relaxed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relaxes_by_default: bool,
+    /// The node's static defaults for retention and compaction, by topic key. Earlier releases did
+    /// not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cleanup_defaults: Option<Overrides>,
+    /// The node has found that the metadata lacks changes, so no node may clean up for now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pauses_cleanup: bool,
 }
 
 /// A metadata change with the new state of a node and of replica sets. Others are unchanged.

@@ -51,6 +51,8 @@ impl World {
             level: 1,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         });
         let found = found.clone();
         self.metadata

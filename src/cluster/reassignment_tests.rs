@@ -30,6 +30,8 @@ fn metadata(level: u16) -> Metadata {
             level,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::change::{ChangeKind, TopicChange};
-use super::decide::PRODUCER_IDS_SKIPPED;
 use super::election::FlushMark;
 use super::history;
 use super::members::{Membership, NodeState, Registration};
@@ -110,10 +109,7 @@ impl Metadata {
         let term = history::hash(&recovery.to, 0);
         let mut changes = vec![ChangeKind::ControllerEpoch { term }];
         changes.extend(memberships);
-        changes.push(ChangeKind::ProducerIds {
-            first: self.next_producer_id,
-            count: PRODUCER_IDS_SKIPPED,
-        });
+        changes.push(self.skipped_producer_ids());
         if !is_planted("a recovery gives streams again") {
             changes.extend(self.skipped_streams());
         }
@@ -190,6 +186,8 @@ mod tests {
             level: 0,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         })
     }
 
@@ -273,7 +271,9 @@ mod tests {
         assert_eq!(leaders, [Some(SURVIVOR), Some(SURVIVOR), None]);
         // The lost nodes may have assigned epochs and ids that the survivor does not know.
         assert!(known.highest_epoch.0 > before.0.0 + EPOCHS_SKIPPED);
-        assert!(known.next_producer_id >= before.1 + i64::from(PRODUCER_IDS_SKIPPED));
+        assert!(
+            known.next_producer_id >= before.1 + i64::from(crate::decide::PRODUCER_IDS_SKIPPED)
+        );
         assert!(known.next_stream > streams + STREAMS_SKIPPED);
         assert_eq!((known.topic_count(), known.partition_count()), (1, 3));
     }

@@ -23,6 +23,8 @@ fn register(known: &mut Metadata, node: u16, level: u16) -> Result<(), Refusal> 
         level,
         rack: None,
         relaxes_by_default: false,
+        cleanup_defaults: None,
+        pauses_cleanup: false,
     });
     let (node, shards, found) = (NodeId(node), vec![ShardId::ZERO], Findings::default());
     let registered = known.apply(&Command::RegisterNode { node, shards });

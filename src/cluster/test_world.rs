@@ -64,6 +64,8 @@ impl World {
             level: METADATA_VERSION,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         };
         change(&mut facts);
         let (facts, found) = (Arc::new(facts), Findings::default());

@@ -58,7 +58,7 @@ impl ProducerCount {
     }
 
     /// Like `changed`, for producers that are read from the disk at the start. An earlier release
-    /// may have stored more than the limit allows, and new producers must not wait an hour for that.
+    /// may have stored more than the limit allows, and new producers must not wait for that.
     pub fn loaded(&mut self, before: usize, partition: &mut Partition) {
         self.changed(before, partition);
         self.refused_from = self.refused_from.max(self.total / 4 * 5);

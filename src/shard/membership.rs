@@ -63,7 +63,14 @@ impl Shard {
                 self.schedule_disconnects(node);
             }
         }
+        let has_new_defaults = membership.node.as_ref().is_some_and(|(node, after)| {
+            let before = self.metadata.known().and_then(|it| it.member(*node));
+            before.is_none_or(|it| it.cleanup_defaults != after.cleanup_defaults)
+        });
         self.metadata.copy_change(change);
+        if has_new_defaults {
+            self.update_topic_defaults();
+        }
         if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) {
             for (NodeId(number), partitions) in nodes.membership_log.caught_up(known) {
                 if leads && partitions > 0 {

@@ -70,6 +70,8 @@ pub enum Message {
     Join,
     /// Precedes `Snapshot` if the last changes of a single node's metadata may be lost.
     MetadataTailLost,
+    /// The sender has opened its partitions with metadata that lacks changes of their configs.
+    PauseCleanup,
     /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
     Snapshot { metadata: Box<Metadata> },
     /// Notifies shard 0 that the sender has opened its partitions, whose latest leader epoch is

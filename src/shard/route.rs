@@ -37,6 +37,7 @@ impl Shard {
         match message {
             Message::Join => self.join_requested(from),
             Message::MetadataTailLost => self.metadata.history.is_tail_lost = true,
+            Message::PauseCleanup => self.pause_cleanup(),
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),

@@ -54,7 +54,7 @@ impl Shard {
         };
         log_clock_event(event, &self.turn);
         self.propose_detached(saves);
-        if self.turn.now.ticks >= self.metadata.history.cleanup_resumes_at {
+        if !self.is_cleanup_paused() {
             self.clean_up(time);
         }
         self.owner.journal.survey();

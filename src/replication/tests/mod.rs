@@ -171,6 +171,8 @@ impl Cluster {
             level: thalweg_cluster::METADATA_VERSION,
             rack: None,
             relaxes_by_default: false,
+            cleanup_defaults: None,
+            pauses_cleanup: false,
         });
         let damaged = Vec::new();
         let found = Findings { damaged, ended };

@@ -69,6 +69,7 @@ impl ApiError {
     }
 }
 
+const DELETED: &str = "the partition was deleted";
 const TIMED_OUT: &str = "too few replicas are in sync, or one is slow; the write may still succeed";
 const UNDER_MIN_ISR: &str =
     "fewer replicas are in sync than min.insync.replicas; nothing was written";
@@ -86,9 +87,7 @@ impl From<LogError> for ApiError {
     fn from(error: LogError) -> Self {
         use ErrorCode as Code;
         match error {
-            LogError::UnknownPartition => {
-                Self::new(Code::UnknownTopicOrPartition, "the partition was deleted")
-            }
+            LogError::UnknownPartition => Self::new(Code::UnknownTopicOrPartition, DELETED),
             LogError::TooLarge { bytes, max } => Self::new(
                 Code::MessageTooLarge,
                 format!("the batch has {bytes} bytes; max.message.bytes of the topic is {max}"),

@@ -143,6 +143,8 @@ mod tests {
                 level,
                 rack: None,
                 relaxes_by_default: false,
+                cleanup_defaults: None,
+                pauses_cleanup: false,
             });
             let found = Findings::default();
             let enrolled = metadata.apply(&Command::EnrollNode { node, facts, found });

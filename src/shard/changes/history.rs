@@ -11,7 +11,9 @@
 
 use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
+use crate::message::Message;
 use thalweg_base::{ShardId, Span, is_planted};
+use thalweg_cluster::NodeState;
 use thalweg_cluster::history::HistoryPosition;
 
 /// The time that the operator has to repeat a lost change of a retention or a cleanup policy.
@@ -73,14 +75,37 @@ impl Shard {
         }
         self.metadata.history.is_replaced_early = is_empty || is_tail_lost;
         if !is_empty {
-            self.metadata.history.cleanup_resumes_at = self.turn.now.ticks + CLEANUP_PAUSE;
+            self.pause_cleanup();
+            if !is_planted("a pause stays on its shard") {
+                self.turn.broadcast(|| Message::PauseCleanup);
+            }
             thalweg_base::warn!(
                 shard = %self.id,
-                "the metadata lacks changes that this shard had applied, so its retention and \
-                 compaction pause for an hour or until a restart: check the configs of the topics"
+                "the metadata lacks changes that this shard had applied, so retention and \
+                 compaction pause on all nodes for an hour, or until this one restarts: check the \
+                 configs of the topics"
             );
         }
         false
+    }
+
+    pub(crate) fn pause_cleanup(&mut self) {
+        self.metadata.history.cleanup_resumes_at = Some(self.turn.now.ticks + CLEANUP_PAUSE);
+    }
+
+    /// Ends this node's pause if that is due, and returns whether any running node still has one.
+    /// Partitions and their leaders move, so a pause holds on every shard of every node.
+    pub(crate) fn is_cleanup_paused(&mut self) -> bool {
+        let (resumes_at, now) = (&mut self.metadata.history.cleanup_resumes_at, self.turn.now);
+        resumes_at.take_if(|at| *at <= now.ticks);
+        if resumes_at.is_some() {
+            return true;
+        }
+        let known = self.metadata.known().filter(|_| self.nodes.is_some());
+        known.is_some_and(|known| {
+            let mut members = known.nodes().filter_map(|(node, _)| known.member(node));
+            members.any(|it| it.pauses_cleanup && it.state != NodeState::Gone)
+        })
     }
 }
 

@@ -23,6 +23,7 @@ use crate::config::groups::EffectiveGroupConfig;
 use crate::machine::Shard;
 use crate::message::Message;
 use crate::metadata::MetadataCopy;
+use crate::metadata::cleanup_defaults::CleanupDefaults;
 use crate::metadata::topic_configs::TopicConfigs;
 use crate::partitions::Owner;
 use crate::turn::Progress;
@@ -159,8 +160,8 @@ impl Shard {
             | ChangeKind::NodeRegistered { .. }
             | ChangeKind::ControllerEpoch { .. }
             | ChangeKind::QuorumMoved
-            | ChangeKind::Roster(_)
             | ChangeKind::Membership(_) => {}
+            ChangeKind::Roster(_) => self.update_topic_defaults(),
             ChangeKind::ProducerIds { first, count } => {
                 (self.owner.topic_history).producer_ids_allocated(*first, *count);
             }
@@ -171,7 +172,7 @@ impl Shard {
     /// Applies the broker and group configs of newly received metadata, before partitions are
     /// opened.
     pub(crate) fn load_broker_configs(&mut self) {
-        self.metadata.topic_configs = TopicConfigs::new(self.metadata.broker_config(&self.config));
+        self.replace_topic_defaults();
         self.apply_broker_limits();
         let known = self.metadata.known().into_iter();
         let groups = known.flat_map(Metadata::configured_groups);
@@ -210,10 +211,32 @@ impl Shard {
     /// Like Kafka, visits every topic and the partitions of those that change. This takes a few
     /// milliseconds for 100,000 partitions.
     pub(crate) fn broker_configs_changed(&mut self) {
-        let after = TopicConfigs::new(self.metadata.broker_config(&self.config));
-        let before = std::mem::replace(&mut self.metadata.topic_configs, after);
         self.apply_broker_limits();
-        let Some(metadata) = &self.metadata.known else {
+        self.update_topic_defaults();
+    }
+
+    /// Computes the defaults for topics, and returns the former ones.
+    fn replace_topic_defaults(&mut self) -> TopicConfigs {
+        let (known, node) = (self.metadata.known(), self.config.node);
+        let others = known.map_or(Vec::new(), |it| CleanupDefaults::of_others(it, node));
+        let after = TopicConfigs::beside(self.metadata.broker_config(&self.config), &others);
+        let differing = &after.differing_brokers;
+        let is_new = *differing != self.metadata.topic_configs.differing_brokers;
+        if is_new && !differing.is_empty() && self.id == ShardId::ZERO {
+            thalweg_base::warn!(
+                nodes = ?Vec::from_iter(differing.iter().map(|it| it.0)),
+                "other brokers have other defaults for retention or cleanup.policy than this one, \
+                 so all keep what any of them would keep: give them the same configuration"
+            );
+        }
+        std::mem::replace(&mut self.metadata.topic_configs, after)
+    }
+
+    /// Reconfigures the partitions after a change of this broker's defaults, or of another's.
+    pub(crate) fn update_topic_defaults(&mut self) {
+        let before = self.replace_topic_defaults();
+        let has_changed = !before.has_defaults_of(&self.metadata.topic_configs);
+        let Some(metadata) = self.metadata.known.as_ref().filter(|_| has_changed) else {
             return;
         };
         for topic in metadata.topics() {

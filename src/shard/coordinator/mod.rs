@@ -95,7 +95,7 @@ fn log_event(line: impl std::fmt::Display) {
 
 /// Logs a refusal at a memory limit. The line names no client, so that its repeats are summarised.
 #[cold]
-pub(crate) fn log_memory_refusal(subject: &str, remedy: &str) {
+fn log_memory_refusal(subject: &str, remedy: &str) {
     thalweg_base::warn!(
         "{subject} is refused, because the memory for its kind is used up: {remedy}, or restart \
          the broker with a higher memory limit (see \"State of clients\" in the manual)"

@@ -7,6 +7,7 @@
 //!
 //! Start reading at `MetadataCopy`, then `Controller::propose`.
 
+pub mod cleanup_defaults;
 pub mod controller;
 pub mod log_reports;
 pub mod quorum_status;
@@ -71,8 +72,8 @@ pub struct HistoryCheck {
     pub is_tail_lost: bool,
     /// Whether the stored position is replaced without waiting for the end of the start.
     pub is_replaced_early: bool,
-    /// The time before which neither retention nor compaction runs.
-    pub cleanup_resumes_at: Ticks,
+    /// The end of the pause of retention and compaction that a shard of this node has begun.
+    pub cleanup_resumes_at: Option<Ticks>,
 }
 
 /// The metadata changes that this shard has not fully applied.

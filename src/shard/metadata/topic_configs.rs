@@ -2,39 +2,57 @@
 
 use std::sync::Arc;
 
+use super::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
 use thalweg_admin::InForce;
+use thalweg_base::NodeId;
 use thalweg_cluster::Topic;
-use thalweg_log::{Conversion, Overrides, TopicConfig};
+use thalweg_log::{Conversion, TopicConfig};
 use thalweg_wire::batch::Codec;
 
 /// The broker's defaults for topics (`log.retention.ms` and so on).
 #[derive(Debug)]
 pub struct TopicConfigs {
-    defaults: Overrides,
+    /// Whether `plain` differs from Kafka's defaults, with which a topic's config is stored.
+    has_defaults: bool,
     /// The config of a topic without overrides.
     plain: Arc<TopicConfig>,
+    /// The brokers whose defaults for retention or compaction differ from this one's.
+    pub differing_brokers: Vec<NodeId>,
 }
 
 impl TopicConfigs {
     /// Computes the topic defaults from the broker's static and dynamic config.
     pub fn new(broker: InForce<'_>) -> Self {
-        let mut defaults = broker.topic_defaults();
-        let plain = TopicConfig::from_overrides(&defaults).or_else(|error| {
+        Self::beside(broker, &[])
+    }
+
+    /// Like `new`, in a cluster whose other brokers have these defaults for cleanup.
+    pub fn beside(broker: InForce<'_>, others: &[(NodeId, CleanupDefaults)]) -> Self {
+        let plain = TopicConfig::from_overrides(&broker.topic_defaults()).or_else(|error| {
             // Values are validated when they are set. One that an older version accepted, or two
             // concurrent changes that contradict each other, must not prevent a start.
             thalweg_base::error!(%error, "ignoring the dynamic topic defaults: they are invalid");
-            defaults = InForce::fixed(broker.fixed).topic_defaults();
-            TopicConfig::from_overrides(&defaults)
+            TopicConfig::from_overrides(&InForce::fixed(broker.fixed).topic_defaults())
         });
-        let plain = plain.unwrap_or_else(|error| {
+        let mut plain = plain.unwrap_or_else(|error| {
             thalweg_base::error!(%error, "ignoring the static topic defaults: they are invalid");
-            defaults.clear();
             TopicConfig::default()
         });
+        // These are parsed apart, so that another key's invalid value cannot shorten a retention.
+        let local = CleanupDefaults::parse(&cleanup_overrides(broker));
+        let all = others.iter().map(|(_, defaults)| *defaults);
+        (all.fold(local, CleanupDefaults::keeping_most)).apply_to(&mut plain);
+        let differing = others.iter().filter(|(_, defaults)| *defaults != local);
         Self {
-            defaults,
+            has_defaults: plain != TopicConfig::default(),
             plain: Arc::new(plain),
+            differing_brokers: differing.map(|(node, _)| *node).collect(),
         }
+    }
+
+    /// Returns whether every topic has the same config with both.
+    pub fn has_defaults_of(&self, other: &Self) -> bool {
+        self.plain == other.plain
     }
 
     /// Returns whether a topic without configs of its own is relaxed.
@@ -44,7 +62,7 @@ impl TopicConfigs {
 
     /// Returns the effective config of `topic`.
     pub fn of(&self, topic: &Topic) -> Arc<TopicConfig> {
-        if self.defaults.is_empty() {
+        if !self.has_defaults {
             return topic.config.clone();
         }
         if topic.overrides.is_empty() {
@@ -72,6 +90,7 @@ impl TopicConfigs {
 mod tests {
     use super::*;
     use thalweg_admin::{BrokerConfig, BrokerKey};
+    use thalweg_log::Overrides;
 
     fn topic(overrides: &[(&str, &str)]) -> Topic {
         let pairs = overrides.iter();

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use crate::coordinator::log_memory_refusal;
 use crate::message::{AckWait, Outbox, ProducePart};
 use crate::timers::Token;
 use crate::turn::Turn;
@@ -214,7 +213,10 @@ impl Owner {
                     return Err(self.out_of_order(part, expected, now.ticks));
                 }
                 refused @ Err(LogError::TooManyProducers) => {
-                    log_memory_refusal("a new idempotent producer", "reuse producers");
+                    thalweg_base::warn!(
+                        "a new idempotent producer is refused, because the memory for producers is \
+                         used up: reuse producers, or restart the broker with a higher memory limit"
+                    );
                     return refused;
                 }
                 other => return other,

@@ -27,8 +27,8 @@ pub struct TopicHistory {
 
 impl TopicHistory {
     pub fn producer_ids_allocated(&mut self, first: i64, count: u32) {
-        // After a gap the shard has missed changes, which may include deletions.
-        if first != self.producer_ids.end {
+        // The shard may have missed earlier blocks. Later gaps are ids that nobody has.
+        if self.producer_ids.is_empty() {
             self.producer_ids.start = first;
         }
         self.producer_ids.end = first.saturating_add(count.into());
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!(strict(&history), [false, true, true, false]);
 
         history.producer_ids_allocated(4_000, 1_000);
-        assert_eq!(strict(&history), [false, false, false, true]);
+        assert_eq!(strict(&history), [false, true, true, true]);
 
         for number in 0..=TOPIC_HISTORY_MAX {
             history.topic_deleted(&number.to_string().into());

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use crate::config::cluster::{ClusterConfig, Peer};
+use crate::metadata::cleanup_defaults::cleanup_overrides;
 use crate::view::BrokerView;
+use thalweg_admin::InForce;
 use thalweg_cluster::{Command, Findings, ListenerAddress, NodeState, Registration};
 
 impl BrokerView<'_> {
@@ -24,6 +26,8 @@ impl BrokerView<'_> {
             level: config.metadata_version(),
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
+            cleanup_defaults: Some(cleanup_overrides(InForce::fixed(&self.config.broker))),
+            pauses_cleanup: self.metadata.history.cleanup_resumes_at.is_some(),
         });
         Some(Command::EnrollNode {
             node: self.config.node,
@@ -45,6 +49,8 @@ impl BrokerView<'_> {
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
             && member.level == nodes.peers.config().metadata_version()
             && member.listeners == self.registered_listeners(nodes.peers.config())
+            && member.cleanup_defaults.is_some()
+            && member.pauses_cleanup == self.metadata.history.cleanup_resumes_at.is_some()
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.
         !is_current && nodes.local_state(known) == Some(NodeState::Live)

@@ -11,6 +11,7 @@ mod access;
 mod acks_one;
 mod balance;
 mod chance;
+mod cleanup_defaults;
 mod clients;
 mod command_deadlines;
 mod compaction;
@@ -134,6 +135,8 @@ pub struct Cluster {
     pub nodes: usize,
     /// Broker keys and their values for every process that starts.
     pub broker_configs: Vec<(&'static str, String)>,
+    /// The keys that only one node has, or has with another value.
+    pub node_configs: Vec<(usize, &'static str, &'static str)>,
     /// The sizes of every journal. They are set before the first node starts.
     journal: Settings,
     /// The nodes whose process is allowed to exit on its own.
@@ -226,6 +229,7 @@ impl Cluster {
             seed,
             nodes,
             broker_configs: Vec::new(),
+            node_configs: Vec::new(),
             journal: config(1).journal,
             may_exit: Vec::new(),
             exit_codes: BTreeMap::new(),
@@ -273,7 +277,7 @@ impl Cluster {
         };
         let (journal, cores) = (self.journal_of(node), self.shards(machine).len());
         let cluster = Arc::new(self.cluster_config(machine, node, cores));
-        let (broker, security) = (self.broker_config(), Arc::new(self.security_of(node)));
+        let (broker, security) = (self.broker_config(node), Arc::new(self.security_of(node)));
         let has_added_shards = self.deployment.enlarged.contains(&machine);
         let accepts_metadata = self.accepts_metadata.unwrap_or(self.recovery.is_some());
         let world = self.net.world(machine);
@@ -306,13 +310,15 @@ impl Cluster {
         })
     }
 
-    fn broker_config(&self) -> Option<Arc<BrokerConfig>> {
+    fn broker_config(&self, node: usize) -> Option<Arc<BrokerConfig>> {
         let mut broker = BrokerConfig::default();
-        for (name, value) in &self.broker_configs {
+        let of_all = self.broker_configs.iter().map(|it| (it.0, it.1.as_str()));
+        let of_node = self.node_configs.iter().filter(|it| it.0 == node);
+        for (name, value) in of_all.chain(of_node.map(|it| (it.1, it.2))) {
             let key = BrokerKey::find(name).unwrap_or_else(|| panic!("no key {name}"));
             broker.set(key, value).expect("the value is valid");
         }
-        (!self.broker_configs.is_empty()).then(|| Arc::new(broker))
+        (broker != BrokerConfig::default()).then(|| Arc::new(broker))
     }
 
     fn journal_of(&self, node: usize) -> Settings {

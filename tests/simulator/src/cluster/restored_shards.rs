@@ -1,5 +1,7 @@
 //! Nodes of two shards whose directories are from different times.
 
+use std::collections::BTreeSet;
+
 use super::Cluster;
 use super::planted::check;
 use super::scripted::TOPIC;
@@ -10,6 +12,7 @@ use thalweg_cluster::Recovery;
 use thalweg_journal::StreamId;
 use thalweg_runtime::sim::SimDisk;
 use thalweg_shard::testing::EXIT_STORAGE;
+use thalweg_wire::messages::InitProducerIdRequest;
 
 const SECOND: ShardId = ShardId(1);
 
@@ -79,9 +82,10 @@ fn a_single_node_refuses_a_shard_whose_streams_a_backup_has_given_to_another_top
     }
 }
 
-#[test]
-fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause() {
-    let mut cluster = single_node(6_731);
+/// Returns a stopped node whose restored metadata has a short retention, and a record's stream.
+fn restored_to_a_short_retention(has_peer_port: bool) -> (Cluster, StreamId) {
+    let mut cluster = Cluster::down_of(6_731, &[2]);
+    assert!(starts(&mut cluster, 0, has_peer_port));
     let short = [("retention.ms", "1000"), ("segment.ms", "1000")];
     let created = cluster.call(0, &create_topic_request(TOPIC, 2, &short), 7);
     assert_eq!(created.topics[0].error_code, 0);
@@ -91,6 +95,12 @@ fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause(
     let stream = write(&mut cluster, 0, TOPIC);
     cluster.kill(0);
     replace(&mut cluster, (0, ShardId::ZERO), backup);
+    (cluster, stream)
+}
+
+#[test]
+fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause() {
+    let (mut cluster, stream) = restored_to_a_short_retention(false);
 
     // Each failed start adds to the restored metadata.
     for attempt in 0..5 {
@@ -106,6 +116,58 @@ fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause(
     assert!(starts(&mut cluster, 0, false));
     cluster.advance(Span::seconds(60));
     assert!(!has_records(&mut cluster, 0, stream));
+}
+
+#[test]
+fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes() {
+    check(
+        "a pause stays on its shard",
+        [(true, true), (false, false)],
+        || {
+            let (mut cluster, _) = restored_to_a_short_retention(true);
+            cluster.accepts_metadata = Some(true);
+            assert!(starts(&mut cluster, 0, true));
+
+            write(&mut cluster, 0, TOPIC);
+            cluster.advance(Span::seconds(60));
+
+            let places = [0, 1].map(|partition| cluster.place(TOPIC, partition));
+            let first = places.iter().find(|it| it.shard == ShardId::ZERO);
+            let shard = cluster
+                .net
+                .world(0)
+                .machine(ShardId::ZERO)
+                .expect("it runs");
+            let range = first.and_then(|it| shard.parts().owner.journal.range(it.stream));
+            let member = cluster.metadata(0).and_then(|it| it.member(NodeId(0)));
+            let is_kept = range.is_some_and(|(first, end)| first < end);
+            (is_kept, member.is_some_and(|it| it.pauses_cleanup))
+        },
+    );
+}
+
+#[test]
+fn a_restored_backup_gives_out_no_producer_id_again() {
+    for has_peer_port in [false, true] {
+        check("a backup allocates producer ids again", [3, 1], || {
+            let mut cluster = single_node(6_734);
+            cluster.kill(0);
+            let backup = [ShardId::ZERO, SECOND].map(|it| cluster.net.world(0).disk(it).clone());
+            let request = InitProducerIdRequest::default().with_transactional_id(None);
+
+            let ids = (0..3).map(|_| {
+                for (shard, disk) in [ShardId::ZERO, SECOND].into_iter().zip(backup.clone()) {
+                    replace(&mut cluster, (0, shard), disk);
+                }
+                assert!(starts(&mut cluster, 0, has_peer_port));
+                let id = cluster.call(0, &request, 4).producer_id.0;
+                cluster.kill(0);
+                id
+            });
+
+            BTreeSet::from_iter(ids).len()
+        });
+    }
 }
 
 #[test]

@@ -219,6 +219,11 @@ impl Scenario {
                 .broker_configs
                 .push(("listener.layout", "core".to_owned()));
         }
+        // The operator has given one broker a retention that the others do not have.
+        if self.controllers == 0 && stream(self.seed, "retention").one_in(3) {
+            let keys = ["log.retention.ms", "log.retention.bytes"];
+            cluster.node_configs.extend(keys.map(|key| (1, key, "1")));
+        }
         cluster.encrypting = self.encrypting_nodes().unwrap_or_default();
         cluster.authenticates = self.secured.is_some();
         cluster.logins = self.secured.map(Secured::logins);

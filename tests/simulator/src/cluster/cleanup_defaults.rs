@@ -1,0 +1,77 @@
+//! Brokers whose defaults for retention differ.
+
+use super::planted::check;
+use super::scripted::TOPIC;
+use super::{Cluster, NODES};
+use crate::broker::configs::{BROKER, SET, edit_of};
+use crate::broker::{batch_of, produce_of};
+use thalweg_base::{ShardId, Span};
+
+const KEY: &str = "log.retention.ms";
+
+/// Starts brokers that keep everything, except for the last. Each leads a partition with a record.
+fn with_one_short_retention() -> Cluster {
+    let mut cluster = Cluster::down(6_740, 1);
+    let configs = [(KEY, "-1"), ("log.roll.ms", "1000")];
+    (cluster.broker_configs).extend(configs.map(|(key, value)| (key, value.to_owned())));
+    cluster.node_configs.push((NODES - 1, KEY, "1000"));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, NODES as i32);
+    for partition in 0..NODES as u32 {
+        let request = produce_of(TOPIC, partition as i32, -1, batch_of(b"a record"));
+        cluster.until("the record is written", |it| {
+            let leader = it.leader(0, TOPIC, partition).unwrap_or(0);
+            it.call(leader, &request, 9).responses[0].partition_responses[0].error_code == 0
+        });
+    }
+    cluster
+}
+
+/// Returns the number of partitions that still have their record on node 0 after a minute.
+fn kept(cluster: &mut Cluster) -> usize {
+    cluster.advance(Span::seconds(60));
+    let partitions = (0..NODES as u32).filter(|partition| {
+        let stream = cluster.place(TOPIC, *partition).stream;
+        let shard = cluster.net.world(0).machine(ShardId::ZERO);
+        let range = shard.expect("it runs").parts().owner.journal.range(stream);
+        range.is_some_and(|(first, end)| first < end)
+    });
+    partitions.count()
+}
+
+#[test]
+fn a_broker_with_a_shorter_default_retention_deletes_nothing_that_the_others_keep() {
+    let outcomes = [NODES, NODES - 1];
+
+    check("a leader applies only its defaults", outcomes, || {
+        kept(&mut with_one_short_retention())
+    });
+}
+
+#[test]
+fn a_default_for_all_brokers_applies_while_one_that_keeps_more_is_down() {
+    let mut cluster = with_one_short_retention();
+    cluster.kill(1);
+    cluster.until_fenced(1);
+    assert_eq!(kept(&mut cluster), NODES);
+
+    let edit = edit_of(BROKER, "", &[(KEY, SET, Some("1000"))]);
+    assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+
+    assert_eq!(kept(&mut cluster), 0);
+}
+
+#[test]
+fn a_shorter_default_applies_once_every_broker_has_restarted_with_it() {
+    let mut cluster = with_one_short_retention();
+
+    for (node, expected) in [(0, NODES), (1, 0)] {
+        cluster.kill(node);
+        cluster.node_configs.push((node, KEY, "1000"));
+        cluster.boot(node);
+        cluster.until_healthy();
+
+        assert_eq!(kept(&mut cluster), expected);
+    }
+}
