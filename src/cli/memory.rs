@@ -33,12 +33,12 @@ const SMALL_STATE_BYTES: ByteCount = ByteCount::mib(64);
 /// A kind of that state: its name in the metrics, and its shares in 32nds, of `SMALL_STATE_BYTES`
 /// and of all further memory.
 type StatePart = (&'static str, u64, u64);
-const CONNECTIONS: StatePart = ("connections", 13, 10);
-const SESSIONS: StatePart = ("sessions", 3, 3);
+const CONNECTIONS: StatePart = ("connections", 13, 9);
+const SESSIONS: StatePart = ("sessions", 3, 2);
 const GROUPS: StatePart = ("groups", 6, 6);
 const TRANSACTIONS: StatePart = ("transactions", 2, 2);
-const PRODUCERS: StatePart = ("producers", 2, 2);
-const PARTITIONS: StatePart = ("partitions", 4, 8);
+const PRODUCERS: StatePart = ("producers", 2, 5);
+const PARTITIONS: StatePart = ("partitions", 4, 7);
 const CONSOLE: StatePart = ("console", 2, 1);
 const STATE_PARTS: [StatePart; 7] = [
     CONNECTIONS,

@@ -32,6 +32,8 @@ pub(super) struct ProducerCount {
     pub limit: usize,
     /// The total from which a leader refuses new producers.
     pub refused_from: usize,
+    /// A higher total that applies instead, until the producers that were loaded have expired.
+    raised: usize,
     pub evicted: EvictedProducers,
 }
 
@@ -41,6 +43,7 @@ impl Default for ProducerCount {
             total: 0,
             limit: PRODUCERS_PER_SHARD,
             refused_from: usize::MAX,
+            raised: 0,
             evicted: EvictedProducers::default(),
         }
     }
@@ -52,16 +55,19 @@ impl ProducerCount {
     #[inline]
     pub fn refuses(&self, header: &BatchHeader, partition: &Partition) -> bool {
         self.total >= self.refused_from
+            && self.total >= self.raised
             && header.has_producer_id()
             && !header.is_transactional()
             && partition.producers.epoch_of(header.producer_id).is_none()
     }
 
     /// Like `changed`, for producers that are read from the disk at the start. An earlier release
-    /// may have stored more than the limit allows, and new producers must not wait for that.
+    /// may have stored far more than the limit allows, and new ones must not wait for that.
     pub fn loaded(&mut self, before: usize, partition: &mut Partition) {
         self.changed(before, partition);
-        self.refused_from = self.refused_from.max(self.total / 4 * 5);
+        if self.total / 5 * 4 > self.refused_from {
+            self.raised = self.total / 4 * 5;
+        }
     }
 
     /// Updates the total after one batch, for a partition that had `before` producers.
@@ -103,6 +109,9 @@ impl ProducerCount {
             producers.evict_idle(now, RETRY_SPAN, partition.transactions.as_deref());
             self.total -= after - producers.len();
             self.evicted.idle += (after - producers.len()) as u64;
+        }
+        if self.total < self.refused_from {
+            self.raised = 0;
         }
     }
 }

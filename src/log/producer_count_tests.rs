@@ -92,3 +92,18 @@ fn new_idempotent_producers_are_refused_while_active_ones_use_up_the_memory() {
     check_retention_after(&mut world, RETRY_SPAN);
     world.append(&produced(9, 0)).expect("memory is free again");
 }
+
+#[test]
+fn a_start_raises_the_limit_only_for_far_more_producers_than_it_allows() {
+    for (limit, expected) in [(100, 0), (50, 125)] {
+        let mut world = with_producers(World::with(&[]), 99);
+        let mut count = ProducerCount {
+            refused_from: limit,
+            ..ProducerCount::default()
+        };
+
+        count.loaded(0, world.partitions.found_at_recovery(P));
+
+        assert_eq!((count.total, count.raised), (100, expected));
+    }
+}
