@@ -63,6 +63,8 @@ step_simulator() {
 # One process per core. The first runs the seeds from 0 on, and the second begins at SEED.
 step_clusters() {
     local test=(simulator --nocapture random_clusters) other status
+    # For thousands of seeds, the longer build of an optimised simulator pays off.
+    [ -z "${THALWEG_LONG:-}" ] || local TESTED=(--locked --profile seeds -p simulator)
     THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$((CLUSTER_SEEDS / 2)) tested "${test[@]}" \
         >"$SCRATCH/clusters.log" 2>&1 &
     other=$!
