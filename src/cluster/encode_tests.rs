@@ -112,7 +112,7 @@ pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
-            pauses_cleanup: false,
+            cleanup_resumes_at: None,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

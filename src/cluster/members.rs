@@ -60,13 +60,13 @@ pub struct Registration {
     /// The node's defaults for `flush.messages` and `flush.ms` make topics relaxed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relaxes_by_default: bool,
-    /// The node's static defaults for retention and compaction, by topic key. Earlier releases did
-    /// not report them.
+    /// The node's static defaults for retention and compaction, by topic key. They are registered
+    /// only once no node runs an earlier release, whose copy of the metadata would lack them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleanup_defaults: Option<Overrides>,
-    /// The node has found that the metadata lacks changes, so no node may clean up for now.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub pauses_cleanup: bool,
+    /// The node has found that the metadata lacks changes, so no node cleans up before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cleanup_resumes_at: Option<WallMs>,
 }
 
 /// A metadata change with the new state of a node and of replica sets. Others are unchanged.

@@ -52,7 +52,7 @@ impl World {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
-            pauses_cleanup: false,
+            cleanup_resumes_at: None,
         });
         let found = found.clone();
         self.metadata

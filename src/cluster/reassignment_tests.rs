@@ -31,7 +31,7 @@ fn metadata(level: u16) -> Metadata {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
-            pauses_cleanup: false,
+            cleanup_resumes_at: None,
         });
         let found = Findings::default();
         apply(Command::EnrollNode { node, facts, found });

@@ -187,7 +187,7 @@ mod tests {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
-            pauses_cleanup: false,
+            cleanup_resumes_at: None,
         })
     }
 

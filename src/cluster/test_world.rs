@@ -65,7 +65,7 @@ impl World {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
-            pauses_cleanup: false,
+            cleanup_resumes_at: None,
         };
         change(&mut facts);
         let (facts, found) = (Arc::new(facts), Findings::default());

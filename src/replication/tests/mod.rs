@@ -172,7 +172,7 @@ impl Cluster {
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
-            pauses_cleanup: false,
+            cleanup_resumes_at: None,
         });
         let damaged = Vec::new();
         let found = Findings { damaged, ended };

@@ -144,7 +144,7 @@ mod tests {
                 rack: None,
                 relaxes_by_default: false,
                 cleanup_defaults: None,
-                pauses_cleanup: false,
+                cleanup_resumes_at: None,
             });
             let found = Findings::default();
             let enrolled = metadata.apply(&Command::EnrollNode { node, facts, found });

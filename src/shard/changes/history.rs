@@ -12,12 +12,11 @@
 use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
 use crate::message::Message;
-use thalweg_base::{ShardId, Span, is_planted};
-use thalweg_cluster::NodeState;
+use thalweg_base::{ShardId, WallMs, is_planted};
 use thalweg_cluster::history::HistoryPosition;
 
 /// The time that the operator has to repeat a lost change of a retention or a cleanup policy.
-const CLEANUP_PAUSE: Span = Span::seconds(3_600);
+const CLEANUP_PAUSE_MS: i64 = 3_600_000;
 
 impl Shard {
     /// Stores the position of the metadata if that is due. If the journal is busy, the next tick
@@ -90,22 +89,20 @@ impl Shard {
     }
 
     pub(crate) fn pause_cleanup(&mut self) {
-        self.metadata.history.cleanup_resumes_at = Some(self.turn.now.ticks + CLEANUP_PAUSE);
+        let end = WallMs(self.turn.now.wall.0 + CLEANUP_PAUSE_MS);
+        self.metadata.history.cleanup_resumes_at = Some(end);
     }
 
-    /// Ends this node's pause if that is due, and returns whether any running node still has one.
+    /// Returns whether this node has begun a pause, or another that has not restarted since.
     /// Partitions and their leaders move, so a pause holds on every shard of every node.
-    pub(crate) fn is_cleanup_paused(&mut self) -> bool {
-        let (resumes_at, now) = (&mut self.metadata.history.cleanup_resumes_at, self.turn.now);
-        resumes_at.take_if(|at| *at <= now.ticks);
-        if resumes_at.is_some() {
-            return true;
-        }
+    pub(crate) fn is_cleanup_paused(&self) -> bool {
         let known = self.metadata.known().filter(|_| self.nodes.is_some());
-        known.is_some_and(|known| {
-            let mut members = known.nodes().filter_map(|(node, _)| known.member(node));
-            members.any(|it| it.pauses_cleanup && it.state != NodeState::Gone)
-        })
+        let members = known
+            .iter()
+            .flat_map(|it| it.nodes().filter_map(|(node, _)| it.member(node)));
+        let ends = members.filter_map(|it| it.cleanup_resumes_at);
+        let mut ends = ends.chain(self.metadata.history.cleanup_resumes_at);
+        ends.any(|end| self.turn.now.wall < end)
     }
 }
 

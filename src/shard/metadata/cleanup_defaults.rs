@@ -45,20 +45,28 @@ impl CleanupDefaults {
         })
     }
 
-    /// Returns the defaults of the brokers other than `local`, also of those that are fenced. A
-    /// broker of an earlier release has registered none.
+    /// Returns the defaults of the brokers other than `local`, also of those that are fenced.
     pub fn of_others(known: &Metadata, local: NodeId) -> Vec<(NodeId, Self)> {
         if is_planted("a leader applies only its defaults") {
             return Vec::new();
         }
-        let unset = BrokerConfig::default();
         let others = known.brokers().filter(|node| *node != local);
-        let others = others.filter_map(|node| {
-            let mut overrides = known.member(node)?.cleanup_defaults.clone()?;
-            overrides.extend(cleanup_overrides(InForce::of(&unset, node, Some(known))));
-            Some((node, Self::parse(&overrides)))
-        });
-        others.collect()
+        Vec::from_iter(others.filter_map(|node| Some((node, Self::of(known, node)?))))
+    }
+
+    fn of(known: &Metadata, node: NodeId) -> Option<Self> {
+        let mut overrides = known.member(node)?.cleanup_defaults.clone()?;
+        let unset = BrokerConfig::default();
+        overrides.extend(cleanup_overrides(InForce::of(&unset, node, Some(known))));
+        Some(Self::parse(&overrides))
+    }
+
+    /// Returns whether the other brokers would delete more without the broker `node`.
+    pub fn depend_on(known: &Metadata, node: NodeId) -> bool {
+        let others = Self::of_others(known, node).into_iter().map(|it| it.1);
+        let of_node = Self::of(known, node).filter(|_| known.is_broker(node));
+        let both = others.reduce(Self::keeping_most).zip(of_node);
+        both.is_some_and(|(others, of_node)| others.keeping_most(of_node) != others)
     }
 
     /// Returns the defaults that delete only what both `self` and `other` would.
@@ -75,8 +83,13 @@ impl CleanupDefaults {
         }
     }
 
+    pub fn compacts(self) -> bool {
+        self.policy.compact
+    }
+
+    /// Sets the defaults in `config`. It stays compacted if it is, so that records still need keys.
     pub fn apply_to(self, config: &mut TopicConfig) {
-        config.cleanup = self.policy;
+        config.cleanup.delete = self.policy.delete;
         config.retention_ms = self.retention_ms;
         config.retention_bytes = self.retention_bytes;
     }

@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::config::ShardConfig;
 use thalweg_access::AccessState;
 use thalweg_admin::InForce;
-use thalweg_base::{NodeId, ShardId, Ticks, is_planted};
+use thalweg_base::{NodeId, ShardId, WallMs, is_planted};
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
 use thalweg_groups::partition_of;
@@ -73,7 +73,7 @@ pub struct HistoryCheck {
     /// Whether the stored position is replaced without waiting for the end of the start.
     pub is_replaced_early: bool,
     /// The end of the pause of retention and compaction that a shard of this node has begun.
-    pub cleanup_resumes_at: Option<Ticks>,
+    pub cleanup_resumes_at: Option<WallMs>,
 }
 
 /// The metadata changes that this shard has not fully applied.

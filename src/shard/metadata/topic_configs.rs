@@ -16,6 +16,8 @@ pub struct TopicConfigs {
     has_defaults: bool,
     /// The config of a topic without overrides.
     plain: Arc<TopicConfig>,
+    /// Whether this broker compacts by default, and another does not.
+    is_compaction_disputed: bool,
     /// The brokers whose defaults for retention or compaction differ from this one's.
     pub differing_brokers: Vec<NodeId>,
 }
@@ -41,10 +43,12 @@ impl TopicConfigs {
         // These are parsed apart, so that another key's invalid value cannot shorten a retention.
         let local = CleanupDefaults::parse(&cleanup_overrides(broker));
         let all = others.iter().map(|(_, defaults)| *defaults);
-        (all.fold(local, CleanupDefaults::keeping_most)).apply_to(&mut plain);
+        let agreed = all.fold(local, CleanupDefaults::keeping_most);
+        agreed.apply_to(&mut plain);
         let differing = others.iter().filter(|(_, defaults)| *defaults != local);
         Self {
             has_defaults: plain != TopicConfig::default(),
+            is_compaction_disputed: plain.cleanup.compact && !agreed.compacts(),
             plain: Arc::new(plain),
             differing_brokers: differing.map(|(node, _)| *node).collect(),
         }
@@ -52,7 +56,7 @@ impl TopicConfigs {
 
     /// Returns whether every topic has the same config with both.
     pub fn has_defaults_of(&self, other: &Self) -> bool {
-        self.plain == other.plain
+        self.plain == other.plain && self.is_compaction_disputed == other.is_compaction_disputed
     }
 
     /// Returns whether a topic without configs of its own is relaxed.
@@ -62,6 +66,15 @@ impl TopicConfigs {
 
     /// Returns the effective config of `topic`.
     pub fn of(&self, topic: &Topic) -> Arc<TopicConfig> {
+        let mut config = self.with_overrides_of(topic);
+        if self.is_compaction_disputed && !topic.overrides.contains_key("cleanup.policy") {
+            let config = Arc::make_mut(&mut config);
+            (config.min_compaction_lag_ms, config.max_compaction_lag_ms) = (i64::MAX, i64::MAX);
+        }
+        config
+    }
+
+    fn with_overrides_of(&self, topic: &Topic) -> Arc<TopicConfig> {
         if !self.has_defaults {
             return topic.config.clone();
         }
@@ -96,6 +109,22 @@ mod tests {
         let pairs = overrides.iter();
         let pairs = pairs.map(|(name, value)| (name.to_string(), value.to_string()));
         Topic::for_test(pairs.collect())
+    }
+
+    #[test]
+    fn a_default_to_compact_that_another_broker_lacks_requires_keys_but_removes_nothing() {
+        let mut broker = BrokerConfig::default();
+        let key = BrokerKey::find("log.cleanup.policy").expect("a key");
+        broker.set(key, "compact").expect("a value");
+        let other = (NodeId(2), CleanupDefaults::parse(&Overrides::new()));
+
+        let configs = TopicConfigs::beside(InForce::fixed(&broker), &[other]);
+
+        let plain = configs.of(&topic(&[]));
+        assert!(plain.cleanup.compact && !plain.cleanup.delete);
+        assert_eq!(plain.min_compaction_lag_ms, i64::MAX);
+        let compacted = configs.of(&topic(&[("cleanup.policy", "compact")]));
+        assert_eq!(compacted.min_compaction_lag_ms, 0);
     }
 
     #[test]

@@ -6,7 +6,9 @@ use crate::config::cluster::{ClusterConfig, Peer};
 use crate::metadata::cleanup_defaults::cleanup_overrides;
 use crate::view::BrokerView;
 use thalweg_admin::InForce;
-use thalweg_cluster::{Command, Findings, ListenerAddress, NodeState, Registration};
+use thalweg_cluster::{
+    Command, Findings, LAST_COPY_VERSION, ListenerAddress, NodeState, Registration,
+};
 
 impl BrokerView<'_> {
     /// Returns the command that registers this incarnation, or `None` on a standalone node.
@@ -26,8 +28,9 @@ impl BrokerView<'_> {
             level: config.metadata_version(),
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
-            cleanup_defaults: Some(cleanup_overrides(InForce::fixed(&self.config.broker))),
-            pauses_cleanup: self.metadata.history.cleanup_resumes_at.is_some(),
+            cleanup_defaults: (self.registers_cleanup_defaults())
+                .then(|| cleanup_overrides(InForce::fixed(&self.config.broker))),
+            cleanup_resumes_at: self.metadata.history.cleanup_resumes_at,
         });
         Some(Command::EnrollNode {
             node: self.config.node,
@@ -49,11 +52,19 @@ impl BrokerView<'_> {
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
             && member.level == nodes.peers.config().metadata_version()
             && member.listeners == self.registered_listeners(nodes.peers.config())
-            && member.cleanup_defaults.is_some()
-            && member.pauses_cleanup == self.metadata.history.cleanup_resumes_at.is_some()
+            && member.cleanup_defaults.is_some() == self.registers_cleanup_defaults()
+            && member.cleanup_resumes_at == self.metadata.history.cleanup_resumes_at
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.
         !is_current && nodes.local_state(known) == Some(NodeState::Live)
+    }
+
+    /// Returns false while a node is known to run an earlier release. It would drop the defaults
+    /// from its copy of the metadata, and not get them again after its upgrade.
+    fn registers_cleanup_defaults(&self) -> bool {
+        let known = self.metadata.known().into_iter();
+        let mut members = known.flat_map(|it| it.nodes().filter_map(|(node, _)| it.member(node)));
+        members.all(|it| it.level >= LAST_COPY_VERSION)
     }
 
     /// Returns the current listeners to register. All but the first can change at runtime.

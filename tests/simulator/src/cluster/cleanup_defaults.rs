@@ -6,6 +6,8 @@ use super::{Cluster, NODES};
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::{ShardId, Span};
+use thalweg_cluster::MIXED_SHARDS_VERSION;
+use thalweg_shard::testing::{OlderRelease, Overrides};
 
 const KEY: &str = "log.retention.ms";
 
@@ -74,4 +76,48 @@ fn a_shorter_default_applies_once_every_broker_has_restarted_with_it() {
 
         assert_eq!(kept(&mut cluster), expected);
     }
+}
+
+#[test]
+fn the_broker_that_keeps_the_most_is_not_removed_before_the_others_agree() {
+    let mut cluster = Cluster::down(6_741, 1);
+    cluster.node_configs.push((NODES - 1, KEY, "-1"));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.advance(Span::seconds(5));
+
+    let (code, message) = cluster.unregister(0, NODES - 1);
+
+    assert!(code != 0 && message.contains(KEY), "{code}: {message}");
+    let edit = edit_of(BROKER, "", &[(KEY, SET, Some("-1"))]);
+    assert_eq!(cluster.call(0, &edit, 1).responses[0].error_code, 0);
+    assert_eq!(cluster.unregister(0, NODES - 1).0, 0);
+}
+
+#[test]
+fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
+    let mut cluster = Cluster::down(6_742, 1);
+    let older_release = Some(OlderRelease {
+        metadata_version: MIXED_SHARDS_VERSION,
+        last_process: 1,
+    });
+    let overrides = Overrides {
+        older_release,
+        ..Overrides::default()
+    };
+    overrides.set();
+    let registered = |cluster: &mut Cluster| {
+        cluster.until_healthy();
+        cluster.advance(Span::seconds(10));
+        let known = cluster.metadata(0).expect("it is up");
+        let members = known.nodes().filter_map(|(node, _)| known.member(node));
+        members.filter(|it| it.cleanup_defaults.is_some()).count()
+    };
+    (0..NODES).for_each(|node| cluster.boot(node));
+    assert_eq!(registered(&mut cluster), 0);
+
+    cluster.kill(0);
+    cluster.boot(0);
+
+    assert_eq!(registered(&mut cluster), NODES);
 }

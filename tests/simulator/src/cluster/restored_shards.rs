@@ -141,7 +141,10 @@ fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes(
             let range = first.and_then(|it| shard.parts().owner.journal.range(it.stream));
             let member = cluster.metadata(0).and_then(|it| it.member(NodeId(0)));
             let is_kept = range.is_some_and(|(first, end)| first < end);
-            (is_kept, member.is_some_and(|it| it.pauses_cleanup))
+            (
+                is_kept,
+                member.is_some_and(|it| it.cleanup_resumes_at.is_some()),
+            )
         },
     );
 }
