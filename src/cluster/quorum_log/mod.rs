@@ -287,9 +287,9 @@ impl QuorumLog {
         self.uncommitted.1 >= 2 * STALLED_TICKS_MAX
     }
 
-    /// Returns true if this node votes, and the other voters commit what its disk has not flushed.
+    /// Returns true if the voters have committed what this node's disk has not flushed.
     pub fn is_disk_behind(&self) -> bool {
-        self.quorum.is_disk_behind() && self.voters().voters.contains(&self.local_node)
+        self.quorum.is_disk_behind()
     }
 
     /// Sets the time against which deadlines are checked. Must precede `on_message` and `settle` in

@@ -10,7 +10,7 @@ use thalweg_log::LeaderEpoch;
 use thalweg_runtime::sim::DiskFaults;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::DISK_IN_TROUBLE;
-use thalweg_wire::messages::DescribeClusterRequest;
+use thalweg_wire::messages::{DescribeClusterRequest, InitProducerIdRequest};
 
 /// A disk whose I/O takes half an hour on average.
 const HANGS: DiskFaults = DiskFaults {
@@ -325,4 +325,27 @@ fn a_failed_disk_moves_only_the_leaderships_of_its_shard() {
         let code = response.responses[0].partition_responses[0].error_code;
         assert_eq!(code, 0, "partition {partition}");
     }
+}
+
+#[test]
+fn a_node_without_a_vote_or_a_replica_reports_that_its_disk_hangs() {
+    let mut cluster = Cluster::down_of(6_743, &[1; 6]);
+    (0..cluster.nodes).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.advance(Span::seconds(30));
+    let voters = cluster.voters(0);
+    let observer = (0..6).find(|node| !voters.contains(node));
+    let observer = observer.expect("there are at most five voters");
+    let voter = usize::from(voters[0]);
+
+    cluster.set_faults(usize::from(observer), 0, HANGS);
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    cluster.send_request(voter, &request, 4);
+
+    cluster.until("the hung disk is registered", |it| {
+        let member = it
+            .metadata(voter)
+            .and_then(|it| it.member(NodeId(observer)));
+        member.is_some_and(|it| it.troubled == [ShardId::ZERO])
+    });
 }
