@@ -260,6 +260,7 @@ impl Shard {
     pub(super) fn start_listening(&mut self) {
         if self.clients.listeners.state == ListenState::Starting {
             self.clients.listeners.state = ListenState::Requested;
+            self.lifecycle.has_started = true;
             self.accept_damage();
             self.store_history_position();
             self.empty_former_replicas();

@@ -63,6 +63,8 @@ pub enum Stopping {
 pub struct Lifecycle {
     /// Whether shard 0 has proposed the leader epoch bump for this start.
     pub has_elected: bool,
+    /// Whether every shard has opened its partitions, so that the start can no longer fail.
+    pub has_started: bool,
     pub stopping: Option<Stopping>,
     /// During shutdown: the shards without outstanding replies.
     pub drained: BTreeSet<ShardId>,

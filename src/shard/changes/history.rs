@@ -9,7 +9,6 @@
 //! There are two exceptions: the operator has accepted the metadata for exactly this position, or a
 //! single node knows that it has lost the last changes of its own history.
 
-use crate::clients::listeners::ListenState;
 use crate::machine::Shard;
 use crate::message::Message;
 use thalweg_base::{ShardId, WallMs, is_planted};
@@ -28,7 +27,8 @@ impl Shard {
             return;
         };
         // Another shard may still refuse the start, and the right directory of shard 0 may return.
-        let has_started = self.clients.listeners.state != ListenState::Starting;
+        let has_started = self.lifecycle.has_started
+            || self.lifecycle.stopping.is_some() && is_planted("a failed start counts as a start");
         let is_due = !self.is_single()
             || self.metadata.history.is_replaced_early
             || has_started && known.topic_count() > 0;

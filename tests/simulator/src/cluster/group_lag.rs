@@ -1,17 +1,16 @@
 //! Tests of lag when a group's coordinator and its partitions' leaders are on different nodes.
 
-use std::sync::Arc;
-
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
 use crate::broker::group_lag::{ACCURATE_WITHIN, Lag, lags, record_at};
 use crate::broker::groups::commit_of;
 use crate::broker::observer::Observer;
 use thalweg_base::activity::GroupActivity;
-use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::{BACKLOG_VERSION, Command, Findings, Registration};
+use thalweg_base::{ShardId, Span};
+use thalweg_cluster::BACKLOG_VERSION;
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_runtime::sim::LinkSpeed;
+use thalweg_shard::testing::{OlderRelease, Overrides};
 use thalweg_wire::messages::ElectLeadersRequest;
 
 const PARTITIONS: i32 = 6;
@@ -191,19 +190,17 @@ fn lag_is_absent_while_responses_are_lost() {
 fn no_other_node_is_queried_while_one_runs_an_older_release() {
     let mut observed = Observed::start(805, [1; NODES]);
     let coordinator = observed.coordinator(0);
-    let shard = observed.cluster.net.world(coordinator);
-    let shard = shard.machine_mut(ShardId::ZERO);
-    let known = shard.and_then(|it| it.parts_mut().metadata.known.as_mut());
-    let known = known.expect("it is up");
-    let node = NodeId(((coordinator + 1) % NODES) as u16);
-    let facts = Arc::new(Registration {
-        level: BACKLOG_VERSION - 1,
-        ..Registration::clone(known.member(node).expect("it is registered"))
+    // The first process is node 0's, which registers that version at its next tick.
+    let older_release = Some(OlderRelease {
+        metadata_version: BACKLOG_VERSION - 1,
+        last_process: 1,
     });
-    let found = Findings::default();
+    let overrides = Overrides {
+        older_release,
+        ..Overrides::default()
+    };
 
-    let enrolled = known.apply(&Command::EnrollNode { node, facts, found });
-    enrolled.expect("the level differs");
+    overrides.set();
     observed.advance(ACCURATE_WITHIN);
 
     assert_eq!(observed.reports(), [(coordinator, vec![])]);

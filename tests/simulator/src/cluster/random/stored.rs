@@ -293,3 +293,13 @@ fn a_node_that_returns_with_fewer_shards_answers_every_request() {
         &["fault: node returns with fewer shards"],
     );
 }
+
+#[test]
+fn runs_notice_a_failed_start_that_keeps_the_present_shard_0_from_returning() {
+    let outline = Outline::of(&[3]).with(&[Feature::AddedShards]);
+    let outline = outline.with_small_limits();
+    let _planted = plant("a failed start counts as a start");
+    let has_exited = |it: Outcome| it.violations.values().any(|it| it.contains("ended: 74"));
+
+    assert!(outcomes(&outline, None).any(|(_, it)| has_exited(it)));
+}
