@@ -27,7 +27,8 @@ const STATE_BYTES: ByteCount = ByteCount::mib(32);
 const SHARD_STATE_BYTES_MIN: ByteCount = ByteCount::mib(16);
 const SHARD_STATE_BYTES_MAX: ByteCount = ByteCount::mib(64);
 
-/// The state up to which its kinds have their first share. That is about what 256 MiB leave.
+/// The first 64 MiB of state are divided by other shares than the rest. A broker in 256 MiB has
+/// about that much, and needs more of it for connections.
 const SMALL_STATE_BYTES: ByteCount = ByteCount::mib(64);
 
 /// A kind of that state: its name in the metrics, and its shares in 32nds, of `SMALL_STATE_BYTES`

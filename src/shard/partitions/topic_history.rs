@@ -27,7 +27,8 @@ pub struct TopicHistory {
 
 impl TopicHistory {
     pub fn producer_ids_allocated(&mut self, first: i64, count: u32) {
-        // The shard may have missed earlier blocks. Later gaps are ids that nobody has.
+        // The history begins with the first block that this shard sees. Ids that are skipped
+        // between two later blocks are given to no producer, so the range may include them.
         if self.producer_ids.is_empty() {
             self.producer_ids.start = first;
         }

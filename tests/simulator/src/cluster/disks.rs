@@ -343,9 +343,7 @@ fn a_node_without_a_vote_or_a_replica_reports_that_its_disk_hangs() {
     cluster.send_request(voter, &request, 4);
 
     cluster.until("the hung disk is registered", |it| {
-        let member = it
-            .metadata(voter)
-            .and_then(|it| it.member(NodeId(observer)));
-        member.is_some_and(|it| it.troubled == [ShardId::ZERO])
+        let known = it.metadata(voter);
+        known.is_some_and(|it| it.is_storage_offline(NodeId(observer), ShardId::ZERO))
     });
 }
