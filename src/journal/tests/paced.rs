@@ -28,6 +28,8 @@ enum Device {
     /// A virtual disk under a CPU quota: every 100 ms it pauses for 50 us for each operation of the
     /// last period beyond 150.
     Emulated,
+    /// A disk on a busy host: four times a second, at random, it pauses for 3 to 8 ms.
+    Noisy,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -186,6 +188,7 @@ impl Model {
             Device::Spaced => take_slot(now),
             Device::Pausing => period_began(now) + PERIOD / 10,
             Device::Emulated => period_began(now) + debt,
+            Device::Noisy => end_of_random_pause(now),
         }))
     }
 
@@ -200,6 +203,36 @@ impl Model {
             .filter_map(|it| it.journal.writer.pacer.rate())
             .collect()
     }
+}
+
+/// Returns the time from which `Device::Noisy` works in the 10 ms that contain `now`.
+fn end_of_random_pause(now: u64) -> u64 {
+    let slot = Span::millis(10).0;
+    let mut random = Random::with_seed(now / slot);
+    let pause = Span::millis(3 + random.below(6));
+    now - now % slot + pause.0 * u64::from(random.one_in(25))
+}
+
+fn median_with_random_stalls() -> Span {
+    let mut model = Model::warmed(2, Device::Noisy, Load::Open);
+    let latencies = model.run(Load::Open, Span::seconds(30));
+    latencies[latencies.len() / 2]
+}
+
+#[test]
+fn random_stalls_do_not_lower_the_limit_again_and_again() {
+    let median = median_with_random_stalls();
+
+    assert!(median <= Span::micros(500), "{median:?}");
+}
+
+#[test]
+fn if_any_stalls_lowered_the_limit_the_median_would_exceed_800_us() {
+    let _planted = plant("any stalls pace");
+
+    let median = median_with_random_stalls();
+
+    assert!(median > Span::micros(800), "{median:?}");
 }
 
 #[test]

@@ -13,8 +13,11 @@
 //! So a new limit is on trial: it is dropped if even the lowest step does not end the stalls, or if
 //! fewer entries get through. That trial holds only for its load, so a limit that starts to delay a
 //! very different load is dropped too, and learnt again if the stalls return.
+//!
+//! Stalls that come at random pass any trial, because they also end at random. So a limit is set or
+//! lowered only if its pause is short compared with the stalls of two windows in a row.
 
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{Span, Ticks, is_planted};
 
 /// Decisions are made at multiples of this time, from what was seen since the last one.
 const WINDOW: Span = Span::millis(500);
@@ -31,6 +34,9 @@ const RATE_MIN: u64 = 200;
 /// The limit after each of several throttled windows in a row, in percent of the rate that the
 /// window has reached. One more drops the limit.
 const LIMIT_PERCENTS: [u64; 3] = [80, 60, 60];
+/// The pause between groups is at most 1/32 of a window's stalled time: 1 ms if the device stalls
+/// for 6 ms in every 100 ms.
+const STALLED_TO_PAUSE: u64 = 32;
 /// A new limit is dropped if less than this percentage of the entries gets through.
 const ENTRIES_PERCENT_MIN: u64 = 90;
 /// A limit delays the load if the journal reaches this percentage of it.
@@ -49,6 +55,8 @@ struct Window {
     groups: u64,
     entries: u64,
     stalls: u64,
+    /// The time in which at least one write was stalled.
+    stalled: Span,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +77,8 @@ pub struct Pacer {
     window_ends: Ticks,
     /// The journal's count of entries when the window began.
     entries_before: u64,
+    /// The stalled time of the previous window.
+    stalled_before: Span,
     stall_ended: Ticks,
     next_write: Ticks,
     /// Stalls since the start.
@@ -87,6 +97,15 @@ impl Window {
         self.stalls >= STALLS_MIN
             && self.rate() > RATE_MIN
             && self.entries > self.groups + self.stalls
+    }
+
+    /// Returns the limit that follows this window after `in_a_row` throttled ones, if the stalls
+    /// justify its pause.
+    fn lower_rate(self, in_a_row: usize, stalled_before: Span) -> Option<u64> {
+        let rate = (self.rate() * LIMIT_PERCENTS.get(in_a_row)? / 100).max(RATE_MIN);
+        let pause_max = self.stalled.min(stalled_before).0 / STALLED_TO_PAUSE;
+        let is_short = Span::seconds(1).0 / rate <= pause_max || is_planted("any stalls pace");
+        (self.is_throttled() && is_short).then_some(rate)
     }
 }
 
@@ -126,6 +145,7 @@ impl Pacer {
     #[inline]
     pub fn on_written(&mut self, began: Ticks, now: Ticks) {
         if now >= began + STALL_MIN && now >= self.stall_ended + SAME_STALL {
+            self.window.stalled.0 += now.since(began.max(self.stall_ended)).0;
             self.stall_ended = now;
             // A write of the last window says nothing about the limit that was set since.
             self.window.stalls += u64::from(began + WINDOW >= self.window_ends);
@@ -138,6 +158,7 @@ impl Pacer {
         let mut window = std::mem::take(&mut self.window);
         window.entries = entries - std::mem::replace(&mut self.entries_before, entries);
         self.window_ends = Ticks((now.0 + 1).next_multiple_of(WINDOW.0));
+        let stalled_before = std::mem::replace(&mut self.stalled_before, window.stalled);
         let is_held = now < self.holds_until;
         let in_a_row = self.limit.map_or(0, |limit| limit.in_a_row);
         let has_slowed = self.limit.is_some_and(|limit| {
@@ -149,10 +170,12 @@ impl Pacer {
             (self.limit, self.holds_until) = (None, now + HOLD);
         } else if self.limit.is_some_and(|it| it.delays_another_load(window)) {
             (self.limit, self.holds_until) = (None, now);
-        } else if window.is_throttled() && (self.limit.is_some() || !is_held) {
+        } else if let Some(rate) = window.lower_rate(in_a_row, stalled_before)
+            && (self.limit.is_some() || !is_held)
+        {
             self.holds_until = now + HOLD;
             self.limit = Some(Limit {
-                rate: (window.rate() * LIMIT_PERCENTS[in_a_row] / 100).max(RATE_MIN),
+                rate,
                 throttled: window,
                 in_a_row: in_a_row + 1,
             });
