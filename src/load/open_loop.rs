@@ -30,6 +30,9 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 /// The delay before the first record is due, which lets all threads start.
 const START_AFTER_NS: u64 = 50_000_000;
 
+/// Consecutive records share one latency sample if their latencies differ by at most 1/128.
+const SAMPLE_PRECISION: f64 = 128.0;
+
 /// The due time of every record of every lane.
 pub struct Schedule<'a> {
     /// The schedule's start time. Reset once, before any send, if consumers had to join first.
@@ -93,6 +96,25 @@ impl<'a> Schedule<'a> {
         let stagger = self.stagger_ns * f64::from(lane.producer);
         let stagger = stagger + turn * each * self.request_records;
         self.start_ns.load(Ordering::Relaxed) + (stagger + each * record as f64) as u64
+    }
+
+    /// Returns the latencies at `now_ns` of `records`, which are in one batch of `lane`, each with
+    /// its number of records. A sample has the latency of its oldest record, so none is too low.
+    /// One sample per record took a fifth of a core at 2 M records/s, and delayed later responses.
+    pub(crate) fn latencies(
+        &self,
+        lane: Lane,
+        mut records: Range<u64>,
+        now_ns: u64,
+    ) -> impl Iterator<Item = (u64, u64)> {
+        let each_ns = self.sticky_ns.unwrap_or_else(|| self.interval_ns(lane));
+        let records_per_ns = 1.0 / (each_ns * SAMPLE_PRECISION);
+        std::iter::from_fn(move || {
+            let latency = now_ns.saturating_sub(self.due_ns(lane, records.next()?));
+            let more = ((latency as f64 * records_per_ns) as u64).min(records.end - records.start);
+            records.start += more;
+            Some((latency, 1 + more))
+        })
     }
 
     /// Returns the due time of a producer's record number `record`, allowing for lane splits.
@@ -470,9 +492,9 @@ fn count_latencies(
     let each = job.batches.records;
     for first in records.step_by(each as usize) {
         let first = progress.record_in_lane(first);
-        for record in first..first + u64::from(each) {
-            let due = schedule.due_ns(progress.lane, record);
-            tally.latency(now_ns.saturating_sub(due), 1);
+        let batch = first..first + u64::from(each);
+        for (latency, count) in schedule.latencies(progress.lane, batch, now_ns) {
+            tally.latency(latency, count);
         }
     }
 }
@@ -508,92 +530,5 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::measure::Shared;
-    use crate::route::Numbering;
-
-    #[test]
-    fn records_are_due_at_the_rate_of_all_lanes_together() {
-        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
-        plan.producers = 4;
-        // The second leader has twice as many partitions as the first.
-        let leaders = [0, 1, 1, 0, 1, 1];
-        let addresses = [plan.address; 2];
-        let route = Route::new(4, &addresses, &leaders, None, Numbering::of(&plan));
-        let schedule = Schedule::new(&plan, &route, 1_200, 10, 0);
-
-        let second_of = |leader, records| {
-            let lane = Lane {
-                producer: 1,
-                leader,
-            };
-            schedule.due_ns(lane, records) - schedule.due_ns(lane, 0)
-        };
-
-        // 100 and 200 records/s from each of four producers.
-        assert_eq!(second_of(0, 100), 1_000_000_000);
-        assert_eq!(second_of(1, 200), 1_000_000_000);
-    }
-
-    #[test]
-    fn due_records_that_were_never_sent_count_as_waiting_until_the_end() {
-        let plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
-        let route = Route::new(1, &[plan.address], &[0; 6], None, Numbering::of(&plan));
-        let schedule = Schedule::new(&plan, &route, 1_000, 10, 0);
-        let shared = Shared::new();
-        let mut tally = Tally::new(&shared, &shared.produced);
-        let lane = route.lanes()[0];
-        let stopped = schedule.due_ns(lane, 0) + 1_005_500_000;
-
-        // With ten records per request, the last fully due request ends with record 999.
-        count_unsent(
-            |it| schedule.due_ns(lane, it),
-            (500, 10),
-            stopped,
-            &mut tally,
-        );
-
-        let side = tally.finish();
-        assert_eq!(side.overdue, 406, "those that have waited for over 100 ms");
-        assert!(side.silence_ns_max > 1_000_000_000, "no reply has come");
-        let latencies = side.latencies;
-        assert_eq!(latencies.len(), 500);
-        let ms = |quantile| latencies.value_at_quantile(quantile) / 1_000_000;
-        assert_eq!((ms(0.0), ms(1.0)), (6, 505));
-    }
-
-    #[test]
-    fn a_batch_fills_for_the_whole_linger_however_many_leaders_share_the_partitions() {
-        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
-        (plan.producers, plan.partitions, plan.request_batches) = (2, 6, 6);
-        (plan.rate, plan.linger) = (Some(120_000), Duration::from_millis(5));
-
-        let records = [1, 2, 6].map(|leaders| plan.batch_records_max(leaders));
-
-        // Each producer has 10,000 records a second for each partition.
-        assert_eq!(records, [50; 3]);
-    }
-
-    #[test]
-    fn many_low_rate_producers_keep_the_rate_from_the_first_second() {
-        let mut plan = Plan::new(([127, 0, 0, 1], 1).into(), "t");
-        (plan.producers, plan.request_batches) = (500, 1);
-        let leaders = [0, 1, 0, 1, 0, 1];
-        let addresses = [plan.address; 2];
-        let route = Route::new(500, &addresses, &leaders, None, Numbering::of(&plan));
-        let schedule = Schedule::new(&plan, &route, 500, 1, 0);
-
-        let mut seconds = [0; 4];
-        for lane in route.lanes() {
-            for record in 0..4 {
-                let due = schedule.due_ns(lane, record) - START_AFTER_NS;
-                if let Some(second) = seconds.get_mut((due / 1_000_000_000) as usize) {
-                    *second += 1;
-                }
-            }
-        }
-
-        assert_eq!(seconds, [500; 4]);
-    }
-}
+#[path = "open_loop_tests.rs"]
+mod tests;

@@ -109,9 +109,8 @@ impl<'a> Sink<'a> {
                 number: seen.first / batch_records,
             };
             let (lane, first) = schedule.first_record(seen.stream / partitions, slot);
-            for record in first..first + seen.count {
-                let due = schedule.due_ns(lane, record);
-                tally.latency(now_ns.saturating_sub(due), 1);
+            for (latency, count) in schedule.latencies(lane, first..first + seen.count, now_ns) {
+                tally.latency(latency, count);
             }
         }
     }
