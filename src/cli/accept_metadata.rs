@@ -17,6 +17,7 @@ use thalweg_base::ShardId;
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::{Metadata, MetadataLog};
 use thalweg_log::CopyId;
+use thalweg_shard::Manifest;
 
 /// The differences between a shard's journal and the metadata.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +56,14 @@ pub fn survey(dir: &DataDir, metadata: &Metadata) -> Vec<ShardSurvey> {
     shards.collect()
 }
 
+/// Returns a manifest that lets these shards start although the metadata lacks their positions.
+pub fn accepting(manifest: &Manifest, shards: &[ShardSurvey]) -> Manifest {
+    let position = |it: &ShardSurvey| Some((it.shard.0, it.lacked?));
+    let mut manifest = manifest.clone();
+    (manifest.accepted_history).extend(shards.iter().filter_map(position));
+    manifest
+}
+
 /// Reports what a start with this metadata would lose and, with `--execute`, allows that start.
 pub fn run(options: &Recover) -> Result<u8, Failure> {
     let mut dir = data_dir::hold(&options.data_dir)?;
@@ -68,12 +77,7 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     }
     shards.retain(|it| it.lacked.is_some());
     if options.execute && !shards.is_empty() {
-        let mut manifest = dir.manifest.clone();
-        let positions = shards
-            .iter()
-            .filter_map(|it| Some((it.shard.0, it.lacked?)));
-        manifest.accepted_history.extend(positions);
-        dir.rewrite(manifest)?;
+        dir.rewrite(accepting(&dir.manifest, &shards))?;
     }
     let unknown: usize = shards.iter().map(|it| it.unknown).sum();
     let shards = Vec::from_iter(shards.iter().map(|it| it.shard.0));

@@ -120,6 +120,8 @@ impl DataDir {
         }
         fs::remove_file(self.path.join("manifest.toml"))?;
         fs::remove_file(self.path.join("lock"))?;
+        // Most directories do not have this file.
+        let _ = fs::remove_file(self.path.join(super::omitted_defaults::FILE));
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             // Left over from an interrupted disk probe (`runtime::probe`).
@@ -493,18 +495,21 @@ fn read_manifest(path: &Path) -> Result<Option<Manifest>, Failure> {
     Ok(Some(manifest))
 }
 
-/// Writes the manifest atomically: temporary file, fsync, rename.
 fn write_manifest(path: &Path, manifest: Manifest) -> Result<Manifest, Failure> {
-    let (draft, name) = (path.join("manifest.toml.new"), path.join("manifest.toml"));
+    replace_file(path, "manifest.toml", &manifest.to_text()).map(|()| manifest)
+}
+
+/// Writes a file in the directory `path` atomically: temporary file, fsync, rename.
+pub(super) fn replace_file(path: &Path, file: &str, text: &str) -> Result<(), Failure> {
+    let (draft, name) = (path.join(format!("{file}.new")), path.join(file));
     let write = || -> std::io::Result<()> {
         let mut file = File::create(&draft)?;
-        file.write_all(manifest.to_text().as_bytes())?;
+        file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&draft, &name)
     };
     write().map_err(|error| io_failure("write", &name, &error))?;
-    sync(path)?;
-    Ok(manifest)
+    sync(path)
 }
 
 fn sync(path: &Path) -> Result<(), Failure> {

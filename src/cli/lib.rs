@@ -44,6 +44,7 @@ mod memory;
 pub mod metrics;
 pub mod monitoring;
 mod node_numbers;
+mod omitted_defaults;
 mod partition_stats;
 pub mod paths;
 pub mod peers;

@@ -11,7 +11,7 @@ use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::accept_metadata::{self, survey};
+use super::accept_metadata::{self, accepting, survey};
 use super::arguments::Output;
 use super::data_dir::{self, DataDir};
 use super::inspect::{Nothing, open_journal, unreadable};
@@ -57,7 +57,7 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
     let (metadata, end, committed) = read_metadata(&dir)?;
     let recovery = plan_recovery(options, &metadata, end)?;
     check_same_history(&recovery, committed)?;
-    let (node, shards) = (dir.manifest.node, survey(&dir, &metadata));
+    let (node, mut shards) = (dir.manifest.node, survey(&dir, &metadata));
     let unknown = shards.iter().map(|it| it.unknown).sum();
     let report = RecoveryReport {
         needs_acceptance: (shards.iter()).any(|it| it.lacked.is_some() && it.unknown > 0),
@@ -65,12 +65,10 @@ pub fn run(options: &Recover) -> Result<u8, Failure> {
         ..RecoveryReport::of((&metadata, end), node, &recovery.survivors, unknown)
     };
     if options.execute {
-        let mut manifest = dir.manifest.clone();
-        manifest.recovery = Some(recovery.clone());
         // A recovery accepts the loss of changes, but not that of the records on this node.
-        let known = shards.iter().filter(|it| it.unknown == 0);
-        let positions = known.filter_map(|it| Some((it.shard.0, it.lacked?)));
-        manifest.accepted_history.extend(positions);
+        shards.retain(|it| it.unknown == 0);
+        let mut manifest = accepting(&dir.manifest, &shards);
+        manifest.recovery = Some(recovery.clone());
         dir.rewrite(manifest)?;
     }
     match options.output {
@@ -319,7 +317,8 @@ impl RecoveryReport {
             &self.lost,
         );
         text += "Records, topics and settings that the other nodes accepted without this node are \
-             lost, too.\n";
+             lost, too. Retention and compaction pause for an hour, or until this node restarts, \
+             so that you can check their configs.\n";
         let others = if self.has_separate_brokers {
             "Do not empty the brokers' data directories: they have the only records."
         } else {

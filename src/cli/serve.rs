@@ -26,6 +26,7 @@ use super::disk_space::DataDisks;
 use super::foreign_files;
 use super::memory::MemoryBudget;
 use super::metrics;
+use super::omitted_defaults;
 use super::peers::Peers;
 use super::requirements::{self, Machine, Storage};
 use super::security::Security;
@@ -69,9 +70,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let servers = Servers::bind(&settings, &security, &addresses, metrics)?;
     // From here on, a signal must trigger a clean shutdown.
     let stopper = stopper(options)?;
-    let new = wanted(&settings, cores);
-    let mut data_dir = DataDir::open_for(&settings.directories, new, peers.is_some())?;
-    peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
+    let data_dir = open_data_dir(&mut settings, cores, peers.as_ref())?;
     let serve = || {
         let storage = requirements::check_data_dirs(
             &settings.directories,
@@ -126,6 +125,19 @@ fn join(settings: &mut Settings, cores: usize) -> Result<Option<Peers>, Failure>
     // The shards derive these defaults again only when the number of nodes changes.
     replicate(&mut settings.broker, peers.count());
     Ok(Some(peers))
+}
+
+/// Opens the data directory, and updates the settings that it records.
+fn open_data_dir(
+    settings: &mut Settings,
+    cores: usize,
+    peers: Option<&Peers>,
+) -> Result<DataDir, Failure> {
+    let new = wanted(settings, cores);
+    let mut data_dir = DataDir::open_for(&settings.directories, new, peers.is_some())?;
+    peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
+    omitted_defaults::restore(&data_dir.path, &mut settings.broker, &mut settings.notes)?;
+    Ok(data_dir)
 }
 
 /// Returns the properties of the data directory, in case it is new.

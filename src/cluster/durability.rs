@@ -36,7 +36,7 @@ impl Metadata {
         overrides: &Overrides,
         config: &TopicConfig,
     ) -> bool {
-        let is_default = self.members.facts.values().any(|it| it.relaxes_by_default);
+        let is_default = self.registrations().any(|it| it.relaxes_by_default);
         (config.flush_within(0).is_some()
             || is_default && !overrides.contains_key("flush.messages"))
             && !INTERNAL_TOPICS.contains(&topic)

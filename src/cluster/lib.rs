@@ -23,6 +23,7 @@ pub mod command;
 
 pub mod balance;
 pub mod change;
+pub mod cleanup_defaults;
 pub mod deadline;
 pub mod decide;
 pub mod edit;

@@ -315,6 +315,11 @@ impl Metadata {
         self.members.facts.get(&node)
     }
 
+    /// Returns the registrations of all cluster nodes, also of those that are fenced.
+    pub fn registrations(&self) -> impl Iterator<Item = &Arc<Registration>> {
+        self.members.facts.values()
+    }
+
     /// Returns true if the node is registered, and neither fenced nor shutting down.
     pub fn is_live(&self, node: NodeId) -> bool {
         self.member(node)

@@ -61,7 +61,7 @@ impl Metadata {
     /// Returns the highest metadata version that all nodes support. It gates new kinds of changes,
     /// which an older node could not apply.
     pub fn metadata_version(&self) -> u16 {
-        let all = self.members.facts.values();
+        let all = self.registrations();
         all.map(|facts| facts.level).min().unwrap_or(0)
     }
 

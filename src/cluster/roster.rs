@@ -273,8 +273,8 @@ impl Metadata {
     /// Checks that a node can be removed.
     ///
     /// # Errors
-    /// `NotPossible` if it has replicas, which the message names, if no other node could vote, or
-    /// if another node does not support removals.
+    /// `NotPossible` if it has replicas, which the message names, if no other node could vote, if
+    /// only its defaults keep some records, or if another node does not support removals.
     pub fn check_removal(&self, node: NodeId) -> Result<(), Refusal> {
         // An outdated node that is down must not prevent its own removal.
         let counts = |(id, it): &(&NodeId, &Arc<super::Registration>)| {
@@ -286,6 +286,7 @@ impl Metadata {
             return Err(impossible(why));
         }
         self.check_no_replicas(node)?;
+        self.check_others_keep_as_much(node)?;
         self.check_other_may_vote(node)
     }
 

@@ -52,6 +52,17 @@ fn the_memory_limit_evicts_only_idle_producers_without_an_open_transaction() {
 }
 
 #[test]
+fn idle_producers_are_evicted_without_retention() {
+    let mut world = with_producers(World::with(&[]), 10);
+    world.partitions.limit_producers(1);
+
+    let later = world.now.ticks + Span::seconds(3_601);
+    world.partitions.expire_producers(later, 10);
+
+    assert_eq!(world.partitions.evicted_producers().idle, 10);
+}
+
+#[test]
 fn below_the_memory_limit_idle_producers_stay_until_they_expire() {
     let mut world = with_producers(World::with(&[]), 10);
 

@@ -5,7 +5,7 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::Partitions;
 pub use super::retention_clock::{RetentionClock, RetentionTime};
-use thalweg_base::{Span, WallMs, is_planted};
+use thalweg_base::{Span, Ticks, WallMs, is_planted};
 use thalweg_journal::{Extent, Journal, JournalError, StreamId};
 
 impl Partitions {
@@ -37,6 +37,19 @@ impl Partitions {
             removed += self.retain_short(journal, time)?;
         }
         Ok(removed)
+    }
+
+    /// Expires the idle producers of the next `count` partitions. Call instead of `retain` while no
+    /// record may be deleted.
+    pub fn expire_producers(&mut self, now: Ticks, count: usize) {
+        let expiration = self.settings.producer_expiration;
+        for _ in 0..count.min(self.slots.len()) {
+            let slot = self.retention_cursor % self.slots.len();
+            if let Some(partition) = &mut self.slots[slot] {
+                self.producer_count.expire(partition, now, expiration);
+            }
+            self.retention_cursor = slot + 1;
+        }
     }
 
     /// Declares that records of leader epochs before `epoch` arrived long before startup, so that

@@ -80,6 +80,7 @@ impl Shard {
         partitions.restore_high_watermarks(saved.into_iter().map(|it| (it.0, it.1.into())));
         let opened = open_controller(&mut boot, &mut journal, &mut partitions, &config)?;
         let is_tail_lost = opened.as_ref().is_some_and(|it| it.is_tail_lost);
+        let is_recovered = opened.as_ref().is_some_and(|it| it.is_recovered);
         let (controller, metadata) = opened.map(|it| (it.controller, it.metadata)).unzip();
         let mut random = Random::with_seed(boot.seed);
         let mut secrets = SecureRandom::new(boot.secret_seed);
@@ -102,6 +103,9 @@ impl Shard {
             config,
         };
         shard.metadata.history.is_tail_lost = is_tail_lost;
+        if is_recovered && !is_planted("a recovery does not pause retention") {
+            shard.pause_cleanup();
+        }
         // A cluster member must first catch up with the quorum's metadata.
         if shard.metadata.known.is_some() && shard.nodes.is_none() {
             shard.load_broker_configs();
@@ -139,6 +143,8 @@ struct OpenedController {
     metadata: Metadata,
     /// Whether the last changes may be lost, and no other node has them.
     is_tail_lost: bool,
+    /// Whether this start applies a recovery, which may have lost a change of a retention.
+    is_recovered: bool,
 }
 
 /// Opens the controller. Returns `None` except on shard 0.
@@ -153,23 +159,20 @@ fn open_controller(
         return Ok(None);
     }
     if let Some(cluster) = &config.cluster {
-        let log = open_quorum(boot, journal, partitions, config);
+        let log = open_quorum(boot, journal, partitions, config).map_err(ShardError::Metadata)?;
         let recovery = cluster.recovery.as_ref();
-        let log = log.and_then(|log| {
-            apply_recovery(log, recovery, (&mut *boot, &mut *journal), config.node)
-        });
+        let recovery = recovery.filter(|order| order.from == metadata_of(&log).cluster_id());
+        let log = apply_recovery(log, recovery, (&mut *boot, &mut *journal), config.node);
         let log = log.map_err(ShardError::Metadata)?;
-        let metadata = match &log {
-            Ok(quorum) => quorum.metadata().clone(),
-            Err(archive) => {
-                check_rejoin(archive)?;
-                archive.metadata().clone()
-            }
-        };
+        if let Err(archive) = &log {
+            check_rejoin(archive)?;
+        }
+        let metadata = metadata_of(&log).clone();
         return Ok(Some(OpenedController {
             controller: Controller::for_cluster(log, boot.shard, shards),
             metadata,
             is_tail_lost: partitions.is_metadata_cut_short(),
+            is_recovered: recovery.is_some(),
         }));
     }
     let log = MetadataLog::open(journal, boot.directory).map_err(ShardError::Metadata)?;
@@ -182,6 +185,7 @@ fn open_controller(
         metadata: log.metadata().clone(),
         controller: Controller::new(log, boot.shard, shards),
         is_tail_lost: is_behind || partitions.is_metadata_cut_short(),
+        is_recovered: false,
     }))
 }
 
@@ -259,19 +263,21 @@ fn open_quorum(
     }
 }
 
-/// Applies a pending `thalweg cluster recover` order to the opened log, if one matches the cluster
-/// id.
+fn metadata_of(log: &Result<QuorumLog, MetadataLog>) -> &Metadata {
+    match log {
+        Ok(quorum) => quorum.metadata(),
+        Err(archive) => archive.metadata(),
+    }
+}
+
+/// Applies a pending `thalweg cluster recover` order to the opened log.
 fn apply_recovery(
     log: Result<QuorumLog, MetadataLog>,
     recovery: Option<&Recovery>,
     (boot, journal): (&mut Boot<'_>, &mut Journal),
     node: NodeId,
 ) -> Result<Result<QuorumLog, MetadataLog>, MetadataError> {
-    let known = match &log {
-        Ok(quorum) => quorum.metadata(),
-        Err(archive) => archive.metadata(),
-    };
-    let Some(recovery) = recovery.filter(|order| order.from == known.cluster_id()) else {
+    let Some(recovery) = recovery else {
         return Ok(log);
     };
     if recovery.joins {
@@ -279,7 +285,7 @@ fn apply_recovery(
             ?recovery,
             "this node joins the recovered cluster, as ordered"
         );
-        return Ok(Err(MetadataLog::discarding(known, journal)));
+        return Ok(Err(MetadataLog::discarding(metadata_of(&log), journal)));
     }
     thalweg_base::warn!(?recovery, "this node re-creates the cluster, as ordered");
     let may_prepare = !is_planted("a recovery meets a busy journal");

@@ -7,7 +7,7 @@ use crate::partitions::Owner;
 use crate::partitions::retention::ClockReading;
 use crate::turn::Turn;
 use thalweg_base::limits::TICK_WAIT;
-use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs};
+use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs, is_planted};
 use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::ScrubSettings;
 use thalweg_log::{ClockEvent, RetentionClock, RetentionTime};
@@ -54,9 +54,7 @@ impl Shard {
         };
         log_clock_event(event, &self.turn);
         self.propose_detached(saves);
-        if !self.is_cleanup_paused() {
-            self.clean_up(time);
-        }
+        self.clean_up(time);
         self.owner.journal.survey();
         self.coordinators.groups.tick(time.at, &mut self.turn);
         self.coordinators.transactions.tick(time.at, &mut self.turn);
@@ -64,9 +62,13 @@ impl Shard {
 
     /// Applies retention to the next partitions, and finds those that need compaction.
     fn clean_up(&mut self, time: RetentionTime) {
+        let is_paused = self.is_cleanup_paused() || self.awaits_current_configs();
         let owner = &mut self.owner;
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(owner.partitions.count(), round);
+        if is_paused {
+            return owner.partitions.expire_producers(time.ticks, count);
+        }
         if let Err(error) = owner.partitions.retain(&mut owner.journal, time, count) {
             thalweg_base::warn!(
                 ?error,
@@ -74,6 +76,16 @@ impl Shard {
             );
         }
         owner.check_compaction(time);
+    }
+
+    /// Returns whether cleanup must wait because a retention may have been raised without this
+    /// node's knowledge. Its log start offsets would apply to all replicas once it leads again.
+    /// A node that cannot write does not wait, because it may need the space to catch up.
+    fn awaits_current_configs(&self) -> bool {
+        self.owner.may_be_deposed(self.turn.now.ticks)
+            && !self.metadata.quorum.is_held_up
+            && !self.owner.journal.is_full()
+            && !is_planted("a cut-off node applies retention")
     }
 }
 

@@ -66,7 +66,7 @@ impl Metadata {
 
     /// Returns true if a registered node does not support `ELASTIC_VERSION`.
     pub(crate) fn has_older_node(&self) -> bool {
-        let mut members = self.members.facts.values();
+        let mut members = self.registrations();
         members.any(|it| it.level < ELASTIC_VERSION)
     }
 }

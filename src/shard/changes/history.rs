@@ -97,9 +97,7 @@ impl Shard {
     /// Partitions and their leaders move, so a pause holds on every shard of every node.
     pub(crate) fn is_cleanup_paused(&self) -> bool {
         let known = self.metadata.known().filter(|_| self.nodes.is_some());
-        let members = known
-            .iter()
-            .flat_map(|it| it.nodes().filter_map(|(node, _)| it.member(node)));
+        let members = known.into_iter().flat_map(|it| it.registrations());
         let ends = members.filter_map(|it| it.cleanup_resumes_at);
         let mut ends = ends.chain(self.metadata.history.cleanup_resumes_at);
         ends.any(|end| self.turn.now.wall < end)

@@ -7,7 +7,6 @@
 //!
 //! Start reading at `MetadataCopy`, then `Controller::propose`.
 
-pub mod cleanup_defaults;
 pub mod controller;
 pub mod log_reports;
 pub mod quorum_status;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
 use thalweg_admin::InForce;
 use thalweg_base::NodeId;
 use thalweg_cluster::Topic;
+use thalweg_cluster::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
 use thalweg_log::{Conversion, TopicConfig};
 use thalweg_wire::batch::Codec;
 
@@ -41,7 +41,7 @@ impl TopicConfigs {
             TopicConfig::default()
         });
         // These are parsed apart, so that another key's invalid value cannot shorten a retention.
-        let local = CleanupDefaults::parse(&cleanup_overrides(broker));
+        let local = CleanupDefaults::parse(&cleanup_overrides(broker.topic_defaults()));
         let all = others.iter().map(|(_, defaults)| *defaults);
         let agreed = all.fold(local, CleanupDefaults::keeping_most);
         agreed.apply_to(&mut plain);
@@ -125,6 +125,22 @@ mod tests {
         assert_eq!(plain.min_compaction_lag_ms, i64::MAX);
         let compacted = configs.of(&topic(&[("cleanup.policy", "compact")]));
         assert_eq!(compacted.min_compaction_lag_ms, 0);
+    }
+
+    #[test]
+    fn compaction_keeps_values_and_tombstones_as_long_as_any_broker_would() {
+        let keys = ["min.compaction.lag.ms", "delete.retention.ms"];
+        let longer = Overrides::from(keys.map(|key| (key.to_owned(), "999000000".to_owned())));
+        let other = (
+            NodeId(2),
+            CleanupDefaults::parse(&cleanup_overrides(longer)),
+        );
+
+        let configs = TopicConfigs::beside(InForce::fixed(&BrokerConfig::default()), &[other]);
+
+        let config = configs.of(&topic(&[("cleanup.policy", "compact")]));
+        assert_eq!(config.min_compaction_lag_ms, 999_000_000);
+        assert_eq!(config.delete_retention_ms, 999_000_000);
     }
 
     #[test]

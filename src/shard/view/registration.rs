@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::config::cluster::{ClusterConfig, Peer};
-use crate::metadata::cleanup_defaults::cleanup_overrides;
 use crate::view::BrokerView;
 use thalweg_admin::InForce;
+use thalweg_cluster::cleanup_defaults::cleanup_overrides;
 use thalweg_cluster::{
     Command, Findings, LAST_COPY_VERSION, ListenerAddress, NodeState, Registration,
 };
@@ -29,7 +29,7 @@ impl BrokerView<'_> {
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
             cleanup_defaults: (self.registers_cleanup_defaults())
-                .then(|| cleanup_overrides(InForce::fixed(&self.config.broker))),
+                .then(|| cleanup_overrides(InForce::fixed(&self.config.broker).topic_defaults())),
             cleanup_resumes_at: self.metadata.history.cleanup_resumes_at,
         });
         Some(Command::EnrollNode {
@@ -62,9 +62,8 @@ impl BrokerView<'_> {
     /// Returns false while a node is known to run an earlier release. It would drop the defaults
     /// from its copy of the metadata, and not get them again after its upgrade.
     fn registers_cleanup_defaults(&self) -> bool {
-        let known = self.metadata.known().into_iter();
-        let mut members = known.flat_map(|it| it.nodes().filter_map(|(node, _)| it.member(node)));
-        members.all(|it| it.level >= LAST_COPY_VERSION)
+        let known = self.metadata.known();
+        known.is_none_or(|it| it.registrations().all(|it| it.level >= LAST_COPY_VERSION))
     }
 
     /// Returns the current listeners to register. All but the first can change at runtime.

@@ -7,7 +7,6 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
-use crate::metadata::cleanup_defaults::CleanupDefaults;
 use crate::view::BrokerView;
 use thalweg_base::{NodeId, Ticks};
 use thalweg_cluster::Command;
@@ -199,13 +198,6 @@ fn check(
         (Goal::RemoveVoter, _) if !votes => {
             let why = format!("node {number} is not a voter");
             Err(ApiError::new(ErrorCode::VoterNotFound, why))
-        }
-        (Goal::Unregister, Some(known)) if CleanupDefaults::depend_on(known, node) => {
-            Err(invalid(format!(
-                "node {number} keeps more by default than the other brokers, which would delete \
-                 records once it is removed: first set log.retention.ms, log.retention.bytes and \
-                 log.cleanup.policy for all brokers, and delete those that are set for one"
-            )))
         }
         _ => Ok(node),
     }

@@ -1,4 +1,4 @@
-//! Brokers whose defaults for retention differ.
+//! Brokers whose defaults for retention differ, or that have missed a change of them.
 
 use super::planted::check;
 use super::scripted::TOPIC;
@@ -6,7 +6,7 @@ use super::{Cluster, NODES};
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::MIXED_SHARDS_VERSION;
+use thalweg_cluster::{MIXED_SHARDS_VERSION, Recovery};
 use thalweg_shard::testing::{OlderRelease, Overrides};
 
 const KEY: &str = "log.retention.ms";
@@ -78,6 +78,53 @@ fn a_shorter_default_applies_once_every_broker_has_restarted_with_it() {
     }
 }
 
+/// Gives the records 40 s, and lifts that limit while node 0 is cut off.
+fn with_a_missed_change() -> Cluster {
+    let mut cluster = with_one_short_retention();
+    let set = |cluster: &mut Cluster, value: &str| {
+        let edit = edit_of(BROKER, "", &[(KEY, SET, Some(value))]);
+        assert_eq!(cluster.call(1, &edit, 1).responses[0].error_code, 0);
+    };
+    set(&mut cluster, "40000");
+    cluster.advance(Span::seconds(1));
+    cluster.isolate(0);
+    cluster.advance(Span::seconds(10));
+    set(&mut cluster, "-1");
+    cluster
+}
+
+#[test]
+fn a_leader_that_is_cut_off_does_not_apply_a_retention_that_was_lifted() {
+    let outcomes = [NODES, NODES - 1];
+
+    check("a cut-off node applies retention", outcomes, || {
+        kept(&mut with_a_missed_change())
+    });
+}
+
+#[test]
+fn a_recovery_leaves_time_to_repeat_a_lost_change_of_the_retention() {
+    check("a recovery does not pause retention", [NODES, 0], || {
+        let mut cluster = with_a_missed_change();
+        let known = cluster.metadata(0).expect("it is up");
+        let recovery = Recovery {
+            from: known.cluster_id().to_owned(),
+            to: "recovered".to_owned(),
+            ..Recovery::default()
+        };
+        (0..NODES).for_each(|node| cluster.kill(node));
+        (1..NODES).for_each(|node| cluster.wipe(node));
+        cluster.net.heal();
+
+        cluster.recovery = Some((0, recovery));
+        (0..NODES).for_each(|node| cluster.boot(node));
+        cluster.until_healthy();
+
+        cluster.advance(Span::seconds(60));
+        kept(&mut cluster)
+    });
+}
+
 #[test]
 fn the_broker_that_keeps_the_most_is_not_removed_before_the_others_agree() {
     let mut cluster = Cluster::down(6_741, 1);
@@ -110,7 +157,7 @@ fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
         cluster.until_healthy();
         cluster.advance(Span::seconds(10));
         let known = cluster.metadata(0).expect("it is up");
-        let members = known.nodes().filter_map(|(node, _)| known.member(node));
+        let members = known.registrations();
         members.filter(|it| it.cleanup_defaults.is_some()).count()
     };
     (0..NODES).for_each(|node| cluster.boot(node));

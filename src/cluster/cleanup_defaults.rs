@@ -4,12 +4,19 @@
 //! one broker that was started without the cluster's configuration would delete the records of all
 //! replicas. Each broker therefore registers its static defaults, and all use what keeps the most.
 
-use thalweg_admin::{BrokerConfig, InForce};
+use super::command::BrokerScope;
+use super::decide::Refusal;
+use super::metadata::Metadata;
 use thalweg_base::{NodeId, is_planted};
-use thalweg_cluster::Metadata;
-use thalweg_log::{CleanupPolicy, Overrides, TopicConfig};
+use thalweg_log::{CleanupPolicy, ConfigKey, Overrides, TopicConfig};
 
-const KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+const KEYS: [&str; 5] = [
+    "cleanup.policy",
+    "retention.bytes",
+    "retention.ms",
+    "min.compaction.lag.ms",
+    "delete.retention.ms",
+];
 
 /// The values of a topic config that decide which records are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,11 +24,12 @@ pub struct CleanupDefaults {
     policy: CleanupPolicy,
     retention_ms: Option<i64>,
     retention_bytes: Option<u64>,
+    min_compaction_lag_ms: i64,
+    delete_retention_ms: i64,
 }
 
-/// Returns the defaults that `broker` sets for the topic keys of cleanup.
-pub fn cleanup_overrides(broker: InForce<'_>) -> Overrides {
-    let mut defaults = broker.topic_defaults();
+/// Returns those of a broker's topic defaults that concern cleanup.
+pub fn cleanup_overrides(mut defaults: Overrides) -> Overrides {
     defaults.retain(|key, _| KEYS.contains(&key.as_str()));
     defaults
 }
@@ -34,6 +42,8 @@ impl CleanupDefaults {
         },
         retention_ms: None,
         retention_bytes: None,
+        min_compaction_lag_ms: i64::MAX,
+        delete_retention_ms: i64::MAX,
     };
 
     /// Parses the result of `cleanup_overrides`. Values that are not understood delete nothing.
@@ -42,6 +52,8 @@ impl CleanupDefaults {
             policy: config.cleanup,
             retention_ms: config.retention_ms,
             retention_bytes: config.retention_bytes,
+            min_compaction_lag_ms: config.min_compaction_lag_ms,
+            delete_retention_ms: config.delete_retention_ms,
         })
     }
 
@@ -56,17 +68,19 @@ impl CleanupDefaults {
 
     fn of(known: &Metadata, node: NodeId) -> Option<Self> {
         let mut overrides = known.member(node)?.cleanup_defaults.clone()?;
-        let unset = BrokerConfig::default();
-        overrides.extend(cleanup_overrides(InForce::of(&unset, node, Some(known))));
+        for scope in [BrokerScope::Cluster, BrokerScope::Node(node)] {
+            for key in KEYS.into_iter().filter_map(ConfigKey::find) {
+                if let Some(value) = known.broker_overrides(scope).get(key.broker_name) {
+                    overrides.insert(key.name.to_owned(), value.clone());
+                }
+            }
+        }
         Some(Self::parse(&overrides))
     }
 
-    /// Returns whether the other brokers would delete more without the broker `node`.
-    pub fn depend_on(known: &Metadata, node: NodeId) -> bool {
-        let others = Self::of_others(known, node).into_iter().map(|it| it.1);
-        let of_node = Self::of(known, node).filter(|_| known.is_broker(node));
-        let both = others.reduce(Self::keeping_most).zip(of_node);
-        both.is_some_and(|(others, of_node)| others.keeping_most(of_node) != others)
+    /// Returns whether these defaults keep any record that `other` would delete.
+    pub fn keeps_more_than(self, other: Self) -> bool {
+        self.keeping_most(other) != other
     }
 
     /// Returns the defaults that delete only what both `self` and `other` would.
@@ -80,9 +94,12 @@ impl CleanupDefaults {
             },
             retention_ms: longer.map(|(one, other)| one.max(other)),
             retention_bytes: larger.map(|(one, other)| one.max(other)),
+            min_compaction_lag_ms: self.min_compaction_lag_ms.max(other.min_compaction_lag_ms),
+            delete_retention_ms: self.delete_retention_ms.max(other.delete_retention_ms),
         }
     }
 
+    /// Returns whether the policy includes `compact`.
     pub fn compacts(self) -> bool {
         self.policy.compact
     }
@@ -92,16 +109,65 @@ impl CleanupDefaults {
         config.cleanup.delete = self.policy.delete;
         config.retention_ms = self.retention_ms;
         config.retention_bytes = self.retention_bytes;
+        config.min_compaction_lag_ms = self.min_compaction_lag_ms;
+        config.delete_retention_ms = self.delete_retention_ms;
+    }
+}
+
+impl Metadata {
+    /// Checks that the other brokers would delete nothing more if `node` were no broker.
+    pub(super) fn check_others_keep_as_much(&self, node: NodeId) -> Result<(), Refusal> {
+        let mut others = CleanupDefaults::of_others(self, node);
+        others.retain(|(other, _)| !self.roster().removing.contains(other));
+        let others = others.into_iter().map(|(_, defaults)| defaults);
+        let of_node = CleanupDefaults::of(self, node).filter(|_| self.is_broker(node));
+        let both = of_node.zip(others.reduce(CleanupDefaults::keeping_most));
+        if !both.is_some_and(|(of_node, others)| of_node.keeps_more_than(others)) {
+            return Ok(());
+        }
+        let keys = KEYS.into_iter().filter_map(ConfigKey::find);
+        let why = format!(
+            "node {} keeps more by default than the other brokers, which would delete records \
+             without it: first give all brokers the same {}",
+            node.0,
+            Vec::from_iter(keys.map(|key| key.broker_name)).join(", ")
+        );
+        Err(Refusal::NotPossible { why: why.into() })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Command;
+    use crate::roles::Role;
+    use crate::roster::RosterCommand;
+    use crate::test_world::World;
 
     fn defaults(values: [&str; 3]) -> CleanupDefaults {
         let pairs = KEYS.iter().zip(values);
         CleanupDefaults::parse(&pairs.map(|(a, b)| (a.to_string(), b.to_owned())).collect())
+    }
+
+    #[test]
+    fn a_value_that_is_not_understood_deletes_nothing() {
+        assert_eq!(defaults(["shred", "5", "9"]), CleanupDefaults::KEEP_ALL);
+    }
+
+    #[test]
+    fn the_last_broker_with_a_longer_retention_stays_one_while_another_is_being_removed() {
+        let mut world = World::new(3, 1);
+        for (node, retention) in [(NodeId(1), "5"), (NodeId(2), "-1"), (NodeId(3), "-1")] {
+            let defaults = Overrides::from([("retention.ms".to_owned(), retention.to_owned())]);
+            world.fence(&[node]);
+            world.start_with(node, |it| it.cleanup_defaults = Some(defaults));
+        }
+
+        world.apply(&Command::Roster(NodeId(2), RosterCommand::Unregister));
+
+        assert!(world.metadata.check_removal(NodeId(3)).is_err());
+        assert!(world.set_role(3, Role::Controller).is_err());
+        assert!(world.metadata.check_removal(NodeId(2)).is_ok());
     }
 
     #[test]
@@ -123,7 +189,6 @@ mod tests {
                 ["delete", "5", "9"],
             ),
             (["compact", "5", "9"], ["delete", "5", "9"], ["", "5", "9"]),
-            (["shred", "5", "9"], ["delete", "5", "9"], ["", "-1", "-1"]),
         ] {
             assert_eq!(
                 defaults(one).keeping_most(defaults(other)),
