@@ -98,7 +98,7 @@ pub struct Owner {
     budget: Budget,
     /// Whether the journal has failed and all requests that waited for it got the error.
     failed: bool,
-    /// Whether the last append failed because the disk is full.
+    /// Whether the log has reported a full disk, and no free space since.
     full: bool,
     /// The evictions of producers that are logged, and the earliest time to log further ones.
     logged_evictions: (EvictedProducers, Ticks),

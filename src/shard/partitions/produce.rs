@@ -358,15 +358,17 @@ impl Owner {
     fn note_full(&mut self, error: Option<&LogError>) {
         let full = matches!(error, Some(LogError::Journal(JournalError::Full)));
         if full && !self.full {
+            self.full = true;
             thalweg_base::error!(
                 "the disk of the data directory is full: producers get KAFKA_STORAGE_ERROR until \
                  there is space; delete topics, shorten their retention or delete other files"
             );
         }
-        if self.full && error.is_none() {
+        // Small batches may still fit into the last segment of a full disk.
+        if self.full && error.is_none() && !self.journal.is_full() {
+            self.full = false;
             thalweg_base::info!("the disk has free space again; producers are served");
         }
-        self.full = full || self.full && error.is_some();
     }
 
     /// Warns of the producers that were evicted since the last warning.
