@@ -23,6 +23,15 @@ pub fn check(
         let seen = history.seen.get(tp).unwrap_or(&empty);
         holes(*tp, *end, seen, gaps, &mut found);
         past_end(*tp, *end, seen, &mut claims);
+        for (offset, id) in seen {
+            if history
+                .written
+                .get(id)
+                .is_some_and(|it| it.outcome == Outcome::Refused)
+            {
+                found.push(format!("{id:?} was refused, and is at {tp:?} {offset}"));
+            }
+        }
         for (disorder, first, second) in order::violations(placed(seen, history)) {
             let (one, other) = (seen[&first], seen[&second]);
             let what = format!("{disorder:?} in {tp:?}: {one:?} at {first}, {other:?} at {second}");
@@ -97,7 +106,7 @@ fn placed(
             created: written.sent,
             acknowledged: match written.outcome {
                 Outcome::Acked { at } => Some(at),
-                Outcome::Unknown => None,
+                Outcome::Unknown | Outcome::Refused => None,
             },
         })
     })

@@ -22,7 +22,11 @@ pub struct Tp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Unknown,
-    Acked { at: Ticks },
+    Acked {
+        at: Ticks,
+    },
+    /// The only attempt was refused, so the record must never appear.
+    Refused,
 }
 
 #[derive(Clone, Debug)]
@@ -77,6 +81,8 @@ pub struct History {
     pub anomalies: Vec<(Anomaly, String)>,
     /// Partitions with excused damage, which are no longer checked.
     pub damaged: BTreeSet<Tp>,
+    /// Whether the broker has so little memory for producers that it may refuse new ones.
+    pub may_refuse_producers: bool,
 }
 
 impl History {
@@ -174,6 +180,10 @@ impl History {
     pub fn sent(&mut self, id: ValueId, written: Written) {
         let earlier = self.written.insert(id, written);
         assert!(earlier.is_none(), "{id:?} is written twice");
+    }
+
+    pub fn refused(&mut self, id: ValueId) {
+        self.written.get_mut(&id).expect("it was sent").outcome = Outcome::Refused;
     }
 
     /// Records an acknowledgement. `offset` is `None` if the broker returned no offset.

@@ -36,6 +36,7 @@ struct Batch {
     values: Vec<ValueId>,
     bytes: Bytes,
     in_flight: bool,
+    is_retried: bool,
 }
 
 /// The unacknowledged batches of one partition, oldest first.
@@ -43,6 +44,21 @@ struct Batch {
 struct Lane {
     next_sequence: i32,
     batches: VecDeque<Batch>,
+    /// Whether the broker has refused the producer, which then writes only to other partitions.
+    is_refused: bool,
+}
+
+impl Lane {
+    /// Fails all batches after POLICY_VIOLATION for the one at `index`. Clients do not retry that.
+    fn on_refused(&mut self, index: usize, history: &mut History) {
+        history.tally.hit("client: producer refused");
+        let batch = &self.batches[index];
+        if !batch.is_retried {
+            batch.values.iter().for_each(|id| history.refused(*id));
+        }
+        self.batches.clear();
+        self.is_refused = true;
+    }
 }
 
 #[derive(Debug)]
@@ -150,6 +166,7 @@ impl Producer {
             }
             if let Some(batch) = lane.batches.get_mut(count) {
                 batch.in_flight = true;
+                batch.is_retried = true;
                 parts.push((*tp, batch.sequence));
             }
         }
@@ -157,6 +174,7 @@ impl Producer {
             return parts;
         }
         let mut usable = history.usable();
+        usable.retain(|tp| self.lanes.get(tp).is_none_or(|lane| !lane.is_refused));
         // Avoid relaxed topics: after they lose records, later sequences are correctly rejected.
         if self.config.idempotent {
             usable.retain(|tp| !history.topics[tp.topic].relaxed);
@@ -224,6 +242,7 @@ impl Producer {
             values,
             bytes,
             in_flight,
+            is_retried: false,
         });
         sequence
     }
@@ -369,8 +388,10 @@ impl Producer {
         }
         history.tally.hit(error_name("produce: ", code));
         let doomed = history.is_exempt(tp);
+        let may_refuse = history.may_refuse_producers && self.config.idempotent;
         match ErrorCode::from_i16(code) {
             _ if doomed => drop(self.forget(tp, sequence)),
+            Some(ErrorCode::PolicyViolation) if may_refuse => lane.on_refused(at, history),
             Some(ErrorCode::OutOfOrderSequenceNumber) if at > 0 => {
                 lane.batches[at].in_flight = false;
             }

@@ -117,6 +117,7 @@ impl Run {
         if swarm.sees_shards {
             config.layout = Layout::Core;
         }
+        config.defaults.memory.producers = swarm.producer_states_max.unwrap_or(usize::MAX);
         let world = World::new(seeds.next_u64(), swarm.shards, swarm.disk);
         let producers = (1..).zip(&swarm.producers);
         let producers =
@@ -146,6 +147,7 @@ impl Run {
             swarm,
         };
         run.world.network = run.swarm.network;
+        run.history.may_refuse_producers = run.swarm.producer_states_max.is_some();
         run
     }
 

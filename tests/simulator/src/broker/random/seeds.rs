@@ -40,6 +40,7 @@ const KINDS: &[&str] = &[
     "process: pause",
     "process: power cut",
     "process: stop",
+    "client: producer refused",
     "client: reset",
     "client: topic created",
     "client: topic deleted",
@@ -129,6 +130,13 @@ fn damage_does_not_lose_the_records_in_the_write_buffer() {
         "{}",
         replay(354)
     );
+}
+
+#[test]
+fn some_of_the_first_seeds_refuse_a_producer() {
+    let refuses = |seed| run_seed(seed, None).tally.count("client: producer refused") > 0;
+
+    assert!((1..=20).any(refuses));
 }
 
 /// Failures must be reproducible, so the broker's behaviour must not depend on the real clock,

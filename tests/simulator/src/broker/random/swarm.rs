@@ -46,6 +46,8 @@ pub struct Swarm {
     pub boot_crash_one_in: u64,
     /// Whether each shard is advertised as a broker, so that connections move between shards.
     pub sees_shards: bool,
+    /// The producer states of a shard from which it refuses new producers, if it has a limit.
+    pub producer_states_max: Option<usize>,
 }
 
 impl Swarm {
@@ -71,6 +73,7 @@ impl Swarm {
             pause_max: Span::millis(20 + random.below(150)),
             boot_crash_one_in: [0, 2, 4][random.below(3) as usize],
             sees_shards: random.below(4) < 3,
+            producer_states_max: random.one_in(4).then(|| 1 + random.below(4) as usize),
         }
     }
 }
