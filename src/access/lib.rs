@@ -13,6 +13,7 @@ pub mod acl;
 pub mod audit;
 pub mod jaas;
 pub mod mapping;
+pub mod memory;
 pub mod principal;
 pub mod quota;
 pub mod sasl;

@@ -60,6 +60,13 @@ const PRODUCER_BYTES: u64 = 192;
 /// What producer states may take of the part `other`, since they are many and small.
 const OTHER_PRODUCER_BYTES: ByteCount = ByteCount::mib(16);
 
+/// Users, ACLs and quotas may take 1/32 of the memory, of the part `other` too: most brokers have
+/// few, and a part of their own would lower all other limits.
+const ACCESS_PART: u64 = 32;
+
+/// The configs of groups may likewise take 1/64, at about 1 KiB for a group.
+const BYTES_PER_CONFIGURED_GROUP: u64 = 64 << 10;
+
 /// What the process needs beside its shards.
 const PROCESS_BYTES: ByteCount = ByteCount(PROGRAM_BYTES.0 + STATE_BYTES.0);
 
@@ -190,6 +197,8 @@ impl MemoryBudget {
         MemoryLimits {
             connections: ByteCount(self.available(CONNECTIONS)),
             topics: ByteCount(self.available(PARTITIONS)),
+            access: ByteCount(self.total.0 / ACCESS_PART),
+            configured_groups: (self.total.0 / BYTES_PER_CONFIGURED_GROUP) as usize,
             session_partitions: count(
                 sessions / 4,
                 FETCHED_PARTITION_BYTES,

@@ -232,6 +232,30 @@ pub(super) fn peek(socket: RawFd) -> Result<Option<u8>, Errno> {
     }
 }
 
+/// Returns the kernel's memory for a socket's receive and send buffers, or 0 if that is unknown.
+pub(super) fn socket_buffer_bytes(socket: RawFd) -> u64 {
+    let mut info = [0u32; libc::SK_MEMINFO_WMEM_QUEUED as usize + 1];
+    let mut length = size_of_val(&info) as libc::socklen_t;
+    // SAFETY: at most `length` bytes are written to `info`. A failure leaves it zeroed.
+    unsafe {
+        let (level, start) = (libc::SOL_SOCKET, info.as_mut_ptr().cast());
+        libc::getsockopt(socket, level, libc::SO_MEMINFO, start, &raw mut length);
+    }
+    let bytes = |field: libc::c_int| u64::from(info[field as usize]);
+    bytes(libc::SK_MEMINFO_RMEM_ALLOC) + bytes(libc::SK_MEMINFO_WMEM_QUEUED)
+}
+
+/// Resets a TCP connection and frees its buffers at once, although the socket stays open.
+pub(super) fn disconnect(socket: RawFd) {
+    let address = libc::sockaddr {
+        sa_family: libc::AF_UNSPEC as libc::sa_family_t,
+        sa_data: [0; 14],
+    };
+    let length = size_of_val(&address) as libc::socklen_t;
+    // SAFETY: `address` is valid for `length` bytes. After a failure, closing frees the buffers.
+    unsafe { libc::connect(socket, &raw const address, length) };
+}
+
 /// Receives into `memory` without blocking. Zero means EOF.
 pub(super) fn receive(socket: RawFd, memory: &mut [u8]) -> Result<usize, Errno> {
     loop {

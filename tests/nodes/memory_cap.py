@@ -4,10 +4,11 @@
 
 First every kind of state is filled to its limit (`memory_state`). Then come consumers that read
 slowly, TLS connections up to their limit, admin clients with large responses, producers that
-pipeline large requests, and batches that are large when decompressed. At last, consumers and share
-consumers request a backlog of small, medium and large batches and never read it, beside thousands
-of idle connections. Meanwhile one client writes, and another reads the whole backlog. The script
-needs root, and exits with 77 if it cannot make a memory cgroup.
+pipeline large requests or fill their sockets, and highly compressed batches. Consumers and share
+consumers then request a backlog of batches of three sizes and never read it, beside thousands
+of idle connections. Meanwhile one client writes, and another reads the whole backlog. Socket
+buffers count against the cap in both versions of cgroups. The script needs root, and exits with 77
+if it cannot make a memory cgroup.
 """
 
 import argparse
@@ -21,6 +22,7 @@ import ssl
 import struct
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -55,6 +57,10 @@ API_VERSIONS = frame(18, 0, b"")
 #: Slow consumers read this much ten times a second, for three times the timeout of a stall.
 SLOW_BYTES, SLOW_S = 15_000, 6
 MESSAGE_TOO_LARGE = 10
+AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+SAMPLE_S = 0.005
+#: Sockets fill at up to 500 MB/s, so that the reserve lasts while a busy machine delays the broker.
+FILL_PAUSE_S = 0.000_25
 WAVES = 8
 #: The consumers of one wave arrive at once.
 WAVE_PAUSE_S = 0.5
@@ -94,10 +100,39 @@ def cgroup(mib):
         # Swap would hide an excess. A kernel without swap lacks the file.
         with contextlib.suppress(OSError):
             (folder / swap).write_text("0")
+        # Version 1 counts socket buffers once they have a limit. This one is never reached.
+        with contextlib.suppress(OSError):
+            (folder / "memory.kmem.tcp.limit_in_bytes").write_text(str(2 * mib * MIB))
         yield folder, peak
     finally:
         with contextlib.suppress(OSError):
             folder.rmdir()
+
+
+class Peak:
+    """The peak usage of a cgroup, with its socket buffers.
+
+    Version 1 counts these apart and kills no process for them, so a thread samples the sum.
+    """
+
+    def __init__(self, path):
+        self.path, self.sampled = path, 0
+        threading.Thread(target=self.sample, daemon=True).start()
+
+    def sample(self):
+        paths = [self.path.with_name(f"memory.{it}usage_in_bytes") for it in ("", "kmem.tcp.")]
+        # The files are missing in version 2, and after the cgroup is removed.
+        with contextlib.suppress(OSError):
+            while True:
+                stat = self.path.with_name("memory.stat").read_text().split()
+                reclaimable = int(stat[stat.index("inactive_file") + 1])
+                used = sum(int(it.read_text()) for it in paths) - reclaimable
+                self.sampled = max(self.sampled, used)
+                time.sleep(SAMPLE_S)
+
+    def mib(self):
+        # Before Linux 5.19, a cgroup of version 2 does not keep its peak.
+        return (self.sampled or self.path.exists() and int(self.path.read_text())) // MIB
 
 
 @contextlib.contextmanager
@@ -224,9 +259,11 @@ class Load:
             for fill, least in [
                 (memory_state.share_groups, 100),
                 (memory_state.groups, 1_500),
+                (memory_state.group_configs, 4_000),
                 (memory_state.offsets, 8_000),
                 (memory_state.members, 1_000),
                 (memory_state.transactional_ids, 5_000),
+                (memory_state.acls, 12_000),
                 (memory_state.producer_states, 100_000),
                 (memory_state.fetch_session_partitions, 3_000),
             ]:
@@ -234,7 +271,7 @@ class Load:
             check("further partitions", memory_state.partitions(connection, self.rng), 1_000)
         log = Path(self.options.folder, "capped.log")
         for subject in ["share group or member", "group, member or offset", "transactional id",
-                        "idempotent producer", "topic or partition"]:
+                        "idempotent producer", "topic or partition", "user, ACL or quota"]:
             line = f"a new {subject} is refused"
             await_true(self.process, line, lambda line=line: line in log.read_text())
         with self.sockets() as sockets:
@@ -310,16 +347,43 @@ class Load:
             await_true(self.process, "the closing of admin clients that do not read",
                        lambda: self.metric("connections_stalled_total") > closed)
 
+    def await_resets(self):
+        log = Path(self.options.folder, "capped.log")
+        await_true(self.process, "resets", lambda: "socket buffers are full" in log.read_text())
+
     def pipeline(self):
         """Checks that producers with several large requests in flight wait for memory."""
         def produce(connection):
-            return [produce_errors(it) for it in connection.call_all([request] * 3)]
+            try:
+                # The first request must arrive within 10 s.
+                connection.call(API_VERSIONS)
+                responses = connection.call_all([request] * 3)
+            except ConnectionError:
+                # With all state at its limits, the socket buffers may not fit.
+                self.await_resets()
+                with Connection(self.port) as again:
+                    return produce(again)
+            return [produce_errors(it) for it in responses]
 
         request = produce_frame("live", [0], batch(os.urandom(900_000)))
         with self.sockets() as sockets, ThreadPoolExecutor(300) as pool:
             opened = [sockets.enter_context(Connection(self.port)) for _ in range(300)]
             for errors in self.complete("producers", [pool.submit(produce, it) for it in opened]):
                 assert errors == [[0]] * 3
+
+    def fill_sockets(self):
+        """Checks that producers are reset if their waiting requests would exceed the cap."""
+        start = produce_frame("live", [0], batch(os.urandom(900_000)))[:200_000]
+        with self.sockets() as sockets:
+            count = 3_000 * (self.options.mib // SMALL_MIB)
+            quiet, *opened = [sockets.enter_context(Connection(self.port)) for _ in range(count)]
+            for connection in [quiet, *opened]:
+                connection.call(API_VERSIONS)
+            for connection in opened:
+                connection.socket.send(start)
+                time.sleep(FILL_PAUSE_S)
+            self.await_resets()
+            assert produce_errors(quiet.call(produce_frame("live", [0], batch(b"x")))) == [0]
 
     def decompress(self):
         """Checks that batches are recompressed only if their records fit into the memory."""
@@ -357,24 +421,23 @@ class Load:
         def run_phase(phase):
             began = time.monotonic()
             phase()
-            # Before Linux 5.19, a cgroup of version 2 does not keep its peak.
-            mib = int(peak.read_text()) // MIB if peak.exists() else "?"
             took = time.monotonic() - began
-            print(f"{phase.__name__}: {took:.0f} s, peak {mib} MiB", flush=True)
+            print(f"{phase.__name__}: {took:.0f} s, peak {peak.mib()} MiB", flush=True)
+            assert peak.sampled < self.options.mib * MIB, "version 2 would have killed the broker"
 
         run_phase(self.write_backlog)
         run_phase(self.fill_state)
         with contextlib.ExitStack() as sockets:
             memory_state.fill_waiting_fetches(self.port, sockets, self.scale)
             for phase in (self.read_slowly, self.fill_tls, self.describe, self.pipeline,
-                          self.decompress, self.stall):
+                          self.fill_sockets, self.decompress, self.stall):
                 run_phase(phase)
         await_true(self.process, "the release of all responses",
                    lambda: self.metric("response_memory_bytes") == 0)
 
 
 def write_config(folder, port, tls_port):
-    """Returns a file that sets nothing but a listener without and one with TLS."""
+    """Returns a file that sets nothing but two listeners, one with TLS, and an authorizer."""
     key, certificate = f"{folder}/key.pem", f"{folder}/certificate.pem"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
                     "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=broker", "-addext",
@@ -382,7 +445,8 @@ def write_config(folder, port, tls_port):
                    check=True, capture_output=True)
     path = Path(folder, "server.properties")
     path.write_text(f"listeners=PLAINTEXT://127.0.0.1:{port},SSL://127.0.0.1:{tls_port}\n"
-                    f"ssl.key.location={key}\nssl.certificate.location={certificate}\n")
+                    f"ssl.key.location={key}\nssl.certificate.location={certificate}\n"
+                    f"authorizer.class.name={AUTHORIZER}\nsuper.users=User:ANONYMOUS\n")
     return path
 
 
@@ -406,7 +470,7 @@ def main():
         assert "at least 160" in Path(options.folder, "refused.log").read_text()
     with (ThreadPoolExecutor(100) as pool, cgroup(options.mib) as (group, peak),
           broker(options, group, "capped", *flags) as process):
-        Load(options, process, (port, tls_port, metrics), pool).run(group / peak)
+        Load(options, process, (port, tls_port, metrics), pool).run(Peak(group / peak))
 
 
 if __name__ == "__main__":

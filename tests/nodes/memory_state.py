@@ -22,7 +22,7 @@ from raw_client import (
 
 #: A topic with many partitions, and one that also stays empty.
 WIDE, EMPTY, WIDTH = "wide", "empty", 500
-INVALID_COMMIT_OFFSET_SIZE, POLICY_VIOLATION = 28, 44
+INVALID_COMMIT_OFFSET_SIZE, INVALID_REQUEST, POLICY_VIOLATION = 28, 42, 44
 GROUP_MAX_SIZE_REACHED, SHARE_SESSION_LIMIT_REACHED = 81, 133
 #: A kind of state that takes more requests than this has no limit that fits a small cgroup.
 REQUESTS_MAX = 99_000
@@ -79,13 +79,16 @@ def empty_fetch_frame(epoch, wait_ms):
     return frame(1, 7, body + array([string(EMPTY) + parts]) + array([]))
 
 
+def group_config_frame(group):
+    reset = string("share.auto.offset.reset") + b"\0" + string("earliest")
+    return frame(44, 0, array([b"\x20" + string(group) + array([reset])]) + b"\0")
+
+
 def prepare(connection):
     """Starts the coordinators, and the share group `shared`, which reads all of `medium`."""
     for kind in (b"\0", b"\1"):
         assert number_at(connection.call_loaded(frame(10, 1, string("any") + kind), 4), 4) == 0
-    reset = string("share.auto.offset.reset") + b"\0" + string("earliest")
-    resource = b"\x20" + string("shared") + array([reset])
-    assert number_at(connection.call(frame(44, 0, array([resource]) + b"\0")), 8) == 0
+    assert number_at(connection.call(group_config_frame("shared")), 8) == 0
     assert number_at(connection.call_loaded(share_join_frame("shared", "medium"), 5), 5) == 0
 
 
@@ -97,6 +100,11 @@ def share_groups(connection):
 def groups(connection):
     return until_refused(connection, lambda it: commit_frame(f"group-{it}", [0]), -2,
                          INVALID_COMMIT_OFFSET_SIZE)
+
+
+def group_configs(connection):
+    return until_refused(connection, lambda it: group_config_frame(f"unused-{it}"), 8,
+                         INVALID_REQUEST)
 
 
 def offsets(connection):
@@ -114,6 +122,19 @@ def members(connection):
 def transactional_ids(connection):
     return until_refused(connection, lambda it: init_producer_frame(f"id-{it}"), 4,
                          POLICY_VIOLATION)
+
+
+def acls(connection):
+    """Each ACL has a topic of its own, which takes the most memory. All are listed afterwards."""
+    def request(number):
+        rest = b"\3" + string(f"User:application-{number}") + string("*") + b"\3\3"
+        names = (string(f"protected-{number}-{it}") for it in range(100))
+        return frame(30, 1, array(b"\2" + name + rest for name in names))
+
+    accepted = 100 * until_refused(connection, request, 8, INVALID_REQUEST, 10)
+    listed = connection.call(frame(29, 1, b"\1\xff\xff\1" + b"\xff" * 4 + b"\1\1"))
+    assert listed.count(b"protected-") == accepted
+    return accepted
 
 
 def producer_states(connection):

@@ -47,6 +47,7 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/real/ring/threads/workers.rs", 5, "its threads"),
     ("src/runtime/real/run.rs", 1, "before serving"),
     ("src/runtime/real/shim.rs", 2, "injected faults"),
+    ("src/runtime/real/socket_memory.rs", 1, "its thread"),
     ("src/runtime/real/stop.rs", 1, "its thread"),
     ("src/runtime/real/volatile.rs", 5, "injected faults"),
     ("src/runtime/real/watchdog.rs", 4, "its thread"),

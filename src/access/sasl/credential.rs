@@ -122,7 +122,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub struct ScramCredential {
     pub iterations: u32,
     #[serde(with = "base64_text")]
-    pub(super) salt: Vec<u8>,
+    pub(crate) salt: Vec<u8>,
     #[serde(with = "base64_text")]
     pub(super) stored_key: Vec<u8>,
     #[serde(with = "base64_text")]

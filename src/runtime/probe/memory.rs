@@ -66,6 +66,45 @@ fn of_machine(root: &Path) -> Option<Headroom> {
     })
 }
 
+/// A cgroup that has a hard memory limit, and counts socket buffers. Version 1 counts them only if
+/// it has a limit for them too. They are then added to its usage, as in version 2.
+#[derive(Debug)]
+pub(crate) struct SocketCgroup(PathBuf);
+
+/// The headroom of a `SocketCgroup` below its hard limit, and the memory of its socket buffers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SocketUsage {
+    pub(crate) headroom: Headroom,
+    pub(crate) socket_bytes: u64,
+}
+
+impl SocketCgroup {
+    /// Returns those among this process's cgroups. `root` is `/` except in tests.
+    pub(crate) fn all(root: &Path) -> Vec<Self> {
+        let machine = of_machine(root).map_or(0, |machine| machine.total);
+        let has_limit = |group: &PathBuf| {
+            let names = ["memory.max", "memory.kmem.tcp.limit_in_bytes"];
+            let texts = names.map(|name| fs::read_to_string(group.join(name)).unwrap_or_default());
+            (texts.iter()).any(|text| text.trim().parse::<u64>().is_ok_and(|it| it < machine))
+        };
+        cgroups(root)
+            .into_iter()
+            .filter(has_limit)
+            .map(Self)
+            .collect()
+    }
+
+    pub(crate) fn usage(&self) -> Option<SocketUsage> {
+        let mut files = CgroupFiles::of(&self.0);
+        // `memory.high` kills no process.
+        files.limits.truncate(1);
+        Some(SocketUsage {
+            headroom: files.headroom()?,
+            socket_bytes: number_after(&files.stat, "sock").unwrap_or(files.tcp_bytes),
+        })
+    }
+}
+
 /// The contents of a cgroup's memory files, empty if missing.
 #[derive(Debug, Default)]
 struct CgroupFiles {
@@ -75,6 +114,8 @@ struct CgroupFiles {
     used: String,
     /// The contents of `memory.stat`.
     stat: String,
+    /// In version 1 the memory of socket buffers, which `used` leaves out.
+    tcp_bytes: u64,
 }
 
 impl CgroupFiles {
@@ -84,6 +125,7 @@ impl CgroupFiles {
             text if text.is_empty() => read(one),
             text => text,
         };
+        let tcp = read("memory.kmem.tcp.usage_in_bytes");
         Self {
             limits: vec![
                 either("memory.max", "memory.limit_in_bytes"),
@@ -91,6 +133,7 @@ impl CgroupFiles {
             ],
             used: either("memory.current", "memory.usage_in_bytes"),
             stat: read("memory.stat"),
+            tcp_bytes: tcp.trim().parse().unwrap_or(0),
         }
     }
 
@@ -111,7 +154,7 @@ impl CgroupFiles {
         });
         let held = used.saturating_sub(of_files.into_iter().flatten().sum());
         Some(Headroom {
-            left: total.saturating_sub(held),
+            left: total.saturating_sub(held + self.tcp_bytes),
             total,
         })
     }
@@ -259,12 +302,47 @@ mod tests {
     }
 
     #[test]
+    fn socket_buffers_are_watched_in_the_cgroups_that_count_them_and_have_a_hard_limit() {
+        let files = [
+            ("proc/self/cgroup", "9:memory:/a\n0::/a\n"),
+            ("sys/fs/cgroup/memory.max", "max\n"),
+            ("sys/fs/cgroup/a/memory.max", "1000\n"),
+            ("sys/fs/cgroup/a/memory.high", "950\n"),
+            ("sys/fs/cgroup/a/memory.current", "900\n"),
+            ("sys/fs/cgroup/a/memory.stat", "anon 600\nsock 300\n"),
+            ("sys/fs/cgroup/memory/memory.limit_in_bytes", "2000\n"),
+            ("sys/fs/cgroup/memory/a/memory.limit_in_bytes", "1000\n"),
+            ("sys/fs/cgroup/memory/a/memory.usage_in_bytes", "600\n"),
+            (
+                "sys/fs/cgroup/memory/a/memory.kmem.tcp.limit_in_bytes",
+                "1000\n",
+            ),
+            (
+                "sys/fs/cgroup/memory/a/memory.kmem.tcp.usage_in_bytes",
+                "300\n",
+            ),
+        ];
+        let machine = Machine::with("sockets", &files);
+
+        let cgroups = SocketCgroup::all(&machine.0);
+
+        let (left, total) = (100, 1000);
+        let expected = SocketUsage {
+            headroom: Headroom { left, total },
+            socket_bytes: 300,
+        };
+        let found: Vec<_> = cgroups.iter().map(SocketCgroup::usage).collect();
+        assert_eq!(found, [Some(expected); 2]);
+    }
+
+    #[test]
     fn the_lower_of_the_two_limits_of_a_cgroup_counts() {
         let check = |max: &str, high: &str, expected| {
             let files = CgroupFiles {
                 limits: vec![max.to_owned(), high.to_owned()],
                 used: "400\n".to_owned(),
                 stat: "inactive_file 100\n".to_owned(),
+                tcp_bytes: 0,
             };
             assert_eq!(files.limit(), expected, "{max} {high}");
             let left = expected.map(|total| (total - 300, total));

@@ -15,6 +15,7 @@ pub use directory::{DirectIo, DirectoryFinding, device_flushes, directory, free,
 pub use gateway::container_gateways;
 pub use host::{HostFinding, host};
 pub use memory::{Headroom, Memory, headroom, memory};
+pub(crate) use memory::{SocketCgroup, SocketUsage};
 pub use ports::free_ports;
 pub use process::{Limit, Limits, Processors, Refused, limits, processors, raise_limits, ring};
 pub use queue::{PreparedFinding, QueueFinding, prepared, queue};

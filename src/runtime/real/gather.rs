@@ -95,6 +95,8 @@ impl<M: Machine> Core<M> {
     /// Receives messages from other threads. Returns true if there were any.
     pub(super) fn take_envelopes(&mut self) -> bool {
         let mut any = false;
+        // Of the limits that have queued up during a long turn, only the last is current.
+        let mut socket_limit = None;
         for _ in 0..ENVELOPES_MAX {
             if !self.inboxes.has_capacity() {
                 break;
@@ -126,12 +128,16 @@ impl<M: Machine> Core<M> {
                 } => self.dialled(local, ticket, outcome),
                 Envelope::Step(step) => self.net.on_step(&mut self.ring, &mut self.inboxes, step),
                 Envelope::Summary => self.pass_summary(),
+                Envelope::SocketMemory(limit) => socket_limit = Some(limit),
                 Envelope::Stop => {
                     for local in 0..self.shards.len() {
                         self.inboxes.put(local, Event::Stop);
                     }
                 }
             }
+        }
+        if let Some(limit) = socket_limit {
+            self.net.limit_socket_memory(&mut self.inboxes, limit);
         }
         any
     }

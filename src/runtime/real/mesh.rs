@@ -12,7 +12,7 @@ use super::handshake::Step;
 use crate::disk::{DiskDone, DiskError, FileId};
 use crate::event::{Bound, DialRefusal, DialTicket};
 use crate::system::{self, Errno};
-use thalweg_base::ShardId;
+use thalweg_base::{ByteCount, ShardId};
 
 /// A message to a core from another thread.
 pub(super) enum Envelope<M> {
@@ -46,6 +46,8 @@ pub(super) enum Envelope<M> {
     Step(Box<Step>),
     /// A notice to the first shard's core that `Stats` has a new summary.
     Summary,
+    /// The size to which the core must reduce its socket buffers; see `socket_memory`.
+    SocketMemory(ByteCount),
     /// A shutdown request for all shards.
     Stop,
 }

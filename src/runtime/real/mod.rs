@@ -46,6 +46,7 @@ mod session;
 #[cfg(any(test, feature = "faults"))]
 mod shim;
 mod socket;
+mod socket_memory;
 mod stats;
 mod stop;
 mod timer;

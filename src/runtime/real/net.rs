@@ -21,8 +21,8 @@ use super::socket::{Outgoing, Progress, receive_into};
 use super::zero_copy::Route;
 use crate::block::{Block, BlockPool};
 use crate::event::{CloseReason, ConnectionId, DetachedSocket, Event, Receive, Send, SocketHandle};
-use thalweg_base::ByteCount;
 use thalweg_base::limits::{FRESH_RECEIVE_BYTES_MAX, RECEIVE_BYTES_MAX};
+use thalweg_base::{ByteCount, Ticks};
 
 const SLOT_BITS: u32 = 20;
 
@@ -49,9 +49,9 @@ pub(super) struct Connection {
     /// Whether to close once `outgoing` is drained.
     closing: bool,
     /// Whether to detach once the ring's poll has ended.
-    detaching: bool,
+    pub(super) detaching: bool,
     /// Whether `Event::Closed` was emitted. The slot stays until the ring's polls have ended.
-    closed: bool,
+    pub(super) closed: bool,
 }
 
 pub(super) struct PendingReceive {
@@ -83,6 +83,8 @@ pub(super) struct Net {
     sender: Sender,
     pub(super) steps: Steps,
     pub(super) scratch: Scratch,
+    /// The time until which `limit_socket_memory` does nothing.
+    pub(super) scan_paused_until: Ticks,
     /// The external executor that takes over each socket, if the driver has one.
     pub(super) executor: Option<Rc<dyn Executor>>,
 }
@@ -100,6 +102,7 @@ impl Net {
             sender,
             steps: Steps::new(runner),
             scratch: Scratch::default(),
+            scan_paused_until: Ticks(0),
             executor: None,
         }
     }
@@ -141,7 +144,7 @@ impl Net {
         self.id_of(number)
     }
 
-    fn find(&mut self, number: u64) -> Option<&mut Connection> {
+    pub(super) fn find(&mut self, number: u64) -> Option<&mut Connection> {
         find_in(&mut self.slots, number)
     }
 

@@ -26,6 +26,7 @@ use super::listen::{ListenSocket, Listeners};
 use super::mesh::{Envelope, Mailbox};
 use super::net::Net;
 use super::sender;
+use super::socket_memory::SocketMonitor;
 use super::stats::Stats;
 use super::stop::Stopper;
 use super::timer::Timer;
@@ -117,6 +118,7 @@ where
     crate::faults::current().map_err(RunError::Faults)?;
     let (stopper, stats) = (config.stopper.clone(), config.stats.clone());
     let (plans, mailboxes) = plan::<M>(driver, zero_copy, config)?;
+    let _monitor = SocketMonitor::start(mailboxes.clone())?;
     let first = mailboxes[0].clone();
     stats.on_summary(move || first.put(Envelope::Summary));
     let factory = Arc::new(factory);

@@ -14,6 +14,10 @@ pub struct MemoryLimits {
     pub connections: ByteCount,
     /// The memory of the node's topics and partitions, beyond which no more are created.
     pub topics: ByteCount,
+    /// The same for the node's users, ACLs and quotas.
+    pub access: ByteCount,
+    /// The groups with config overrides from which the node refuses those of further groups.
+    pub configured_groups: usize,
     /// The partitions of all fetch sessions.
     pub session_partitions: usize,
     /// The partitions of all delayed fetches.
@@ -42,6 +46,8 @@ impl MemoryLimits {
     pub const MAX: Self = Self {
         connections: ByteCount(u64::MAX),
         topics: ByteCount(u64::MAX),
+        access: ByteCount(u64::MAX),
+        configured_groups: usize::MAX,
         session_partitions: FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
         waiting_partitions: WAITING_PARTITIONS_MAX,
         small_fetch_partitions: FETCH_SESSION_PARTS_PER_LOOK,

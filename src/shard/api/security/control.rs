@@ -18,6 +18,7 @@ use thalweg_cluster::Command;
 use thalweg_runtime::ConnectionId;
 
 use super::denials::RecentDenials;
+use super::memory::AccessMemory;
 
 /// Within this time, a shard logs the same warning once, and at most `WARNINGS_MAX` different ones.
 const WARNING_INTERVAL: Span = Span::seconds(60);
@@ -39,6 +40,7 @@ pub struct AccessControl {
     pub counts: AccessCounts,
     /// `None` while metrics have no reader.
     pub recent_denials: Option<RecentDenials>,
+    pub(super) memory: AccessMemory,
     /// The warnings of the current interval, and its start.
     warned: (BTreeSet<String>, Ticks),
 }
@@ -64,6 +66,7 @@ impl AccessControl {
             is_report_due: false,
             counts: AccessCounts::default(),
             recent_denials: None,
+            memory: AccessMemory::default(),
             warned: (BTreeSet::new(), Ticks(0)),
         }
     }
@@ -113,6 +116,7 @@ impl Shard {
     /// which may have changed anything.
     pub(crate) fn access_changed(&mut self, change: Option<&AccessChange>) {
         self.access.version += u64::from(!is_planted("a revoked permission stays cached"));
+        self.access.memory.on_changed(change, &self.config);
         let authorizer = self.config.security.authorizer.as_ref();
         let (changes_acls, may_revoke) = match change {
             None | Some(AccessChange::AclsRemoved(_)) => (true, true),

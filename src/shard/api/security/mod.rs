@@ -7,6 +7,7 @@ pub mod refusal;
 mod acls;
 mod denials;
 mod login;
+mod memory;
 mod quotas;
 mod throttle;
 mod tokens;
@@ -31,6 +32,8 @@ pub struct SecurityCall {
     pub context: RequestContext,
     /// The audit event of a change, without its detail. The connection may be closed by then.
     event: AuditEvent,
+    /// The memory that is reserved for the new entries.
+    reserved_bytes: u64,
     finish: Box<Finish>,
 }
 
@@ -96,8 +99,17 @@ impl Shard {
         let Some(connection) = connection.filter(|_| !commands.is_empty()) else {
             return self.respond(context, &finish(&[]));
         };
+        let state = self.metadata.access();
+        let reserved_bytes = match self.access.memory.reserve(&commands, state, &self.config) {
+            Ok(bytes) => bytes,
+            Err(refusal) => {
+                let outcomes: Vec<Outcome> = vec![Err(refusal); commands.len()];
+                return self.respond(context, &finish(&outcomes));
+            }
+        };
         let call = SecurityCall {
             context,
+            reserved_bytes,
             event: AuditEvent {
                 event: AuditKind::Changed,
                 principal: Some(connection.access.principal.to_string()),
@@ -114,6 +126,7 @@ impl Shard {
     }
 
     pub(super) fn finish_security_call(&mut self, call: SecurityCall, outcomes: &[Outcome]) {
+        self.access.memory.release(call.reserved_bytes);
         let audited = outcomes
             .iter()
             .filter(|_| self.config.security.audit.is_some());

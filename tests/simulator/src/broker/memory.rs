@@ -4,6 +4,9 @@ use super::shares::{ACCEPT, Member};
 use super::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 
 /// Returns the reserved response memory, and the number of waits for it that have expired.
@@ -89,4 +92,23 @@ fn topics_beyond_the_memory_are_refused_by_each_request_that_creates_them() {
     assert_eq!(grown[0].error_code, refused);
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert_eq!(listed[0].error_code, unknown);
+}
+
+#[test]
+fn configs_of_further_groups_beyond_the_memory_are_refused_and_existing_ones_change() {
+    let mut broker = Broker::start_with(1, |config| config.defaults.memory.configured_groups = 2);
+    let socket = broker.connect();
+
+    for value in ["earliest", "latest"] {
+        let config = AlterableConfig::default().with_name(text("share.auto.offset.reset"));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(32)
+            .with_configs(vec![config.with_value(Some(text(value)))]);
+        let groups = ["a", "b", "c"].map(|it| resource.clone().with_resource_name(text(it)));
+        let request = IncrementalAlterConfigsRequest::default().with_resources(groups.to_vec());
+        let responses = broker.call(socket, &request, 1).responses;
+
+        let errors = Vec::from_iter(responses.iter().map(|it| it.error_code));
+        assert_eq!(errors, [0, 0, ErrorCode::InvalidRequest.code()]);
+    }
 }

@@ -22,7 +22,11 @@ fn framed(bytes: &[u8]) -> Bytes {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat().into()
 }
 
-fn set_user(user: &str, password: &str, iterations: i32) -> AlterUserScramCredentialsRequest {
+pub(super) fn set_user(
+    user: &str,
+    password: &str,
+    iterations: i32,
+) -> AlterUserScramCredentialsRequest {
     let salted = ScramMechanism::Sha256.salted_password(&Secret::new(password), b"s", 4_096);
     let upsertion = ScramCredentialUpsertion::default()
         .with_name(text(user))

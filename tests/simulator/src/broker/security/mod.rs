@@ -2,6 +2,7 @@
 
 mod acls;
 mod login;
+mod memory;
 mod quotas;
 mod reports;
 
