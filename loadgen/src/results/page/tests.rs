@@ -17,10 +17,13 @@ impl Scratch {
         Self(folder)
     }
 
-    /// Copies a preset's committed JSON into the directory, after applying `change`.
+    /// Copies a preset's JSON into the directory, after applying `change`. `tests/runs` has inputs
+    /// with three rounds, which a new publication must not change. The others are published runs.
     fn add(&self, preset: &str, change: impl FnOnce(&mut serde_json::Value)) {
         let name = format!("{preset}.json");
-        let text = fs::read_to_string(committed().join(&name)).unwrap();
+        let text = fs::read_to_string(committed().join("../tests/runs").join(&name))
+            .or_else(|_| fs::read_to_string(committed().join(&name)))
+            .unwrap();
         let mut json = serde_json::from_str(&text).unwrap();
         change(&mut json);
         fs::write(self.0.join(name), json.to_string()).unwrap();
@@ -51,6 +54,24 @@ fn the_committed_page_is_what_the_committed_runs_say() {
     assert_eq!(page.lines().count(), composed.lines().count());
 }
 
+#[test]
+fn every_committed_round_has_lasted_a_minute() {
+    let names = SCHEDULE
+        .iter()
+        .map(|it| it.0)
+        .chain([CORES, SCALING, SWEEP]);
+    // A round of `backlog` ends when its group has caught up.
+    let names = names.filter(|it| *it != BACKLOG);
+
+    let sessions = names.filter_map(|it| session(&committed(), it).unwrap());
+    let reports: Vec<Report> = sessions.flat_map(|it| it.reports).collect();
+
+    assert!(!reports.is_empty());
+    for Report { name, seconds, .. } in reports {
+        assert!(seconds.round() >= 60.0, "{name}: {seconds} s");
+    }
+}
+
 /// The load generator must not be the bottleneck: a gigabyte may cost it 0.4 s of CPU, or on a slow
 /// machine twice the time through one loopback stream.
 #[test]
@@ -63,7 +84,10 @@ fn large_batches_cost_the_load_generator_little_in_the_committed_runs() {
         "partitions-140k",
         SCALING,
     ] {
-        let session = session(&committed(), name).unwrap().unwrap();
+        let Some(session) = session(&committed(), name).unwrap() else {
+            assert_ne!(name, "two-million", "this preset is always published");
+            continue;
+        };
         let loopback_gb_s = session.baseline().marks.loopback_mb_s / 1e3;
         let comparison = Comparison::new(session.brokers(), session.baseline());
 
