@@ -1,4 +1,3 @@
-
 use super::*;
 use crate::measure::Shared;
 use crate::route::Numbering;
