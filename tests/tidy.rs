@@ -16,7 +16,7 @@ mod vocabulary;
 #[path = "tidy/web.rs"]
 mod web;
 
-use source::{all_rust_files, files, has_word, names, root, rust_files, subdirs};
+use source::{all_rust_files, files, has_word, is_test_file, names, root, rust_files, subdirs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
@@ -244,7 +244,7 @@ fn only_runtime_touches_the_system() {
 fn every_module_that_logs_and_its_ancestors_are_listed_as_loggers() {
     let has_logging = |source: &&source::Source| {
         let logs_at = |level| source.code.contains(&format!("thalweg_base::{level}!"));
-        !source.path.contains("/tests/") && LOG_LEVELS.iter().any(logs_at)
+        !is_test_file(&source.path) && LOG_LEVELS.iter().any(logs_at)
     };
     let mut expected = BTreeSet::new();
     for source in rust_files("src").iter().filter(has_logging) {
@@ -300,6 +300,23 @@ fn only_the_known_places_truncate_or_drop_a_stream() {
         "src/log/table.rs",      // a deleted topic
     ];
     assert_eq!(found, known);
+}
+
+/// Unit tests are in a module named `tests`, either inline or in the file `tests.rs`.
+#[test]
+fn unit_tests_have_one_of_two_forms() {
+    let mut violations = Vec::new();
+    for source in rust_files("src") {
+        let path = &source.path;
+        let before_tests = source.code.split("mod tests {").next().unwrap_or_default();
+        if !is_test_file(path) && before_tests.contains("#[test]") {
+            violations.push(format!("{path}: a test outside of a module `tests`"));
+        }
+        if source.code.contains("#[path") || path.ends_with("/tests/mod.rs") {
+            violations.push(format!("{path}: tests that are not reached by `tests.rs`"));
+        }
+    }
+    check("unit tests in another form", violations);
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub mod error;
 pub mod compat;
 
 #[cfg(test)]
-mod readme_tests;
+mod tests;
 
 pub use broker_config::{BrokerConfig, BrokerConfigError};
 pub use broker_key::{BrokerKey, Named, Update};

@@ -445,5 +445,4 @@ pub fn check_change(
 }
 
 #[cfg(test)]
-#[path = "listeners_tests.rs"]
 mod tests;

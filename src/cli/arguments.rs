@@ -538,5 +538,4 @@ fn parse_pair(text: &str) -> Result<(String, String), String> {
 }
 
 #[cfg(test)]
-#[path = "arguments_tests.rs"]
 mod tests;

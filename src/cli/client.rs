@@ -514,5 +514,4 @@ fn next_step(error: ErrorCode) -> Option<&'static str> {
 }
 
 #[cfg(test)]
-#[path = "client_tests.rs"]
 mod tests;

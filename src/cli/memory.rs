@@ -360,5 +360,4 @@ pub fn fewer_cores(cores: usize, memory: ByteCount, notes: &mut Vec<String>) -> 
 }
 
 #[cfg(test)]
-#[path = "memory_tests.rs"]
 mod tests;

@@ -457,5 +457,4 @@ fn directories(broker: &BrokerConfig) -> Result<Vec<PathBuf>, Failure> {
 }
 
 #[cfg(test)]
-#[path = "settings_tests.rs"]
 mod tests;

@@ -158,5 +158,4 @@ fn is_changed(stored: &Path, copy: &Path) -> bool {
 }
 
 #[cfg(test)]
-#[path = "shard_lookup_tests.rs"]
 mod tests;

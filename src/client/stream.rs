@@ -185,5 +185,4 @@ impl fmt::Debug for Stream {
 }
 
 #[cfg(test)]
-#[path = "stream_tests.rs"]
 mod tests;

@@ -523,5 +523,4 @@ fn is_reserved(id: Uuid) -> bool {
 }
 
 #[cfg(test)]
-#[path = "decide_tests.rs"]
 mod tests;

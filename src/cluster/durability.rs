@@ -135,5 +135,4 @@ impl Metadata {
 }
 
 #[cfg(test)]
-#[path = "durability_tests.rs"]
 mod tests;

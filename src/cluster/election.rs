@@ -413,5 +413,4 @@ impl Metadata {
 }
 
 #[cfg(test)]
-#[path = "election_tests.rs"]
 mod tests;

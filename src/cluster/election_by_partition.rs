@@ -275,5 +275,4 @@ impl Metadata {
 }
 
 #[cfg(test)]
-#[path = "election_by_partition_tests.rs"]
 mod tests;

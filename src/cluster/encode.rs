@@ -375,5 +375,4 @@ pub(super) fn write_json(record: &impl Serialize, out: &mut Vec<u8>) {
 }
 
 #[cfg(test)]
-#[path = "encode_tests.rs"]
 pub(super) mod tests;

@@ -169,5 +169,4 @@ impl Racks {
 }
 
 #[cfg(test)]
-#[path = "layout_tests.rs"]
 mod tests;

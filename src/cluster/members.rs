@@ -424,5 +424,4 @@ impl Members {
 }
 
 #[cfg(test)]
-#[path = "members_tests.rs"]
 mod tests;

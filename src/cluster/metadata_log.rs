@@ -312,5 +312,4 @@ impl MetadataLog {
 }
 
 #[cfg(test)]
-#[path = "metadata_log_tests.rs"]
 mod tests;

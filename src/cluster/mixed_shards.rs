@@ -270,5 +270,4 @@ impl Metadata {
 }
 
 #[cfg(test)]
-#[path = "mixed_shards_tests.rs"]
 mod tests;

@@ -179,5 +179,4 @@ fn without(nodes: &[NodeId], others: &[NodeId]) -> Vec<NodeId> {
 }
 
 #[cfg(test)]
-#[path = "moves_tests.rs"]
 mod tests;

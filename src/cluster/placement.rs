@@ -327,5 +327,4 @@ fn assignment_of(set: &ReplicaSet) -> Assignment {
 }
 
 #[cfg(test)]
-#[path = "placement_tests.rs"]
 mod tests;

@@ -315,5 +315,4 @@ fn with_kind(mut set: ReplicaSet, kind: SetKind) -> ReplicaSet {
 }
 
 #[cfg(test)]
-#[path = "reassignment_tests.rs"]
 mod tests;

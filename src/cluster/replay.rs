@@ -99,5 +99,4 @@ fn apply_record(
 }
 
 #[cfg(test)]
-#[path = "replay_tests.rs"]
 mod tests;

@@ -427,5 +427,4 @@ fn impossible(why: String) -> Refusal {
 }
 
 #[cfg(test)]
-#[path = "roster_tests.rs"]
 mod tests;

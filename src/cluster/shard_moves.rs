@@ -242,5 +242,4 @@ fn mean_of(counts: &[u32]) -> u32 {
 }
 
 #[cfg(test)]
-#[path = "shard_moves_tests.rs"]
 mod tests;

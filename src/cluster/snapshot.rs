@@ -293,5 +293,4 @@ impl<'a> Part<'a> {
 }
 
 #[cfg(test)]
-#[path = "snapshot_tests.rs"]
 mod tests;

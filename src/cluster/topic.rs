@@ -301,5 +301,4 @@ impl Topic {
 }
 
 #[cfg(test)]
-#[path = "topic_tests.rs"]
 mod tests;

@@ -102,5 +102,4 @@ fn denial_to_json(denial: &Denial) -> Value {
 }
 
 #[cfg(test)]
-#[path = "collector_tests.rs"]
 mod tests;

@@ -480,5 +480,4 @@ impl<'a> Reader<'a> {
 }
 
 #[cfg(test)]
-#[path = "records_tests.rs"]
 mod tests;

@@ -259,5 +259,4 @@ impl Growth {
 }
 
 #[cfg(test)]
-#[path = "growth_tests.rs"]
 mod tests;

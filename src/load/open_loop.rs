@@ -530,5 +530,4 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-#[path = "open_loop_tests.rs"]
 mod tests;

@@ -427,5 +427,4 @@ pub(super) fn decode_note(note: &Note, count: u32, time_max: i64) -> BatchMetada
 }
 
 #[cfg(test)]
-#[path = "admit_tests.rs"]
 mod tests;

@@ -206,5 +206,4 @@ impl Lookup<'_> {
 }
 
 #[cfg(test)]
-#[path = "backlog_tests.rs"]
 mod tests;

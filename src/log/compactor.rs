@@ -336,5 +336,4 @@ fn request(task: &Task, from: Offset) -> RewriteRequest {
 }
 
 #[cfg(test)]
-#[path = "compaction_tests.rs"]
 mod tests;

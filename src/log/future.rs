@@ -182,5 +182,4 @@ impl Partitions {
 }
 
 #[cfg(test)]
-#[path = "future_tests.rs"]
 mod tests;

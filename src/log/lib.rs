@@ -72,10 +72,10 @@ mod streams;
 #[doc(hidden)]
 pub mod compat;
 
-#[cfg(test)]
-mod history_tests;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_world;
+#[cfg(test)]
+mod tests;
 
 pub use admit::RecordCheck;
 pub use backlog::{Backlog, BacklogQuery};

@@ -501,5 +501,4 @@ pub struct Deleted {
 }
 
 #[cfg(test)]
-#[path = "partitions_tests.rs"]
 mod tests;

@@ -117,5 +117,4 @@ impl ProducerCount {
 }
 
 #[cfg(test)]
-#[path = "producer_count_tests.rs"]
 mod tests;

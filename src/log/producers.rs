@@ -412,5 +412,4 @@ impl fmt::Debug for Producer {
 const _: () = assert!(size_of::<Producer>() <= 144);
 
 #[cfg(test)]
-#[path = "producers_tests.rs"]
 mod tests;

@@ -441,5 +441,4 @@ fn visible_end(partition: &Partition, isolation: Isolation) -> Offset {
 }
 
 #[cfg(test)]
-#[path = "read_tests.rs"]
 mod tests;

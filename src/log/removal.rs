@@ -267,5 +267,4 @@ impl Partitions {
 }
 
 #[cfg(test)]
-#[path = "removal_tests.rs"]
 mod tests;

@@ -379,5 +379,4 @@ pub fn is_retriable(error: &LogError) -> bool {
 }
 
 #[cfg(test)]
-#[path = "replicated_tests.rs"]
 mod tests;

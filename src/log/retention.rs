@@ -214,5 +214,4 @@ fn exceeds_size(partition: &Partition, extent: Extent, sealed: bool, kept: u64) 
 }
 
 #[cfg(test)]
-#[path = "retention_tests.rs"]
 mod tests;

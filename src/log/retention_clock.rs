@@ -263,5 +263,4 @@ impl RetentionTime {
 }
 
 #[cfg(test)]
-#[path = "retention_clock_tests.rs"]
 mod tests;

@@ -196,5 +196,4 @@ fn take<const N: usize>(at: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 #[cfg(test)]
-#[path = "snapshot_tests.rs"]
 mod tests;

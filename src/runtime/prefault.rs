@@ -513,5 +513,4 @@ fn is_in_use(watched: &mut WatchedSpare) -> bool {
 }
 
 #[cfg(test)]
-#[path = "prefault_tests.rs"]
 mod tests;

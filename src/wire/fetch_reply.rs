@@ -326,5 +326,4 @@ impl Writer {
 }
 
 #[cfg(test)]
-#[path = "fetch_reply_tests.rs"]
 mod tests;

@@ -139,5 +139,4 @@ impl Writer {
 }
 
 #[cfg(test)]
-#[path = "produce_reply_tests.rs"]
 mod tests;

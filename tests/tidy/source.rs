@@ -95,7 +95,7 @@ impl Source {
     /// Returns whether the 0-based line is test code, which comes last in a file.
     pub fn is_test_line(&self, number: usize) -> bool {
         let mut before = self.code.lines().take(number);
-        self.path.ends_with("_tests.rs") || before.any(|line| line == "#[cfg(test)]")
+        is_test_file(&self.path) || before.any(|line| line == "#[cfg(test)]")
     }
 
     /// Returns the line, name and length of every function with a body.
@@ -258,6 +258,11 @@ fn block_comment_end(chars: &[char], start: usize) -> usize {
         }
     }
     chars.len()
+}
+
+/// Returns whether a file below `src` is a `tests` module or part of one.
+pub fn is_test_file(path: &str) -> bool {
+    path.ends_with("/tests.rs") || path.contains("/tests/")
 }
 
 #[test]

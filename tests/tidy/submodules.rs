@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::source::{Source, files, has_word, rust_files, subdirs};
+use super::source::{Source, files, has_word, is_test_file, rust_files, subdirs};
 use super::{check, check_header};
 
 /// The dependency rules of a module with submodules.
@@ -173,7 +173,11 @@ fn every_submodule_has_a_rule_and_a_header() {
     let mut violations = Vec::new();
     for layered in LAYERED {
         let module = format!("src/{}", layered.module);
-        for name in subdirs(&module).iter().filter(|name| *name != "tests") {
+        let has_code = |name: &&String| {
+            let files = files(&format!("{module}/{name}"));
+            !files.iter().all(|path| is_test_file(path))
+        };
+        for name in subdirs(&module).iter().filter(has_code) {
             let mut rows = layered.submodules.iter();
             if !rows.any(|(submodule, _)| submodule == name) {
                 violations.push(format!("{module}/{name}: no row of `LAYERED`"));
@@ -244,7 +248,7 @@ fn directories_of_layered_modules_have_few_files() {
         for dir in folders.chain([module.clone()]) {
             let is_here = |path: &&String| path[dir.len() + 1..].find('/').is_none();
             let is_test = |path: &&String| {
-                path.ends_with("_tests.rs")
+                is_test_file(path)
                     || ["/mod.rs", "/lib.rs", "/compat.rs", ".toml"]
                         .iter()
                         .any(|end| path.ends_with(end))

@@ -388,5 +388,4 @@ fn position_in(text: &str, byte: usize) -> Position {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

@@ -255,5 +255,4 @@ fn swap(host: &HostFinding) -> Finding {
 }
 
 #[cfg(test)]
-#[path = "machine_tests.rs"]
 mod tests;

@@ -288,5 +288,4 @@ fn write_cache(device: &str, queue: &QueueFinding) -> Finding {
 }
 
 #[cfg(test)]
-#[path = "storage_tests.rs"]
 mod tests;

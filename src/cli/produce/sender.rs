@@ -413,5 +413,4 @@ fn now_ms() -> i64 {
 }
 
 #[cfg(test)]
-#[path = "sender_tests.rs"]
 mod tests;

@@ -240,5 +240,4 @@ fn push_line(lines: &mut String, at: WallMs, fields: &str, count: u64) {
 }
 
 #[cfg(test)]
-#[path = "audit_tests.rs"]
 mod tests;

@@ -200,6 +200,4 @@ fn now() -> WallMs {
 #[cfg(test)]
 mod fixtures;
 #[cfg(test)]
-mod jwks_tests;
-#[cfg(test)]
 mod tests;

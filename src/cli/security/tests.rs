@@ -1,5 +1,7 @@
 //! Tests of the way from keys to `SecurityConfig`.
 
+mod jwks;
+
 use std::os::unix::fs::PermissionsExt;
 
 use thalweg_access::sasl::{Mechanism, SaslConfig, ScramMechanism};

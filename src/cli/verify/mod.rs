@@ -8,11 +8,11 @@
 //! reading at `run`; `compare` and `keys` decide, `nodes` reads, `report` prints.
 
 mod compare;
-#[cfg(test)]
-mod compare_tests;
 mod keys;
 mod nodes;
 mod report;
+#[cfg(test)]
+mod tests;
 
 use clap::Args;
 

@@ -18,9 +18,7 @@ mod state;
 mod survey;
 
 #[cfg(test)]
-mod balancer_tests;
-#[cfg(test)]
-mod planner_tests;
+mod tests;
 
 pub use balancer::{Balancer, Context, Settings};
 pub use loads::{Host, Loads};

@@ -524,5 +524,4 @@ fn encoded(messages: &[Message]) -> Vec<(NodeId, Vec<u8>)> {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

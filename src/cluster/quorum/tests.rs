@@ -581,7 +581,5 @@ fn corrupt_messages_never_cause_a_panic() {
     }
 }
 
-#[path = "empty_tests.rs"]
 mod empty;
-#[path = "joining_tests.rs"]
 mod joining;

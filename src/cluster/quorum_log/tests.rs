@@ -1,4 +1,3 @@
-#[path = "deadline_tests.rs"]
 mod deadlines;
 
 use super::*;

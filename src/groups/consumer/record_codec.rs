@@ -287,5 +287,4 @@ fn read_pattern(at: &mut Reader<'_>) -> Option<BTreeSet<Arc<str>>> {
 }
 
 #[cfg(test)]
-#[path = "record_codec_tests.rs"]
 mod tests;

@@ -291,5 +291,4 @@ impl Assigner {
 }
 
 #[cfg(test)]
-#[path = "assign_tests.rs"]
 mod tests;

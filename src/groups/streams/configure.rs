@@ -250,5 +250,4 @@ fn summary(names: BTreeSet<&Arc<str>>) -> String {
 }
 
 #[cfg(test)]
-#[path = "configure_tests.rs"]
 mod tests;

@@ -145,5 +145,4 @@ impl Goal<'_> {
 }
 
 #[cfg(test)]
-#[path = "reconcile_tests.rs"]
 mod tests;

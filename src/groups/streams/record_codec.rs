@@ -420,5 +420,4 @@ fn read_internal(at: &mut Reader<'_>) -> Option<InternalTopic> {
 }
 
 #[cfg(test)]
-#[path = "record_codec_tests.rs"]
 mod tests;

@@ -214,5 +214,4 @@ impl Rescan {
 }
 
 #[cfg(test)]
-#[path = "rescan_tests.rs"]
 mod tests;

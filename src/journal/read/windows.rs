@@ -487,5 +487,4 @@ impl Windows {
 }
 
 #[cfg(test)]
-#[path = "windows_tests.rs"]
 mod tests;

@@ -371,5 +371,4 @@ impl Disks {
 }
 
 #[cfg(test)]
-#[path = "disks_tests.rs"]
 mod tests;

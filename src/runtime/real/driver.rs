@@ -37,7 +37,7 @@ impl Driver {
     /// Returns the fastest available driver.
     pub fn best() -> Self {
         #[cfg(test)]
-        if std::env::var_os(super::conformance_tests::WITHOUT_URING).is_some() {
+        if std::env::var_os(super::tests::conformance::WITHOUT_URING).is_some() {
             return Self::Threads;
         }
         match probe::ring() {

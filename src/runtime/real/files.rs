@@ -240,7 +240,7 @@ fn write_zeroes_by_hand(file: &File, length: u64) -> Result<(), (&'static str, E
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::real::conformance_tests::Scratch;
+    use crate::real::tests::conformance::Scratch;
 
     #[test]
     fn a_removed_file_frees_its_space_in_steps() {

@@ -72,14 +72,4 @@ pub use wildcard::listen_dual_stack;
 pub use zero_copy::ZeroCopyMode;
 
 #[cfg(test)]
-mod conformance_tests;
-#[cfg(test)]
-mod net_tests;
-#[cfg(test)]
-mod stats_tests;
-#[cfg(test)]
-mod tls_tests;
-#[cfg(test)]
-mod watchdog_tests;
-#[cfg(test)]
-mod zero_copy_tests;
+mod tests;

@@ -128,7 +128,7 @@ mod tests {
     use std::sync::mpsc::{Receiver, channel};
 
     use super::*;
-    use crate::real::conformance_tests::Scratch;
+    use crate::real::tests::conformance::Scratch;
 
     /// Returns a shard with 8 descriptors that has opened `count` files, and its helper's jobs.
     fn after_opening(scratch: &Scratch, count: u32) -> (OpenFiles, Receiver<Job>) {

@@ -565,5 +565,4 @@ pub(super) fn refused(call: &'static str, file: FileId, at: Position, errno: i32
 }
 
 #[cfg(test)]
-#[path = "disk_tests.rs"]
 mod tests;

@@ -38,8 +38,4 @@ pub use tls::SimulatedTls;
 pub use world::{BootFailure, Notice, SocketId, TurnTimes, World};
 
 #[cfg(test)]
-mod conformance_tests;
-#[cfg(test)]
-mod net_ends_tests;
-#[cfg(test)]
-mod net_tests;
+mod tests;

@@ -290,5 +290,4 @@ impl ConnectionQuotas {
 }
 
 #[cfg(test)]
-#[path = "quotas_tests.rs"]
 mod tests;

@@ -231,5 +231,4 @@ fn copy(pieces: &[Bytes], bytes: usize) -> Vec<Bytes> {
 }
 
 #[cfg(test)]
-#[path = "reply_memory_tests.rs"]
 mod tests;

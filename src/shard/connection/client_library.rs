@@ -235,5 +235,4 @@ fn major_and_minor(version: &str) -> Option<(u32, u32)> {
 }
 
 #[cfg(test)]
-#[path = "client_library_tests.rs"]
 mod tests;

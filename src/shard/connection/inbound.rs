@@ -313,5 +313,4 @@ fn is_valid(length: i32, max: ByteCount) -> bool {
 }
 
 #[cfg(test)]
-#[path = "inbound_tests.rs"]
 mod tests;

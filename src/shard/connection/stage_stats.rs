@@ -170,5 +170,4 @@ impl Interval {
 }
 
 #[cfg(test)]
-#[path = "stage_stats_tests.rs"]
 mod tests;

@@ -120,5 +120,4 @@ impl View {
 }
 
 #[cfg(test)]
-#[path = "view_tests.rs"]
 mod tests;

@@ -145,5 +145,4 @@ impl GroupHistory {
 }
 
 #[cfg(test)]
-#[path = "status_tests.rs"]
 mod tests;

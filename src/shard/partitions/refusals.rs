@@ -150,5 +150,4 @@ fn is_retriable(error: LogError) -> bool {
 }
 
 #[cfg(test)]
-#[path = "refusals_tests.rs"]
 mod tests;

@@ -37,12 +37,4 @@ pub use views::{RecordView, look_at_records};
 pub use walk::{Flaw, Walk, Wanted};
 
 #[cfg(test)]
-mod golden_tests;
-#[cfg(test)]
-mod recode_tests;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod thin_tests;
-#[cfg(test)]
-mod walk_tests;

@@ -1,3 +1,8 @@
+mod golden;
+mod recode;
+mod thin;
+mod walk;
+
 use super::*;
 use bytes::Bytes;
 

@@ -414,5 +414,4 @@ fn is_old(since: Ticks, now: Ticks) -> bool {
 }
 
 #[cfg(test)]
-#[path = "sessions_tests.rs"]
 mod tests;

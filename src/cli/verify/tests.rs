@@ -1,0 +1,3 @@
+//! Tests of `cluster verify`.
+
+mod compare;

@@ -1,0 +1,4 @@
+//! Tests of the planner and the balancer.
+
+mod balancer;
+mod planner;

@@ -1,0 +1,5 @@
+//! Tests of the simulated driver.
+
+mod conformance;
+mod net;
+mod net_ends;
