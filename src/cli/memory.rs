@@ -64,8 +64,12 @@ const OTHER_PRODUCER_BYTES: ByteCount = ByteCount::mib(16);
 /// few, and a part of their own would lower all other limits.
 const ACCESS_PART: u64 = 32;
 
-/// The configs of groups may likewise take 1/64, at about 1 KiB for a group.
-const BYTES_PER_CONFIGURED_GROUP: u64 = 64 << 10;
+/// Configs may likewise take 1/64, and aborted transactions 1/32.
+const CONFIGS_PART: u64 = 64;
+const ABORTED_PART: u64 = 32;
+
+/// The memory of an aborted transaction in one partition, with the unused capacity of its list.
+const ABORTED_BYTES: u64 = 48;
 
 /// What the process needs beside its shards.
 const PROCESS_BYTES: ByteCount = ByteCount(PROGRAM_BYTES.0 + STATE_BYTES.0);
@@ -188,6 +192,7 @@ impl MemoryBudget {
         let small = share_of(self.state.0.min(SMALL_STATE_BYTES.0), GROUPS);
         let groups = (self.available(GROUPS) + small) / 2 / self.shards;
         let producers = of_shard(PRODUCERS) + OTHER_PRODUCER_BYTES.0 / self.shards;
+        let aborted = self.total.0 / ABORTED_PART / self.shards;
         let count = |bytes: u64, each: u64, max: usize| max.min((bytes / each) as usize);
         let waiting = count(
             sessions / 2,
@@ -198,7 +203,7 @@ impl MemoryBudget {
             connections: ByteCount(self.available(CONNECTIONS)),
             topics: ByteCount(self.available(PARTITIONS)),
             access: ByteCount(self.total.0 / ACCESS_PART),
-            configured_groups: (self.total.0 / BYTES_PER_CONFIGURED_GROUP) as usize,
+            configs: ByteCount(self.total.0 / CONFIGS_PART),
             session_partitions: count(
                 sessions / 4,
                 FETCHED_PARTITION_BYTES,
@@ -212,6 +217,7 @@ impl MemoryBudget {
             // A transactional id takes about twice its estimate.
             transactions: ByteCount(of_shard(TRANSACTIONS) / 2).min(max.transactions),
             producers: count(producers, PRODUCER_BYTES, max.producers),
+            aborted_transactions: count(aborted, ABORTED_BYTES, max.aborted_transactions),
             converted: ByteCount(self.requests.0 / 4 + self.spare.0).min(max.converted),
             decompressed: self.decompressed(),
         }

@@ -24,6 +24,7 @@ pub mod command;
 pub mod balance;
 pub mod change;
 pub mod cleanup_defaults;
+mod config_memory;
 pub mod deadline;
 pub mod decide;
 pub mod edit;

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::change::{Change, ChangeKind, TopicChange};
 use super::command::BrokerScope;
+use super::config_memory::excess_bytes;
 use super::history::History;
 use super::lineage;
 use super::members::{Members, Membership, NodeState, Registration};
@@ -54,6 +55,8 @@ pub struct Metadata {
     pub(super) broker_configs: BTreeMap<BrokerScope, Arc<Overrides>>,
     /// Config overrides by group id. No entry is empty.
     pub(super) group_configs: BTreeMap<Arc<str>, Arc<Overrides>>,
+    /// The part of `config_bytes` that is kept as a running total.
+    pub(super) topic_and_group_config_bytes: u64,
     /// The next journal stream id. Ids are never reused.
     pub(super) next_stream: u64,
     pub(super) next_producer_id: i64,
@@ -86,6 +89,7 @@ impl Default for Metadata {
             partitions: 0,
             broker_configs: BTreeMap::new(),
             group_configs: BTreeMap::new(),
+            topic_and_group_config_bytes: 0,
             next_stream: StreamId::FIRST_FREE,
             next_producer_id: 0,
             retention_clock: None,
@@ -135,13 +139,7 @@ impl Metadata {
                     self.broker_configs.insert(*scope, configs.clone());
                 }
             }
-            ChangeKind::GroupConfig { group, configs } => {
-                if configs.is_empty() {
-                    self.group_configs.remove(group);
-                } else {
-                    self.group_configs.insert(group.clone(), configs.clone());
-                }
-            }
+            ChangeKind::GroupConfig { group, configs } => self.set_group_configs(group, configs),
             ChangeKind::ProducerIds { first, count } => {
                 self.next_producer_id = first.saturating_add(i64::from(*count));
             }
@@ -203,9 +201,11 @@ impl Metadata {
         // Counting the new partitions first keeps the entries that both versions of the topic use.
         if what != TopicChange::Deleted {
             self.count(topic, true);
+            self.topic_and_group_config_bytes += excess_bytes(&topic.overrides);
         }
         if let Some(before) = self.topics.remove(&topic.name) {
             self.count(&before, false);
+            self.topic_and_group_config_bytes -= excess_bytes(&before.overrides);
         }
         self.next_stream = self.next_stream.max(topic.streams_end());
         if what == TopicChange::Deleted {

@@ -282,9 +282,9 @@ impl<'a> Part<'a> {
         for topic in record.topics {
             metadata.restore_topic(Arc::new(topic_of(topic)?));
         }
-        let groups = record.groups.into_iter();
-        let groups = groups.map(|record| (record.group, record.configs));
-        metadata.group_configs.extend(groups);
+        for record in &record.groups {
+            metadata.set_group_configs(&record.group, &record.configs);
+        }
         if let Some(change) = &record.access {
             metadata.access.apply(change);
         }

@@ -98,6 +98,7 @@ impl Partitions {
                 known
                     .aborted
                     .retain(|one| !round.forgotten.contains(&one.last));
+                known.aborted.shrink_to_fit();
             }
         }
         journal.save_state(stream, self);

@@ -56,6 +56,9 @@ pub enum LogError {
     EarlierBatchMissing,
     /// The shard has no memory for the state of a further producer (POLICY_VIOLATION).
     TooManyProducers,
+    /// The shard has no memory for further aborted transactions of this partition
+    /// (POLICY_VIOLATION).
+    TooManyAbortedTransactions,
     /// A newer producer with this id has written here (INVALID_PRODUCER_EPOCH).
     InvalidProducerEpoch { current: i16, found: i16 },
     /// A non-transactional batch from a producer with an open transaction (INVALID_TXN_STATE).

@@ -19,6 +19,7 @@ pub mod partitions;
 mod partition;
 mod table;
 
+mod aborted_count;
 mod admit;
 mod conversion;
 mod decompression;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::aborted_count::AbortedCount;
 use super::admit::RecordCheck;
 use super::cleanable::Compacted;
 use super::config::TopicConfig;
@@ -110,6 +111,7 @@ pub struct Partitions {
     pub(super) unconfigured: Arc<TopicConfig>,
     /// The number of producers tracked across all partitions, for the per-shard limit.
     pub(super) producer_count: ProducerCount,
+    pub(super) aborted_count: AbortedCount,
     /// The next slot for retention to check. It starts at a different slot after each restart, so a
     /// process that never completes a round still reaches every partition.
     pub(super) retention_cursor: usize,
@@ -169,6 +171,7 @@ impl Partitions {
             set_aside: SetAside::default(),
             unconfigured: Arc::new(TopicConfig::default()),
             producer_count: ProducerCount::default(),
+            aborted_count: AbortedCount::default(),
             retention_cursor: now.ticks.0 as usize,
             short_retention: VecDeque::new(),
             old_epoch: LeaderEpoch(i32::MIN),
@@ -199,6 +202,11 @@ impl Partitions {
     /// Refuses new idempotent producers while the partitions have `count` producer states.
     pub fn refuse_producers_from(&mut self, count: usize) {
         self.producer_count.refused_from = count;
+    }
+
+    /// Refuses new transactions in the partitions with most aborted ones, while all have `count`.
+    pub fn limit_aborted_transactions(&mut self, count: usize) {
+        self.aborted_count.limit = Some(count);
     }
 
     /// Limits the decompressed size of the batches that are validated, compacted or searched.
@@ -264,6 +272,11 @@ impl Partitions {
         };
         if self.producer_count.refuses(&batch.header, partition) {
             return Err(LogError::TooManyProducers);
+        }
+        if batch.header.is_transactional()
+            && (self.aborted_count).refuses(&batch.header, partition, self.slot_of.len())
+        {
+            return Err(LogError::TooManyAbortedTransactions);
         }
         let entry = partition.entry(&stamped, batch, &self.relaxed);
         let relaxed = entry.flush_within.is_some();

@@ -47,6 +47,7 @@ impl Partitions {
             let slot = self.retention_cursor % self.slots.len();
             if let Some(partition) = &mut self.slots[slot] {
                 self.producer_count.expire(partition, now, expiration);
+                self.aborted_count.update(partition);
             }
             self.retention_cursor = slot + 1;
         }
@@ -106,6 +107,7 @@ impl Partitions {
         let expiration = self.settings.producer_expiration;
         self.producer_count
             .expire(partition, time.ticks, expiration);
+        self.aborted_count.update(partition);
         // Followers mirror the leader's log start offset, since their clocks and segments differ.
         let is_refused = self.damage.refuses_writes(partition, &self.led);
         if is_refused && !is_planted("a follower trims by itself") {

@@ -192,6 +192,7 @@ impl Partitions {
             self.producer_count.total -= partition.producers.len();
         }
         self.free.push(slot);
+        self.aborted_count.remove(stream);
         self.compacted.remove(&stream);
         self.unclean.reconciled.remove(&stream);
         self.set_aside.copies.remove(&stream);

@@ -138,6 +138,7 @@ impl Transactions {
     pub fn trim(&mut self, start: Offset) {
         let gone = self.aborted.partition_point(|one| one.last < start);
         self.aborted.drain(..gone);
+        self.aborted.shrink_to(2 * self.aborted.len());
     }
 
     /// Truncates to `end`: a transaction whose marker is removed is open again. Below the high

@@ -64,6 +64,7 @@ impl Shard {
         let producers = config.defaults.memory.producers;
         partitions.limit_producers((producers / 2).min(PRODUCERS_PER_SHARD));
         partitions.refuse_producers_from(producers);
+        partitions.limit_aborted_transactions(config.defaults.memory.aborted_transactions);
         if config.cluster.is_some() {
             partitions.track_damage();
         }

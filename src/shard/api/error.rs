@@ -78,6 +78,9 @@ const UNDER_MIN_ISR_AFTER_APPEND: &str = "fewer replicas are in sync than min.in
 const TOO_MANY_PRODUCERS: &str = "the broker's memory for idempotent producers is used up by \
     those of the last hour: reuse producers, or raise the broker's memory limit";
 
+const TOO_MANY_ABORTED: &str = "the broker's memory for aborted transactions is used up: delete \
+    the old records of this partition, or raise the broker's memory limit";
+
 fn out_of_order(expected: i32, found: i32) -> ApiError {
     let message = format!("sequence number {found} instead of {expected}");
     ApiError::new(ErrorCode::OutOfOrderSequenceNumber, message)
@@ -119,6 +122,9 @@ impl From<LogError> for ApiError {
             LogError::OutOfOrderSequence { expected, found }
             | LogError::DuplicateSequence { expected, found } => out_of_order(expected, found),
             LogError::TooManyProducers => Self::new(Code::PolicyViolation, TOO_MANY_PRODUCERS),
+            LogError::TooManyAbortedTransactions => {
+                Self::new(Code::PolicyViolation, TOO_MANY_ABORTED)
+            }
             LogError::InvalidProducerEpoch { .. }
             | LogError::InvalidTransactionState
             | LogError::NotOfTransaction

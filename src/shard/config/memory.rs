@@ -16,8 +16,8 @@ pub struct MemoryLimits {
     pub topics: ByteCount,
     /// The same for the node's users, ACLs and quotas.
     pub access: ByteCount,
-    /// The groups with config overrides from which the node refuses those of further groups.
-    pub configured_groups: usize,
+    /// The same for the configs of groups, and for unusually long ones of topics and brokers.
+    pub configs: ByteCount,
     /// The partitions of all fetch sessions.
     pub session_partitions: usize,
     /// The partitions of all delayed fetches.
@@ -35,6 +35,8 @@ pub struct MemoryLimits {
     /// The producer states from which new producers are refused. Beyond half as many, those of idle
     /// producers expire early.
     pub producers: usize,
+    /// The aborted transactions from which the partitions that have most refuse new ones.
+    pub aborted_transactions: usize,
     /// The recompressed batches that wait to be appended.
     pub converted: ByteCount,
     /// The decompressed records of one batch. A power of two.
@@ -47,7 +49,7 @@ impl MemoryLimits {
         connections: ByteCount(u64::MAX),
         topics: ByteCount(u64::MAX),
         access: ByteCount(u64::MAX),
-        configured_groups: usize::MAX,
+        configs: ByteCount(u64::MAX),
         session_partitions: FETCH_SESSION_PARTITIONS_PER_SHARD_MAX,
         waiting_partitions: WAITING_PARTITIONS_MAX,
         small_fetch_partitions: FETCH_SESSION_PARTS_PER_LOOK,
@@ -56,6 +58,7 @@ impl MemoryLimits {
         share_groups: ByteCount(u64::MAX),
         transactions: TRANSACTION_MEMORY_BYTES,
         producers: usize::MAX,
+        aborted_transactions: usize::MAX,
         converted: CONVERTED_BYTES_MAX,
         decompressed: BATCH_BYTES_MAX,
     };

@@ -225,6 +225,7 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::DuplicateSequence { .. }
         | LogError::EarlierBatchMissing
         | LogError::TooManyProducers
+        | LogError::TooManyAbortedTransactions
         | LogError::NotVerified
         | LogError::OffsetOutOfRange { .. }
         | LogError::TimedOut

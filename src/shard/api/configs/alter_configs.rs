@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::loggers::change_loggers;
+use super::memory::ConfigMemory;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::config::ShardConfig;
@@ -17,7 +18,7 @@ use thalweg_admin::alteration::{Alterable, edits, replacement};
 use thalweg_admin::loggers::{LoggerEdit, logger_edits};
 use thalweg_admin::{AdminError, ResourceKind};
 use thalweg_base::Quoted;
-use thalweg_cluster::{ChangeKind, Command, Metadata};
+use thalweg_cluster::{Command, Metadata};
 use thalweg_wire::messages::alter_configs_response::AlterConfigsResourceResponse;
 use thalweg_wire::messages::incremental_alter_configs_response as edited;
 use thalweg_wire::messages::{
@@ -108,10 +109,7 @@ impl Shard {
         }
         let mut call = AlterConfigsCall::new(context);
         let mut commands = Vec::new();
-        let groups = self.metadata.known().map(Metadata::configured_groups);
-        let groups = groups.map_or(0, |all| all.size_hint().0);
-        let mut groups_left =
-            (self.config.defaults.memory.configured_groups).saturating_sub(groups);
+        let mut memory = ConfigMemory::of(&self.view());
         for (kind, name, alteration) in alterations {
             let twice = times
                 .get(&resource_key(&self.config, kind, &name))
@@ -122,7 +120,7 @@ impl Shard {
                     Quoted(&name)
                 )))
             } else {
-                check_alteration(&self.metadata, alteration, &mut groups_left)
+                check_alteration(&self.metadata, alteration, &mut memory)
             };
             let error = match alteration {
                 Ok(_) if validate_only => None,
@@ -167,11 +165,10 @@ fn resource_key(config: &ShardConfig, kind: i8, name: &StrBytes) -> (i8, StrByte
 }
 
 /// Validates a command against this shard's copy of the metadata. The controller decides.
-/// `groups_left` counts the further groups whose configs fit into the memory.
 fn check_alteration(
     metadata: &MetadataCopy,
     alteration: Result<Alteration, AdminError>,
-    groups_left: &mut usize,
+    memory: &mut ConfigMemory,
 ) -> Result<Alteration, ApiError> {
     let alteration = alteration.map_err(|error| ApiError::from(&error))?;
     let (Alteration::Command(command), Some(known)) = (&alteration, metadata.known()) else {
@@ -187,21 +184,8 @@ fn check_alteration(
                 Err(error)
             }
         }
-        Ok(change) => {
-            if let ChangeKind::GroupConfig { group, .. } = &change.kind
-                && known.group_overrides(group).is_empty()
-            {
-                *groups_left = groups_left.checked_sub(1).ok_or_else(too_many_groups)?;
-            }
-            Ok(alteration)
-        }
+        Ok(change) => memory.take(known, &change.kind).map(|()| alteration),
     }
-}
-
-fn too_many_groups() -> ApiError {
-    let message = "the configs of groups take all of this node's memory that they may have: delete \
-                   those of unused groups, or raise the memory limit";
-    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 impl AlterConfigsCall {

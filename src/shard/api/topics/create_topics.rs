@@ -107,6 +107,7 @@ pub(in crate::api) fn create_topic_command(
     let command = command.map_err(|error| ApiError::from(&error))?;
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
+    memory.configs.take(metadata, &change.kind)?;
     memory.take_topic(partitions_of(&change.kind))?;
     Ok((command, change.kind))
 }

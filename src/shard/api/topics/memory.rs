@@ -1,5 +1,6 @@
 //! The limit that a node's memory sets on new topics and partitions.
 
+use crate::api::configs::memory::ConfigMemory;
 use crate::api::error::ApiError;
 use crate::view::BrokerView;
 use thalweg_base::ByteCount;
@@ -20,6 +21,7 @@ pub(in crate::api) struct TopicMemory {
     free: u64,
     /// This node's average memory for one partition of the cluster.
     partition_bytes: u64,
+    pub configs: ConfigMemory,
 }
 
 impl TopicMemory {
@@ -36,6 +38,7 @@ impl TopicMemory {
             limit,
             free: limit.0.saturating_sub(used),
             partition_bytes,
+            configs: ConfigMemory::of(view),
         }
     }
 

@@ -4,6 +4,7 @@ use super::shares::{ACCEPT, Member};
 use super::*;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::create_topics_request::CreatableTopicConfig;
 use thalweg_wire::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -96,7 +97,9 @@ fn topics_beyond_the_memory_are_refused_by_each_request_that_creates_them() {
 
 #[test]
 fn configs_of_further_groups_beyond_the_memory_are_refused_and_existing_ones_change() {
-    let mut broker = Broker::start_with(1, |config| config.defaults.memory.configured_groups = 2);
+    let mut broker = Broker::start_with(1, |config| {
+        config.defaults.memory.configs = ByteCount::kib(3)
+    });
     let socket = broker.connect();
 
     for value in ["earliest", "latest"] {
@@ -110,5 +113,45 @@ fn configs_of_further_groups_beyond_the_memory_are_refused_and_existing_ones_cha
 
         let errors = Vec::from_iter(responses.iter().map(|it| it.error_code));
         assert_eq!(errors, [0, 0, ErrorCode::InvalidRequest.code()]);
+    }
+}
+
+#[test]
+fn long_topic_configs_beyond_the_memory_are_refused_until_others_shrink() {
+    const KEY: &str = "leader.replication.throttled.replicas";
+    let limit = |config: &mut ShardConfig| config.defaults.memory.configs = ByteCount::kib(30);
+    let mut broker = Broker::start_with(1, limit);
+    let long = vec!["0:1"; 5_000].join(",");
+    broker.create_topic_with("a", 1, &[(KEY, &long)]);
+    broker.create_topic("b", 1);
+    let socket = broker.connect();
+    let config = CreatableTopicConfig::default().with_name(text(KEY));
+    let topic = CreatableTopic::default()
+        .with_name(name("c"))
+        .with_num_partitions(1)
+        .with_replication_factor(1)
+        .with_configs(vec![config.with_value(Some(text(&long)))]);
+    let create = CreateTopicsRequest::default().with_topics(vec![topic]);
+    let refused = ErrorCode::InvalidRequest.code();
+
+    assert_eq!(
+        broker.call(socket, &create, 5).topics[0].error_code,
+        refused
+    );
+    for (topic, key, value, expected) in [
+        ("b", KEY, long.as_str(), refused),
+        ("b", "retention.ms", "1000", 0),
+        ("a", KEY, "*", 0),
+        ("b", KEY, long.as_str(), 0),
+    ] {
+        let config = AlterableConfig::default().with_name(text(key));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(text(topic))
+            .with_configs(vec![config.with_value(Some(text(value)))]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let responses = broker.call(socket, &request, 1).responses;
+
+        assert_eq!(responses[0].error_code, expected, "{key} of {topic}");
     }
 }
