@@ -192,14 +192,31 @@ const RENAMED: &[(&str, &str)] = &[
     ),
 ];
 
+/// Module trees that have moved to another crate: the former prefix of their loggers, and the
+/// current one. A former name or ancestor still sets the level. `RENAMED` has precedence.
+const MOVED: &[(&str, &str)] = &[("thalweg.cli", "thalweg.server")];
+
+/// The logger names of all releases, one per line.
+const RELEASED: &str = include_str!("loggers_released.txt");
+
 /// Resolves a possibly outdated logger name to its current names.
 fn current_names(name: &str) -> Vec<&str> {
     let renamed = RENAMED.iter().filter(|(old, _)| *old == name);
     let mut names: Vec<&str> = renamed.map(|(_, today)| *today).collect();
     if names.is_empty() {
+        let is_current = |logger: &&str| *logger == name || has_moved_to(name, logger);
+        names.extend(LOGGERS.iter().copied().filter(is_current));
+    }
+    if names.is_empty() {
         names.push(name);
     }
     names
+}
+
+fn has_moved_to(name: &str, logger: &str) -> bool {
+    MOVED.iter().any(|(old, today)| {
+        name.starts_with(old) && name.strip_prefix(old) == logger.strip_prefix(today)
+    })
 }
 
 /// A log level, named as in Kafka. Each level includes the more severe ones.
@@ -289,16 +306,27 @@ impl Loggers {
         self.root
     }
 
-    /// Returns the non-root loggers that have an explicit level, sorted by name.
+    /// Returns the non-root loggers that have an explicit level, sorted by name. A moved tree
+    /// without one counts as having that of its former ancestors.
     pub fn set(&self) -> impl Iterator<Item = (&str, LogLevel)> {
-        let levels = self.levels.iter();
-        levels.filter_map(|(name, level)| Some((name.as_str(), (*level)?)))
+        self.levels.iter().filter_map(|(name, level)| {
+            let level = level.or_else(|| self.level_of_former_ancestor(name))?;
+            Some((name.as_str(), level))
+        })
+    }
+
+    fn level_of_former_ancestor(&self, name: &str) -> Option<LogLevel> {
+        let (old, _) = MOVED.iter().find(|(_, today)| *today == name)?;
+        let is_former = |other: &str| old.starts_with(other) && !name.starts_with(other);
+        // The nearest ancestor sorts last.
+        let mut loggers = self.levels.iter().rev();
+        loggers.find_map(|(other, level)| level.filter(|_| is_former(other)))
     }
 
     /// Returns every logger with its effective level, sorted, including the root and former names.
     pub fn all(&self) -> impl Iterator<Item = (&str, LogLevel)> {
         let names = self.levels.keys().map(String::as_str);
-        let renamed = RENAMED.iter().map(|(old, _)| *old);
+        let renamed = RENAMED.iter().map(|(old, _)| *old).chain(RELEASED.lines());
         let names: BTreeSet<&str> = names.chain(renamed).chain([ROOT]).collect();
         let level = |name| self.effective_level(current_names(name)[0]);
         names.into_iter().map(move |name| (name, level(name)))
@@ -462,7 +490,7 @@ mod tests {
         let all: Vec<&str> = loggers.all().map(|(name, _)| name).collect();
 
         assert!(all.is_sorted_by(|one, next| one < next), "{all:?}");
-        let renamed = RENAMED.iter().map(|(old, _)| *old);
+        let renamed = RENAMED.iter().map(|(old, _)| *old).chain(RELEASED.lines());
         let renamed: BTreeSet<&str> = renamed.filter(|old| !LOGGERS.contains(old)).collect();
         assert_eq!(all.len(), LOGGERS.len() + renamed.len() + 2);
         assert!(all.contains(&ROOT) && all.contains(&"hyper"));
@@ -491,9 +519,29 @@ mod tests {
     }
 
     #[test]
+    fn a_moved_logger_follows_the_nearest_of_its_former_names_in_any_order() {
+        // As in `RUST_LOG`, any prefix is an ancestor.
+        let names = ["thalweg", "thalweg.c", "thalweg.cli", "thalweg.cli.peers"];
+        for nearest in 0..names.len() {
+            let mut loggers = Loggers::default();
+            let mut set = |name: &str, level| {
+                let (name, level) = (name.to_owned(), Some(level));
+                loggers.change(LoggerEdit { name, level });
+            };
+
+            set(names[nearest], LogLevel::Trace);
+            for farther in &names[..nearest] {
+                set(farther, LogLevel::Error);
+            }
+
+            let level = loggers.effective_level("thalweg.server.peers.join");
+            assert_eq!(level, LogLevel::Trace, "{}", names[nearest]);
+        }
+    }
+
+    #[test]
     fn every_name_that_a_release_had_is_known() {
-        let released = include_str!("loggers_released.txt");
-        for name in released.lines() {
+        for name in RELEASED.lines() {
             assert!(Loggers::default().is_known(name), "{name}: see `RENAMED`");
         }
     }
