@@ -47,13 +47,16 @@ const MODULES: &[(&str, &str)] = &[
         "shard",
         "base wire access runtime journal log cluster replication groups txn shares admin",
     ),
-    ("server", "runtime shard"),
     ("client", "base wire access tls"),
     ("load", "base wire client"),
     ("console", "base access tls runtime client"),
     (
+        "server",
+        "base wire access tls runtime glommio journal log cluster admin shard client console",
+    ),
+    (
         "cli",
-        "base wire access tls runtime glommio journal log cluster groups admin shard server \
+        "base wire access tls runtime journal log cluster groups admin shard server \
          client load console",
     ),
 ];
@@ -77,7 +80,7 @@ const STD_WORDS: &[&str] = &[
     "Instant::now",
 ];
 const STD_MODULES: &[&str] = &[
-    "runtime", "glommio", "tls", "client", "load", "console", "cli",
+    "runtime", "glommio", "tls", "client", "load", "console", "server", "cli",
 ];
 
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];

@@ -2,7 +2,7 @@
 //!
 //! Knows: principals, SASL mechanisms, JAAS text, ACLs, client quotas, audit events.
 //! Must not know: connections, Kafka's requests, TLS, files, clocks.
-//! May use: `base`. Used by: `cluster`, `shard`, `client`, `console`, `cli`.
+//! May use: `base`. Used by: `cluster`, `shard`, `client`, `console`, `server`, `cli`.
 //!
 //! `state` is the part of the cluster metadata that holds users, ACLs and quotas. `sasl` runs a
 //! login against it, `acl` decides requests, and `quota` computes throttle times.

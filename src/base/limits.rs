@@ -184,7 +184,7 @@ const _: () = assert!(REQUEST_MEMORY_BYTES_MIN.0 <= REQUEST_MEMORY_BYTES.0);
 // The oldest partial frame alone must always fit.
 const _: () = assert!(FRAME_BYTES_MAX.0 < REQUEST_MEMORY_BYTES_MIN.0);
 
-/// By default all shards together use at most 1/8 of the memory for requests (`cli::memory`).
+/// By default all shards together use at most 1/8 of the memory for requests (`server::machine`).
 pub const REQUEST_MEMORY_PART: u64 = 8;
 
 /// Frames up to this size may use the last quarter of the request memory.

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::arguments::Output;
-use super::data_dir::{self, DataDir};
-use super::inspect::{Nothing, open_journal, unreadable};
 use super::recover::Recover;
 use super::{Failure, print_line};
 use thalweg_base::ShardId;
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::{Metadata, MetadataLog};
 use thalweg_log::CopyId;
+use thalweg_server::data_dir::journals::{Nothing, open_journal, unreadable};
+use thalweg_server::data_dir::{self, DataDir};
 use thalweg_shard::Manifest;
 
 /// The differences between a shard's journal and the metadata.

@@ -6,7 +6,6 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::acl::AclCommand;
 use super::balance::Balance;
-use super::byte_count::{parse_bytes, parse_setting};
 use super::config::Config;
 use super::doctor::Doctor;
 use super::elect::Elect;
@@ -26,6 +25,7 @@ use super::transaction::Transaction;
 use super::user::User;
 use super::verify::Verify;
 use super::{VERSION, exit_codes_help};
+use thalweg_server::values::byte_count::{parse_bytes, parse_setting};
 
 /// A commit log that speaks the Kafka protocol.
 #[derive(Debug, Parser)]

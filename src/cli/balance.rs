@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use super::arguments::{Broker, Output};
 use super::client::{Client, check, shown};
 use super::config::{self, Changes, Resource};
-use super::duration::parse_duration;
 use super::retry::{RetryPolicy, with_retries};
 use super::table::Table;
 use super::{Failure, print_line};
@@ -17,6 +16,7 @@ use thalweg_base::{ByteCount, NodeId};
 use thalweg_cluster::balance::{
     BalanceRequest, BalanceResponse, ENABLE_KEY, Hold, NodeLoad, PlannedMove, Report,
 };
+use thalweg_server::values::duration::parse_duration;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,

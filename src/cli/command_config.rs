@@ -7,10 +7,10 @@ use std::sync::{Arc, OnceLock};
 
 use clap::{Arg, ArgMatches};
 
-use super::config_file::providers::Providers;
-use super::config_file::{ConfigFileError, properties, text};
 use super::{Failure, paths};
 use thalweg_client::ClientSecurity;
+use thalweg_server::config_file::providers::Providers;
+use thalweg_server::config_file::{ConfigFileError, properties, text};
 
 pub(super) const FLAG: &str = "command-config";
 /// The environment variable that replaces the flag.

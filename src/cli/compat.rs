@@ -4,6 +4,11 @@
 #![allow(deprecated)]
 
 pub use crate::*;
+pub use thalweg_server::http::metrics;
+pub use thalweg_server::machine::driver;
+pub use thalweg_server::security;
+pub use thalweg_server::settings::{self, listeners};
+pub use thalweg_server::values::byte_count;
 
 #[doc(hidden)]
 #[deprecated = "moved to `base::address`"]
@@ -12,18 +17,19 @@ pub mod listen {
 }
 
 pub mod bind {
-    pub use crate::bind::*;
+    pub use thalweg_server::bind::*;
+    pub use thalweg_server::sockets::{unavailable, with_retry};
 
     thalweg_base::renamed! {
-        use patiently = crate::bind::with_retry;
+        use patiently = thalweg_server::sockets::with_retry;
     }
 }
 
 pub mod config_file {
-    pub use crate::config_file::*;
+    pub use thalweg_server::config_file::*;
 
     thalweg_base::renamed! {
-        use Manner = crate::config_file::KeyPolicy;
+        use Manner = thalweg_server::config_file::KeyPolicy;
     }
 }
 
@@ -36,10 +42,10 @@ pub mod coordinator {
 }
 
 pub mod data_dir {
-    pub use crate::data_dir::*;
+    pub use thalweg_server::data_dir::*;
 
     thalweg_base::renamed! {
-        use is_one = crate::data_dir::has_manifest;
+        use is_one = thalweg_server::data_dir::has_manifest;
     }
 }
 
@@ -61,6 +67,24 @@ pub mod group {
             type Identity = thalweg_client::member::GroupMember;
             type Places = crate::group::offsets::OffsetLookup;
         }
+    }
+}
+
+pub mod peers {
+    pub use thalweg_server::peers::*;
+
+    /// Calls `resolve_for` with the flags of `serve`. `is_new` means that there is no data yet.
+    pub fn resolve(
+        options: &crate::arguments::Serve,
+        broker: &thalweg_admin::BrokerConfig,
+        (node, is_new): (Option<thalweg_base::NodeId>, bool),
+        notes: &mut Vec<String>,
+    ) -> Result<Option<PeerList>, crate::Failure> {
+        let data = match is_new {
+            true => DataDirState::New,
+            false => DataDirState::Other,
+        };
+        resolve_for(broker, options.peers.is_some(), node, data, notes)
     }
 }
 
@@ -88,8 +112,6 @@ mod associated_items {
     use crate::client::Client;
     use crate::cluster::Cluster;
     use crate::cluster::Round;
-    use crate::config_file::KeyPolicy;
-    use crate::config_file::KeyPositions;
     use crate::coordinator::Coordinator;
     use crate::group::offsets::OffsetLookup;
     use crate::retry::RetryPolicy;
@@ -116,20 +138,6 @@ mod associated_items {
             fn ask_once[R: Request](
                 self: &mut Self, a: &R, b: i16, c: impl Fn(&R::Response) -> i16
             ) -> Result<R::Response, Failure> = call_once;
-        }
-    }
-
-    impl KeyPolicy {
-        thalweg_base::renamed! {
-            const Own: Self = Toml;
-        }
-    }
-
-    impl KeyPositions {
-        thalweg_base::renamed! {
-            fn tell[T](
-                self: &Self, a: &[&str], b: Result<T, Failure>
-            ) -> Result<T, Failure> = annotate;
         }
     }
 

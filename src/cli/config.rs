@@ -6,12 +6,12 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::arguments::{Broker, Output};
-use super::byte_count::parse_setting;
 use super::client::{self, Client, check, text};
 use super::retry::RetryPolicy;
 use super::table::Table;
 use super::{Failure, print_line};
 use thalweg_admin::{BrokerKey, Update};
+use thalweg_server::values::byte_count::parse_setting;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 use thalweg_wire::messages::incremental_alter_configs_request::{

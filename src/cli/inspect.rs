@@ -7,28 +7,26 @@
 mod replicas;
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
-
-use self::replicas::{Replicas, Truncations};
-use super::Failure;
-use super::arguments::Output;
-use super::data_dir::{self, DataDir};
-use super::paths;
-use super::table::Table;
-use thalweg_base::{Now, Position, ShardId};
+use thalweg_base::{Position, ShardId};
 use thalweg_cluster::{Metadata, MetadataLog};
 use thalweg_journal::{
-    EntryHead, Index, Journal, JournalError, Replay, SegmentCheck, SegmentFacts, StreamFacts,
-    StreamId,
+    Index, Journal, JournalError, SegmentCheck, SegmentFacts, StreamFacts, StreamId,
 };
-use thalweg_runtime::real::FileDirectory;
-use thalweg_runtime::shadow::Shadow;
-use thalweg_runtime::{BlockPool, FileId};
+use thalweg_runtime::FileId;
+use thalweg_server::data_dir::journals::{open_journal, unreadable};
 use thalweg_shard::{Committed, ShardPlace, read_committed};
+
+use self::replicas::{Replicas, Truncations};
+use super::arguments::Output;
+use super::table::Table;
+use super::{Failure, paths};
+use thalweg_server::data_dir::{self, DataDir};
+
+pub use thalweg_server::data_dir::journals::Nothing;
 
 /// Flags of `inspect`.
 #[derive(Args, Clone, Debug)]
@@ -119,39 +117,6 @@ pub fn run(options: &Inspect) -> Result<u8, Failure> {
     }
     let damaged = opened.iter().any(|one| one.damage_count() > 0);
     Ok(u8::from(damaged))
-}
-
-/// A `Replay` that ignores all events, for callers that need only the journal's own index.
-pub struct Nothing;
-
-impl Replay for Nothing {
-    fn restored(&mut self, _: StreamId, _: Index, _: Index, _: &[u8]) {}
-    fn entry(&mut self, _: &EntryHead) {}
-    fn trimmed(&mut self, _: StreamId, _: Index) {}
-    fn cut(&mut self, _: StreamId, _: Index) {}
-    fn dropped(&mut self, _: StreamId) {}
-
-    fn lost(&mut self, _: StreamId, _: Index) {}
-}
-
-/// Opens a shard's journal without writing anything.
-pub(super) fn open_journal(
-    dir: &DataDir,
-    shard: &ShardPlace,
-    replay: &mut dyn Replay,
-) -> Result<(Journal, Shadow<FileDirectory>), Failure> {
-    let (path, pool) = (dir.path.join(&shard.directory), BlockPool::default());
-    let files = FileDirectory::open(&path, pool.clone(), true);
-    let files = files.map_err(|it| unreadable(dir, shard, &it))?;
-    let mut shadow = Shadow::over(files, pool.clone());
-    let settings = dir.manifest.journal_of(shard);
-    let journal = Journal::open(settings, &mut shadow, pool, Now::default(), replay);
-    Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
-}
-
-pub(super) fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {
-    let path = dir.path.join(&shard.directory);
-    Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))
 }
 
 fn open(

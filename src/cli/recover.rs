@@ -13,14 +13,14 @@ use serde_json::json;
 
 use super::accept_metadata::{self, accepting, survey};
 use super::arguments::Output;
-use super::data_dir::{self, DataDir};
-use super::inspect::{Nothing, open_journal, unreadable};
 use super::{Failure, paths, print_line};
 use thalweg_base::NodeId;
 use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
 use thalweg_journal::StreamId;
+use thalweg_server::data_dir::journals::{Nothing, open_journal, unreadable};
+use thalweg_server::data_dir::{self, DataDir};
 
 /// Maximum number of partitions listed in text output. JSON lists all.
 const NAMED_MAX: usize = 20;

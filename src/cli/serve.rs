@@ -7,32 +7,32 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-
 use thalweg_admin::Loggers;
 use thalweg_admin::replicas::replicate;
-use thalweg_base::{ByteCount, ShardId};
+use thalweg_base::address::HostPort;
+use thalweg_base::{ByteCount, NodeId, ShardId};
 use thalweg_cluster::roles::Role;
 use thalweg_runtime::Watched;
 use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
+use thalweg_server::logs;
 use thalweg_shard::{Addresses, Awaited, ClusterConfig, Layout, Listener, ShardConfig};
 
 use super::arguments::{BOOTSTRAP_SERVER, Output, Serve};
-use super::bind;
 use super::client::{Client, address_of};
-use super::config_file;
 use super::console::Servers;
-use super::data_dir::{self, DataDir};
-use super::disk_space::DataDisks;
-use super::foreign_files;
-use super::memory::MemoryBudget;
-use super::metrics;
-use super::omitted_defaults;
-use super::peers::Peers;
-use super::requirements::{self, Machine, Storage};
-use super::security::Security;
-use super::settings::Settings;
-use super::{Failure, VERSION, hint, logs, program};
-use thalweg_base::address::HostPort;
+use super::{Failure, VERSION, hint, program};
+use thalweg_server::bind;
+use thalweg_server::config_file;
+use thalweg_server::data_dir::disk_space::DataDisks;
+use thalweg_server::data_dir::foreign_files;
+use thalweg_server::data_dir::omitted_defaults;
+use thalweg_server::data_dir::{self, DataDir};
+use thalweg_server::http::metrics;
+use thalweg_server::machine::memory::MemoryBudget;
+use thalweg_server::machine::requirements::{self, Machine, Storage};
+use thalweg_server::peers::{self, Peers};
+use thalweg_server::security::Security;
+use thalweg_server::settings::{Options, Settings};
 
 /// Kafka's startup log lines. Testcontainers waits for one of them: Java and Go for the first,
 /// Python for the second, or for the third without `with_kraft()`.
@@ -51,7 +51,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 pub fn run(options: &Serve) -> Result<u8, Failure> {
     let started = Instant::now();
     Stopper::exit_on_signals();
-    let (loggers, _flush) = (logs::start(options.log_format), logs::FlushOnDrop);
+    let (loggers, _flush) = (crate::logs::start(options.log_format), logs::FlushOnDrop);
     let mut settings = Settings::resolve(options)?;
     let machine = requirements::check_machine(settings.cores, settings.driver, pinning(&settings))?;
     requirements::check_cache(settings.cache_bytes, machine.memory)?;
@@ -266,7 +266,7 @@ impl Startup<'_> {
             idle_poll: self.settings.idle_poll,
             stopper,
         };
-        let zero_copy = super::driver::zero_copy_mode(&self.settings.broker);
+        let zero_copy = thalweg_server::machine::driver::zero_copy_mode(&self.settings.broker);
         let code = thalweg_server::run(self.machine.driver, zero_copy, config, shards);
         self.security.finish();
         code.map_err(|error| run_failure(&error))
@@ -562,4 +562,99 @@ fn display(path: &Path) -> String {
         .unwrap_or_else(|_| path.to_owned())
         .display()
         .to_string()
+}
+
+impl From<&Serve> for Options {
+    fn from(serve: &Serve) -> Self {
+        let mut options = Self::default();
+        options.config = serve.config.clone();
+        options.strict_config = serve.strict_config;
+        options.config_from_env = serve.config_from_env;
+        options.overrides = serve.overrides.clone();
+        options.flags = flags(serve).collect();
+        options.dev = serve.dev;
+        options.until_input_ends = serve.until_input_ends;
+        options
+    }
+}
+
+/// Returns the given flags that set a config key, with their values.
+fn flags(options: &Serve) -> impl Iterator<Item = (&'static str, String)> {
+    fn text(value: Option<impl ToString>) -> Option<String> {
+        value.map(|value| value.to_string())
+    }
+    let switch = |is_on: bool| text(is_on.then_some(true));
+    let secret_file = options.peer_secret_file.as_deref().map(Path::display);
+    let flags = [
+        ("data-dir", options.data_dir.clone()),
+        ("listen", options.listen.clone()),
+        ("advertise", options.advertise.clone()),
+        ("listener-layout", options.listener_layout.clone()),
+        ("peers", options.peers.clone()),
+        ("join", options.join.clone()),
+        ("peer-address", options.peer_address.clone()),
+        ("peer-secret-file", text(secret_file)),
+        ("node.id", text(node_of_flags(options))),
+        ("cores", text(options.cores)),
+        ("shards", text(options.shards)),
+        ("cache-bytes", text(options.cache_bytes)),
+        ("allow-buffered", switch(options.allow_buffered)),
+        ("driver", options.driver.clone()),
+        ("metrics", options.metrics.clone()),
+        ("metrics-allow-remote", switch(options.metrics_allow_remote)),
+        ("num-partitions", text(options.num_partitions)),
+        ("auto-create-topics", text(options.auto_create_topics)),
+    ];
+    flags
+        .into_iter()
+        .filter_map(|(key, value)| Some((key, value?)))
+}
+
+/// Returns `--node-id`, which may also be given as the broker id of a node in `--peers`.
+fn node_of_flags(options: &Serve) -> Option<u16> {
+    // An invalid list is reported later.
+    let list = options.peers.as_deref().and_then(|it| peers::read(it).ok());
+    let is_listed = |node| list.iter().flatten().any(|peer| peer.node == node);
+    Some(NodeId(options.node_id?).or_by_broker_id(is_listed).0)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use thalweg_server::settings::Settings;
+
+    use super::*;
+    use crate::arguments::{Arguments, Command};
+
+    fn resolve(flags: &str) -> Result<Settings, Failure> {
+        let words = ["thalweg", "serve"].into_iter().chain(flags.split(' '));
+        let Command::Serve(options) = Arguments::parse_from(words).command else {
+            panic!("not serve");
+        };
+        Settings::resolve(&options)
+    }
+
+    #[test]
+    fn flags_have_precedence_over_overrides() {
+        let flags = "--dev --cores 3 --override cores=2 --override shards=5 \
+                     --override allow.buffered=false";
+
+        let settings = resolve(flags).expect("settings");
+
+        assert_eq!((settings.cores, settings.shards), (Some(3), Some(5)));
+        assert!(settings.allow_buffered);
+    }
+
+    #[test]
+    fn a_node_of_the_list_may_be_named_by_its_broker_id() {
+        let node = |typed, peers| {
+            let settings = resolve(&format!("--node-id {typed} --peers {peers}"));
+            settings.ok().and_then(|settings| settings.node)
+        };
+
+        assert_eq!(node("2000", "localhost:1,localhost:2"), Some(NodeId(2)));
+        assert_eq!(node("3000", "localhost:1,localhost:2"), None);
+        let numbered = "1@localhost:1,1000@localhost:2";
+        assert_eq!(node("1000", numbered), Some(NodeId(1000)));
+    }
 }

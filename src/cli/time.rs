@@ -5,7 +5,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 
-use super::duration::parse_duration;
+use thalweg_server::values::duration::parse_duration;
 
 const FORMS: &str = "write it like 2026-11-22T18:30:00Z or 2026-11-22 (UTC, if no zone is given), \
                      as milliseconds since 1970, or like -5m for five minutes ago";

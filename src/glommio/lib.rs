@@ -2,7 +2,7 @@
 //!
 //! Knows: glommio's executors, placement, timers, files and TCP streams.
 //! Must not know: Kafka, the meaning of bytes, what the event loop does in a turn.
-//! May use: `runtime`. Used by: `cli`.
+//! May use: `runtime`. Used by: `server`.
 //!
 //! Each core has a `LocalExecutor`, and the runtime's event loop is one of its tasks. Every file
 //! operation and timeout is another. The process has no ring besides glommio's.

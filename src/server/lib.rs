@@ -1,32 +1,30 @@
-//! Server: runs the shards on a real driver.
+//! Server: all that a broker process does outside its shards, from settings to running cores.
 //!
-//! Knows: that `Shard` is the state machine of the event loop.
-//! Must not know: flags, files, how a shard is configured.
-//! May use: `runtime`, `shard`. Used by: `cli`.
+//! Knows: configuration files, the data directory, the machine, ports, peers, certificates, the log
+//! and the audit log.
+//! Must not know: how a command line is parsed or a result is printed, shard internals.
+//! May use: `base`, `wire`, `access`, `tls`, `runtime`, `glommio`, `journal`, `log`, `cluster`,
+//! `admin`, `shard`, `client`, `console`. Used by: `cli`.
 //!
-//! The event loop is generic, so it is compiled in the crate that names its state machine. With
-//! this crate, it gets full optimisation while the much larger `cli` is built quickly.
-//! Start reading at `run`.
+//! Each module uses only those that are listed before it. Start reading at `settings`.
 
-use thalweg_runtime::Boot;
-use thalweg_runtime::real::{Config, Driver, RunError, ZeroCopyMode, run_with};
-use thalweg_shard::{Shard, ShardConfig};
+pub mod logs;
+pub mod sockets;
+pub mod values;
 
-/// Opens each shard with its entry of `shards`, and runs them until all have stopped. Returns the
-/// largest exit code.
-///
-/// # Errors
-/// See `thalweg_runtime::real::run_on`.
-#[inline(never)]
-pub fn run(
-    driver: Driver,
-    zero_copy: ZeroCopyMode,
-    config: Config,
-    shards: Vec<ShardConfig>,
-) -> Result<u8, RunError> {
-    let open = move |boot: Boot<'_>| {
-        let config = shards[usize::from(boot.shard.0)].clone();
-        Shard::open(boot, config)
-    };
-    run_with(driver, zero_copy, config, open)
-}
+pub mod config_file;
+
+pub mod data_dir;
+pub mod machine;
+pub mod peers;
+pub mod settings;
+
+pub mod bind;
+pub mod security;
+
+pub mod http;
+
+mod compat;
+
+#[doc(hidden)]
+pub use thalweg_shard::run;

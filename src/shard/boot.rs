@@ -26,6 +26,7 @@ use thalweg_journal::{
 };
 use thalweg_log::Partitions;
 use thalweg_runtime::Boot;
+use thalweg_runtime::real::{Config, Driver, RunError, ZeroCopyMode, run_with};
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
@@ -51,6 +52,28 @@ pub enum ShardError {
 
 /// The random number stream for group member ids.
 const MEMBER_IDS: u64 = 1;
+
+/// Opens each shard with its entry of `shards`, and runs them until all have stopped. Returns the
+/// largest exit code.
+///
+/// The event loop is generic, so it is compiled in the crate that names its state machine. This
+/// function keeps it here, fully optimised, while its callers are optimised for a quick build.
+///
+/// # Errors
+/// See `thalweg_runtime::real::run_on`.
+#[inline(never)]
+pub fn run(
+    driver: Driver,
+    zero_copy: ZeroCopyMode,
+    config: Config,
+    shards: Vec<ShardConfig>,
+) -> Result<u8, RunError> {
+    let open = move |boot: Boot<'_>| {
+        let config = shards[usize::from(boot.shard.0)].clone();
+        Shard::open(boot, config)
+    };
+    run_with(driver, zero_copy, config, open)
+}
 
 impl Shard {
     /// Opens the shard in its directory, and recovers from a crash if there was one. All I/O goes

@@ -13,26 +13,17 @@ const BLOCKING: &str = "fs:: File::open File::create File::options OpenOptions::
     TcpStream::connect connect_timeout( ureq:: Command::new thread::sleep print! println! eprint! \
     eprintln! dbg! stdin() stdout() stderr() open_cached( Arc<File> runtime::probe crate::probe";
 
-/// The paths whose code no core runs. Cores call into `cli` only through `security` and the log.
+/// The paths whose code no core runs. Cores call into `server` only through `security` and the log.
 const NOT_ON_CORES: &str = "src/cli/ src/client/ src/console/ src/load/ src/runtime/probe/ \
     src/runtime/conformance src/runtime/real/rig.rs src/runtime/shadow.rs src/runtime/screen.rs \
-    src/runtime/terminal.rs";
-const ON_CORES: [&str; 2] = ["src/cli/security/", "src/cli/log"];
+    src/runtime/terminal.rs src/server/";
+const ON_CORES: [&str; 2] = ["src/server/security/", "src/server/logs/"];
 
 /// The other files with such calls: how many lines have one, and why no event loop waits there.
 /// Move a new call to another thread before you raise a number.
 const KNOWN: &[(&str, usize, &str)] = &[
     ("src/base/address/mod.rs", 3, "its callers are checked"),
     ("src/base/random.rs", 1, "tests"),
-    ("src/cli/logs.rs", 1, "startup"),
-    ("src/cli/security/audit.rs", 5, "its thread"),
-    ("src/cli/security/certificates.rs", 2, "its thread"),
-    ("src/cli/security/fixtures.rs", 5, "tests"),
-    ("src/cli/security/http.rs", 4, "the thread of `jwks`"),
-    ("src/cli/security/jwks.rs", 1, "its thread"),
-    ("src/cli/security/sasl.rs", 1, "startup"),
-    ("src/cli/security/users.rs", 1, "startup"),
-    ("src/cli/security/warnings.rs", 1, "startup"),
     ("src/glommio/executor.rs", 1, "awaited"),
     ("src/glommio/files.rs", 5, "awaited"),
     ("src/runtime/log_queue.rs", 2, "its thread"),
@@ -52,6 +43,14 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/real/volatile.rs", 5, "injected faults"),
     ("src/runtime/real/watchdog.rs", 4, "its thread"),
     ("src/runtime/system.rs", 5, "its callers are checked"),
+    ("src/server/security/audit.rs", 5, "its thread"),
+    ("src/server/security/certificates.rs", 2, "its thread"),
+    ("src/server/security/fixtures.rs", 5, "tests"),
+    ("src/server/security/http.rs", 4, "the thread of `jwks`"),
+    ("src/server/security/jwks.rs", 1, "its thread"),
+    ("src/server/security/sasl.rs", 1, "startup"),
+    ("src/server/security/users.rs", 1, "startup"),
+    ("src/server/security/warnings.rs", 1, "startup"),
     ("src/tls/settings.rs", 1, "startup, `certificates`"),
 ];
 
@@ -102,6 +101,6 @@ fn files_pipes_and_name_servers_count_as_blocking() {
         assert!(is_blocking(line), "{line}");
     }
     assert!(!is_blocking("use std::fs::File;") && !is_blocking("refs::all()"));
-    assert!(may_run_on_a_core("src/shard/tick.rs") && may_run_on_a_core("src/cli/logs.rs"));
+    assert!(may_run_on_a_core("src/shard/tick.rs") && may_run_on_a_core("src/server/logs/mod.rs"));
     assert!(!may_run_on_a_core("src/cli/topic.rs"));
 }

@@ -22,6 +22,22 @@ struct Layered {
 
 const LAYERED: &[Layered] = &[
     Layered {
+        module: "server",
+        facade: ("Startup", "startup"),
+        shared: "",
+        submodules: &[
+            ("logs", ""),
+            ("values", ""),
+            ("config_file", "values"),
+            ("data_dir", "config_file"),
+            ("machine", "config_file"),
+            ("peers", "sockets config_file data_dir"),
+            ("settings", "values config_file data_dir machine peers"),
+            ("security", "config_file data_dir settings"),
+            ("http", "settings bind security"),
+        ],
+    },
+    Layered {
         module: "journal",
         facade: ("Journal", ""),
         shared: "damage entry error requests scheduler tickets",

@@ -17,8 +17,8 @@ use super::cache::Cache;
 use super::{access, api_error, caller, groups, pool, records, topics, visibility};
 use crate::arguments::{Broker, Output};
 use crate::client::{Client, address_of};
-use crate::security::ConsoleListener;
 use crate::status;
+use thalweg_server::security::ConsoleListener;
 
 /// The user of connections without a login, as in Kafka.
 const ANONYMOUS: &str = "ANONYMOUS";

@@ -13,9 +13,9 @@ use thalweg_shard::Addresses;
 
 use super::DEFAULT_ADDRESS;
 use super::backend::KafkaBackend;
-use crate::security::Security;
-use crate::settings::Settings;
 use crate::{Failure, VERSION};
+use thalweg_server::security::Security;
+use thalweg_server::settings::Settings;
 
 /// How many ports are tried from the default on, before any free one. The nodes of one machine so
 /// keep their addresses across restarts.

@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use super::finding::{Finding, State};
-use crate::security::{CertificateCheck, check_certificates};
-use crate::{Failure, config_file};
+use crate::Failure;
 use thalweg_admin::BrokerConfig;
 use thalweg_base::WallMs;
+use thalweg_server::config_file;
+use thalweg_server::security::{CertificateCheck, check_certificates};
 
 const AREA: &str = "security";
 const WHAT: &str = "certificate";

@@ -11,8 +11,8 @@ use serde_json::json;
 use super::Doctor;
 use crate::Failure;
 use crate::arguments::Output;
-use crate::data_dir;
 use thalweg_base::WallMs;
+use thalweg_server::data_dir;
 
 /// Records in the manifest that the current wall clock time is correct.
 pub fn accept(options: &Doctor) -> Result<u8, Failure> {

@@ -1,11 +1,12 @@
 //! What `--config` adds to the checks: the file's listeners, and its guards that are not enforced.
 
 use super::finding::{Finding, State};
+use crate::Failure;
 use crate::client::address_of;
-use crate::config_file::{self, KeyPositions, guards};
-use crate::peers::separate;
-use crate::{Failure, listeners};
 use thalweg_admin::{BrokerConfig, ListenAt};
+use thalweg_server::config_file::{self, KeyPositions, guards};
+use thalweg_server::peers::separate;
+use thalweg_server::settings::listeners;
 
 /// The content of `--config`. Without that flag it is empty.
 #[derive(Default)]

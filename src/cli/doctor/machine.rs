@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::finding::{Finding, State};
-use crate::driver::FALLBACK_WARNING;
-use crate::memory::{MEMORY_BYTES_MIN, MemoryBudget, check_minimum};
-use crate::requirements::OPEN_FILES_RECOMMENDED;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
 use thalweg_runtime::probe::{self, HostFinding, Limit, Memory, Processors, Refused};
+use thalweg_server::machine::driver::FALLBACK_WARNING;
+use thalweg_server::machine::memory::{MEMORY_BYTES_MIN, MemoryBudget, check_minimum};
+use thalweg_server::machine::requirements::OPEN_FILES_RECOMMENDED;
 
 const AREA: &str = "machine";
 /// The oldest kernel with all io_uring features that the broker uses.

@@ -26,8 +26,9 @@ use self::config::{Addresses, ConfigFile};
 use self::finding::{Finding, State};
 use self::peers::PeerFlags;
 use super::arguments::Output;
-use super::{Failure, data_dir, has_colours, paths};
+use super::{Failure, has_colours, paths};
 use thalweg_runtime::probe;
+use thalweg_server::data_dir;
 
 /// Flags of `doctor`. Flags shared with `serve` mean the same.
 #[derive(Args, Clone, Debug)]

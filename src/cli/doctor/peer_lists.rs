@@ -48,7 +48,7 @@ fn is_same_address(one: &Peer, other: &Peer) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::read;
+    use thalweg_server::peers::read;
 
     #[test]
     fn a_moved_a_missing_and_an_added_node_are_found_and_another_spelling_is_not() {

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use super::finding::{Finding, State};
 use super::nearest;
-use crate::data_dir;
-use crate::requirements::IN_MEMORY;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES};
 use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
+use thalweg_server::data_dir;
+use thalweg_server::machine::requirements::IN_MEMORY;
 
 const AREA: &str = "data directory";
 /// Network and shared file systems, where a flush depends on another machine or process.

@@ -7,8 +7,8 @@ use super::{
     ADMINISTRATOR, BROKER_CONFIG, CA_CERTIFICATE, CA_KEY, INITIAL_USERS, JAVA_CLIENT, KEY_STORE,
     LIBRDKAFKA_CLIENT, NodeFlags, PEER_SECRET,
 };
-use crate::peers::VOTERS;
 use crate::program;
+use thalweg_server::peers::VOTERS;
 
 /// Returns where the node's files will be when its broker runs. `here` is where they are now.
 pub fn installed(node: &Node, nodes: &[Node], flags: &NodeFlags, here: &Path) -> PathBuf {

@@ -11,8 +11,8 @@ use super::{Node, Status, gather, print, query};
 use crate::Failure;
 use crate::arguments::Broker;
 use crate::client::Client;
-use crate::duration::parse_duration;
 use crate::retry::RetryPolicy;
+use thalweg_server::values::duration::parse_duration;
 
 /// Flags of `cluster status` for scripts.
 #[derive(Args, Clone, Debug)]

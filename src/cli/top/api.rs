@@ -11,8 +11,8 @@ use super::columns::Section;
 use super::render::escape;
 use super::view::View;
 use crate::Failure;
-use crate::security::http::agent;
 use thalweg_client::ClientSecurity;
+use thalweg_server::security::http::agent;
 use thalweg_tls::TlsSettings;
 
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;

@@ -26,13 +26,13 @@ use thalweg_wire::messages::{
 };
 
 use super::arguments::{Broker, Output};
-use super::byte_count::parse_bytes;
 use super::client::{Client, check, check_allowed, shown, text};
 use super::command_config::missing_acl;
 use super::{Failure, hint, print_line};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
+use thalweg_server::values::byte_count::parse_bytes;
 
 /// Flags of `cluster verify`.
 #[derive(Args, Clone, Debug)]

@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Round};
 use crate::consume::aborted::Aborted;
 use crate::consume::fetch::{fetch_request, whole_batches};
 use crate::group::offsets::{EARLIEST, LATEST, OffsetLookup};
-use crate::memory::decompressed_bytes_max;
+use thalweg_server::machine::memory::decompressed_bytes_max;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BatchError, Record, records};
 use thalweg_wire::messages::FetchResponse;

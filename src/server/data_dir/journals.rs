@@ -1,0 +1,46 @@
+//! Opens the journals of a stopped broker on an in-memory overlay, so that nothing is written.
+
+use std::fmt::Debug;
+
+use thalweg_base::Now;
+use thalweg_base::failure::Failure;
+use thalweg_journal::{EntryHead, Index, Journal, Replay, StreamId};
+use thalweg_runtime::BlockPool;
+use thalweg_runtime::real::FileDirectory;
+use thalweg_runtime::shadow::Shadow;
+use thalweg_shard::ShardPlace;
+
+use super::DataDir;
+
+/// A `Replay` that ignores all events, for callers that need only the journal's own index.
+pub struct Nothing;
+
+impl Replay for Nothing {
+    fn restored(&mut self, _: StreamId, _: Index, _: Index, _: &[u8]) {}
+    fn entry(&mut self, _: &EntryHead) {}
+    fn trimmed(&mut self, _: StreamId, _: Index) {}
+    fn cut(&mut self, _: StreamId, _: Index) {}
+    fn dropped(&mut self, _: StreamId) {}
+
+    fn lost(&mut self, _: StreamId, _: Index) {}
+}
+
+/// Opens a shard's journal without writing anything.
+pub fn open_journal(
+    dir: &DataDir,
+    shard: &ShardPlace,
+    replay: &mut dyn Replay,
+) -> Result<(Journal, Shadow<FileDirectory>), Failure> {
+    let (path, pool) = (dir.path.join(&shard.directory), BlockPool::default());
+    let files = FileDirectory::open(&path, pool.clone(), true);
+    let files = files.map_err(|it| unreadable(dir, shard, &it))?;
+    let mut shadow = Shadow::over(files, pool.clone());
+    let settings = dir.manifest.journal_of(shard);
+    let journal = Journal::open(settings, &mut shadow, pool, Now::default(), replay);
+    Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
+}
+
+pub fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {
+    let path = dir.path.join(&shard.directory);
+    Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))
+}

@@ -1,0 +1,182 @@
+//! Tests of which shard directories a node and a copy of it use.
+
+use std::fs;
+use std::path::PathBuf;
+
+use thalweg_base::{ByteCount, Now};
+use thalweg_journal::{Journal, Settings};
+use thalweg_runtime::BlockPool;
+use thalweg_runtime::real::FileDirectory;
+
+use crate::data_dir::journals::Nothing;
+use crate::data_dir::{DataDir, Wanted, hold, shard_directories};
+
+/// A stopped node in the directories `a` and `b`, and a copy of it in `copy-a` and `copy-b`.
+struct Disks(PathBuf);
+
+impl Disks {
+    fn new(name: &str) -> Self {
+        let name = format!("thalweg-lookup-{name}-{}", std::process::id());
+        let disks = Self(std::env::temp_dir().join(name));
+        disks.run("a,b");
+        disks.copy("a", "copy-a");
+        disks.copy("b", "copy-b");
+        disks
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        fs::create_dir(self.0.join(to)).expect("a directory");
+        for entry in fs::read_dir(self.0.join(from)).expect("ours").flatten() {
+            let name = entry.file_name().into_string().expect("UTF-8");
+            let to = format!("{to}/{name}");
+            if entry.path().is_dir() {
+                self.copy(&format!("{from}/{name}"), &to);
+            } else {
+                fs::copy(entry.path(), self.0.join(to)).expect("a copy");
+            }
+        }
+    }
+
+    fn open(&self, names: &str) -> Result<DataDir, String> {
+        let paths: Vec<PathBuf> = names.split(',').map(|it| self.0.join(it)).collect();
+        let wanted = Wanted {
+            node: None,
+            cluster_id: None,
+            shards: Some(2),
+            cores: 1,
+            segment_bytes: thalweg_base::limits::SMALL_SEGMENT_BYTES,
+            batch_bytes_max: ByteCount::mib(1),
+        };
+        DataDir::open(&paths, wanted).map_err(|failure| failure.message)
+    }
+
+    /// Opens the directories and the journals in them, as a start does.
+    fn run(&self, names: &str) {
+        let dir = self.open(names).expect("it opens");
+        for shard in &dir.manifest.shards {
+            let (path, pool) = (dir.path.join(&shard.directory), BlockPool::default());
+            let mut files = FileDirectory::open(&path, pool.clone(), true).expect("it exists");
+            let settings = Settings {
+                segment_bytes: ByteCount::kib(256),
+                ..dir.manifest.journal_of(shard)
+            };
+            Journal::open(settings, &mut files, pool, Now::default(), &mut Nothing).expect("ours");
+        }
+    }
+
+    /// Checks that a start on `names` has its second shard in `parent`.
+    #[track_caller]
+    fn check_uses(&self, names: &str, parent: &str) {
+        let dir = self.open(names).expect("it opens");
+        let shard = dir.path.join(&dir.manifest.shards[1].directory);
+        assert_eq!(shard, self.0.join(parent).join("shard-1"));
+        assert_eq!(shard_directories(&dir.path)[1], shard);
+    }
+
+    #[track_caller]
+    fn check_refused(&self, names: &str, words: &str) {
+        let refusal = self.open(names).expect_err("it is refused");
+        assert!(refusal.contains(words), "{refusal}");
+    }
+
+    /// Removes what release 0.2.0 did not write.
+    fn remove_owners(&self) {
+        for parent in ["b", "copy-b"] {
+            fs::remove_file(self.0.join(parent).join("shard-1/owner")).expect("it has one");
+        }
+    }
+}
+
+impl Drop for Disks {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+#[test]
+fn a_copy_of_a_node_uses_its_own_shards_while_the_original_runs() {
+    let disks = Disks::new("copy");
+    disks.run("a,b");
+    let original = disks.open("a,b").expect("it opens");
+
+    disks.check_uses("copy-a,copy-b", "copy-b");
+
+    drop(original);
+    disks.check_uses("copy-a", "copy-b");
+    disks.check_uses("a", "b");
+}
+
+#[test]
+fn a_moved_disk_is_found_and_two_copies_of_it_are_refused() {
+    let disks = Disks::new("moved");
+    fs::rename(disks.0.join("b"), disks.0.join("c")).expect("ours");
+
+    disks.check_refused("a", "is missing");
+    disks.check_refused("a,c,copy-b", "name only one");
+    disks.check_uses("a,c", "c");
+    disks.check_uses("a,copy-b,c", "c");
+}
+
+#[test]
+fn an_outdated_copy_of_a_second_disk_is_refused() {
+    let disks = Disks::new("outdated");
+    disks.run("a,b");
+
+    disks.check_refused("a,copy-b", "a broker has run on one of them");
+}
+
+#[test]
+fn an_incomplete_copy_never_uses_the_shard_of_the_original() {
+    let disks = Disks::new("incomplete");
+    fs::remove_file(disks.0.join("copy-b/shard-1/00000000.journal")).expect("ours");
+
+    disks.check_refused("copy-a", "belongs to");
+    disks.check_refused("copy-a,copy-b", "belongs to");
+    disks.remove_owners();
+    disks.check_refused("copy-a,copy-b", "complete the copy");
+}
+
+#[test]
+fn directories_of_the_last_release_open_unless_it_is_unknown_which_copy_is_meant() {
+    let disks = Disks::new("release");
+    disks.remove_owners();
+    disks.copy("copy-a", "later-a");
+    disks.copy("copy-b", "later-b");
+
+    disks.check_uses("copy-a,copy-b", "copy-b");
+    disks.run("a");
+    fs::remove_file(disks.0.join("b/shard-1/owner")).expect("the start has written it");
+    disks.check_refused("later-a,later-b", "a broker has run on one of them");
+}
+
+#[test]
+fn a_shard_behind_a_symbolic_link_serves_only_one_node() {
+    let disks = Disks::new("link");
+    let target = disks.0.join("elsewhere");
+    fs::rename(disks.0.join("a/shard-0"), &target).expect("ours");
+    fs::remove_dir_all(disks.0.join("copy-a/shard-0")).expect("ours");
+    for link in ["a/shard-0", "copy-a/shard-0"] {
+        std::os::unix::fs::symlink(&target, disks.0.join(link)).expect("a link");
+    }
+
+    let _original = disks.open("a,b").expect("it opens");
+
+    disks.check_refused("copy-a,copy-b", "belongs to");
+    fs::remove_file(target.join("owner")).expect("the start has written it");
+    disks.check_refused("copy-a,copy-b", "in use by a broker");
+}
+
+#[test]
+fn commands_for_a_stopped_broker_find_the_same_shards() {
+    let disks = Disks::new("hold");
+    let [first, second] = ["copy-a", "copy-b"].map(|it| disks.0.join(it));
+    let both = PathBuf::from(format!("{},{}", first.display(), second.display()));
+
+    let refusal = hold(&first).expect_err("the original's shard").message;
+    let held = hold(&both).expect("it opens");
+
+    assert!(refusal.contains("belongs to"), "{refusal}");
+    assert_eq!(shard_directories(&first), [first.join("shard-0")]);
+    let shard = held.path.join(&held.manifest.shards[1].directory);
+    assert_eq!(shard, second.join("shard-1"));
+}

@@ -1,0 +1,42 @@
+//! Binds the metrics port of `serve`, on loopback unless remote access is allowed.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+
+use thalweg_base::failure::Failure;
+use thalweg_runtime::real::listen_dual_stack;
+
+use crate::settings::Settings;
+
+/// Binds the `--metrics` address. Returns `None` if metrics are disabled.
+pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
+    let Some(at) = &settings.metrics else {
+        return Ok(None);
+    };
+    let addresses = at.resolve_own("--metrics")?;
+    let reachable = addresses.iter().find(|address| !address.ip().is_loopback());
+    // With a login, `console::Servers` decides.
+    if let Some(address) = reachable
+        && !settings.broker.is_on("metrics.login")
+        && !settings.metrics_allow_remote
+    {
+        return Err(Failure::config(format!(
+            "--metrics {}:{}: {address} is reachable from other machines, and metrics have no \
+             authentication; use localhost, or add --metrics-login or --metrics-allow-remote",
+            at.host, at.port
+        )));
+    }
+    let first = addresses[0];
+    let bound = listen_dual_stack(first).map_err(|error| {
+        let advice = match error.kind() {
+            ErrorKind::AddrInUse => {
+                "another process listens there; stop it, or choose another port"
+            }
+            _ => "choose an address of this machine",
+        };
+        Failure::unavailable(format!(
+            "cannot serve metrics on {first}: {error}; {advice} with --metrics HOST:PORT"
+        ))
+    })?;
+    Ok(Some(bound))
+}

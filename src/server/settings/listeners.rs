@@ -1,0 +1,68 @@
+//! Validates `listeners` and related configs at startup, reporting errors with file positions.
+
+use thalweg_admin::listener_key::is_for_controllers;
+use thalweg_admin::listeners::{ListenersError, static_listeners, static_protocols};
+use thalweg_admin::{BrokerConfig, InForce, ListenAt, ListenerKey, SecurityProtocol};
+use thalweg_base::failure::Failure;
+
+use crate::config_file::KeyPositions;
+
+/// Returns the configured listeners, at least one. Errors in a file include their position.
+pub fn resolve(broker: &BrokerConfig, positions: &KeyPositions) -> Result<Vec<ListenAt>, Failure> {
+    static_listeners(broker).or_else(|error| {
+        let ListenersError {
+            key,
+            message,
+            is_syntax,
+        } = error;
+        let failure = if is_syntax {
+            Failure::usage(message)
+        } else {
+            Failure::config(message)
+        };
+        positions.annotate(&[key], Err(failure))
+    })
+}
+
+/// Returns the value of `listeners` for a `--listen` flag. An address without a name would be
+/// PLAINTEXT, so it takes the name of the secure listener that it replaces.
+///
+/// # Errors
+/// The flag has no name, and replaces several listeners of which one is secure.
+pub(crate) fn keep_security(broker: &BrokerConfig, flag: &str) -> Result<String, String> {
+    let replaced = static_protocols(broker);
+    let secure = (replaced.iter()).find(|(_, protocol)| *protocol != SecurityProtocol::Plaintext);
+    match secure.filter(|_| !flag.contains("://")) {
+        None => Ok(flag.to_owned()),
+        Some((name, _)) if replaced.len() == 1 => Ok(format!("{name}://{}", flag.trim())),
+        Some((name, protocol)) => Err(format!(
+            "it replaces several listeners, of which {name} is {protocol}; name the one to keep, \
+             such as {name}://{flag}"
+        )),
+    }
+}
+
+/// Checks that per-listener configs name an existing listener, since a misspelled limit would
+/// protect nothing. Returns warnings instead for controller listeners, or if a flag has `replaced`
+/// the file's listeners.
+pub fn check_keys(
+    broker: &BrokerConfig,
+    positions: &KeyPositions,
+    replaced: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut notes = Vec::new();
+    for parsed in broker.names().filter_map(ListenerKey::read) {
+        let Some(others) = parsed.others(InForce::fixed(broker)) else {
+            continue;
+        };
+        let key = parsed.name();
+        if replaced || is_for_controllers(&parsed.listener, broker) {
+            notes.push(format!("{key} has no effect: there is no such listener"));
+            continue;
+        }
+        let message = format!("{key} names an unknown listener: {others}");
+        let refused = Failure::config(message);
+        return positions.annotate(&[&key], Err(refused));
+    }
+    Ok(notes)
+}

@@ -1,0 +1,438 @@
+//! The settings of `serve`: flags override the configuration file, which overrides defaults.
+//!
+//! Knows: the precedence of the sources, how keys depend on each other.
+//! Must not know: the machine's capacity, bound ports.
+//! May use: `values`, `config_file`, `data_dir`, `machine`, `peers`.
+
+pub mod listeners;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use thalweg_admin::replicas::replicate;
+use thalweg_admin::{BrokerConfig, ListenAt};
+use thalweg_base::address::HostPort;
+use thalweg_base::failure::Failure;
+use thalweg_base::limits::{SEGMENT_BYTES, SMALL_CACHE_BYTES, SMALL_SEGMENT_BYTES};
+use thalweg_base::{ByteCount, NodeId, Span};
+use thalweg_shard::Layout;
+
+use crate::config_file::environment::{self, Environment};
+use crate::config_file::image_security::{self, JVM_OPTIONS};
+use crate::config_file::{self, KeyPositions};
+use crate::data_dir;
+use crate::machine::driver::DriverChoice;
+use crate::peers::topology::{self, Topology};
+use crate::peers::{self, DataDirState, PeerList, separate};
+use crate::values::paths;
+
+/// Environment variable with the container image's volume path. `log.dirs` and `log.dir` override
+/// it.
+const DEFAULT_DATA_DIR: &str = "THALWEG_DEFAULT_DATA_DIR";
+
+/// What a broker is started with. Later sources override earlier ones.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// A `.toml` or `.properties` file.
+    pub config: Option<PathBuf>,
+    /// Whether an unknown key in a `.properties` file is an error.
+    pub strict_config: bool,
+    /// Whether to read the environment variables of Apache Kafka's image.
+    pub config_from_env: bool,
+    /// Config keys and their values.
+    pub overrides: Vec<(String, String)>,
+    /// Flags that set a config key, without their `--`, and their values. Errors name the flag.
+    pub flags: Vec<(&'static str, String)>,
+    /// Whether to use buffered I/O if needed, small segments and a small cache.
+    pub dev: bool,
+    /// Whether to stop at the end of standard input, and then remove a new data directory.
+    pub until_input_ends: bool,
+}
+
+impl Options {
+    fn has_flag(&self, name: &str) -> bool {
+        self.flags.iter().any(|(flag, _)| *flag == name)
+    }
+}
+
+/// The resolved broker configuration, before the machine is probed.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub broker: BrokerConfig,
+    /// Warnings about the configuration, for the operator.
+    pub notes: Vec<String>,
+    /// The client listeners. Only a separate controller has none.
+    pub listeners: Vec<ListenAt>,
+    pub layout: Layout,
+    /// The data directories; never empty.
+    pub directories: Vec<PathBuf>,
+    pub node: Option<NodeId>,
+    /// The cluster's nodes, or `None` for a standalone node.
+    pub peers: Option<PeerList>,
+    /// The cluster id for a new data directory; random if `None`.
+    pub cluster_id: Option<String>,
+    pub cores: Option<u16>,
+    pub shards: Option<usize>,
+    pub cache_bytes: Option<ByteCount>,
+    /// The segment file size for a new data directory.
+    pub segment_bytes: ByteCount,
+    pub allow_buffered: bool,
+    pub driver: DriverChoice,
+    pub idle_poll: Span,
+    /// The metrics listen address, if enabled.
+    pub metrics: Option<HostPort>,
+    pub metrics_allow_remote: bool,
+}
+
+impl Settings {
+    /// Reads the configuration file, if any, and applies the environment and flags on top.
+    pub fn resolve(options: impl Into<Options>) -> Result<Self, Failure> {
+        let options = &options.into();
+        // Ignore variables that are not valid UTF-8.
+        let is_read = |name: &OsString| options.config_from_env || name == JVM_OPTIONS;
+        let variables = std::env::vars_os().filter(|(name, _)| is_read(name));
+        let variables = variables.filter_map(|(name, value)| {
+            let name = name.into_string().ok()?;
+            Some((name, value.into_string().ok()?))
+        });
+        Self::resolve_with(options, &variables.collect::<Vec<_>>())
+    }
+
+    fn resolve_with(options: &Options, variables: &[(String, String)]) -> Result<Self, Failure> {
+        let mut broker = BrokerConfig::default();
+        let Environment {
+            mut notes,
+            mut positions,
+            cluster_id,
+        } = read(options, variables, &mut broker)?;
+        notes.extend(apply_flags(options, &mut broker, &mut positions)?);
+        image_security::read_jvm_options(variables, &mut broker)?;
+        if options.dev {
+            apply_dev_defaults(&mut broker)?;
+        }
+        if options.config_from_env {
+            environment::listen_everywhere(&mut broker)?;
+        }
+        check_min_max(&broker, &positions)?;
+        let listeners = client_listeners(options, &broker, &positions, &mut notes)?;
+        let node = positions.annotate(&["node.id", "broker.id"], node(&broker))?;
+        let directories = positions.annotate(&["log.dirs", "log.dir"], directories(&broker))?;
+        let node = node.or_else(|| data_dir::node(&directories[0]));
+        let sources = Sources {
+            options,
+            variables,
+            positions: &positions,
+        };
+        let mut peers = sources.peers(&broker, node, &directories[0], &mut notes)?;
+        let note = separate::assign_role(peers.as_mut(), &broker, node);
+        notes.extend(positions.annotate(&[topology::ROLES], note)?);
+        apply_cluster_defaults(&mut broker, peers.as_ref(), &mut notes)?;
+        let listed = peers.as_ref().filter(|list| list.has_id());
+        let metrics = broker.given("metrics");
+        let metrics = metrics.map(|text| HostPort::parse(text, "--metrics"));
+        Ok(Self {
+            listeners,
+            layout: Layout::of(&broker),
+            directories,
+            cluster_id,
+            node: listed.map(PeerList::node).or(node),
+            peers,
+            cores: get_u16(&broker, "cores"),
+            shards: get_u16(&broker, "shards").map(usize::from),
+            cache_bytes: get_bytes(&broker, "cache.bytes"),
+            segment_bytes: if options.dev {
+                SMALL_SEGMENT_BYTES
+            } else {
+                SEGMENT_BYTES
+            },
+            allow_buffered: broker.is_on("allow.buffered"),
+            driver: DriverChoice::of(&broker),
+            idle_poll: Span::micros(broker.number("idle.poll.us").unwrap_or(0) as u64),
+            metrics: positions.annotate(&["metrics"], metrics.transpose())?,
+            metrics_allow_remote: broker.is_on("metrics.allow.remote"),
+            broker,
+            notes,
+        })
+    }
+}
+
+/// Resolves the client listeners, of which a separate controller has none.
+fn client_listeners(
+    options: &Options,
+    broker: &BrokerConfig,
+    positions: &KeyPositions,
+    notes: &mut Vec<String>,
+) -> Result<Vec<ListenAt>, Failure> {
+    if separate::is_controller(broker) {
+        return Ok(Vec::new());
+    }
+    let listeners = listeners::resolve(broker, positions)?;
+    let replaced = options.has_flag("listen");
+    notes.extend(listeners::check_keys(broker, positions, replaced)?);
+    Ok(listeners)
+}
+
+/// The sources of the configuration: flags, environment and file.
+struct Sources<'a> {
+    options: &'a Options,
+    variables: &'a [(String, String)],
+    positions: &'a KeyPositions,
+}
+
+impl Sources<'_> {
+    /// Returns the cluster's nodes, or `None` if the node is configured as, or remains, standalone.
+    fn peers(
+        &self,
+        broker: &BrokerConfig,
+        node: Option<NodeId>,
+        directory: &Path,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<PeerList>, Failure> {
+        let data = match data_dir::has_manifest(directory) {
+            false => DataDirState::New,
+            true if data_dir::was_created_with_peers(directory) => DataDirState::Clustered,
+            true => DataDirState::Other,
+        };
+        let is_flag = self.options.has_flag("peers");
+        if !is_flag && data != DataDirState::Other {
+            let list = separate::resolve_broker(broker, node, directory);
+            let keys = [peers::VOTERS, peers::bootstrap::KEY];
+            if let Some(list) = self.positions.annotate(&keys, list)? {
+                return Ok(Some(list));
+            }
+        }
+        if let Some(list) = peers::join::resolve(broker, node, directory)? {
+            return Ok(Some(list));
+        }
+        let noted = notes.len();
+        let peers = peers::resolve_for(broker, is_flag, node, data, notes);
+        if is_flag || matches!(peers, Ok(Some(_))) {
+            return peers;
+        }
+        let mut overrides = self.options.overrides.iter();
+        let topology = Topology {
+            broker,
+            bitnami: &environment::bitnami(self.variables),
+            has_zookeeper: self.positions.has(topology::ZOOKEEPER)
+                || overrides.any(|(key, _)| key == topology::ZOOKEEPER),
+        };
+        match topology.implied_cluster() {
+            Some(why) if data == DataDirState::New => {
+                let refusal = Failure::config(why.refusal());
+                return self.positions.annotate(&[why.key], Err(refusal));
+            }
+            Some(why) if notes.len() == noted => {
+                notes.push(format!("{}; this node stays alone, as it was", why.reason));
+            }
+            Some(_) | None => {}
+        }
+        self.positions
+            .annotate(&[peers::VOTERS, peers::bootstrap::KEY], peers)
+    }
+}
+
+/// Applies `--override` and the other flags on top of `broker`. Returns warnings.
+fn apply_flags(
+    options: &Options,
+    broker: &mut BrokerConfig,
+    positions: &mut KeyPositions,
+) -> Result<Vec<String>, Failure> {
+    let mut notes = Vec::new();
+    for (key, value) in &options.overrides {
+        let checked = config_file::check_resolved(key, value);
+        let note = checked.and_then(|()| config_file::set(broker, key, value));
+        let note = note.map_err(|message| wrong_usage("--override", &message))?;
+        notes.extend(note.map(|message| format!("--override: {message}")));
+        positions.forget(key);
+    }
+    for (key, mut value) in options.flags.iter().cloned() {
+        if key == "listen" {
+            let named = listeners::keep_security(broker, &value);
+            value = named.map_err(|message| wrong_usage("--listen", &message))?;
+        }
+        let set = config_file::set(broker, key, &value);
+        set.map_err(|message| wrong_usage(&format!("--{key}"), &message))?;
+        positions.forget(key);
+    }
+    Ok(notes)
+}
+
+/// Applies the defaults and checks that depend on the number of nodes.
+fn apply_cluster_defaults(
+    broker: &mut BrokerConfig,
+    peers: Option<&PeerList>,
+    notes: &mut Vec<String>,
+) -> Result<(), Failure> {
+    if peers.is_some() && broker.given("listener.layout") == Some("ports") {
+        let message = "listener.layout is 'ports', which requires a standalone node";
+        return Err(wrong_usage("--peers", message));
+    }
+    if peers.is_some() && broker.given("listener.layout").is_none() {
+        // For compatibility with programs that count brokers or compare ids: one broker per node.
+        let set = config_file::set(broker, "listener.layout", "node");
+        set.map_err(|message| wrong_usage("--peers", &message))?;
+    }
+    let factor = broker.number("default.replication.factor");
+    if peers.is_none() && factor.is_some_and(|factor| factor > 1) {
+        let message = "default.replication.factor: this node is alone, so topics have one copy";
+        notes.push(message.to_owned());
+    }
+    replicate(broker, peers.map_or(1, PeerList::count));
+    Ok(())
+}
+
+/// Reads the configuration file, if any, then the environment with `--config-from-env`.
+fn read(
+    options: &Options,
+    variables: &[(String, String)],
+    broker: &mut BrokerConfig,
+) -> Result<Environment, Failure> {
+    let (mut notes, mut positions) = match &options.config {
+        Some(path) => config_file::read(path, options.strict_config, broker)?,
+        None => (Vec::new(), KeyPositions::default()),
+    };
+    if !options.config_from_env {
+        return Ok(Environment {
+            notes,
+            positions,
+            cluster_id: None,
+        });
+    }
+    let default = variables.iter().find(|(name, _)| name == DEFAULT_DATA_DIR);
+    if let Some((_, default)) = default.filter(|(_, value)| !value.is_empty()) {
+        notes.extend(apply_default_directory(default, broker)?);
+    }
+    let found = environment::read(variables.iter().cloned(), broker)?;
+    notes.extend(found.notes);
+    positions.cover(found.positions);
+    Ok(Environment {
+        notes,
+        positions,
+        ..found
+    })
+}
+
+/// Uses the image's volume if the file names no directory. Returns a note if it is used although
+/// the file names one: earlier images overrode the file, and their data must not be left behind.
+fn apply_default_directory(
+    default: &str,
+    broker: &mut BrokerConfig,
+) -> Result<Option<String>, Failure> {
+    let named = broker.given("log.dirs").or(broker.given("log.dir"));
+    let has_data = || directories(broker).is_ok_and(|all| data_dir::has_manifest(&all[0]));
+    let (key, note) = match named {
+        None => ("log.dir", None),
+        Some(named) if data_dir::has_manifest(Path::new(default)) && !has_data() => {
+            let note = format!(
+                "{default} holds data and {named} does not, so the file's directory is not used; \
+                 set KAFKA_LOG_DIRS to choose"
+            );
+            ("log.dirs", Some(note))
+        }
+        Some(_) => return Ok(None),
+    };
+    config_file::set(broker, key, default).map_err(Failure::config)?;
+    Ok(note)
+}
+
+/// Allows buffered I/O, and applies the other `--dev` defaults to keys that the user has not set.
+fn apply_dev_defaults(broker: &mut BrokerConfig) -> Result<(), Failure> {
+    let set = config_file::set(broker, "allow.buffered", "true");
+    set.map_err(|message| wrong_usage("--dev", &message))?;
+    let cache = SMALL_CACHE_BYTES.0.to_string();
+    for (key, value) in [
+        // Developers start consumers one at a time, so the initial rebalance delay gains nothing.
+        ("group.initial.rebalance.delay.ms", "0"),
+        ("cache.bytes", &cache),
+    ] {
+        if broker.given(key).is_none() {
+            let set = config_file::set(broker, key, value);
+            set.map_err(|message| wrong_usage("--dev", &message))?;
+        }
+    }
+    Ok(())
+}
+
+fn wrong_usage(flag: &str, message: &str) -> Failure {
+    Failure::usage(format!("{flag}: {message}"))
+}
+
+fn get_u16(broker: &BrokerConfig, name: &str) -> Option<u16> {
+    u16::try_from(broker.number(name)?).ok()
+}
+
+fn get_bytes(broker: &BrokerConfig, name: &str) -> Option<ByteCount> {
+    u64::try_from(broker.number(name)?).ok().map(ByteCount)
+}
+
+/// Checks that no minimum config exceeds its corresponding maximum.
+fn check_min_max(broker: &BrokerConfig, positions: &KeyPositions) -> Result<(), Failure> {
+    for (min, max) in [
+        (
+            "group.min.session.timeout.ms",
+            "group.max.session.timeout.ms",
+        ),
+        (
+            "group.consumer.min.session.timeout.ms",
+            "group.consumer.max.session.timeout.ms",
+        ),
+        (
+            "group.consumer.min.heartbeat.interval.ms",
+            "group.consumer.max.heartbeat.interval.ms",
+        ),
+    ] {
+        let (low, high) = (broker.number(min), broker.number(max));
+        if low > high {
+            let message = format!(
+                "{min} is {} and {max} is {}: the first must not be the larger",
+                low.unwrap_or_default(),
+                high.unwrap_or_default()
+            );
+            return positions.annotate(&[min, max], Err(Failure::config(message)));
+        }
+    }
+    Ok(())
+}
+
+fn node(broker: &BrokerConfig) -> Result<Option<NodeId>, Failure> {
+    let (node, id) = (broker.number("node.id"), broker.number("broker.id"));
+    if let (Some(node), Some(id)) = (node, id)
+        && node != id
+    {
+        return Err(Failure::config(format!(
+            "node.id is {node} and broker.id is {id}: both set the node id and must be equal"
+        )));
+    }
+    // Kafka's -1 stands for "not set".
+    let Some(id) = node.or(id).filter(|id| *id != -1) else {
+        return Ok(None);
+    };
+    let id = u16::try_from(id);
+    let id = id.map_err(|_| Failure::config("node.id and broker.id go from 0 to 65535"))?;
+    Ok(Some(NodeId(id)))
+}
+
+fn directories(broker: &BrokerConfig) -> Result<Vec<PathBuf>, Failure> {
+    let text = broker.value_of("log.dirs").or(broker.value_of("log.dir"));
+    let text = text.unwrap_or_default();
+    let names = text
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty());
+    let mut directories: Vec<PathBuf> = Vec::new();
+    for name in names {
+        let path = paths::expand(name).map_err(Failure::config)?;
+        if directories.contains(&path) {
+            return Err(Failure::config(format!("log.dirs names {name} twice")));
+        }
+        directories.push(path);
+    }
+    if directories.is_empty() {
+        return Err(Failure::config("log.dirs names no directory"));
+    }
+    Ok(directories)
+}
+
+#[cfg(test)]
+mod tests;
