@@ -10,7 +10,7 @@ use crate::coordinator::shares::ShareCoordinator;
 use crate::coordinator::transactions::TransactionCoordinator;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::partitions::committed::read_committed;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_access::SecureRandom;
@@ -115,10 +115,10 @@ impl Shard {
             lag: None,
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, (random, secrets)),
-            nodes: open_cluster_state(&boot, &config, controller.as_ref()),
+            cluster: open_cluster_state(&boot, &config, controller.as_ref()),
             clients: Clients::new(&config, boot.pool),
             requests: Requests::new(&config.defaults),
-            owner: Owner::new(journal, partitions),
+            replicas: ReplicaManager::new(journal, partitions),
             metadata: MetadataCopy::new(metadata, &config),
             controller,
             listener_updates: ListenerUpdates::new(config.listener_count()),
@@ -131,7 +131,7 @@ impl Shard {
             shard.pause_cleanup();
         }
         // A cluster member must first catch up with the quorum's metadata.
-        if shard.metadata.known.is_some() && shard.nodes.is_none() {
+        if shard.metadata.image.is_some() && shard.cluster.is_none() {
             shard.load_broker_configs();
             // A failure sets the exit code, which the first turn reports.
             let _ = shard.open_partitions();
@@ -155,10 +155,10 @@ fn open_cluster_state(
     config: &ShardConfig,
     controller: Option<&Controller>,
 ) -> Option<Box<ClusterState>> {
-    let mut nodes = ClusterState::new(config, boot.shard, boot.pool.clone())?;
-    nodes.peers.has_lost_metadata = controller.is_some_and(Controller::has_lost)
+    let mut cluster = ClusterState::new(config, boot.shard, boot.pool.clone())?;
+    cluster.peers.has_lost_metadata = controller.is_some_and(Controller::has_lost)
         && !is_planted("a node without metadata counts as empty");
-    Some(nodes)
+    Some(cluster)
 }
 
 /// The controller of shard 0, with its committed metadata.
@@ -227,14 +227,14 @@ fn check_standalone(belongs: MetadataOwner, log: &MetadataLog) -> Result<(), Sha
         }
         MetadataOwner::Shared if is_planted("a node of several starts alone") => Ok(()),
         MetadataOwner::Shared => {
-            let known = log.metadata();
+            let metadata = log.metadata();
             let address = |node| {
-                known
+                metadata
                     .member(node)
                     .map_or("", |facts| &facts.peer)
                     .to_owned()
             };
-            let nodes = known.nodes().map(|(node, _)| (node, address(node)));
+            let nodes = metadata.nodes().map(|(node, _)| (node, address(node)));
             let nodes = nodes.collect();
             Err(ShardError::OfCluster { nodes })
         }

@@ -30,7 +30,7 @@ use super::health::{StorageStatus, log_refusal};
 use super::machine::Shard;
 use super::message::Message;
 use super::metadata::MetadataCopy;
-use super::partitions::Owner;
+use super::partitions::ReplicaManager;
 use super::partitions::damage::report_repairs;
 use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
@@ -162,7 +162,7 @@ impl ClusterState {
     }
 
     /// Sends sealed write groups, acknowledges flushed ones, and advances the high watermarks.
-    fn replicate(&mut self, owner: &mut Owner, quorum: Option<&mut QuorumLog>, now: Now) {
+    fn replicate(&mut self, owner: &mut ReplicaManager, quorum: Option<&mut QuorumLog>, now: Now) {
         let reads = std::mem::take(&mut owner.follower_reads);
         let mut storage = owner.storage();
         for done in reads {
@@ -192,12 +192,12 @@ impl ClusterState {
     /// Returns the reports for the controller.
     pub(super) fn repair(
         &mut self,
-        owner: &mut Owner,
+        owner: &mut ReplicaManager,
         metadata: &MetadataCopy,
         now: Now,
     ) -> Vec<Command> {
         let mut reports = Vec::new();
-        match metadata.known().filter(|_| metadata.is_current) {
+        match metadata.image().filter(|_| metadata.is_current) {
             Some(metadata) => {
                 let mut context = RepairContext {
                     journal: &mut owner.journal,
@@ -333,8 +333,8 @@ impl Shard {
     /// Registers this node again if it was fenced while running, after a lost link or a long pause.
     fn rejoin_if_fenced(&mut self) {
         let now = self.turn.now.ticks;
-        if let Some(nodes) = &mut self.nodes
-            && nodes.local_state(self.metadata.known()) == Some(NodeState::Gone)
+        if let Some(nodes) = &mut self.cluster
+            && nodes.local_state(self.metadata.image()) == Some(NodeState::Gone)
             && nodes.leaving.is_none()
             && now.since(nodes.rejoin_sent_at) >= REJOIN_INTERVAL
         {
@@ -350,12 +350,12 @@ impl Shard {
 
     /// Like `replicas_changed`, for a caller that knows what has changed.
     pub(super) fn sets_changed(&mut self, changed: &ChangedSets) {
-        let (Some(nodes), Some(known)) = (&mut self.nodes, &self.metadata.known) else {
+        let (Some(nodes), Some(known)) = (&mut self.cluster, &self.metadata.image) else {
             return;
         };
-        let mut storage = self.owner.storage();
+        let mut storage = self.replicas.storage();
         let tokens = nodes.replicator.sets_changed(known, changed, &mut storage);
-        self.owner.depose(tokens, &mut self.turn.outbox);
+        self.replicas.depose(tokens, &mut self.turn.outbox);
         let is_led = |_: &Topic, place| self.metadata.is_led_here(place);
         let has_unloaded = (self.coordinators).follow_leaders(known, is_led, &mut self.turn);
         if has_unloaded && let Some(lag) = &mut self.lag {
@@ -367,7 +367,7 @@ impl Shard {
 
     /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.
     pub(super) fn peers_tick(&mut self) {
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
         let now = self.turn.now.ticks;
@@ -378,7 +378,7 @@ impl Shard {
         // Jitter prevents two nodes from repeatedly starting elections at the same time.
         nodes.tick_at = now + Span(PEER_TICK.0 / 2 + self.turn.random.below(PEER_TICK.0));
         self.turn.timers.set(nodes.tick_at, Timer::Peers);
-        let known = self.metadata.known();
+        let known = self.metadata.image();
         let version = known.map_or(0, Metadata::version);
         nodes.downgrades.follow(known, &mut nodes.peers);
         nodes.peers.note_version(version, now);
@@ -386,9 +386,9 @@ impl Shard {
         nodes.peers.set_registered(process_of);
         nodes.peers.tick(now);
         nodes.early_clients.tick(now);
-        self.owner.expire_requests(now, &mut self.turn.outbox);
+        self.replicas.expire_requests(now, &mut self.turn.outbox);
         nodes.replicator.tick(self.turn.now);
-        let (journal, turn) = (&self.owner.journal, &mut self.turn);
+        let (journal, turn) = (&self.replicas.journal, &mut self.turn);
         if let Some(known) = known {
             nodes.replicator.start_topic_moves(known, journal);
         }
@@ -419,7 +419,7 @@ impl Shard {
     /// Handles the queued link events and peer frames.
     pub(super) fn on_link_events(&mut self) {
         let now = self.turn.now;
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
         let events = std::mem::take(&mut nodes.peers.events);
@@ -429,20 +429,20 @@ impl Shard {
         // Requests and responses are handled last, once the state of all links is up to date.
         let (mut failed, mut deferred) = (Vec::new(), Vec::new());
         for event in events {
-            let Some(nodes) = &mut self.nodes else {
+            let Some(nodes) = &mut self.cluster else {
                 return;
             };
             match event {
                 LinkEvent::Connected(node) => {
-                    nodes.link_began(node, &self.owner.journal, now);
+                    nodes.link_began(node, &self.replicas.journal, now);
                     if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
                         quorum.link_began(node);
                     }
                     self.notify_link_ends();
                 }
                 LinkEvent::Disconnected(node) => {
-                    let has_left = self.metadata.known().is_some_and(|it| it.is_leaving(node));
-                    nodes.link_ended(node, has_left, &self.owner.journal, now);
+                    let has_left = self.metadata.image().is_some_and(|it| it.is_leaving(node));
+                    nodes.link_ended(node, has_left, &self.replicas.journal, now);
                     failed.extend(nodes.pending.on_link_lost(node));
                     self.notify_link_ends();
                 }
@@ -473,13 +473,13 @@ impl Shard {
     /// Dispatches a message from another node. Closes the link if the message is invalid.
     fn on_peer_message(&mut self, from: NodeId, message: PeerMessage) {
         let now = self.turn.now;
-        let Some(nodes) = self.nodes.as_deref_mut() else {
+        let Some(nodes) = self.cluster.as_deref_mut() else {
             return;
         };
         let (peers, pending) = (&mut nodes.peers, &mut nodes.pending);
         match message {
             PeerMessage::Replication(frame) => {
-                let mut storage = self.owner.storage();
+                let mut storage = self.replicas.storage();
                 if !nodes.replicator.on_frame(from, frame, &mut storage, now) {
                     peers.disconnect(from);
                 }
@@ -503,7 +503,7 @@ impl Shard {
                 if controller.is_undecided() && !controller.was_standalone() {
                     // A quorum leader is admitting this node.
                     let seed = self.turn.random.next_u64();
-                    controller.join_quorum(self.config.node, &self.owner.journal, seed);
+                    controller.join_quorum(self.config.node, &self.replicas.journal, seed);
                 }
                 if let Some(quorum) = controller.quorum()
                     && let Err(error) = quorum.on_message(from, &message)
@@ -533,11 +533,11 @@ impl Shard {
 
     /// Advances replication and Raft, and proposes the resulting ISR changes.
     pub(super) fn replicate(&mut self) {
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
         let quorum = self.controller.as_mut().and_then(|it| it.quorum());
-        nodes.replicate(&mut self.owner, quorum, self.turn.now);
+        nodes.replicate(&mut self.replicas, quorum, self.turn.now);
         for change in nodes.replicator.take_isr_changes() {
             let (commands, call) = (vec![nodes.isr_command(change)], Call::Replicas(change));
             self.requests.calls.propose(commands, call, &mut self.turn);

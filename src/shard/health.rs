@@ -125,8 +125,8 @@ impl Shard {
     /// Tells all shards of a standalone node when this shard's disk fills up or has space again,
     /// since any of them may receive DescribeCluster. Runs on each tick.
     pub(super) fn announce_full_disk(&mut self) {
-        let is_so = self.owner.journal.is_full();
-        if self.nodes.is_none() && is_so != self.metadata.full.contains(&self.id) {
+        let is_so = self.replicas.journal.is_full();
+        if self.cluster.is_none() && is_so != self.metadata.full.contains(&self.id) {
             self.turn.broadcast(|| Message::Troubled { is_so });
             self.on_storage_offline(self.id, is_so);
         }
@@ -134,8 +134,8 @@ impl Shard {
 
     /// Records that a shard's storage went offline or recovered. In a cluster, runs on shard 0.
     pub(super) fn on_storage_offline(&mut self, shard: ShardId, is_offline: bool) {
-        let offline = match &mut self.nodes {
-            Some(nodes) => &mut nodes.storage.offline,
+        let offline = match &mut self.cluster {
+            Some(cluster) => &mut cluster.storage.offline,
             None => &mut self.metadata.full,
         };
         if is_offline {
@@ -148,10 +148,10 @@ impl Shard {
 
     /// Records a shard's free space on shard 0.
     pub(super) fn on_free_space(&mut self, shard: ShardId, free_space: Option<u8>) {
-        if let Some(nodes) = &mut self.nodes {
+        if let Some(cluster) = &mut self.cluster {
             match free_space {
-                Some(free_space) => nodes.storage.shard_space.insert(shard, free_space),
-                None => nodes.storage.shard_space.remove(&shard),
+                Some(free_space) => cluster.storage.shard_space.insert(shard, free_space),
+                None => cluster.storage.shard_space.remove(&shard),
             };
         }
     }
@@ -159,8 +159,8 @@ impl Shard {
     /// Registers this node again while its registration is outdated. Runs on shard 0.
     pub(super) fn update_registration(&mut self) {
         if self.view().is_registration_outdated()
-            && let Some(nodes) = &mut self.nodes
-            && nodes.storage.is_report_due(self.turn.now.ticks)
+            && let Some(cluster) = &mut self.cluster
+            && cluster.storage.is_report_due(self.turn.now.ticks)
         {
             self.propose_detached(self.view().registration());
         }

@@ -89,11 +89,11 @@ impl ListenerUpdates {
     /// Returns the index of the command that changes the listeners. During an update every command
     /// that alters this broker's configuration counts, because it is checked against the result.
     pub fn find_update(&self, commands: &[Command], view: &BrokerView<'_>) -> Option<usize> {
-        let (known, local) = (view.metadata.known()?, BrokerScope::Node(view.config.node));
+        let (image, local) = (view.metadata.image()?, BrokerScope::Node(view.config.node));
         let now = view.metadata.broker_config(view.config);
         let is_busy = self.current.is_some() || !self.queue.is_empty();
         commands.iter().position(|command| {
-            let after = configs_after(command, local, known);
+            let after = configs_after(command, local, image);
             after.is_some_and(|after| is_busy || listeners_differ(now, now.with(local, &after)))
         })
     }
@@ -144,11 +144,11 @@ impl ListenerUpdates {
         config: &ShardConfig,
         listeners: &mut Listeners,
     ) -> Option<Step> {
-        let known = metadata.known().filter(|_| self.current.is_none())?;
+        let image = metadata.image().filter(|_| self.current.is_none())?;
         let proposal = self.queue.pop_front()?;
         let local = BrokerScope::Node(config.node);
-        let configs = configs_after(&proposal.commands[proposal.index], local, known);
-        let configs = configs.unwrap_or_else(|| known.broker_overrides(local).clone());
+        let configs = configs_after(&proposal.commands[proposal.index], local, image);
+        let configs = configs.unwrap_or_else(|| image.broker_overrides(local).clone());
         // Checked again: updates that were queued before it may have changed the listeners.
         match dynamic_listeners(metadata.broker_config(config).with(local, &configs)) {
             Ok(wanted) => {
@@ -267,11 +267,11 @@ impl ListenerUpdates {
 
 /// Returns this broker's dynamic config after `command`, or `None` if the command does not alter
 /// it.
-fn configs_after(command: &Command, local: BrokerScope, known: &Metadata) -> Option<Overrides> {
+fn configs_after(command: &Command, local: BrokerScope, metadata: &Metadata) -> Option<Overrides> {
     match command {
         Command::AlterBrokerConfig { scope, configs } if *scope == local => Some(configs.clone()),
         Command::EditBrokerConfig { scope, edits } if *scope == local => {
-            edited(known.broker_overrides(local), edits).ok()
+            edited(metadata.broker_overrides(local), edits).ok()
         }
         _ => None,
     }
@@ -290,7 +290,7 @@ impl Shard {
                     if let Some(controller) = &mut self.controller {
                         let sender = (self.id, token);
                         controller.set_time(self.turn.now.ticks);
-                        controller.propose(&mut self.owner.journal, sender, commands, deadline);
+                        controller.propose(&mut self.replicas.journal, sender, commands, deadline);
                     }
                 }
                 Step::Respond(to, token, outcomes) => {

@@ -11,7 +11,7 @@ use crate::coordinator::Coordinators;
 use crate::lag::LagMonitor;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::shard_moves::ShardMoves;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_base::activity::Activity;
@@ -37,7 +37,7 @@ pub struct Shard {
     pub(super) access: AccessControl,
     pub(super) requests: Requests,
     /// The partitions of this shard, and its journal.
-    pub(super) owner: Owner,
+    pub(super) replicas: ReplicaManager,
     /// The groups and transactions whose partitions of the internal topics this shard leads.
     pub(super) coordinators: Coordinators,
     /// The lag of the coordinators' groups, or `None` while metrics have no reader.
@@ -52,7 +52,7 @@ pub struct Shard {
     pub(super) lifecycle: Lifecycle,
     pub(super) shard_moves: Box<ShardMoves>,
     /// The cluster state, or `None` on a standalone node.
-    pub(super) nodes: Option<Box<ClusterState>>,
+    pub(super) cluster: Option<Box<ClusterState>>,
 }
 
 /// The shard cannot open its partitions, and the process exits.
@@ -63,11 +63,11 @@ impl Machine for Shard {
     type Message = Message;
 
     fn handle(&mut self, now: Now, event: Event<Message>, actions: &mut Actions<Message>) {
-        if self.nodes.is_some() && now.ticks.since(self.turn.now.ticks) >= PAUSE_MAX {
-            self.owner.on_process_paused(now.ticks);
+        if self.cluster.is_some() && now.ticks.since(self.turn.now.ticks) >= PAUSE_MAX {
+            self.replicas.on_process_paused(now.ticks);
         }
         self.turn.now = now;
-        self.owner.set_time(now.ticks);
+        self.replicas.set_time(now.ticks);
         match event {
             Event::Started => self.started(),
             event if self.is_peer_event(&event) => self.peer_event(event),
@@ -103,12 +103,12 @@ impl Machine for Shard {
                 connection,
                 outcome,
             } => self.secured(connection, outcome),
-            Event::Disk(done) => self.owner.completed(now, done),
+            Event::Disk(done) => self.replicas.completed(now, done),
             Event::Bound(outcome) => self.listeners_bound(outcome),
             Event::Dialled { .. } => unreachable!("only a node of a cluster dials"),
             Event::Mesh { from, message } => self.deliver(from, message),
             Event::Clock { is_synchronised } => {
-                self.owner.retention.is_kernel_synced = is_synchronised
+                self.replicas.retention.is_kernel_synced = is_synchronised
             }
             Event::Wake => {
                 self.lifecycle.driver_wake_at = None;
@@ -121,30 +121,30 @@ impl Machine for Shard {
 
     fn end_turn(&mut self, now: Now, actions: &mut Actions<Message>) {
         self.turn.now = now;
-        self.owner.set_time(now.ticks);
+        self.replicas.set_time(now.ticks);
         self.settle();
         self.deliver_local();
         // By now the groups have the offsets that became durable with the markers.
-        for decided in std::mem::take(&mut self.owner.decided) {
+        for decided in std::mem::take(&mut self.replicas.decided) {
             self.coordinators.groups.on_txn_marker(decided);
         }
         self.continue_stop(actions);
         self.deliver_local();
         let is_busy = self.requests.calls.is_busy();
         self.clients.end_turn(is_busy, &mut self.turn, actions);
-        self.owner.end_turn(now, &mut actions.disk);
-        if self.nodes.is_some() {
+        self.replicas.end_turn(now, &mut actions.disk);
+        if self.cluster.is_some() {
             // Sends the write group that was just sealed in parallel with the local write.
             self.replicate();
             self.deliver_local();
-            if let Some(nodes) = &mut self.nodes {
-                nodes.end_turn(actions);
+            if let Some(cluster) = &mut self.cluster {
+                cluster.end_turn(actions);
             }
         }
-        self.lifecycle.finish_stop(&self.owner);
+        self.lifecycle.finish_stop(&self.replicas);
         self.turn.end(actions);
         self.clients.listeners.end_turn(actions);
-        actions.ask_clock |= std::mem::take(&mut self.owner.retention.must_query_kernel);
+        actions.ask_clock |= std::mem::take(&mut self.replicas.retention.must_query_kernel);
         if self.lifecycle.exit_code.is_some() {
             actions.stopped = self.lifecycle.exit_code;
         }
@@ -165,14 +165,14 @@ impl Machine for Shard {
     }
 
     fn share_summary(&mut self, summary: Arc<[u8]>) {
-        if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) {
-            nodes.share_summary(summary, known, self.turn.now.ticks);
+        if let (Some(cluster), Some(image)) = (&mut self.cluster, self.metadata.image()) {
+            cluster.share_summary(summary, image, self.turn.now.ticks);
         }
     }
 
     /// A standalone node has no limit, since no other node could take over.
     fn stall_timeout(&self) -> Option<Span> {
-        self.nodes.is_some().then_some(CORE_STALL_MAX)
+        self.cluster.is_some().then_some(CORE_STALL_MAX)
     }
 }
 
@@ -183,20 +183,20 @@ impl Shard {
             config: &self.config,
             metadata: &self.metadata,
             clients: &self.clients,
-            nodes: self.nodes.as_deref(),
-            may_be_deposed: self.owner.may_be_deposed(self.turn.now.ticks),
+            cluster: self.cluster.as_deref(),
+            may_be_deposed: self.replicas.may_be_deposed(self.turn.now.ticks),
             now: self.turn.now,
         }
     }
 
     /// Returns whether the event belongs to a peer link or an early client.
     fn is_peer_event(&self, event: &Event<Message>) -> bool {
-        let Some(nodes) = &self.nodes else {
+        let Some(cluster) = &self.cluster else {
             return false;
         };
         match event {
             Event::Accepted { local, .. } => {
-                nodes.peers.is_peer_port(local.port()) || self.is_early()
+                cluster.peers.is_peer_port(local.port()) || self.is_early()
             }
             Event::Dialled { .. } => true,
             Event::Received { connection, .. }
@@ -204,7 +204,7 @@ impl Shard {
             | Event::Secured { connection, .. }
             | Event::Detached { connection, .. }
             | Event::Closed { connection, .. } => {
-                nodes.peers.has(*connection) || nodes.early_clients.has(*connection)
+                cluster.peers.has(*connection) || cluster.early_clients.has(*connection)
             }
             _ => false,
         }
@@ -217,34 +217,34 @@ impl Shard {
 
     fn peer_event(&mut self, event: Event<Message>) {
         let now = self.turn.now.ticks;
-        let Some(nodes) = &mut self.nodes else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
         match event {
             Event::Accepted {
                 connection, local, ..
-            } if !nodes.peers.is_peer_port(local.port()) => {
-                nodes.early_clients.accepted(connection, now)
+            } if !cluster.peers.is_peer_port(local.port()) => {
+                cluster.early_clients.accepted(connection, now)
             }
             Event::Received {
                 connection,
                 block,
                 count,
-            } if nodes.early_clients.has(connection) => {
-                let missing = nodes.peers.awaited(self.turn.now);
+            } if cluster.early_clients.has(connection) => {
+                let missing = cluster.peers.awaited(self.turn.now);
                 let received = (block, count);
-                nodes
+                cluster
                     .early_clients
                     .received(connection, received, || missing);
             }
-            Event::Closed { connection, .. } if nodes.early_clients.has(connection) => {
-                nodes.early_clients.closed(connection);
+            Event::Closed { connection, .. } if cluster.early_clients.has(connection) => {
+                cluster.early_clients.closed(connection);
             }
             Event::Accepted {
                 connection, peer, ..
-            } => nodes.peers.accepted(connection, peer, now),
+            } => cluster.peers.accepted(connection, peer, now),
             Event::Dialled { ticket, outcome } => {
-                nodes.peers.dialled(ticket, outcome, &mut self.turn);
+                cluster.peers.dialled(ticket, outcome, &mut self.turn);
             }
             Event::Received {
                 connection,
@@ -252,35 +252,35 @@ impl Shard {
                 count,
             } => {
                 let turn = &mut self.turn;
-                nodes.peers.received(connection, block, count, turn);
+                cluster.peers.received(connection, block, count, turn);
             }
-            Event::Sent { connection } => nodes.peers.sent(connection, now),
+            Event::Sent { connection } => cluster.peers.sent(connection, now),
             Event::Secured {
                 connection,
                 outcome,
-            } => nodes.peers.secured(connection, outcome, &mut self.turn),
+            } => cluster.peers.secured(connection, outcome, &mut self.turn),
             Event::Detached {
                 connection, socket, ..
-            } => nodes.peers.detached(connection, socket, &mut self.turn),
-            Event::Closed { connection, .. } => nodes.peers.closed(connection),
+            } => cluster.peers.detached(connection, socket, &mut self.turn),
+            Event::Closed { connection, .. } => cluster.peers.closed(connection),
             _ => {}
         }
     }
 
     /// Takes another node's connection that a different shard has accepted.
     pub(super) fn peer_migrated(&mut self, peer: MigratingPeer) {
-        if let Some(nodes) = &mut self.nodes {
-            nodes.peers.migrated(peer);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.peers.migrated(peer);
         }
     }
 
     /// Passes the link delays to replication before the tick checks the followers' timeouts.
     fn peers_timer(&mut self) {
-        if let Some(nodes) = &mut self.nodes {
-            let delay_to = |node| nodes.peers.delay_to(node, self.turn.now.ticks);
-            nodes.relayed.relay.update_delays(delay_to);
-            let relayed = |peer| nodes.relayed.delay_to(peer);
-            (nodes.replicator)
+        if let Some(cluster) = &mut self.cluster {
+            let delay_to = |node| cluster.peers.delay_to(node, self.turn.now.ticks);
+            cluster.relayed.relay.update_delays(delay_to);
+            let relayed = |peer| cluster.relayed.delay_to(peer);
+            (cluster.replicator)
                 .set_link_delays(|it| relayed(it).unwrap_or_else(|| delay_to(it.node)));
         }
         self.notify_link_ends();
@@ -289,8 +289,8 @@ impl Shard {
 
     /// Handles a peer or client connection that has migrated to this shard.
     fn attached(&mut self, id: ConnectionId) {
-        let nodes = self.nodes.as_mut();
-        if !nodes.is_some_and(|nodes| nodes.peers.attached(id, &mut self.turn)) {
+        let cluster = self.cluster.as_mut();
+        if !cluster.is_some_and(|cluster| cluster.peers.attached(id, &mut self.turn)) {
             self.clients.attached(id, &mut self.turn);
             // Its user may have been removed, or its throttle time may have ended, on the way.
             self.close_if_user_removed(id);
@@ -341,7 +341,7 @@ impl Shard {
     /// turn.
     fn wake(&mut self) {
         while let Some(timer) = self.turn.timers.pop_due(self.turn.now.ticks) {
-            let (owner, known, turn) = (&self.owner, self.metadata.known(), &mut self.turn);
+            let (replicas, image, turn) = (&self.replicas, self.metadata.image(), &mut self.turn);
             match timer {
                 Timer::FetchDeadline(token) => self.fetch_deadline(token),
                 Timer::Connection(id) => {
@@ -355,12 +355,14 @@ impl Shard {
                 // `resume_paused_fetches` does the work, below.
                 Timer::HeldRequests => {}
                 Timer::Groups => self.coordinators.groups.wake(turn),
-                Timer::GroupLoad => self.coordinators.groups.load_groups(owner, known, turn),
+                Timer::GroupLoad => self.coordinators.groups.load_groups(replicas, image, turn),
                 Timer::Transactions => self.coordinators.transactions.wake(turn),
-                Timer::TransactionLoad => self.coordinators.transactions.load(owner, known, turn),
+                Timer::TransactionLoad => {
+                    self.coordinators.transactions.load(replicas, image, turn)
+                }
                 Timer::ShareGroups => self.coordinators.shares.wake(turn),
-                Timer::ShareLoad => self.coordinators.shares.load(owner, known, turn),
-                Timer::ShareLocks => self.share_partitions.wake(owner, turn),
+                Timer::ShareLoad => self.coordinators.shares.load(replicas, image, turn),
+                Timer::ShareLocks => self.share_partitions.wake(replicas, turn),
                 Timer::Lag => self.continue_lag_round(),
                 Timer::Tick => self.tick(),
                 Timer::Peers => self.peers_timer(),
@@ -385,16 +387,16 @@ impl Shard {
     /// Acts on the journal's progress: sends replies that became durable, applies metadata changes,
     /// completes reads.
     fn settle(&mut self) {
-        if self.nodes.is_some() {
+        if self.cluster.is_some() {
             self.on_link_events();
             self.replicate();
         }
-        self.owner.settle(&mut self.turn);
-        self.owner
+        self.replicas.settle(&mut self.turn);
+        self.replicas
             .continue_compaction(&self.metadata, &self.config, self.turn.now);
         self.settle_metadata();
-        if let Some(nodes) = &mut self.nodes {
-            let reports = nodes.repair(&mut self.owner, &self.metadata, self.turn.now);
+        if let Some(cluster) = &mut self.cluster {
+            let reports = cluster.repair(&mut self.replicas, &self.metadata, self.turn.now);
             self.propose_detached(reports);
             self.report_flushed();
             self.run_controller_if_needed();
@@ -404,7 +406,7 @@ impl Shard {
             self.disconnect_due_clients();
             self.continue_controlled_shutdown();
         }
-        if self.owner.has_failed() && !self.metadata.failed.contains(&self.id) {
+        if self.replicas.has_failed() && !self.metadata.failed.contains(&self.id) {
             self.local_journal_failed();
         }
     }
@@ -413,13 +415,13 @@ impl Shard {
         let in_slices = !self.requests.long.is_empty() || !self.metadata.changes.is_empty();
         let is_reading = self.clients.connections.runnable_count() > 0;
         let has_proposals = self.controller.as_ref().is_some_and(Controller::has_unsent);
-        if is_reading || in_slices || has_proposals || self.owner.has_more_to_do() {
+        if is_reading || in_slices || has_proposals || self.replicas.has_more_to_do() {
             return Some(self.turn.now.ticks);
         }
         let reply_memory = &self.clients.connections.reply_memory;
         Ticks::earliest([
             self.turn.timers.next(),
-            self.owner.journal.wake_at(),
+            self.replicas.journal.wake_at(),
             reply_memory.wake_at(self.turn.now.ticks),
         ])
     }

@@ -31,7 +31,7 @@ pub const EXIT_REMOVED: u8 = 78;
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
     pub(super) fn log_missing_nodes(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.nodes, &self.controller) else {
+        let (Some(nodes), Some(controller)) = (&mut self.cluster, &self.controller) else {
             return;
         };
         if self.clients.listeners.state == ListenState::Starting {
@@ -44,7 +44,7 @@ impl Shard {
     pub(super) fn apply_membership(&mut self, change: &Change, membership: &Membership) {
         let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
         let (leads, now) = (quorum.is_some_and(|it| it.leads()), self.turn.now.ticks);
-        if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known())
+        if let (Some(nodes), Some(known)) = (&mut self.cluster, self.metadata.image())
             && let Some((node, event)) = MembershipEvent::of(known, membership)
         {
             if event == MembershipEvent::Rejoined {
@@ -64,14 +64,14 @@ impl Shard {
             }
         }
         let has_new_defaults = membership.node.as_ref().is_some_and(|(node, after)| {
-            let before = self.metadata.known().and_then(|it| it.member(*node));
+            let before = self.metadata.image().and_then(|it| it.member(*node));
             before.is_none_or(|it| it.cleanup_defaults != after.cleanup_defaults)
         });
         self.metadata.copy_change(change);
         if has_new_defaults {
             self.update_topic_defaults();
         }
-        if let (Some(nodes), Some(known)) = (&mut self.nodes, self.metadata.known()) {
+        if let (Some(nodes), Some(known)) = (&mut self.cluster, self.metadata.image()) {
             for (NodeId(number), partitions) in nodes.membership_log.caught_up(known) {
                 if leads && partitions > 0 {
                     thalweg_base::info!(
@@ -96,11 +96,11 @@ impl Shard {
 
     /// Updates the peers from the newest metadata and from queries. Runs on each tick of shard 0.
     pub(super) fn follow_members(&mut self) {
-        let (Some(nodes), now) = (&mut self.nodes, self.turn.now.ticks) else {
+        let (Some(nodes), now) = (&mut self.cluster, self.turn.now.ticks) else {
             return;
         };
         let quorum = self.controller.as_ref().and_then(Controller::quorum_ref);
-        let known = quorum.map(QuorumLog::metadata).or(self.metadata.known());
+        let known = quorum.map(QuorumLog::metadata).or(self.metadata.image());
         let update = nodes.peers.discover(known, now);
         self.update_peers(&update);
     }
@@ -109,7 +109,9 @@ impl Shard {
     pub(super) fn follow_role(&mut self) {
         let (view, node) = (self.view(), self.config.node);
         // Older releases know no roles, so a node with both says so only if it has had another.
-        let recorded = view.cluster().map(|known| known.roster().role(node));
+        let recorded = view
+            .cluster_metadata()
+            .map(|known| known.roster().role(node));
         if recorded.is_some_and(|role| role != view.role()) {
             let command = view.role_command();
             self.propose_detached([command]);
@@ -120,7 +122,11 @@ impl Shard {
     /// Applies a change of the members to the links, and to the defaults that depend on their
     /// number.
     pub(super) fn update_peers(&mut self, update: &PeerUpdate) {
-        let Some(nodes) = self.nodes.as_mut().filter(|it| it.peers.update() != update) else {
+        let Some(nodes) = self
+            .cluster
+            .as_mut()
+            .filter(|it| it.peers.update() != update)
+        else {
             return;
         };
         let before = nodes.peers.node_count();
@@ -150,9 +156,9 @@ impl Shard {
 
     /// Exits if peers keep rejecting this process because another one runs with the same node id.
     pub(super) fn exit_if_duplicate(&mut self) {
-        if let Some(nodes) = &self.nodes
+        if let Some(nodes) = &self.cluster
             && let Some(refused) = nodes.peers.refused.filter(DuplicateRejection::is_final)
-            && nodes.local_state(self.metadata.known()).is_none()
+            && nodes.local_state(self.metadata.image()).is_none()
         {
             thalweg_base::error!(
                 by = refused.by.0,
@@ -175,13 +181,13 @@ impl Shard {
     /// Answers an empty node from the local metadata, and proposes the reservation of its id. The
     /// node repeats its request until that is committed.
     pub(super) fn on_join_request(&mut self, join: &PendingJoin) {
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
         let quorum = &self.metadata.quorum;
         let is_ready = self.metadata.is_current && quorum.leader.is_some() && !quorum.is_cut_off();
         let listed: Vec<NodeId> = nodes.peers.contacts().map(|(node, _)| node).collect();
-        let admission = match self.metadata.known().filter(|_| is_ready) {
+        let admission = match self.metadata.image().filter(|_| is_ready) {
             Some(known) => known.admission(&join.request, &listed),
             None => Admission::Deferred("it is starting, or has no controller".to_owned()),
         };

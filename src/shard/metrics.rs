@@ -147,13 +147,13 @@ impl LeaderCounts {
 
 /// Counts the partitions without a leader. `missed` is empty on the controller. A node that has
 /// lost the majority to `missed` knows no leader of any replicated partition.
-fn offline(known: &Metadata, missed: &[NodeId]) -> u32 {
-    let leaderless = known.sets().filter(|set| {
+fn offline(metadata: &Metadata, missed: &[NodeId]) -> u32 {
+    let leaderless = metadata.sets().filter(|set| {
         let is_unknown = !missed.is_empty() && set.nodes.len() > 1;
         is_unknown || set.leader.is_none_or(|leader| missed.contains(&leader))
     });
-    let leaderless: u32 = leaderless.map(|set| known.set_load(set.id)).sum();
-    leaderless + known.leaderless_alone()
+    let leaderless: u32 = leaderless.map(|set| metadata.set_load(set.id)).sum();
+    leaderless + metadata.leaderless_alone()
 }
 
 impl Shard {
@@ -176,16 +176,16 @@ impl Shard {
         whole(&LOGIN_MEMORY, self.clients.login_memory.reserved());
         whole(&MEMORY_TIMEOUTS, connections.reply_memory.expired_waits);
         whole(&STALLED, connections.reply_memory.closed_connections);
-        let evicted = self.owner.partitions.evicted_producers();
+        let evicted = self.replicas.partitions.evicted_producers();
         whole(&EVICTED_PRODUCERS, evicted.idle + evicted.oldest);
-        whole(&PARTITIONS, self.owner.partitions.count() as u64);
-        whole(&FAILED, u64::from(self.owner.has_failed()));
+        whole(&PARTITIONS, self.replicas.partitions.count() as u64);
+        whole(&FAILED, u64::from(self.replicas.has_failed()));
         let oldest = self
             .coordinators
             .transactions
             .oldest_age(self.turn.now.wall);
         out.push(Reading::seconds(&OLDEST_TRANSACTION, oldest));
-        self.owner.journal.readings(out);
+        self.replicas.journal.readings(out);
         self.cluster_readings(out);
     }
 
@@ -194,11 +194,11 @@ impl Shard {
         self.report_stages(now, out);
         let topics = &mut self.requests.topic_traffic;
         let topics = topics.get_or_insert_with(|| TopicTraffic::new(self.id));
-        let mut has_more = topics.take_activity(now, &self.metadata, &mut self.owner, out);
+        let mut has_more = topics.take_activity(now, &self.metadata, &mut self.replicas, out);
         has_more |= self.clients.take_activity(now.ticks, out);
         (self.access.recent_denials.get_or_insert_default()).take_activity(out);
-        if let Some(nodes) = &mut self.nodes {
-            let summaries = nodes.summaries.replace(Default::default()).into_iter();
+        if let Some(cluster) = &mut self.cluster {
+            let summaries = cluster.summaries.replace(Default::default()).into_iter();
             out.extend(summaries.flatten().map(|it| Activity::Summary(it.0, it.1)));
         }
         let start = || Box::new(LagMonitor::start(&mut self.turn));
@@ -208,30 +208,30 @@ impl Shard {
 
     /// Collects the cluster metrics. Does nothing on a standalone node.
     pub(super) fn cluster_readings(&self, out: &mut Vec<Reading>) {
-        let Some(nodes) = &self.nodes else {
+        let Some(cluster) = &self.cluster else {
             return;
         };
         // A separate controller needs only shard 0, and may have no other.
         let needs_link = |node| {
             let is_of_brokers =
                 |it: &Metadata| it.is_broker(node) && it.is_broker(self.config.node);
-            self.controller.is_some() || self.metadata.known().is_none_or(is_of_brokers)
+            self.controller.is_some() || self.metadata.image().is_none_or(is_of_brokers)
         };
-        for (node, contact) in nodes.peers.contacts().filter(|it| needs_link(it.0)) {
+        for (node, contact) in cluster.peers.contacts().filter(|it| needs_link(it.0)) {
             let up = Reading::whole(&PEER_UP, contact.link.is_some().into());
             out.push(up.of("node", node.broker_id().to_string()));
         }
         let seen = &self.metadata.quorum;
         out.push(Reading::whole(&QUORUM_LOST, seen.is_cut_off().into()));
-        let Some(known) = self.metadata.known() else {
+        let Some(image) = self.metadata.image() else {
             return;
         };
         let mut led = LeaderCounts::default();
         let is_led_here = |set: &&std::sync::Arc<ReplicaSet>| {
             set.leader == Some(self.config.node) && set.is_on(self.config.node, self.id)
         };
-        for set in known.sets().filter(is_led_here) {
-            led.add(set, known.set_load(set.id), &seen.missed);
+        for set in image.sets().filter(is_led_here) {
+            led.add(set, image.set_load(set.id), &seen.missed);
         }
         let mut whole = |metric, value: u32| out.push(Reading::whole(metric, value.into()));
         whole(&LED, led.all);
@@ -241,17 +241,20 @@ impl Shard {
             let quorum = controller.quorum_ref();
             let leads = quorum.is_some_and(|quorum| quorum.leads()) && seen.missed.is_empty();
             let reports = leads || seen.reports_for_minority(self.config.node);
-            let is_missing = |node: &NodeId| !known.is_live(*node) || seen.missed.contains(node);
-            let missing = known.nodes().filter(|(node, _)| is_missing(node));
-            let offline = reports.then(|| offline(known, &seen.missed));
+            let is_missing = |node: &NodeId| !image.is_live(*node) || seen.missed.contains(node);
+            let missing = image.nodes().filter(|(node, _)| is_missing(node));
+            let offline = reports.then(|| offline(image, &seen.missed));
             whole(&CONTROLLER, leads.into());
             whole(&OFFLINE, offline.unwrap_or(0));
             whole(&FENCED, if reports { missing.count() as u32 } else { 0 });
         }
-        out.push(Reading::whole(&TRUNCATED, self.owner.partitions.truncated));
-        let copies = self.owner.partitions.set_aside_count() as u64;
+        out.push(Reading::whole(
+            &TRUNCATED,
+            self.replicas.partitions.truncated,
+        ));
+        let copies = self.replicas.partitions.set_aside_count() as u64;
         out.push(Reading::whole(&SET_ASIDE, copies));
-        nodes.replicator.readings(self.turn.now.ticks, out);
-        nodes.repairer.readings(&self.owner.partitions, out);
+        cluster.replicator.readings(self.turn.now.ticks, out);
+        cluster.repairer.readings(&self.replicas.partitions, out);
     }
 }

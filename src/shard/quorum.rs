@@ -44,14 +44,14 @@ impl Shard {
     /// metadata, or if all nodes are empty and it has the lowest id. Otherwise it waits to be
     /// admitted, as a node with `--join` always does.
     pub(super) fn find_quorum(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
+        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         if controller.is_undecided() {
             let mut contacts = nodes.peers.contacts();
             let (node, seed) = (self.config.node, self.turn.random.next_u64());
             if contacts.any(|(_, it)| it.link.is_some() && it.has_quorum) {
-                controller.join_quorum(node, &self.owner.journal, seed);
+                controller.join_quorum(node, &self.replicas.journal, seed);
             } else {
                 let mut contacts = nodes.peers.contacts();
                 let is_first = contacts.all(|(other, it)| it.link.is_some() && node < other);
@@ -64,7 +64,7 @@ impl Shard {
                         &nodes.peers,
                         controller.was_standalone(),
                     );
-                    match controller.found(node, &name, &mut self.owner.journal, seed) {
+                    match controller.found(node, &name, &mut self.replicas.journal, seed) {
                         Ok(()) => {
                             thalweg_base::info!(
                                 "this node created a new cluster for the others to join"
@@ -91,7 +91,7 @@ impl Shard {
     /// Runs the controller immediately if a peer connected or died, or if this node just became the
     /// active controller. Called once per turn.
     pub(super) fn run_controller_if_needed(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.nodes, &self.controller) else {
+        let (Some(nodes), Some(controller)) = (&mut self.cluster, &self.controller) else {
             return;
         };
         let is_active = controller
@@ -108,7 +108,7 @@ impl Shard {
     /// Transfers quorum leadership to the most up-to-date voter during shutdown. Returns true while
     /// this node is still the leader and a successor exists.
     pub(super) fn transfer_quorum_leadership(&mut self) -> bool {
-        let (Some(nodes), Some(controller)) = (&self.nodes, &mut self.controller) else {
+        let (Some(nodes), Some(controller)) = (&self.cluster, &mut self.controller) else {
             return self.metadata.quorum.leader == Some(self.config.node);
         };
         let Some(quorum) = controller.quorum().filter(|quorum| quorum.leads()) else {
@@ -131,7 +131,7 @@ impl Shard {
         let quorum = controller.and_then(Controller::quorum_ref);
         let mut status = quorum.map(QuorumStatus::of).unwrap_or_default();
         let now = self.turn.now.ticks;
-        let peers = self.nodes.as_ref().map(|nodes| &nodes.peers);
+        let peers = self.cluster.as_ref().map(|nodes| &nodes.peers);
         let missed = peers.and_then(|peers| peers.lost_quorum(&status.voters, status.leader, now));
         if let Some(missed) = missed {
             status = status.cut_off_from(missed);
@@ -141,7 +141,7 @@ impl Shard {
         let contacts = peers.into_iter().flat_map(Peers::contacts);
         let linked = contacts.filter(|(_, contact)| contact.link.is_some());
         status.linked = linked.map(|(node, it)| (node, it.process)).collect();
-        let nodes = self.nodes.as_mut();
+        let nodes = self.cluster.as_mut();
         let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&status.voters, now));
         // This check would mask the second planted bug.
         let bugs = ["an unsure leader judges", "old producer state judges"];
@@ -180,17 +180,18 @@ impl Shard {
 
     pub(super) fn on_quorum_status(&mut self, status: QuorumStatus) {
         let is_cut_off = status.is_cut_off();
-        self.owner.may_be_stale = is_cut_off || status.is_unsure;
-        self.owner.was_current = status.was_current;
+        self.replicas.may_be_stale = is_cut_off || status.is_unsure;
+        self.replicas.was_current = status.was_current;
         self.update_peers(&status.peers);
         self.metadata.quorum = status;
-        self.owner.set_isolated(is_cut_off, &mut self.turn.outbox);
+        self.replicas
+            .set_isolated(is_cut_off, &mut self.turn.outbox);
     }
 
     /// Does the controller's periodic work, if this node leads the quorum.
     pub(super) fn run_controller(&mut self) {
         let now = self.turn.now;
-        let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
+        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         let Some(quorum) = controller.quorum() else {
@@ -242,7 +243,7 @@ impl Shard {
         let minimum = u16::try_from(minimum.unwrap_or(1)).unwrap_or(u16::MAX);
         let mut commands = prepare_default_sets(context, &defaults);
         commands.extend(self.replicate_internal_topics(context));
-        let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
+        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         let Some(quorum) = controller.quorum() else {
@@ -271,7 +272,7 @@ impl Shard {
     /// Advances voter changes without waiting for a tick. Until most nodes are voters, the cluster
     /// cannot survive the loss of this node.
     pub(super) fn admit_voters(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.nodes, &mut self.controller) else {
+        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         let quorum = controller.quorum().filter(|quorum| quorum.leads());

@@ -62,7 +62,7 @@ impl Shard {
             Message::KnownClient(client) => self.clients.learn(client, &self.turn),
             Message::Access(message) => self.on_access_message(message),
             Message::Offloaded(ended) => self.on_offload_done(*ended),
-            Message::Compacted(worked) => self.owner.compacted(*worked),
+            Message::Compacted(worked) => self.replicas.compacted(*worked),
             Message::Migrate(migrating) => self.clients.connection_migrated(*migrating),
             Message::MigratePeer(peer) => self.peer_migrated(*peer),
             Message::Produce {
@@ -70,9 +70,9 @@ impl Shard {
                 connection: client,
                 parts,
                 wait,
-            } => (self.owner).produce((from, client), token, parts, wait, &mut self.turn),
+            } => (self.replicas).produce((from, client), token, parts, wait, &mut self.turn),
             Message::Produced { token, parts, took } => self.on_produced(token, parts, took),
-            Message::Fetch { token, ask } => self.owner.fetch(from, token, ask, &mut self.turn),
+            Message::Fetch { token, ask } => self.replicas.fetch(from, token, ask, &mut self.turn),
             Message::Fetched {
                 token,
                 parts,
@@ -80,10 +80,12 @@ impl Shard {
                 disk,
             } => self.on_fetched(from, token, parts, (waits, disk)),
             Message::Woken { token } => self.on_fetch_woken(from, token),
-            Message::Unwatch { token } => self.owner.unwatch(from, token),
+            Message::Unwatch { token } => self.replicas.unwatch(from, token),
             Message::Changed { session, streams } => self.session_changed(from, session, streams),
-            Message::EndWatch { session, stream } => self.owner.end_watch(from, session, stream),
-            Message::Query { token, ask } => self.owner.query((from, token), ask, &mut self.turn),
+            Message::EndWatch { session, stream } => self.replicas.end_watch(from, session, stream),
+            Message::Query { token, ask } => {
+                self.replicas.query((from, token), ask, &mut self.turn)
+            }
             Message::Queried { token, parts } => self.on_queried(token, parts),
             Message::Group { .. } | Message::Grouped { .. } => self.deliver_group(from, message),
             Message::Relay(id, message) => self.on_relay(from, id, *message),
@@ -120,11 +122,11 @@ impl Shard {
     }
 
     fn deliver_share_message(&mut self, from: ShardId, message: ShareMessage) {
-        let (owner, turn) = (&self.owner, &mut self.turn);
+        let (replicas, turn) = (&self.replicas, &mut self.turn);
         match message {
             ShareMessage::Acquire { token, request } => {
                 self.share_partitions
-                    .on_request((from, token), *request, owner, turn);
+                    .on_request((from, token), *request, replicas, turn);
             }
             ShareMessage::Acquired {
                 token,
@@ -144,10 +146,10 @@ impl Shard {
                 partition,
                 request,
             } => {
-                let (origin, known) = ((from, token, place), self.metadata.known());
+                let (origin, image) = ((from, token, place), self.metadata.image());
                 self.coordinators
                     .shares
-                    .on_request(origin, partition, *request, known, turn);
+                    .on_request(origin, partition, *request, image, turn);
             }
             ShareMessage::Response {
                 token,
@@ -160,7 +162,7 @@ impl Shard {
                 streams,
             } => {
                 let ends = streams.into_iter();
-                let ends = ends.map(|stream| stream.and_then(|stream| owner.end_of(stream)));
+                let ends = ends.map(|stream| stream.and_then(|stream| replicas.end_of(stream)));
                 let response = Box::new(ShareResponse::Ends(ends.collect()));
                 let message = ShareMessage::Response {
                     token,

@@ -28,15 +28,15 @@ const REGISTRATION_WAIT: Span = Span::seconds(5);
 impl Shard {
     /// Returns this shard's copy of the metadata once it has one, for tests and simulations.
     pub fn known_metadata(&self) -> Option<&Metadata> {
-        self.metadata.known()
+        self.metadata.image()
     }
 
     /// Handles the first event. Shard 0 registers the node; the others request the metadata from
     /// it.
     pub(super) fn started(&mut self) {
-        if self.nodes.is_some() {
+        if self.cluster.is_some() {
             self.clients.listeners.accepts_peers = true;
-            self.metadata.log_reports.started = StartPosition::open(&mut self.owner.journal);
+            self.metadata.log_reports.started = StartPosition::open(&mut self.replicas.journal);
             self.peers_tick();
             if self.controller.is_some() {
                 return self.register_in_cluster();
@@ -45,7 +45,7 @@ impl Shard {
         if self.controller.is_none() {
             return self.turn.send(ShardId::ZERO, Message::Join);
         }
-        if !self.owner.partitions.is_metadata_cut_short() {
+        if !self.replicas.partitions.is_metadata_cut_short() {
             return self.register();
         }
         self.let_shards_join();
@@ -56,12 +56,12 @@ impl Shard {
         let mut commands = Vec::new();
         if self
             .metadata
-            .known()
+            .image()
             .is_none_or(|it| it.cluster_id().is_empty())
         {
             let cluster_id = self.config.cluster_id.clone();
             commands.push(Command::FirstStart { cluster_id });
-        } else if self.nodes.is_none() {
+        } else if self.cluster.is_none() {
             // Precedes the changes of this start, or failed starts on a backup would reach the
             // positions of the original. Naming the cluster begins the first epoch.
             let term = u64::from_le_bytes(self.turn.secrets.bytes());
@@ -91,8 +91,8 @@ impl Shard {
         // The registration is retried until the previous incarnation is fenced.
         let must_retry = |outcome: &Outcome| matches!(outcome, Err(Refusal::NodeLives { .. }));
         let must_retry = outcomes.iter().any(must_retry);
-        if let Some(nodes) = &mut self.nodes {
-            nodes.must_register = must_retry;
+        if let Some(cluster) = &mut self.cluster {
+            cluster.must_register = must_retry;
         }
         if must_retry {
             return;
@@ -117,8 +117,8 @@ impl Shard {
         {
             return;
         }
-        if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
-            report_lost_partitions(self.config.node, known);
+        if let Some(image) = self.metadata.image().filter(|_| self.cluster.is_some()) {
+            report_lost_partitions(self.config.node, image);
             self.follow_role();
         }
         self.let_shards_join();
@@ -140,7 +140,7 @@ impl Shard {
     pub(super) fn join_requested(&mut self, shard: ShardId) {
         // The shard will not receive changes that were broadcast before it joined.
         self.apply_changes(usize::MAX);
-        let (Some(controller), Some(metadata)) = (&mut self.controller, &self.metadata.known)
+        let (Some(controller), Some(metadata)) = (&mut self.controller, &self.metadata.image)
         else {
             return;
         };
@@ -156,7 +156,7 @@ impl Shard {
     /// Installs the metadata from shard 0 and opens this shard's partitions.
     pub(super) fn metadata_received(&mut self, metadata: Metadata) {
         let version = metadata.version();
-        if self.metadata.known.is_some() {
+        if self.metadata.image.is_some() {
             if self.install_snapshot(metadata).is_err() {
                 return;
             }
@@ -168,7 +168,7 @@ impl Shard {
             }
             self.metadata_ready();
         }
-        let epoch = self.owner.partitions.latest_epoch();
+        let epoch = self.replicas.partitions.latest_epoch();
         self.turn.send(ShardId::ZERO, Message::Joined { epoch });
     }
 
@@ -185,7 +185,7 @@ impl Shard {
         if let Some(controller) = &mut self.controller {
             controller.joined(shard, epoch);
         }
-        if self.owner.partitions.is_metadata_cut_short() {
+        if self.replicas.partitions.is_metadata_cut_short() {
             self.register_after_loss()
         } else {
             self.elect_if_all_joined()
@@ -212,12 +212,12 @@ impl Shard {
         if has_elected && !is_planted("each join proposes an election") {
             return;
         }
-        let local = self.owner.partitions.latest_epoch();
+        let local = self.replicas.partitions.latest_epoch();
         let after = local.max(controller.latest_epoch());
         // The other shards follow in `start_listening`.
         self.accept_damage();
-        let founder = self.metadata.known().and_then(Metadata::founder);
-        if self.nodes.is_some() && founder != Some(self.config.node) {
+        let founder = self.metadata.image().and_then(Metadata::founder);
+        if self.cluster.is_some() && founder != Some(self.config.node) {
             // Only the founder has unreplicated partitions.
             return self.leaders_elected(&[]);
         }
@@ -274,8 +274,8 @@ impl Shard {
 
     fn accept_damage(&mut self) {
         // A journal that takes no write cannot write the checkpoints that forget a segment either.
-        let _ = self.owner.journal.note_missing_segments();
-        self.owner.journal.accept_damage();
+        let _ = self.replicas.journal.note_missing_segments();
+        self.replicas.journal.accept_damage();
     }
 
     /// Opens this shard's partitions as listed in the metadata.
@@ -283,26 +283,26 @@ impl Shard {
         if self.has_lost_switches() || self.has_other_history() {
             return Err(self.abort_start());
         }
-        let Some(metadata) = &self.metadata.known else {
+        let Some(metadata) = &self.metadata.image else {
             return Err(Exiting);
         };
         let configs = &self.metadata.topic_configs;
-        let place = (self.config.node, self.id);
+        let local = (self.config.node, self.id);
         let former = self.former_replicas(metadata);
         // These are emptied below: `reconcile` would drop their streams.
-        let config_of = |stream| self.owner.partitions.config_of(stream);
+        let config_of = |stream| self.replicas.partitions.config_of(stream);
         let kept = former
             .iter()
             .filter_map(|it| Some((*it, LeaderEpoch(0), config_of(*it)?)));
         let kept: Vec<_> = kept.collect();
-        let mut wanted = (metadata.partitions_of(place, |topic| configs.of(topic))).chain(kept);
-        let (owner, next) = (&mut self.owner, metadata.next_stream());
-        let opened = owner
+        let mut wanted = (metadata.partitions_of(local, |topic| configs.of(topic))).chain(kept);
+        let (replicas, next) = (&mut self.replicas, metadata.next_stream());
+        let opened = replicas
             .partitions
-            .reconcile(&mut wanted, next, &mut owner.journal);
+            .reconcile(&mut wanted, next, &mut replicas.journal);
         match opened {
-            Ok(()) => owner.report_damage(self.id, metadata),
-            Err(LogError::MetadataLost { stream }) => match &self.nodes {
+            Ok(()) => replicas.report_damage(self.id, metadata),
+            Err(LogError::MetadataLost { stream }) => match &self.cluster {
                 Some(_) => report_stray_records(self.id, stream),
                 None => report_lost_metadata(self.id, stream),
             },
@@ -317,9 +317,9 @@ impl Shard {
             return Err(self.abort_start());
         }
         let all = metadata.topics().flat_map(|topic| topic.partitions());
-        for place in all.filter(|place| place.shard == self.id) {
-            if let Some(set) = place.set.filter(|_| self.metadata.holds(place)) {
-                owner.partitions.enter_set(place.stream, set);
+        for local in all.filter(|local| local.shard == self.id) {
+            if let Some(set) = local.set.filter(|_| self.metadata.holds(local)) {
+                replicas.partitions.enter_set(local.stream, set);
             }
         }
         drop(wanted);
@@ -331,7 +331,7 @@ impl Shard {
 
     /// Returns true if no other node has registered, whether or not this one has a peer port.
     pub(crate) fn is_single(&self) -> bool {
-        self.nodes.is_none() || (self.metadata.known()).is_some_and(|it| it.nodes().len() == 1)
+        self.cluster.is_none() || (self.metadata.image()).is_some_and(|it| it.nodes().len() == 1)
     }
 
     /// Ends this shard without a further write. The driver then stops the others.
@@ -348,25 +348,25 @@ impl Shard {
     fn former_replicas(&self, metadata: &Metadata) -> Vec<StreamId> {
         let all = metadata.topics().flat_map(|topic| topic.partitions());
         let elsewhere = all.filter(|it| it.shard != self.id || !self.metadata.holds(*it));
-        let streams = elsewhere.map(|place| place.stream);
-        (streams.filter(|it| self.owner.partitions.contains(*it))).collect()
+        let streams = elsewhere.map(|location| location.stream);
+        (streams.filter(|it| self.replicas.partitions.contains(*it))).collect()
     }
 
     fn metadata_ready(&mut self) {
-        let Some(known) = self.metadata.known() else {
+        let Some(image) = self.metadata.image() else {
             return;
         };
-        (self.owner).start_retention(known, &self.config, self.turn.now);
+        (self.replicas).start_retention(image, &self.config, self.turn.now);
         // Persist before any produce: if the wall clock jumps before the first periodic save, the
         // next start must not trust it. This also advances the clock of a process that never runs
         // for a minute.
-        if let Some(save) = self.owner.retention.save(&self.turn) {
+        if let Some(save) = self.replicas.retention.save(&self.turn) {
             (self.requests.calls).propose(vec![save], Call::Detached, &mut self.turn);
         }
-        self.coordinators.open_all(known, &mut self.turn);
+        self.coordinators.open_all(image, &mut self.turn);
         // Unloads the groups of partitions that other nodes lead.
         self.replicas_changed();
-        if (self.metadata).is_rolled_back(&self.config, self.id, &self.owner.journal) {
+        if (self.metadata).is_rolled_back(&self.config, self.id, &self.replicas.journal) {
             thalweg_base::error!(
                 "shard {} has less on disk than it had flushed: the disk was rolled back, or \
                  ignores flushes; its replicas lead only where no complete one is left",
@@ -382,15 +382,15 @@ impl Shard {
 
     /// Reports how far the journal is flushed, if that cannot wait. Runs once per turn.
     pub(super) fn report_flushed(&mut self) {
-        let (state, owner) = (&mut self.metadata.log_reports, &mut self.owner);
-        if state.advance(&owner.partitions, &mut owner.journal) {
+        let (state, replicas) = (&mut self.metadata.log_reports, &mut self.replicas);
+        if state.advance(&replicas.partitions, &mut replicas.journal) {
             self.report_logs();
         }
     }
 
     /// Proposes any log reports that are due after a metadata change.
     pub(super) fn report_logs(&mut self) {
-        let logs = (&self.owner.partitions, &self.owner.journal);
+        let logs = (&self.replicas.partitions, &self.replicas.journal);
         let report = self.metadata.due_log_report(&self.config, logs, &self.turn);
         self.propose_detached(report);
     }
@@ -412,7 +412,7 @@ impl Shard {
         }
         if let Some(controller) = &mut self.controller {
             controller.set_time(self.turn.now.ticks);
-            controller.propose(&mut self.owner.journal, sender, commands, deadline);
+            controller.propose(&mut self.replicas.journal, sender, commands, deadline);
         }
     }
 
@@ -423,9 +423,9 @@ impl Shard {
             return;
         };
         controller.set_time(self.turn.now.ticks);
-        let changes = controller.settle(&mut self.owner.journal);
+        let changes = controller.settle(&mut self.replicas.journal);
         // This runs in every turn, and a standalone node has nothing to publish in most.
-        if self.nodes.is_some() || !changes.is_empty() || controller.has_requests() {
+        if self.cluster.is_some() || !changes.is_empty() || controller.has_requests() {
             self.publish_changes(changes);
         }
     }
@@ -440,7 +440,7 @@ impl Shard {
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return;
         }
-        if self.nodes.is_some() && !controller.is_ready() {
+        if self.cluster.is_some() && !controller.is_ready() {
             // Changes before registration are not applied one by one; see `adopt_metadata`.
             let version = changes.last().map_or(0, |change| change.version);
             controller.applied(self.id, u64::MAX, &mut self.turn.outbox);
@@ -498,7 +498,7 @@ impl Shard {
 
     /// Handles the failure of this shard's journal, which leaves its partitions without a leader.
     pub(super) fn local_journal_failed(&mut self) {
-        let error = self.owner.journal.failure();
+        let error = self.replicas.journal.failure();
         thalweg_base::error!(
             ?error,
             "the journal of shard {} has failed: its partitions have no leader until a restart; \
@@ -528,19 +528,19 @@ impl Shard {
 /// Returns whether the cluster is new and a node is about to register. Until then, a topic with
 /// a replica on every node would be refused with an error that clients do not retry.
 fn awaits_registration(view: &BrokerView<'_>) -> bool {
-    let (Some(nodes), Some(known)) = (view.nodes, view.metadata.known()) else {
+    let (Some(cluster), Some(image)) = (view.cluster, view.metadata.image()) else {
         return false;
     };
     // Empty nodes found a cluster only when the founder has links to all of them. A founder
     // without such a link used to be standalone, and must not wait for new nodes.
-    let is_founder = known.founder() == Some(view.config.node);
-    let mut contacts = nodes.peers.contacts();
+    let is_founder = image.founder() == Some(view.config.node);
+    let mut contacts = cluster.peers.contacts();
     // This runs in every turn, so the count saves a large cluster the search.
-    let is_one_missing = !is_founder && known.nodes().len() <= contacts.len();
-    known.topics().next().is_none()
+    let is_one_missing = !is_founder && image.nodes().len() <= contacts.len();
+    image.topics().next().is_none()
         && (is_one_missing
             || contacts.any(|(node, contact)| {
-                known.member(node).is_none() && (contact.link.is_some() || !is_founder)
+                image.member(node).is_none() && (contact.link.is_some() || !is_founder)
             }))
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::clients::listeners::ListenState;
 use crate::clients::migration::RoutingCounts;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use thalweg_base::limits::STOP_WAIT;
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::{Command, NodeState, ReplicaSet};
@@ -80,18 +80,18 @@ impl Shard {
     /// Starts a controlled shutdown. Stops without one if it is already in progress, no peer is
     /// connected, or this node is not registered as live.
     pub(super) fn on_stop_signal(&mut self) {
-        let Some(nodes) = self.nodes.as_mut().filter(|it| it.leaving.is_none()) else {
+        let Some(cluster) = self.cluster.as_mut().filter(|it| it.leaving.is_none()) else {
             return self.stop();
         };
-        let is_linked = nodes.peers.contacts().any(|(_, it)| it.link.is_some());
-        let is_linked = is_linked || nodes.relayed.is_any_up();
-        if !is_linked || nodes.local_state(self.metadata.known()) != Some(NodeState::Live) {
+        let is_linked = cluster.peers.contacts().any(|(_, it)| it.link.is_some());
+        let is_linked = is_linked || cluster.relayed.is_any_up();
+        if !is_linked || cluster.local_state(self.metadata.image()) != Some(NodeState::Live) {
             return self.stop();
         }
         let (since, done_at) = (self.turn.now.ticks, None);
-        nodes.leaving = Some(ControlledShutdown { since, done_at });
+        cluster.leaving = Some(ControlledShutdown { since, done_at });
         if self.controller.is_some() {
-            let (node, process) = (self.config.node, nodes.peers.config().process);
+            let (node, process) = (self.config.node, cluster.peers.config().process);
             self.propose_detached([Command::DrainNode { node, process }]);
         }
     }
@@ -99,12 +99,15 @@ impl Shard {
     /// Stops the shard once leaderships have moved and clients are redirected. Called once per
     /// turn.
     pub(super) fn continue_controlled_shutdown(&mut self) {
-        let is_leaving = self.nodes.as_ref().is_some_and(|it| it.leaving.is_some());
+        let is_leaving = self.cluster.as_ref().is_some_and(|it| it.leaving.is_some());
         if !is_leaving || self.lifecycle.stopping.is_some() {
             return;
         }
         let leads = self.has_leadership_to_transfer();
-        let leaving = self.nodes.as_mut().and_then(|nodes| nodes.leaving.as_mut());
+        let leaving = self
+            .cluster
+            .as_mut()
+            .and_then(|cluster| cluster.leaving.as_mut());
         if leaving.is_some_and(|leaving| leaving.may_stop(leads, self.turn.now.ticks)) {
             self.stop();
         }
@@ -113,18 +116,18 @@ impl Shard {
     /// Returns whether this node still has a leadership that another could take. Quorum leadership
     /// moves last, because the controller performs the other transfers.
     fn has_leadership_to_transfer(&mut self) -> bool {
-        let Some(known) = self.metadata.known() else {
+        let Some(image) = self.metadata.image() else {
             return false;
         };
-        if known.is_live(self.config.node) {
+        if image.is_live(self.config.node) {
             return true;
         }
-        if !known.nodes().any(|(node, _)| known.is_live(node)) {
+        if !image.nodes().any(|(node, _)| image.is_live(node)) {
             return false;
         }
         // The requests of all shards pass through shard 0, so each shard waits for the others.
         let is_led = |set: &ReplicaSet| set.leader == Some(self.config.node);
-        let leads = known.sets().any(|set| is_led(set) && set.in_sync.len() > 1);
+        let leads = image.sets().any(|set| is_led(set) && set.in_sync.len() > 1);
         leads || self.transfer_quorum_leadership()
     }
 
@@ -180,7 +183,7 @@ impl Shard {
         // would never apply it.
         let is_early = self.is_single() && !self.lifecycle.has_elected;
         let is_decided = is_early || self.controller.as_ref().is_none_or(|it| it.is_idle());
-        if !(self.clients.connections.all_idle() && self.owner.is_idle() && is_decided) {
+        if !(self.clients.connections.all_idle() && self.replicas.is_idle() && is_decided) {
             return;
         }
         if self.lifecycle.drained.insert(self.id) {
@@ -199,27 +202,27 @@ impl Shard {
         for id in self.clients.connections.ids() {
             self.clients.connections.close(id, self.turn.now.ticks);
         }
-        if let Some(known) = self.metadata.known().filter(|_| self.nodes.is_some()) {
+        if let Some(image) = self.metadata.image().filter(|_| self.cluster.is_some()) {
             let node = self.config.node;
-            let all = known.topics().flat_map(|topic| topic.partitions());
-            let local = all.filter(|place| place.shard == self.id && place.set.is_some());
-            let local = local.filter(|place| known.holds(node, *place));
-            self.owner
-                .checkpoint_high_watermarks(local.map(|place| place.stream));
+            let all = image.topics().flat_map(|topic| topic.partitions());
+            let local = all.filter(|location| location.shard == self.id && location.set.is_some());
+            let local = local.filter(|location| image.holds(node, *location));
+            self.replicas
+                .checkpoint_high_watermarks(local.map(|location| location.stream));
         }
-        self.owner.close();
+        self.replicas.close();
     }
 }
 
 impl Lifecycle {
     /// Sets the exit code once the journal is sealed. Called after the journal's `end_turn`.
-    pub(super) fn finish_stop(&mut self, owner: &Owner) {
+    pub(super) fn finish_stop(&mut self, replicas: &ReplicaManager) {
         if self.stopping != Some(Stopping::Sealing) || self.exit_code.is_some() {
             return;
         }
-        if owner.has_failed() {
+        if replicas.has_failed() {
             self.exit_code = Some(EXIT_STORAGE);
-        } else if owner.journal.is_idle() {
+        } else if replicas.journal.is_idle() {
             self.exit_code = Some(self.stop_code);
         }
     }

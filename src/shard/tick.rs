@@ -3,7 +3,7 @@
 
 use crate::config::ShardConfig;
 use crate::metadata::MetadataCopy;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::partitions::retention::ClockReading;
 use crate::turn::Turn;
 use thalweg_base::limits::TICK_WAIT;
@@ -31,7 +31,7 @@ fn checked_per_tick(partitions: usize, round: Span) -> usize {
 
 impl Shard {
     pub(super) fn tick(&mut self) {
-        if self.lifecycle.stopping.is_some() || self.owner.has_failed() {
+        if self.lifecycle.stopping.is_some() || self.replicas.has_failed() {
             return;
         }
         self.turn.set_tick();
@@ -41,21 +41,21 @@ impl Shard {
         }
 
         self.announce_full_disk();
-        self.owner.log_evicted_producers(self.turn.now.ticks);
+        self.replicas.log_evicted_producers(self.turn.now.ticks);
         self.empty_former_replicas();
         self.store_history_position();
-        let rate = (self.owner).scrub(&self.metadata, &self.config, self.turn.now);
-        if let Some(nodes) = &mut self.nodes {
-            nodes.replicator.set_scrub_rate(rate);
+        let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.replicator.set_scrub_rate(rate);
         }
-        let Some(ClockReading { time, event, saves }) = self.owner.retention.tick(&self.turn)
+        let Some(ClockReading { time, event, saves }) = self.replicas.retention.tick(&self.turn)
         else {
             return;
         };
         log_clock_event(event, &self.turn);
         self.propose_detached(saves);
         self.clean_up(time);
-        self.owner.journal.survey();
+        self.replicas.journal.survey();
         self.coordinators.groups.tick(time.at, &mut self.turn);
         self.coordinators.transactions.tick(time.at, &mut self.turn);
     }
@@ -63,28 +63,31 @@ impl Shard {
     /// Applies retention to the next partitions, and finds those that need compaction.
     fn clean_up(&mut self, time: RetentionTime) {
         let is_paused = self.is_cleanup_paused() || self.awaits_current_configs();
-        let owner = &mut self.owner;
+        let replicas = &mut self.replicas;
         let round = self.config.partitions.retention_check;
-        let count = checked_per_tick(owner.partitions.count(), round);
+        let count = checked_per_tick(replicas.partitions.count(), round);
         if is_paused {
-            return owner.partitions.expire_producers(time.ticks, count);
+            return replicas.partitions.expire_producers(time.ticks, count);
         }
-        if let Err(error) = owner.partitions.retain(&mut owner.journal, time, count) {
+        if let Err(error) = replicas
+            .partitions
+            .retain(&mut replicas.journal, time, count)
+        {
             thalweg_base::warn!(
                 ?error,
                 "retention was interrupted and is retried in a few seconds"
             );
         }
-        owner.check_compaction(time);
+        replicas.check_compaction(time);
     }
 
     /// Returns whether cleanup must wait because a retention may have been raised without this
     /// node's knowledge. Its log start offsets would apply to all replicas once it leads again.
     /// A node that cannot write does not wait, because it may need the space to catch up.
     fn awaits_current_configs(&self) -> bool {
-        self.owner.may_be_deposed(self.turn.now.ticks)
+        self.replicas.may_be_deposed(self.turn.now.ticks)
             && !self.metadata.quorum.is_held_up
-            && !self.owner.journal.is_full()
+            && !self.replicas.journal.is_full()
             && !is_planted("a cut-off node applies retention")
     }
 }
@@ -95,13 +98,13 @@ impl Turn {
     }
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Starts the retention clock from its persisted value, once the metadata is loaded.
-    pub(super) fn start_retention(&mut self, known: &Metadata, config: &ShardConfig, now: Now) {
-        let clock = RetentionClock::started(known.retention_clock(), config.clock_accepted, now);
+    pub(super) fn start_retention(&mut self, metadata: &Metadata, config: &ShardConfig, now: Now) {
+        let clock = RetentionClock::started(metadata.retention_clock(), config.clock_accepted, now);
         let round = config.partitions.retention_check;
         let round_ms = i64::try_from(round.0 / 1_000_000).unwrap_or(i64::MAX);
-        if let Some(epoch) = known.old_epoch(clock.read(now).at, round_ms) {
+        if let Some(epoch) = metadata.old_epoch(clock.read(now).at, round_ms) {
             self.partitions.found_old(epoch);
         }
         // The first clients may come before the first tick.
@@ -131,8 +134,8 @@ impl Owner {
         };
         let mut found = self.journal.scrub(settings, now);
         found.retain(|lost| config.cluster.is_none() || lost.stream.is_internal());
-        if let Some(known) = metadata.known() {
-            report_scrub(&found, known);
+        if let Some(image) = metadata.image() {
+            report_scrub(&found, image);
         }
         rate
     }
@@ -147,11 +150,11 @@ impl Owner {
         if !self.has_compaction_work(now.ticks) {
             return;
         }
-        let known = metadata.known();
-        self.report_compaction(known, now.ticks);
+        let image = metadata.image();
+        self.report_compaction(image, now.ticks);
         if let Some(clock) = self.retention.clock {
             let has_all = |set: SetId| {
-                let set = known.and_then(|known| known.set(set));
+                let set = image.and_then(|image| image.set(set));
                 set.is_some_and(|set| set.has_full_isr())
             };
             let time = clock.read(now);

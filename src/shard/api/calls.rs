@@ -291,10 +291,10 @@ impl Shard {
                 self.run_listener_updates(step);
             }
             Some(Call::Replicas(change)) => {
-                if let Some(nodes) = &mut self.nodes
+                if let Some(cluster) = &mut self.cluster
                     && outcomes.iter().any(Result::is_err)
                 {
-                    nodes.replicator.on_isr_change_rejected(change);
+                    cluster.replicator.on_isr_change_rejected(change);
                 }
             }
             Some(Call::ShardSwitch) => self.on_shard_switch_decided(&outcomes),

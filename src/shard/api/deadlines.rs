@@ -88,7 +88,7 @@ impl Shard {
     }
 
     pub(super) fn deadline_since(&self, received: Ticks, timeout: Span) -> Deadline {
-        let version = self.metadata.known().map_or(0, Metadata::version);
+        let version = self.metadata.image().map_or(0, Metadata::version);
         Deadline::new(received, version, timeout)
     }
 }

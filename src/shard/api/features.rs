@@ -65,8 +65,8 @@ const METADATA: Feature = Feature {
 
 /// Returns every advertised feature with its finalized level.
 pub(super) fn features(view: &BrokerView<'_>) -> [(&'static Feature, i16); 5] {
-    let known = view.metadata.known();
-    let transactions = known.map_or(0, |it| transaction_version(it, view.nodes.is_some()));
+    let image = view.metadata.image();
+    let transactions = image.map_or(0, |it| transaction_version(it, view.cluster.is_some()));
     [
         (&METADATA, METADATA.max),
         (&TRANSACTIONS, transactions),
@@ -100,7 +100,7 @@ pub(super) fn announce_features(
         }
     }
     // Clients keep the response with the highest epoch.
-    let metadata = view.metadata.known();
+    let metadata = view.metadata.image();
     response.finalized_features_epoch = metadata.map_or(-1, |metadata| metadata.version() as i64);
 }
 

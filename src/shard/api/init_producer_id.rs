@@ -48,14 +48,14 @@ impl Shard {
             return self.respond(context, &refusal(ErrorCode::InvalidRequest));
         }
         let routed = id.map(|id| {
-            let known = Producer {
+            let current = Producer {
                 id: request.producer_id.0,
                 epoch: request.producer_epoch,
             };
             let routed = TxnRequest::Begin(InitProducerId {
                 id: id.as_str().into(),
                 timeout_ms: request.transaction_timeout_ms,
-                known: named.0.then_some(known),
+                known: named.0.then_some(current),
                 fresh: -1,
                 client: describe_client(
                     &self.clients.connections,

@@ -39,17 +39,17 @@ impl Shard {
 
     /// Returns true if a rejected partition's new leader may not know of its election yet.
     fn awaits_new_leader(&self, call: &ProduceCall) -> bool {
-        let Some(nodes) = &self.nodes else {
+        let Some(cluster) = &self.cluster else {
             return false;
         };
         let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
         refused.any(|part| {
             let (name, id) = &call.topics[part.topic];
             let topic = self.metadata.find_topic(name, *id).ok();
-            let place =
+            let location =
                 topic.and_then(|topic| self.metadata.find_partition(topic, part.index).ok());
-            let set = place.and_then(|place| place.set);
-            set.is_some_and(|set| nodes.replicator.awaits_leader(set))
+            let set = location.and_then(|location| location.set);
+            set.is_some_and(|set| cluster.replicator.awaits_leader(set))
         })
     }
 
@@ -72,7 +72,7 @@ impl Shard {
         version: i16,
         reply: &mut FetchReply,
     ) -> Vec<fetch_response::NodeEndpoint> {
-        if self.nodes.is_none() || version < FETCH_HINTS_VERSION {
+        if self.cluster.is_none() || version < FETCH_HINTS_VERSION {
             return Vec::new();
         }
         let mut leaders = BTreeSet::new();
@@ -107,8 +107,8 @@ fn leader_of(
     index: i32,
 ) -> Option<LeaderAndEpoch> {
     let topic = view.metadata.find_topic(name, id).ok()?;
-    let place = view.metadata.find_partition(topic, index).ok()?;
-    let seen = view.replica_view(place, view.sees_shards(client));
+    let location = view.metadata.find_partition(topic, index).ok()?;
+    let seen = view.replica_view(location, view.sees_shards(client));
     (seen.leader >= 0).then_some(LeaderAndEpoch {
         broker_id: seen.leader,
         epoch: seen.epoch,
@@ -120,7 +120,7 @@ pub(super) fn add_produce_leader_hints(
     connection: ConnectionId,
     response: &mut ProduceResponse,
 ) {
-    if view.nodes.is_none() {
+    if view.cluster.is_none() {
         return;
     }
     let mut leaders = BTreeSet::new();

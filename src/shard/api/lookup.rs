@@ -13,13 +13,13 @@ impl MetadataCopy {
     /// Returns the metadata, or a retriable error while the broker starts.
     pub fn loaded(&self) -> Result<&Metadata, ApiError> {
         let message = "this broker is starting and has no metadata yet; try again";
-        self.known()
+        self.image()
             .ok_or_else(|| ApiError::new(ErrorCode::CoordinatorLoadInProgress, message))
     }
 
     /// Finds a topic by name, for replies that have an error for each topic.
     pub fn topic_named(&self, name: &str) -> Result<&Arc<Topic>, ApiError> {
-        let topic = self.known().and_then(|known| known.topic(name));
+        let topic = self.image().and_then(|image| image.topic(name));
         topic.ok_or_else(|| ApiError::no_topic(name))
     }
 
@@ -30,15 +30,15 @@ impl MetadataCopy {
         name: &str,
         id: thalweg_cluster::Uuid,
     ) -> Result<&Arc<Topic>, ApiError> {
-        let known = self.known();
+        let image = self.image();
         if id.is_nil() {
-            let topic = known.and_then(|metadata| metadata.topic(name));
+            let topic = image.and_then(|metadata| metadata.topic(name));
             return topic.ok_or_else(|| {
                 let message = "the topic does not exist";
                 ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
             });
         }
-        let topic = known.and_then(|metadata| metadata.topic_by_id(id));
+        let topic = image.and_then(|metadata| metadata.topic_by_id(id));
         topic.ok_or_else(|| {
             let message =
                 "no topic has this id; a topic that is deleted and created again gets a new one";
@@ -48,10 +48,10 @@ impl MetadataCopy {
 
     /// Finds a partition of a topic.
     pub fn find_partition(&self, topic: &Topic, index: i32) -> Result<PartitionLocation, ApiError> {
-        let place = u32::try_from(index)
+        let location = u32::try_from(index)
             .ok()
             .and_then(|index| topic.partition(index));
-        place.ok_or_else(|| {
+        location.ok_or_else(|| {
             let message = "the topic has no partition of this number; they count from 0";
             ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
         })
@@ -59,9 +59,9 @@ impl MetadataCopy {
 
     /// Finds a partition of a topic, and fails unless this node is its leader.
     pub fn led_partition(&self, topic: &Topic, index: i32) -> Result<PartitionLocation, ApiError> {
-        let place = self.find_partition(topic, index)?;
-        if self.is_led_here(place) {
-            Ok(place)
+        let location = self.find_partition(topic, index)?;
+        if self.is_led_here(location) {
+            Ok(location)
         } else {
             Err(ApiError::from(LogError::NotLeader))
         }
@@ -75,9 +75,9 @@ impl MetadataCopy {
         any_replica: bool,
     ) -> Result<PartitionLocation, ApiError> {
         if any_replica {
-            let place = self.find_partition(topic, index)?;
-            if place.set.is_some() && self.has_replica(place) {
-                return Ok(place);
+            let location = self.find_partition(topic, index)?;
+            if location.set.is_some() && self.has_replica(location) {
+                return Ok(location);
             }
         }
         self.led_partition(topic, index)

@@ -24,7 +24,7 @@ impl Shard {
         id: RequestId,
         request: PeerRequest,
     ) {
-        match self.metadata.known().and_then(|known| known.leader_of(of)) {
+        match self.metadata.image().and_then(|image| image.leader_of(of)) {
             Some((leader, _)) => self.send_to_peer(leader, id, request),
             None => self.complete_request(id, refusal_of(&request)),
         }
@@ -32,8 +32,8 @@ impl Shard {
 
     /// Sends a request to another node. `complete_request` always follows.
     pub(super) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
-        let lacks_shard = self.metadata.known().is_some_and(|known| {
-            let mut nodes = known.nodes();
+        let lacks_shard = self.metadata.image().is_some_and(|image| {
+            let mut nodes = image.nodes();
             nodes.any(|(node, shards)| node == to && !shards.contains(&self.id))
         });
         if self.id != ShardId::ZERO && lacks_shard {
@@ -41,7 +41,7 @@ impl Shard {
             return self.turn.send(ShardId::ZERO, Message::Relay(id, message));
         }
         let (refusal, now) = (refusal_of(&request), self.turn.now.ticks);
-        let Some(nodes) = self.nodes.as_mut().filter(|it| it.peers.is_linked(to)) else {
+        let Some(nodes) = self.cluster.as_mut().filter(|it| it.peers.is_linked(to)) else {
             return self.complete_request(id, refusal);
         };
         nodes.pending.on_sent(id, to, refusal);
@@ -55,8 +55,8 @@ impl Shard {
         match message {
             RelayMessage::Request(to, request) => {
                 let token = self.turn.next_token();
-                if let Some(nodes) = &mut self.nodes {
-                    nodes
+                if let Some(cluster) = &mut self.cluster {
+                    cluster
                         .pending
                         .on_received(token, Requester::Relayed(from, id.0));
                 }
@@ -70,7 +70,7 @@ impl Shard {
 
     /// Passes a peer's request, under its local id, to the partition or coordinator that it names.
     pub(crate) fn on_peer_request(&mut self, id: RequestId, request: PeerRequest) {
-        let (known, refusal) = (self.metadata.known(), refusal_of(&request));
+        let (image, refusal) = (self.metadata.image(), refusal_of(&request));
         let is_led = |at: &PartitionLocation| self.metadata.is_led_here(*at);
         match request {
             PeerRequest::WriteMarker {
@@ -78,7 +78,7 @@ impl Shard {
                 partition,
                 marker,
             } => {
-                let at = known.and_then(|known| known.partition(&topic, partition));
+                let at = image.and_then(|image| image.partition(&topic, partition));
                 if let Some(at) = at.filter(is_led) {
                     return self.write_txn_marker(id.0, at, marker);
                 }
@@ -104,7 +104,7 @@ impl Shard {
                 partition,
                 batch,
             } => {
-                let at = known.and_then(|known| known.topic_by_id(topic)?.partition(partition));
+                let at = image.and_then(|image| image.topic_by_id(topic)?.partition(partition));
                 if let Some(at) = at.filter(is_led) {
                     return self.append_dlq_batch(id.0, at, batch);
                 }
@@ -126,13 +126,13 @@ impl Shard {
     /// A response that nothing waits for is dropped.
     pub(crate) fn complete_request(&mut self, (token, part): RequestId, response: PeerResponse) {
         let turn = &mut self.turn;
-        if let Some(nodes) = &mut self.nodes
-            && let Some(requester) = nodes.pending.take_requester(token)
+        if let Some(cluster) = &mut self.cluster
+            && let Some(requester) = cluster.pending.take_requester(token)
         {
             return match requester {
                 Requester::Peer(node, token) => {
                     let message = PeerMessage::Response((token, part), response);
-                    nodes.peers.send_to(node, message, turn.now.ticks)
+                    cluster.peers.send_to(node, message, turn.now.ticks)
                 }
                 Requester::Relayed(shard, token) => {
                     let message = Box::new(RelayMessage::Response(response));
@@ -148,14 +148,14 @@ impl Shard {
             }
             PeerResponse::Verified(code) => {
                 let result = VerificationError::decode(code);
-                self.owner.verified(token, result, turn);
+                self.replicas.verified(token, result, turn);
             }
             PeerResponse::Share(response) => {
                 if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
                     return self.on_share_group_response(token, part, response);
                 }
                 self.share_partitions
-                    .on_response(token, response, &self.owner, turn);
+                    .on_response(token, response, &self.replicas, turn);
             }
             PeerResponse::Balance(response) => self.on_balance_response(token, response),
             PeerResponse::Backlogs(backlogs) => {

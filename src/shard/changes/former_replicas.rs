@@ -24,17 +24,17 @@ impl Shard {
         let is_starting = self.clients.listeners.state == ListenState::Starting;
         let must_wait = match self.is_single() {
             true => is_starting || self.lifecycle.stopping.is_some(),
-            false => self.owner.may_be_stale || !self.metadata.changes.is_empty(),
+            false => self.replicas.may_be_stale || !self.metadata.changes.is_empty(),
         };
         if must_wait || self.store_switch_count().is_err() {
             return;
         }
-        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
         let streams = partitions.next_former_replicas(PARTITIONS_CHANGED_PER_TURN_MAX);
-        let Some(known) = self.metadata.known().filter(|_| !streams.is_empty()) else {
+        let Some(image) = self.metadata.image().filter(|_| !streams.is_empty()) else {
             return;
         };
-        let located = known.locate(&streams);
+        let located = image.locate(&streams);
         let linked = &self.metadata.quorum.linked;
         let is_running = |node, process| {
             node == self.config.node
@@ -43,17 +43,18 @@ impl Shard {
         };
         let has_missed_switch = self.shard_moves.has_missed_switch;
         // A partition without a set has never left the founder, according to this metadata.
-        let has_missed_move = |place: PartitionLocation| {
-            place.set.is_none()
-                && !self.metadata.holds(place)
+        let has_missed_move = |location: PartitionLocation| {
+            location.set.is_none()
+                && !self.metadata.holds(location)
                 && !is_planted("the founder has all records")
         };
-        let others = located.map(
-            |(_, place)| match has_missed_switch || has_missed_move(place) {
-                true => (place.stream, OtherReplicas::Lost),
-                false => (place.stream, known.other_replicas(place, is_running)),
-            },
-        );
+        let others =
+            located.map(
+                |(_, location)| match has_missed_switch || has_missed_move(location) {
+                    true => (location.stream, OtherReplicas::Lost),
+                    false => (location.stream, image.other_replicas(location, is_running)),
+                },
+            );
         let others = BTreeMap::from_iter(others);
         // The deletion of a topic, which is applied in slices, removes its former replicas.
         let others_of = |stream| {
@@ -77,10 +78,10 @@ impl Shard {
 
     /// Logs the partitions whose records have begun to be set aside. Runs on each peer tick.
     pub(crate) fn report_set_aside(&mut self) {
-        let streams = BTreeSet::from_iter(self.owner.partitions.take_set_aside());
-        if let Some(known) = self.metadata.known().filter(|_| !streams.is_empty()) {
+        let streams = BTreeSet::from_iter(self.replicas.partitions.take_set_aside());
+        if let Some(image) = self.metadata.image().filter(|_| !streams.is_empty()) {
             thalweg_base::warn!(
-                partitions = names(known, &streams),
+                partitions = names(image, &streams),
                 "this node must remove records that no other replica is known to have, so it sets \
                  them aside; restore or delete them with 'thalweg cluster set-aside'"
             );
@@ -90,9 +91,9 @@ impl Shard {
     /// Logs the copies that this shard has found at its start.
     pub(crate) fn report_kept_copies(&self) {
         let streams = self.originals_of_copies();
-        if let Some(known) = self.metadata.known().filter(|_| !streams.is_empty()) {
+        if let Some(image) = self.metadata.image().filter(|_| !streams.is_empty()) {
             thalweg_base::warn!(
-                partitions = names(known, &streams),
+                partitions = names(image, &streams),
                 "this node has records that are set aside; restore or delete them with 'thalweg \
                  cluster set-aside'"
             );
@@ -102,13 +103,13 @@ impl Shard {
     /// Deletes the copies whose topics were deleted. If the journal is full, the next start does.
     pub(crate) fn delete_copies_of_deleted_topics(&mut self) {
         let mut deleted = self.originals_of_copies();
-        let Some(known) = self.metadata.known().filter(|_| !deleted.is_empty()) else {
+        let Some(image) = self.metadata.image().filter(|_| !deleted.is_empty()) else {
             return;
         };
-        for stream in Vec::from_iter(known.locate(&deleted).map(|(_, place)| place.stream)) {
+        for stream in Vec::from_iter(image.locate(&deleted).map(|(_, location)| location.stream)) {
             deleted.remove(&stream);
         }
-        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
         let copies = partitions.set_aside_after(journal, StreamId(0));
         let copies = copies.filter(|copy| deleted.contains(&copy.id.original));
         for copy in Vec::from_iter(copies.filter_map(|copy| copy.id.stream())) {
@@ -117,16 +118,17 @@ impl Shard {
     }
 
     fn originals_of_copies(&self) -> BTreeSet<StreamId> {
-        let copies = (self.owner.partitions).set_aside_after(&self.owner.journal, StreamId(0));
+        let copies =
+            (self.replicas.partitions).set_aside_after(&self.replicas.journal, StreamId(0));
         copies.map(|copy| copy.id.original).collect()
     }
 }
 
 /// Formats the names of the first partitions, and the number of the others.
-fn names(known: &Metadata, streams: &BTreeSet<StreamId>) -> String {
-    let named = known.locate(streams).take(NAMED_MAX);
+fn names(metadata: &Metadata, streams: &BTreeSet<StreamId>) -> String {
+    let named = metadata.locate(streams).take(NAMED_MAX);
     let mut names =
-        Vec::from_iter(named.map(|(it, place)| format!("{}-{}", it.name, place.partition)));
+        Vec::from_iter(named.map(|(it, location)| format!("{}-{}", it.name, location.partition)));
     if streams.len() > names.len() {
         names.push(format!("{} more", streams.len() - names.len()));
     }

@@ -23,7 +23,7 @@ impl Shard {
     pub(crate) fn store_history_position(&mut self) {
         // A shard opens its partitions when its metadata becomes current, and exits if that fails.
         let is_open = self.metadata.is_current && self.lifecycle.exit_code.is_none();
-        let Some(known) = self.metadata.known().filter(|_| is_open) else {
+        let Some(image) = self.metadata.image().filter(|_| is_open) else {
             return;
         };
         // Another shard may still refuse the start, and the right directory of shard 0 may return.
@@ -31,13 +31,13 @@ impl Shard {
             || self.lifecycle.stopping.is_some() && is_planted("a failed start counts as a start");
         let is_due = !self.is_single()
             || self.metadata.history.is_replaced_early
-            || has_started && known.topic_count() > 0;
-        let numbers = Some(known.assigned_numbers());
+            || has_started && image.topic_count() > 0;
+        let numbers = Some(image.assigned_numbers());
         if is_due
             && self.metadata.history.numbers_at_stored_position != numbers
-            && let Some(position) = known.history_position()
+            && let Some(position) = image.history_position()
             && !is_planted("records are not tied to a history")
-            && position.store_in(&mut self.owner.journal).is_ok()
+            && position.store_in(&mut self.replicas.journal).is_ok()
         {
             self.metadata.history.numbers_at_stored_position = numbers;
         }
@@ -51,17 +51,17 @@ impl Shard {
     /// Returns true, and logs why the node cannot start, if the metadata has another history than
     /// this shard's records. If the shard may open them all the same, it pauses their cleanup.
     pub(crate) fn has_other_history(&mut self) -> bool {
-        let stored = HistoryPosition::stored_in(&self.owner.journal);
-        let (Some(known), Some(stored)) = (self.metadata.known(), stored) else {
+        let stored = HistoryPosition::stored_in(&self.replicas.journal);
+        let (Some(image), Some(stored)) = (self.metadata.image(), stored) else {
             return false;
         };
-        if !known.lacks(stored) {
+        if !image.lacks(stored) {
             return false;
         }
         let order = (self.config.cluster.as_ref()).and_then(|it| it.recovery.as_ref());
-        let is_recovered = order.is_some_and(|order| order.to == known.cluster_id())
-            && !stored.may_be_of(known.cluster_name());
-        let (is_single, partitions) = (self.is_single(), &self.owner.partitions);
+        let is_recovered = order.is_some_and(|order| order.to == image.cluster_id())
+            && !stored.may_be_of(image.cluster_name());
+        let (is_single, partitions) = (self.is_single(), &self.replicas.partitions);
         let is_empty = partitions.count() + partitions.set_aside_count() == 0;
         // Shard 0 has the metadata in the same journal, so only damage can separate the two.
         let is_tail_lost =
@@ -96,8 +96,8 @@ impl Shard {
     /// Returns whether this node has begun a pause, or another that has not restarted since.
     /// Partitions and their leaders move, so a pause holds on every shard of every node.
     pub(crate) fn is_cleanup_paused(&self) -> bool {
-        let known = self.metadata.known().filter(|_| self.nodes.is_some());
-        let members = known.into_iter().flat_map(|it| it.registrations());
+        let image = self.metadata.image().filter(|_| self.cluster.is_some());
+        let members = image.into_iter().flat_map(|it| it.registrations());
         let ends = members.filter_map(|it| it.cleanup_resumes_at);
         let mut ends = ends.chain(self.metadata.history.cleanup_resumes_at);
         ends.any(|end| self.turn.now.wall < end)

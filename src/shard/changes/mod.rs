@@ -24,7 +24,7 @@ use crate::machine::Shard;
 use crate::message::Message;
 use crate::metadata::MetadataCopy;
 use crate::metadata::topic_configs::TopicConfigs;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::turn::Progress;
 use thalweg_admin::group_config::GroupValues;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
@@ -57,7 +57,7 @@ impl Shard {
             return;
         }
         let mut applied = None;
-        let mut changed = ChangedSets::since(self.metadata.known().map_or(0, Metadata::version));
+        let mut changed = ChangedSets::since(self.metadata.image().map_or(0, Metadata::version));
         while partitions > 0
             && let Some(change) = self.metadata.changes.queue.front().cloned()
         {
@@ -103,7 +103,7 @@ impl Shard {
         };
         let from = self.metadata.changes.resume_at.unwrap_or(first);
         let until = from.saturating_add(u32::try_from(*partitions).unwrap_or(u32::MAX));
-        self.owner.change_partitions(
+        self.replicas.change_partitions(
             &self.metadata,
             self.id,
             self.turn.now.ticks,
@@ -127,9 +127,9 @@ impl Shard {
         if *what == TopicChange::Configured {
             self.note_config_change();
         }
-        self.owner.note_in_history(self.id, topic, *what, first);
-        let (known, turn) = (self.metadata.known(), &mut self.turn);
-        (self.coordinators).on_topic_change((topic, *what), &self.owner, known, turn);
+        self.replicas.note_in_history(self.id, topic, *what, first);
+        let (image, turn) = (self.metadata.image(), &mut self.turn);
+        (self.coordinators).on_topic_change((topic, *what), &self.replicas, image, turn);
         Progress::Complete
     }
 
@@ -139,14 +139,14 @@ impl Shard {
             return self.apply_membership(change, membership);
         }
         if let ChangeKind::Moved { topic, sets } = &change.kind {
-            let known = self.metadata.known();
-            let before = known.and_then(|it| it.topic_by_id(topic.id)).cloned();
+            let image = self.metadata.image();
+            let before = image.and_then(|it| it.topic_by_id(topic.id)).cloned();
             self.metadata.copy_change(change);
             return self.move_partitions(before.as_deref(), topic, sets);
         }
         self.metadata.copy_change(change);
         match &change.kind {
-            ChangeKind::LeadersElected { epoch } => self.owner.partitions.begin_epoch(*epoch),
+            ChangeKind::LeadersElected { epoch } => self.replicas.partitions.begin_epoch(*epoch),
             ChangeKind::BrokerConfig { .. } => {
                 self.listener_config_applied();
                 self.broker_configs_changed();
@@ -163,9 +163,9 @@ impl Shard {
             | ChangeKind::Membership(_) => {}
             ChangeKind::Roster(_) => self.update_topic_defaults(),
             ChangeKind::ProducerIds { first, count } => {
-                (self.owner.topic_history).producer_ids_allocated(*first, *count);
+                (self.replicas.topic_history).producer_ids_allocated(*first, *count);
             }
-            ChangeKind::RetentionClock { at } => self.owner.on_clock_persisted(*at, &self.turn),
+            ChangeKind::RetentionClock { at } => self.replicas.on_clock_persisted(*at, &self.turn),
         }
     }
 
@@ -174,8 +174,8 @@ impl Shard {
     pub(crate) fn load_broker_configs(&mut self) {
         self.replace_topic_defaults();
         self.apply_broker_limits();
-        let known = self.metadata.known().into_iter();
-        let groups = known.flat_map(Metadata::configured_groups);
+        let image = self.metadata.image().into_iter();
+        let groups = image.flat_map(Metadata::configured_groups);
         let groups: Vec<Arc<str>> = groups.map(|(group, _)| group.clone()).collect();
         for group in &groups {
             self.configure_group(group);
@@ -186,8 +186,8 @@ impl Shard {
     fn configure_group(&mut self, group: &Arc<str>) {
         let set = self
             .metadata
-            .known()
-            .map(|known| known.group_overrides(group));
+            .image()
+            .map(|image| image.group_overrides(group));
         let broker = self.metadata.broker_config(&self.config);
         let set = set.filter(|set| !set.is_empty());
         let config =
@@ -217,8 +217,8 @@ impl Shard {
 
     /// Computes the defaults for topics, and returns the former ones.
     fn replace_topic_defaults(&mut self) -> TopicConfigs {
-        let (known, node) = (self.metadata.known(), self.config.node);
-        let others = known.map_or(Vec::new(), |it| CleanupDefaults::of_others(it, node));
+        let (image, node) = (self.metadata.image(), self.config.node);
+        let others = image.map_or(Vec::new(), |it| CleanupDefaults::of_others(it, node));
         let after = TopicConfigs::beside(self.metadata.broker_config(&self.config), &others);
         let differing = &after.differing_brokers;
         let is_new = *differing != self.metadata.topic_configs.differing_brokers;
@@ -236,7 +236,7 @@ impl Shard {
     pub(crate) fn update_topic_defaults(&mut self) {
         let before = self.replace_topic_defaults();
         let has_changed = !before.has_defaults_of(&self.metadata.topic_configs);
-        let Some(metadata) = self.metadata.known.as_ref().filter(|_| has_changed) else {
+        let Some(metadata) = self.metadata.image.as_ref().filter(|_| has_changed) else {
             return;
         };
         for topic in metadata.topics() {
@@ -244,10 +244,13 @@ impl Shard {
             if config == before.of(topic) {
                 continue;
             }
-            for place in topic.partitions().filter(|place| place.shard == self.id) {
-                let epoch = self.metadata.epoch_of(place);
-                let partitions = &mut self.owner.partitions;
-                partitions.configure(place.stream, epoch, config.clone());
+            for location in topic
+                .partitions()
+                .filter(|location| location.shard == self.id)
+            {
+                let epoch = self.metadata.epoch_of(location);
+                let partitions = &mut self.replicas.partitions;
+                partitions.configure(location.stream, epoch, config.clone());
             }
         }
     }
@@ -261,14 +264,14 @@ impl Shard {
         self.clients.quotas.reconfigure(quotas);
         self.clients.admit_connections(&mut self.turn);
         if let Some(time) = expiration {
-            self.owner
+            self.replicas
                 .partitions
                 .expire_producers_after(Span::millis(time));
         }
     }
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Applies a topic change to this shard's partitions in `range`.
     fn change_partitions(
         &mut self,
@@ -282,24 +285,24 @@ impl Owner {
         let config = metadata.topic_configs.of(topic);
 
         let slice = topic.partitions_from(range.start);
-        let slice = slice.take_while(|place| place.partition < range.end);
-        for place in slice {
-            let stream = place.stream;
+        let slice = slice.take_while(|location| location.partition < range.end);
+        for location in slice {
+            let stream = location.stream;
             let is_affected = match what {
                 // A former replica has left an empty stream, on any shard.
-                TopicChange::Deleted => place.shard == shard || self.partitions.contains(stream),
-                _ => place.shard == shard && metadata.holds(place),
+                TopicChange::Deleted => location.shard == shard || self.partitions.contains(stream),
+                _ => location.shard == shard && metadata.holds(location),
             };
             if !is_affected {
                 continue;
             }
-            let epoch = metadata.epoch_of(place);
+            let epoch = metadata.epoch_of(location);
 
             match what {
                 TopicChange::Created | TopicChange::Grown { .. } | TopicChange::Replicated => {
                     self.partitions.create(stream, epoch, config.clone());
                     self.created_at = Some(now);
-                    if let Some(set) = place.set {
+                    if let Some(set) = location.set {
                         self.partitions.enter_set(stream, set);
                     }
                     self.journal.create_stream(stream, &self.partitions);
@@ -307,23 +310,23 @@ impl Owner {
                 TopicChange::Configured => {
                     self.partitions.configure(stream, epoch, config.clone());
                 }
-                TopicChange::Deleted => self.delete_partition(topic, place),
+                TopicChange::Deleted => self.delete_partition(topic, location),
             }
         }
     }
 
     /// Deletes a partition, deferred if the journal is busy. Startup completes a deletion that a
     /// crash interrupted.
-    fn delete_partition(&mut self, topic: &Topic, place: PartitionLocation) {
+    fn delete_partition(&mut self, topic: &Topic, location: PartitionLocation) {
         let (partitions, journal) = (&mut self.partitions, &mut self.journal);
-        match partitions.delete(journal, place.stream) {
+        match partitions.delete(journal, location.stream) {
             Ok(()) | Err(LogError::UnknownPartition) => {}
             // The node is stopping, or has logged the failure of its disk.
             Err(LogError::Journal(JournalError::Stopped)) => {}
             Err(error) => thalweg_base::error!(
                 ?error,
                 topic = &*topic.name,
-                partition = place.partition,
+                partition = location.partition,
                 "cannot delete the partition's records; the next start deletes them"
             ),
         }
@@ -336,7 +339,7 @@ impl Owner {
         match what {
             TopicChange::Created | TopicChange::Grown { .. } => {
                 let local = topic.partitions_from(first).filter(|it| it.shard == shard);
-                history.partitions_created(&topic.name, local.map(|place| place.stream));
+                history.partitions_created(&topic.name, local.map(|location| location.stream));
             }
             TopicChange::Deleted => history.topic_deleted(&topic.name),
             TopicChange::Configured | TopicChange::Replicated => {}

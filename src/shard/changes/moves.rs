@@ -21,35 +21,38 @@ impl Shard {
             self.unload_coordinators_of(sets);
         }
         let config = self.metadata.topic_configs.of(topic);
-        let (partitions, journal) = (&mut self.owner.partitions, &mut self.owner.journal);
+        let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
         let mut removed = Vec::new();
-        let places: Vec<_> = match before.filter(|it| it.overrides == topic.overrides) {
-            Some(before) => topic.moved_since(before).map(|(_, place)| place).collect(),
+        let keys: Vec<_> = match before.filter(|it| it.overrides == topic.overrides) {
+            Some(before) => topic
+                .moved_since(before)
+                .map(|(_, location)| location)
+                .collect(),
             None => topic.partitions().collect(),
         };
-        for place in places {
-            let stream = place.stream;
-            let is_here = place.shard == self.id && self.metadata.holds(place);
+        for location in keys {
+            let stream = location.stream;
+            let is_here = location.shard == self.id && self.metadata.holds(location);
             if !is_here && (!partitions.contains(stream) || partitions.is_future(stream)) {
                 continue;
             }
             // A min ISR change may come with other config changes.
-            partitions.configure(stream, self.metadata.epoch_of(place), config.clone());
+            partitions.configure(stream, self.metadata.epoch_of(location), config.clone());
             if !is_here {
                 removed.push(stream);
                 continue;
             }
-            if place.set.is_none() && partitions.is_future(stream) {
+            if location.set.is_none() && partitions.is_future(stream) {
                 partitions.promote_future(stream);
-                self.owner.moved_in_at = Some(self.turn.now.ticks);
+                self.replicas.moved_in_at = Some(self.turn.now.ticks);
             }
-            let Some(set) = sets.iter().find(|set| Some(set.id) == place.set) else {
+            let Some(set) = sets.iter().find(|set| Some(set.id) == location.set) else {
                 continue;
             };
             if !partitions.contains(stream) {
                 partitions.create(stream, set.epoch, config.clone());
                 journal.create_stream(stream, partitions);
-                (self.owner.topic_history).partitions_created(&topic.name, [stream].into_iter());
+                (self.replicas.topic_history).partitions_created(&topic.name, [stream].into_iter());
             }
             partitions.change_set(stream, set.id);
         }
@@ -57,8 +60,8 @@ impl Shard {
     }
 
     pub(super) fn before_sets_change(&mut self) {
-        if let Some(nodes) = &self.nodes {
-            (nodes.replicator).before_sets_change(&mut self.owner.partitions);
+        if let Some(cluster) = &self.cluster {
+            (cluster.replicator).before_sets_change(&mut self.replicas.partitions);
         }
     }
 
@@ -66,13 +69,14 @@ impl Shard {
     /// fail, and may be committed all the same. `replicas_changed` loads them again.
     fn unload_coordinators_of(&mut self, sets: &[ReplicaSet]) {
         let is_skipped = is_planted("a coordinator outlives its epoch");
-        let Some(known) = self.metadata.known().filter(|_| !is_skipped) else {
+        let Some(image) = self.metadata.image().filter(|_| !is_skipped) else {
             return;
         };
-        let is_kept = |_: &Topic, place: PartitionLocation| {
-            self.metadata.is_led_here(place) && sets.iter().all(|set| Some(set.id) != place.set)
+        let is_kept = |_: &Topic, location: PartitionLocation| {
+            self.metadata.is_led_here(location)
+                && sets.iter().all(|set| Some(set.id) != location.set)
         };
-        let has_unloaded = (self.coordinators).follow_leaders(known, is_kept, &mut self.turn);
+        let has_unloaded = (self.coordinators).follow_leaders(image, is_kept, &mut self.turn);
         if has_unloaded && let Some(lag) = &mut self.lag {
             lag.on_coordinator_moved(&mut self.turn);
         }
@@ -81,10 +85,10 @@ impl Shard {
     /// Answers the requests that wait for replicas which this node no longer has, and starts to
     /// delete their records.
     pub(crate) fn give_up_replicas(&mut self, mut streams: Vec<StreamId>) {
-        streams.retain(|stream| self.owner.partitions.contains(*stream));
+        streams.retain(|stream| self.replicas.partitions.contains(*stream));
         if !streams.is_empty() {
-            let tokens = self.owner.partitions.give_up(streams);
-            self.owner.depose(tokens, &mut self.turn.outbox);
+            let tokens = self.replicas.partitions.give_up(streams);
+            self.replicas.depose(tokens, &mut self.turn.outbox);
             self.empty_former_replicas();
         }
     }
@@ -95,10 +99,10 @@ impl Shard {
         self.empty_former_replicas();
         self.report_set_aside();
         self.store_history_position();
-        let known = self.metadata.known.as_ref();
-        if let (Some(nodes), Some(known)) = (&mut self.nodes, known) {
-            let (storage, now) = (&mut self.owner.storage(), self.turn.now.ticks);
-            let commands = nodes.replicator.complete_moves(known, storage, now);
+        let image = self.metadata.image.as_ref();
+        if let (Some(cluster), Some(image)) = (&mut self.cluster, image) {
+            let (storage, now) = (&mut self.replicas.storage(), self.turn.now.ticks);
+            let commands = cluster.replicator.complete_moves(image, storage, now);
             self.propose_detached(commands);
         }
     }

@@ -12,10 +12,10 @@ impl Shard {
     pub(crate) fn install_snapshot(&mut self, after: Metadata) -> Result<(), Exiting> {
         self.finish_changes();
         let before = self.metadata.replace(after).unwrap_or_default();
-        let after = self.metadata.known.clone().unwrap_or_default();
+        let after = self.metadata.image.clone().unwrap_or_default();
         self.metadata.is_current = true;
         // The difference does not show a topic that was both created and deleted in between.
-        self.owner.topic_history.clear();
+        self.replicas.topic_history.clear();
         self.reconfigure(&before, &after);
         self.before_sets_change();
         self.create_partitions_of(&after);
@@ -51,19 +51,19 @@ impl Shard {
         }
         let clock = after.retention_clock();
         if let Some(at) = clock.filter(|_| clock != before.retention_clock()) {
-            self.owner.on_clock_persisted(at, &self.turn);
+            self.replicas.on_clock_persisted(at, &self.turn);
         }
     }
 
     /// Creates the partitions that are new on this shard. `open_partitions` alone would take them
     /// for lost if the journal has lost write groups.
     fn create_partitions_of(&mut self, metadata: &Metadata) {
-        let (owner, configs) = (&mut self.owner, &self.metadata.topic_configs);
+        let (replicas, configs) = (&mut self.replicas, &self.metadata.topic_configs);
         let here = (self.config.node, self.id);
         for (stream, epoch, config) in metadata.partitions_of(here, |topic| configs.of(topic)) {
-            if !owner.partitions.contains(stream) {
-                owner.partitions.create(stream, epoch, config);
-                owner.journal.create_stream(stream, &owner.partitions);
+            if !replicas.partitions.contains(stream) {
+                replicas.partitions.create(stream, epoch, config);
+                replicas.journal.create_stream(stream, &replicas.partitions);
             }
         }
     }
@@ -72,15 +72,15 @@ impl Shard {
     /// changes. This node may lead a partition before and after, while another coordinated in
     /// between. `replicas_changed` loads it again.
     fn update_coordinators(&mut self, before: &Metadata, after: &Metadata) {
-        let is_kept = |topic: &Topic, place: PartitionLocation| {
-            let old = before.partition(&topic.name, place.partition);
-            self.metadata.is_led_here(place)
-                && old.and_then(|old| before.leader_of(old)) == after.leader_of(place)
+        let is_kept = |topic: &Topic, location: PartitionLocation| {
+            let old = before.partition(&topic.name, location.partition);
+            self.metadata.is_led_here(location)
+                && old.and_then(|old| before.leader_of(old)) == after.leader_of(location)
         };
         let (coordinators, turn) = (&mut self.coordinators, &mut self.turn);
         coordinators.follow_leaders(after, is_kept, turn);
         for change in topic_changes(before, after) {
-            coordinators.on_topic_change(change, &self.owner, Some(after), turn);
+            coordinators.on_topic_change(change, &self.replicas, Some(after), turn);
         }
     }
 }

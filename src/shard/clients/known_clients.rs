@@ -38,15 +38,15 @@ impl KnownClients {
     /// Records an observation. Returns true if it is new and must be sent to the other shards.
     pub fn learn(&mut self, update: ClientUpdate, now: Ticks) -> bool {
         let is_new = self.library_of(update.client).is_none();
-        let known = self.entry(update);
+        let entry = self.entry(update);
         match update.what {
             Observation::Identified => is_new,
-            Observation::SeesShards => !std::mem::replace(&mut known.sees_shards, true),
+            Observation::SeesShards => !std::mem::replace(&mut entry.sees_shards, true),
             Observation::QueriesAllBrokers => {
                 // Avoids a broadcast per request from a client that polls every few seconds.
-                let is_update = known.one_broker_until < now + Span(ONE_BROKER_WAIT.0 / 2);
+                let is_update = entry.one_broker_until < now + Span(ONE_BROKER_WAIT.0 / 2);
                 if is_update {
-                    known.one_broker_until = now + ONE_BROKER_WAIT;
+                    entry.one_broker_until = now + ONE_BROKER_WAIT;
                 }
                 is_update
             }
@@ -57,14 +57,14 @@ impl KnownClients {
         let index = self
             .0
             .iter()
-            .position(|known| known.client == update.client);
+            .position(|entry| entry.client == update.client);
         let index = index.unwrap_or_else(|| {
             if self.0.len() == KNOWN_CLIENTS_MAX {
                 // Prefer evicting a client with the same address, so that one host cannot evict all
                 // others.
                 let mut clients = self.0.iter();
                 let oldest =
-                    clients.position(|known| known.client.address == update.client.address);
+                    clients.position(|entry| entry.client.address == update.client.address);
                 self.0.remove(oldest.unwrap_or(0));
             }
             self.0.push_back(KnownClient {
@@ -79,18 +79,18 @@ impl KnownClients {
     }
 
     fn find(&self, client: ClientIdentity) -> Option<&KnownClient> {
-        self.0.iter().find(|known| known.client == client)
+        self.0.iter().find(|entry| entry.client == client)
     }
 
     fn library_of(&self, client: ClientIdentity) -> Option<Library> {
-        self.find(client).map(|known| known.library)
+        self.find(client).map(|entry| entry.library)
     }
 
     fn hints_for(&self, client: ClientIdentity, now: Ticks) -> ClientHints {
-        let known = self.find(client);
-        known.map_or_else(ClientHints::default, |known| ClientHints {
-            knows_shards: known.sees_shards,
-            queries_every_broker: now < known.one_broker_until,
+        let entry = self.find(client);
+        entry.map_or_else(ClientHints::default, |entry| ClientHints {
+            knows_shards: entry.sees_shards,
+            queries_every_broker: now < entry.one_broker_until,
         })
     }
 }
@@ -138,8 +138,8 @@ impl Clients {
             let is_flexible = context.to.is_flexible();
             let client_id = client_id.map_or("", |id| id);
             let client = identity_of(connection, client_id);
-            let known = self.known_clients.library_of(client);
-            let library = known.filter(|_| is_flexible).unwrap_or_default();
+            let entry = self.known_clients.library_of(client);
+            let library = entry.filter(|_| is_flexible).unwrap_or_default();
             connection.view.identify(library, client_id);
         }
         let activity = Activity::of(api);

@@ -113,11 +113,11 @@ impl Clients {
         let addresses = &self.listeners.addresses;
         self.connections
             .accepted(id, peer, local, addresses, now, timers);
-        if let Some(known) = self.connections.get_mut(id)
-            && !known.draining
+        if let Some(connection) = self.connections.get_mut(id)
+            && !connection.draining
         {
-            known.view = View::new(self.layout);
-            let listener = known.listener;
+            connection.view = View::new(self.layout);
+            let listener = connection.listener;
             let security = self.security_of(listener);
             let key = QuotaKey {
                 ip: peer.ip().to_canonical(),

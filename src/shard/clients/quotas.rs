@@ -152,10 +152,10 @@ impl ConnectionQuotas {
         self.rate.set_rate(config.per_second);
         let mut before = std::mem::take(&mut self.listeners);
         for &(id, limit) in &config.listeners {
-            let known = before.iter().position(|listener| listener.id == id);
-            let mut listener = known.map_or_else(
+            let index = before.iter().position(|listener| listener.id == id);
+            let mut listener = index.map_or_else(
                 || ListenerQuota::new(id, limit),
-                |known| before.swap_remove(known),
+                |index| before.swap_remove(index),
             );
             listener.reconfigure(limit);
             self.listeners.push(listener);

@@ -138,11 +138,11 @@ impl Manifest {
     }
 
     /// Returns the journal settings for a shard.
-    pub fn journal_of(&self, place: &ShardPlace) -> Settings {
+    pub fn journal_of(&self, shard: &ShardPlace) -> Settings {
         Settings {
             segment_bytes: ByteCount(self.segment_bytes),
             reserve_bytes: ByteCount(RESERVE_SEGMENTS * self.segment_bytes),
-            ..Settings::new(place.incarnation)
+            ..Settings::new(shard.incarnation)
         }
     }
 
@@ -170,7 +170,7 @@ impl Manifest {
         let manifest: Self = serde_json::from_str(text).map_err(unreadable)?;
         let in_order = (0..)
             .zip(&manifest.shards)
-            .all(|(id, place)| place.id.0 == id);
+            .all(|(id, shard)| shard.id.0 == id);
         if manifest.shards.is_empty() || !in_order {
             return Err(ManifestError::Shards);
         }

@@ -19,7 +19,7 @@ impl Alarm {
 
     /// Schedules a wake-up at `at`, unless it is `None` or an earlier one is scheduled.
     pub fn set(&mut self, at: Option<Ticks>, turn: &mut Turn) {
-        let is_earlier = |at: &Ticks| self.at.is_none_or(|known| *at < known);
+        let is_earlier = |at: &Ticks| self.at.is_none_or(|armed| *at < armed);
         if let Some(at) = at.filter(is_earlier) {
             self.at = Some(at);
             turn.timers.set(at, self.timer);

@@ -2,7 +2,7 @@
 //! decides.
 
 use crate::message::{Message, PartIndex, TransactionOf, Verification};
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_base::random::Random;
@@ -47,7 +47,7 @@ impl GroupCoordinator {
     /// Handles a request from any shard for a group coordinated here.
     pub fn on_request(
         &mut self,
-        (from, token, place): (ShardId, Token, PartIndex),
+        (from, token, part_index): (ShardId, Token, PartIndex),
         partition: u32,
         request: GroupRequest,
         turn: &mut Turn,
@@ -55,7 +55,7 @@ impl GroupCoordinator {
         let caller = Caller {
             shard: from,
             token: token.0,
-            part: place.0,
+            part: part_index.0,
         };
         self.run(turn, |state, now, out| {
             state.groups.handle(caller, partition, request, now, out)
@@ -63,13 +63,20 @@ impl GroupCoordinator {
     }
 
     /// Continues loading. The first call also gives the groups the list of topics.
-    pub fn load_groups(&mut self, owner: &Owner, known: Option<&Metadata>, turn: &mut Turn) {
-        if let Some(known) = known
+    pub fn load_groups(
+        &mut self,
+        replicas: &ReplicaManager,
+        metadata: Option<&Metadata>,
+        turn: &mut Turn,
+    ) {
+        if let Some(metadata) = metadata
             && !std::mem::replace(&mut self.state.knows_topics, true)
         {
-            known.topics().for_each(|topic| self.topic_changed(topic));
+            metadata
+                .topics()
+                .for_each(|topic| self.topic_changed(topic));
         }
-        self.load(owner, known, turn);
+        self.load(replicas, metadata, turn);
     }
 
     /// Commits or aborts pending offsets on a transaction marker. Ignores markers from before the
@@ -128,8 +135,8 @@ impl StateMachine for GroupState {
         }
     }
 
-    fn loaded(&mut self, partition: u32, known: Option<&Metadata>, now: Now, out: &mut Effects) {
-        let is_topic = |name: &str| known.is_some_and(|known| known.topic(name).is_some());
+    fn loaded(&mut self, partition: u32, metadata: Option<&Metadata>, now: Now, out: &mut Effects) {
+        let is_topic = |name: &str| metadata.is_some_and(|metadata| metadata.topic(name).is_some());
         self.groups.loaded(partition, &is_topic, now, out);
     }
 

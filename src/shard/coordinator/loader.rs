@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::message::{FetchPart, FetchedPart, Message, PartIndex, ShardFetch};
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_base::limits::{BATCH_BYTES_MAX, GROUP_LOAD_BYTES};
@@ -85,13 +85,13 @@ impl Loader {
     /// Starts loading this shard's partitions from index `first` on. Returns the newly opened ones.
     pub fn open(&mut self, topic: &Topic, first: u32, turn: &mut Turn) -> Vec<u32> {
         let local = turn.shard_id;
-        let here = |place: &PartitionLocation| place.shard == local;
+        let here = |location: &PartitionLocation| location.shard == local;
         let mut opened = Vec::new();
-        for place in topic.partitions_from(first).filter(here) {
-            let known = self.streams.insert(place.partition, place.stream);
-            if known.is_none() {
-                self.loading.push_back(place.partition);
-                opened.push(place.partition);
+        for location in topic.partitions_from(first).filter(here) {
+            let previous = self.streams.insert(location.partition, location.stream);
+            if previous.is_none() {
+                self.loading.push_back(location.partition);
+                opened.push(location.partition);
             }
         }
         turn.timers.set(turn.now.ticks, self.timer);
@@ -107,15 +107,15 @@ impl Loader {
     ) -> LeadershipChanges {
         let local = turn.shard_id;
         let mut moved = LeadershipChanges::default();
-        for place in topic.partitions() {
-            let partition = place.partition;
+        for location in topic.partitions() {
+            let partition = location.partition;
             // A replica that has left this node is no longer listed with its former shard.
             match (
-                place.shard == local && is_led(place),
+                location.shard == local && is_led(location),
                 self.streams.contains_key(&partition),
             ) {
                 (true, false) => {
-                    self.streams.insert(partition, place.stream);
+                    self.streams.insert(partition, location.stream);
                     self.loading.push_back(partition);
                     moved.gained.push(partition);
                 }
@@ -136,19 +136,19 @@ impl Loader {
     }
 
     /// Reads the next slice of the first loading partition. Returns the partitions that finished.
-    pub fn load(&mut self, owner: &Owner, turn: &mut Turn) -> Vec<u32> {
+    pub fn load(&mut self, replicas: &ReplicaManager, turn: &mut Turn) -> Vec<u32> {
         let mut loaded = Vec::new();
         // Only one read is in flight at a time.
         while self.reads.is_empty()
             && let Some(partition) = self.loading.front().copied()
         {
             let stream = self.streams.get(&partition).copied();
-            let facts = |stream| owner.partitions.facts(&owner.journal, stream);
+            let facts = |stream| replicas.partitions.facts(&replicas.journal, stream);
             let Some((stream, facts)) = stream.and_then(|it| Some((it, facts(it)?))) else {
                 self.loading.pop_front();
                 continue;
             };
-            if owner.partitions.is_incomplete(stream) {
+            if replicas.partitions.is_incomplete(stream) {
                 self.loading.rotate_left(1);
                 turn.timers.set(turn.now.ticks + REPAIR_WAIT, self.timer);
                 break;

@@ -16,7 +16,7 @@ pub mod transactions;
 mod loader;
 mod runtime;
 
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::turn::Turn;
 use thalweg_cluster::{Metadata, PartitionLocation, Topic, TopicChange};
 use thalweg_groups::OFFSETS_TOPIC;
@@ -32,9 +32,9 @@ pub struct Coordinators {
 
 impl Coordinators {
     /// Starts loading this shard's partitions of the internal topics that exist.
-    pub fn open_all(&mut self, known: &Metadata, turn: &mut Turn) {
+    pub fn open_all(&mut self, metadata: &Metadata, turn: &mut Turn) {
         let names = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARES_TOPIC];
-        for topic in names.into_iter().filter_map(|name| known.topic(name)) {
+        for topic in names.into_iter().filter_map(|name| metadata.topic(name)) {
             self.open(topic, 0, turn);
         }
     }
@@ -53,21 +53,21 @@ impl Coordinators {
     /// whether any with groups were unloaded.
     pub fn follow_leaders(
         &mut self,
-        known: &Metadata,
+        metadata: &Metadata,
         is_led: impl Fn(&Topic, PartitionLocation) -> bool,
         turn: &mut Turn,
     ) -> bool {
-        let has_unloaded = self.groups.follow_leaders(known, &is_led, turn);
-        self.transactions.follow_leaders(known, &is_led, turn);
-        self.shares.follow_leaders(known, &is_led, turn) || has_unloaded
+        let has_unloaded = self.groups.follow_leaders(metadata, &is_led, turn);
+        self.transactions.follow_leaders(metadata, &is_led, turn);
+        self.shares.follow_leaders(metadata, &is_led, turn) || has_unloaded
     }
 
-    /// Handles a topic change that has been applied to `known`.
+    /// Handles a topic change that has been applied to `metadata`.
     pub fn on_topic_change(
         &mut self,
         (topic, what): (&Topic, TopicChange),
-        owner: &Owner,
-        known: Option<&Metadata>,
+        replicas: &ReplicaManager,
+        metadata: Option<&Metadata>,
         turn: &mut Turn,
     ) {
         let first = match what {
@@ -83,7 +83,7 @@ impl Coordinators {
         self.open(topic, first, turn);
         if *topic.name == *SHARES_TOPIC {
             // The new topic is empty, so load it now rather than make members wait.
-            self.shares.load(owner, known, turn);
+            self.shares.load(replicas, metadata, turn);
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::message::{FetchedPart, Message, PartIndex, ProducePart, TransactionOf};
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_base::{IdMap, Now, Ticks};
@@ -30,7 +30,7 @@ pub trait StateMachine: Sized {
     fn loaded(
         &mut self,
         partition: u32,
-        known: Option<&Metadata>,
+        metadata: Option<&Metadata>,
         now: Now,
         out: &mut Self::Effects,
     );
@@ -152,16 +152,16 @@ impl<M: StateMachine> Coordinator<M> {
     /// whether any were unloaded.
     pub fn follow_leaders(
         &mut self,
-        known: &Metadata,
+        metadata: &Metadata,
         is_led: impl Fn(&Topic, PartitionLocation) -> bool,
         turn: &mut Turn,
     ) -> bool {
-        let Some(topic) = known.topic(M::TOPIC) else {
+        let Some(topic) = metadata.topic(M::TOPIC) else {
             return false;
         };
         let moved = self
             .log
-            .follow_leaders(topic, |place| is_led(topic, place), turn);
+            .follow_leaders(topic, |location| is_led(topic, location), turn);
         let has_unloaded = !moved.lost.is_empty();
         self.run(turn, |state, now, out| {
             for partition in moved.gained {
@@ -175,10 +175,15 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     /// Handles `LOAD_TIMER`: continues loading, and activates the partitions that have finished.
-    pub fn load(&mut self, owner: &Owner, known: Option<&Metadata>, turn: &mut Turn) {
-        for partition in self.log.load(owner, turn) {
+    pub fn load(
+        &mut self,
+        replicas: &ReplicaManager,
+        metadata: Option<&Metadata>,
+        turn: &mut Turn,
+    ) {
+        for partition in self.log.load(replicas, turn) {
             self.run(turn, |state, now, out| {
-                state.loaded(partition, known, now, out)
+                state.loaded(partition, metadata, now, out)
             });
         }
     }

@@ -26,19 +26,19 @@ impl ShareCoordinator {
     /// Handles a request from any shard for a share group coordinated here.
     pub fn on_request(
         &mut self,
-        (from, token, place): (ShardId, Token, PartIndex),
+        (from, token, part_index): (ShardId, Token, PartIndex),
         partition: u32,
         request: ShareRequest,
-        known: Option<&Metadata>,
+        metadata: Option<&Metadata>,
         turn: &mut Turn,
     ) {
         let caller = Caller {
             shard: from,
             token: token.0,
-            part: place.0,
+            part: part_index.0,
         };
         let topics = |name: &str| {
-            let topic = known?.topic(name)?;
+            let topic = metadata?.topic(name)?;
             Some((topic.id, topic.partition_count()))
         };
         let is_heartbeat = matches!(request, ShareRequest::Beat(_));

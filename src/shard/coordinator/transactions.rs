@@ -56,7 +56,7 @@ impl TransactionCoordinator {
     /// true if the id's partition has replicas on other nodes.
     pub fn on_request(
         &mut self,
-        (from, token, place): (ShardId, Token, PartIndex),
+        (from, token, part_index): (ShardId, Token, PartIndex),
         (partition, is_replicated): (u32, bool),
         request: TxnRequest,
         turn: &mut Turn,
@@ -64,7 +64,7 @@ impl TransactionCoordinator {
         let caller = Caller {
             shard: from,
             token: token.0,
-            part: place.0,
+            part: part_index.0,
         };
         self.run(turn, |state, now, out| {
             state.txns.set_replicated(partition, is_replicated);

@@ -51,7 +51,7 @@ pub struct Slice {
 /// The state of `Slice::collect`.
 struct Collector<'a> {
     view: &'a BrokerView<'a>,
-    known: &'a Metadata,
+    image: &'a Metadata,
     coordinators: &'a Coordinators,
     groups: &'a TrackedGroups,
     changes: &'a Changes,
@@ -78,16 +78,16 @@ impl Slice {
         coordinators: &Coordinators,
         (tracked, changes): (&TrackedGroups, &Changes),
     ) -> Self {
-        let Some(known) = view.metadata.known() else {
+        let Some(image) = view.metadata.image() else {
             return Self::default();
         };
         let mut collector = Collector {
             view,
-            known,
+            image,
             coordinators,
             groups: tracked,
             changes,
-            may_query_peers: known.metadata_version() >= BACKLOG_VERSION,
+            may_query_peers: image.metadata_version() >= BACKLOG_VERSION,
             budget: LAG_SLICE_PARTITIONS_MAX * LAG_QUERY_COST,
             request_of: BTreeMap::new(),
             slice: Self::default(),
@@ -152,7 +152,7 @@ impl Collector<'_> {
             Cursor::Within(..) => return None,
         };
         let share_group = self.coordinators.shares.state.first_id(from);
-        let (version, now) = (self.known.version(), self.view.now.ticks);
+        let (version, now) = (self.image.version(), self.view.now.ticks);
         let current = self.coordinators.groups.state.groups.progress_from(from);
         let pairs = current.zip(self.groups.iter_from(from)).take(self.budget);
         let unchanged = pairs.take_while(|((id, progress), (name, tracked))| {
@@ -191,7 +191,7 @@ impl Collector<'_> {
         self.slice.parts.push(GroupPart {
             name: name.clone(),
             progress,
-            metadata_version: self.known.version(),
+            metadata_version: self.image.version(),
             commits: std::mem::take(&mut self.commits),
             is_last: rest.is_none(),
         });
@@ -199,7 +199,7 @@ impl Collector<'_> {
     }
 
     fn add_committed_offsets(&mut self, group: &str, from: &OffsetKey) -> Option<OffsetKey> {
-        let (groups, known) = (&self.coordinators.groups.state.groups, self.known);
+        let (groups, image) = (&self.coordinators.groups.state.groups, self.image);
         let mut topic: Option<&Arc<Topic>> = None;
         for committed in groups.offsets_from(group, (&from.topic, from.partition)) {
             if self.budget == 0 {
@@ -211,7 +211,7 @@ impl Collector<'_> {
             }
             self.budget -= 1;
             let last = topic.filter(|topic| topic.name == *committed.topic);
-            topic = last.or_else(|| known.topic(committed.topic));
+            topic = last.or_else(|| image.topic(committed.topic));
             // An offset can outlive its topic, and means nothing in a new one of the same name.
             let is_same = |topic: &&Arc<Topic>| committed.topic_id.is_none_or(|id| id == topic.id);
             if let Some(topic) = topic.filter(is_same) {
@@ -222,7 +222,7 @@ impl Collector<'_> {
     }
 
     fn add_start_offsets(&mut self, group: &str, from: &OffsetKey) -> Option<OffsetKey> {
-        let (shares, known) = (&self.coordinators.shares.state, self.known);
+        let (shares, image) = (&self.coordinators.shares.state, self.image);
         let mut topic: Option<&Arc<Topic>> = None;
         let states = shares.states_from(group, (from.topic_id, from.partition));
         for ((topic_id, partition), saved) in states {
@@ -235,7 +235,7 @@ impl Collector<'_> {
             }
             self.budget = self.budget.saturating_sub(1 + saved.runs.len());
             let last = topic.filter(|topic| topic.id == topic_id);
-            topic = last.or_else(|| known.topic_by_id(topic_id));
+            topic = last.or_else(|| image.topic_by_id(topic_id));
             if let Some(topic) = topic {
                 self.add(topic, partition, saved.start, saved.finished().collect());
             }
@@ -314,7 +314,7 @@ impl Collector<'_> {
     /// Moves a backlog to the end that another group's query has found in this round.
     fn extend(&self, stream: StreamId, earlier: Backlog) -> Option<Backlog> {
         // With other metadata, the topic may have been compacted.
-        let has_same_configs = self.tracked?.metadata_version() == self.known.version();
+        let has_same_configs = self.tracked?.metadata_version() == self.image.version();
         earlier.extended_to(self.groups.end_of(stream).filter(|_| has_same_configs)?)
     }
 
@@ -324,8 +324,8 @@ impl Collector<'_> {
         if metadata.is_led_here(location) {
             return Some(((None, location.shard), metadata.epoch_of(location)));
         }
-        let (node, epoch) = self.known.leader_of(location)?;
-        let shard = self.known.shard_on(node, location);
+        let (node, epoch) = self.image.leader_of(location)?;
+        let shard = self.image.shard_on(node, location);
         (self.may_query_peers).then_some(((Some(node), shard), epoch))
     }
 }

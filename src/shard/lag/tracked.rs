@@ -286,7 +286,7 @@ impl Sums {
     /// Returns the known lags. `last` is the group's previous report.
     fn lags(&self, last: Option<&GroupActivity>, now: WallMs) -> Vec<TopicLag> {
         let last = last.map_or(&[][..], |it| &it.lags);
-        let known = self.topics.iter().filter_map(|(topic, lag)| {
+        let measured = self.topics.iter().filter_map(|(topic, lag)| {
             let Lag { records, oldest } = (*lag)?;
             let index = last.binary_search_by(|it| it.topic.cmp(topic));
             let has_changed = index.is_ok_and(|index| last[index].oldest != oldest);
@@ -297,7 +297,7 @@ impl Sums {
                 measured_at: (has_changed && oldest.is_some()).then_some(now),
             })
         });
-        known.collect()
+        measured.collect()
     }
 }
 

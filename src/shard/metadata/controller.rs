@@ -176,9 +176,11 @@ impl Controller {
     /// Returns whether this node has standalone metadata that it has never shared with a quorum.
     pub fn was_standalone(&self) -> bool {
         let is_standalone = |log: &MetadataLog| {
-            let known = log.metadata();
-            let is_enrolled = known.nodes().any(|(node, _)| known.member(node).is_some());
-            let is_first = known.version() > 0 && !is_enrolled;
+            let metadata = log.metadata();
+            let is_enrolled = metadata
+                .nodes()
+                .any(|(node, _)| metadata.member(node).is_some());
+            let is_first = metadata.version() > 0 && !is_enrolled;
             is_first || log.belongs() == Some(MetadataOwner::Standalone)
         };
         matches!(&self.backend, Backend::Unknown(Some(log)) if is_standalone(log))

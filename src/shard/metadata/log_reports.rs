@@ -48,19 +48,19 @@ impl MetadataCopy {
         (partitions, journal): (&Partitions, &Journal),
         turn: &Turn,
     ) -> Option<Command> {
-        let (state, known) = (&mut self.log_reports, self.known.as_ref()?);
+        let (state, image) = (&mut self.log_reports, self.image.as_ref()?);
         let mark = state.flush_mark(config, turn.shard_id, journal)?;
         let is_settled = self.is_current && self.changes.resume_at.is_none();
-        if !is_settled || known.metadata_version() < REPAIR_VERSION {
+        if !is_settled || image.metadata_version() < REPAIR_VERSION {
             return None;
         }
-        if known.has_report_of(&mark) {
+        if image.has_report_of(&mark) {
             state.started.on_reported();
         }
         let logs = (partitions, journal.flushed());
-        let reports = state.due((mark.node, mark.shard), known, logs, turn.now.ticks)?;
+        let reports = state.due((mark.node, mark.shard), image, logs, turn.now.ticks)?;
         let ((reports, details), started) = (reports.into_iter().unzip(), state.started.group.0);
-        let has_details = known.metadata_version() >= LAST_COPY_VERSION
+        let has_details = image.metadata_version() >= LAST_COPY_VERSION
             && !is_planted("elections compare only sums");
         Some(match has_details {
             true => Command::ReportLogDetails {
@@ -81,7 +81,7 @@ impl MetadataCopy {
     pub fn is_rolled_back(&self, config: &ShardConfig, shard: ShardId, journal: &Journal) -> bool {
         let started = self.log_reports.started.group.0;
         let mark = self.log_reports.flush_mark(config, shard, journal);
-        (mark.zip(self.known())).is_some_and(|(mark, known)| known.is_rolled_back(&mark, started))
+        (mark.zip(self.image())).is_some_and(|(mark, image)| image.is_rolled_back(&mark, started))
     }
 }
 
@@ -129,18 +129,18 @@ impl LogReports {
     fn due(
         &mut self,
         (node, shard): (NodeId, ShardId),
-        known: &Metadata,
+        metadata: &Metadata,
         (partitions, flushed): (&Partitions, Sequence),
         now: Ticks,
     ) -> Option<Vec<(LogReport, LogDetail)>> {
-        if !known.is_live(node) {
+        if !metadata.is_live(node) {
             // The controller rejects a fenced node's proposals, so everything must be reported
             // again.
             self.sent = None;
             self.pending.clear();
             return None;
         }
-        let sets = known.sets_with_partitions().map(|set| &**set);
+        let sets = metadata.sets_with_partitions().map(|set| &**set);
         let sets: Vec<&ReplicaSet> = sets.filter(|set| set.is_on(node, shard)).collect();
         let report = |set: &ReplicaSet| {
             let logs = partitions.stored_histories(set.id);
@@ -148,15 +148,15 @@ impl LogReports {
             let report = LogReport {
                 set: set.id,
                 epoch: set.epoch,
-                end: LogEnd::of(known.set_load(set.id), &logs),
+                end: LogEnd::of(metadata.set_load(set.id), &logs),
             };
             let detail = LogDetail {
                 digest: positions.digest(),
-                positions: known.awaits_positions(set, node).then_some(positions),
+                positions: metadata.awaits_positions(set, node).then_some(positions),
             };
             (report, detail)
         };
-        let unreported = self.unreported(&sets, (known, node), now).into_iter();
+        let unreported = self.unreported(&sets, (metadata, node), now).into_iter();
         let reports = Vec::from_iter(unreported.map(report));
         let has_shrunk = self.has_isr_shrunk(&sets);
         let is_due = self.sent.is_none_or(|(sent, at)| {
@@ -181,14 +181,14 @@ impl LogReports {
     fn unreported<'a>(
         &mut self,
         sets: &[&'a ReplicaSet],
-        (known, node): (&Metadata, NodeId),
+        (metadata, node): (&Metadata, NodeId),
         now: Ticks,
     ) -> Vec<&'a ReplicaSet> {
         let before = std::mem::take(&mut self.pending);
         let mut unreported = Vec::new();
         for set in sets.iter().filter(|set| set.leader.is_none()) {
-            let count = known.set_load(set.id);
-            if set.has_report(node, count) && !known.awaits_positions(set, node) {
+            let count = metadata.set_load(set.id);
+            if set.has_report(node, count) && !metadata.awaits_positions(set, node) {
                 continue;
             }
             let state = (set.version, count);

@@ -37,7 +37,7 @@ pub struct MetadataCopy {
     shards: Vec<ShardId>,
     /// The metadata with this node's shards (`Metadata::localize`), or `None` until shard 0 has
     /// sent it.
-    pub known: Option<Metadata>,
+    pub image: Option<Metadata>,
     /// Whether the metadata includes this node's registration. Until then, a cluster member has
     /// only the metadata from its disk, whose leaders may be stale.
     pub is_current: bool,
@@ -90,12 +90,12 @@ impl Unapplied {
 }
 
 impl MetadataCopy {
-    pub fn new(mut known: Option<Metadata>, config: &ShardConfig) -> Self {
-        known.iter_mut().for_each(|it| it.localize(config.node));
+    pub fn new(mut metadata: Option<Metadata>, config: &ShardConfig) -> Self {
+        metadata.iter_mut().for_each(|it| it.localize(config.node));
         Self {
             node: config.node,
             shards: config.shards.clone(),
-            known,
+            image: metadata,
             is_current: config.cluster.is_none(),
             changes: Unapplied::default(),
             topic_configs: TopicConfigs::new(InForce::fixed(&config.broker)),
@@ -109,8 +109,8 @@ impl MetadataCopy {
         }
     }
 
-    pub fn known(&self) -> Option<&Metadata> {
-        self.known.as_ref()
+    pub fn image(&self) -> Option<&Metadata> {
+        self.image.as_ref()
     }
 
     /// Returns true if this node has the shard.
@@ -121,60 +121,60 @@ impl MetadataCopy {
     /// Returns the users, ACLs and client quotas.
     #[inline]
     pub fn access(&self) -> &AccessState {
-        self.known().map_or(&self.no_access, Metadata::access)
+        self.image().map_or(&self.no_access, Metadata::access)
     }
 
     /// Returns the version of the metadata after all queued changes are applied.
     pub fn latest_version(&self) -> u64 {
         let last = self.changes.queue.back().map(|change| change.version);
-        last.unwrap_or_else(|| self.known().map_or(0, Metadata::version))
+        last.unwrap_or_else(|| self.image().map_or(0, Metadata::version))
     }
 
     /// Returns the leader epoch shared by all unreplicated partitions.
     pub fn leader_epoch(&self) -> LeaderEpoch {
-        let epoch = self.known().map(Metadata::leader_epoch);
+        let epoch = self.image().map(Metadata::leader_epoch);
         epoch.unwrap_or_default()
     }
 
     /// Returns the leader epoch of one partition.
-    pub fn epoch_of(&self, place: PartitionLocation) -> LeaderEpoch {
-        let leader = self.known().and_then(|known| known.leader_of(place));
+    pub fn epoch_of(&self, location: PartitionLocation) -> LeaderEpoch {
+        let leader = self.image().and_then(|image| image.leader_of(location));
         leader.map_or(self.leader_epoch(), |(_, epoch)| epoch)
     }
 
     /// Returns whether this node leads the partition.
-    pub fn is_led_here(&self, place: PartitionLocation) -> bool {
+    pub fn is_led_here(&self, location: PartitionLocation) -> bool {
         if !self.is_current && !is_planted("a node leads before it is registered") {
             return false;
         }
-        let Some(known) = self.known() else {
+        let Some(image) = self.image() else {
             return true;
         };
-        let is_alone = place.set.is_none() && known.nodes().len() < 2;
+        let is_alone = location.set.is_none() && image.nodes().len() < 2;
         is_alone
-            || known
-                .leader_of(place)
+            || image
+                .leader_of(location)
                 .is_some_and(|(node, _)| node == self.node)
     }
 
     /// Returns whether the partition's leader may have changed unnoticed, because this node has
     /// lost the quorum.
-    pub fn is_cut_off(&self, place: PartitionLocation) -> bool {
-        self.quorum.is_cut_off() && self.is_shared(place)
+    pub fn is_cut_off(&self, location: PartitionLocation) -> bool {
+        self.quorum.is_cut_off() && self.is_shared(location)
     }
 
     /// Returns whether the partition has more than one replica.
-    pub fn is_shared(&self, place: PartitionLocation) -> bool {
-        let set = || self.known()?.set(place.set?);
+    pub fn is_shared(&self, location: PartitionLocation) -> bool {
+        let set = || self.image()?.set(location.set?);
         set().is_some_and(|set| set.nodes.len() > 1)
     }
 
     /// Returns whether this node hosts a replica of the partition.
-    pub fn holds(&self, place: PartitionLocation) -> bool {
-        let Some(known) = self.known() else {
+    pub fn holds(&self, location: PartitionLocation) -> bool {
+        let Some(image) = self.image() else {
             return true;
         };
-        place.set.is_none() && known.nodes().len() < 2 || known.holds(self.node, place)
+        location.set.is_none() && image.nodes().len() < 2 || image.holds(self.node, location)
     }
 
     /// Returns whether the shard's journal has failed: its partitions have no leader.
@@ -185,38 +185,38 @@ impl MetadataCopy {
     /// Returns the partition of an internal topic for `key`, or `None` if the topic does not exist
     /// yet.
     pub fn coordinator_partition(&self, topic: &str, key: &str) -> Option<PartitionLocation> {
-        let topic = self.known()?.topic(topic)?;
+        let topic = self.image()?.topic(topic)?;
         topic.partition(partition_of(key, topic.partition_count()))
     }
 
     /// Returns the broker's effective config, given the static part in `config`.
     pub fn broker_config<'a>(&'a self, config: &'a ShardConfig) -> InForce<'a> {
-        InForce::of(&config.broker, config.node, self.known())
+        InForce::of(&config.broker, config.node, self.image())
     }
 
     /// Replaces the whole metadata, and returns the former.
     pub fn replace(&mut self, mut metadata: Metadata) -> Option<Metadata> {
         metadata.localize(self.node);
-        self.known.replace(metadata)
+        self.image.replace(metadata)
     }
 
     /// Returns the next change with this node's shards.
     pub fn localized(&self, change: &Change) -> Change {
         let localized = self
-            .known()
+            .image()
             .map(|it| it.localized_change(change, self.node));
         localized.unwrap_or_else(|| change.clone())
     }
 
     pub fn copy_change(&mut self, change: &Change) {
-        if let Some(metadata) = &mut self.known {
+        if let Some(metadata) = &mut self.image {
             metadata.apply_change(change);
         }
     }
 
     /// Returns true if this node stores the partition. A node that came back with too few shards is
     /// in replica sets without storing their partitions.
-    pub fn has_replica(&self, place: PartitionLocation) -> bool {
-        self.holds(place) && self.shards.contains(&place.shard)
+    pub fn has_replica(&self, location: PartitionLocation) -> bool {
+        self.holds(location) && self.shards.contains(&location.shard)
     }
 }

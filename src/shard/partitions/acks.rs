@@ -133,13 +133,13 @@ impl Acks {
     pub fn add(
         &mut self,
         id: ReplyId,
-        place: PartIndex,
+        part_index: PartIndex,
         part: Result<Appended, LogError>,
         waits: bool,
     ) {
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         match &mut reply.parts {
-            Parts::Produced(parts) => parts.push((place, part)),
+            Parts::Produced(parts) => parts.push((part_index, part)),
             Parts::Queried(_) => unreachable!("a batch in the reply to a query"),
         }
         if waits {
@@ -151,13 +151,13 @@ impl Acks {
     pub fn add_query_result(
         &mut self,
         id: ReplyId,
-        place: PartIndex,
+        part_index: PartIndex,
         part: Result<QueryResult, LogError>,
         waits: bool,
     ) {
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         match &mut reply.parts {
-            Parts::Queried(parts) => parts.push((place, part)),
+            Parts::Queried(parts) => parts.push((part_index, part)),
             Parts::Produced(_) => unreachable!("a query result in the reply to a Produce"),
         }
         if waits {
@@ -167,9 +167,9 @@ impl Acks {
 
     /// Adds a query whose result needs a search of the journal. Returns its index, for
     /// `search_finished`.
-    pub fn add_search(&mut self, id: ReplyId, place: PartIndex) -> usize {
+    pub fn add_search(&mut self, id: ReplyId, part_index: PartIndex) -> usize {
         let none = Err(LogError::UnknownPartition);
-        self.add_query_result(id, place, none, false);
+        self.add_query_result(id, part_index, none, false);
         let reply = self.replies.get_mut(&id).expect("the reply is open");
         reply.wait_for_last() as usize
     }
@@ -257,8 +257,8 @@ impl Acks {
 
     /// Fails the write identified by `ack` if it is a client's. Internal writes wait indefinitely.
     pub fn refuse_client(&mut self, ack: AckToken, error: LogError, out: &mut Outbox) {
-        let place = ack.0.checked_sub(self.first);
-        let waits = place.and_then(|place| self.waiting.get(place as usize)?.as_ref());
+        let position = ack.0.checked_sub(self.first);
+        let waits = position.and_then(|position| self.waiting.get(position as usize)?.as_ref());
         let reply = waits.and_then(|(id, _)| self.replies.get(id));
         if reply.is_some_and(|reply| reply.until < Ticks::MAX) {
             self.failed(ack, error, out);
@@ -266,8 +266,8 @@ impl Acks {
     }
 
     fn take(&mut self, ack: AckToken) -> Option<(ReplyId, u32)> {
-        let place = ack.0.checked_sub(self.first)?;
-        let taken = self.waiting.get_mut(place as usize)?.take();
+        let position = ack.0.checked_sub(self.first)?;
+        let taken = self.waiting.get_mut(position as usize)?.take();
         while let Some(None) = self.waiting.front() {
             self.waiting.pop_front();
             self.first += 1;

@@ -10,7 +10,7 @@ use thalweg_journal::{Entry, Index, Journal, JournalError, StreamId, Term};
 use thalweg_log::PartitionFacts;
 use thalweg_runtime::Directory;
 
-use super::Owner;
+use super::ReplicaManager;
 
 const VERSION: u8 = 1;
 /// The size of a checkpoint row: a stream id and an offset.
@@ -24,7 +24,7 @@ const ENTRIES_MAX: i64 = 64;
 /// The checkpointed high watermark of each stream.
 pub type Committed = BTreeMap<StreamId, Index>;
 
-impl Owner {
+impl ReplicaManager {
     /// Checkpoints the high watermarks before the journal closes. Best effort: a failure loses no
     /// data.
     pub fn checkpoint_high_watermarks(&mut self, streams: impl Iterator<Item = StreamId>) {
@@ -44,8 +44,8 @@ impl Owner {
         let rows: Vec<(StreamId, Index)> = rows.collect();
         let before = self.journal.range(StreamId::COMMITTED);
         let (first, end) = before.unwrap_or_default();
-        for (place, rows) in (end.0..).zip(rows.chunks(ROWS_MAX)) {
-            if stage(&mut self.journal, Index(place), &encode(rows)).is_err() {
+        for (index, rows) in (end.0..).zip(rows.chunks(ROWS_MAX)) {
+            if stage(&mut self.journal, Index(index), &encode(rows)).is_err() {
                 return;
             }
         }
@@ -97,8 +97,8 @@ fn add_to(committed: &mut Committed, bytes: &[u8]) {
             u64::from_le_bytes(bytes.expect("eight bytes"))
         };
         let (stream, end) = (StreamId(number(0)), Index(number(8) as i64));
-        let known = committed.entry(stream).or_default();
-        *known = end.max(*known);
+        let highest = committed.entry(stream).or_default();
+        *highest = end.max(*highest);
     }
 }
 

@@ -7,9 +7,9 @@ use thalweg_cluster::Metadata;
 use thalweg_log::{MapCapacity, RetentionTime, SetId, Worked};
 use thalweg_runtime::Errand;
 
-use super::Owner;
+use super::ReplicaManager;
 
-impl Owner {
+impl ReplicaManager {
     /// Finds the partitions that need compaction.
     pub fn check_compaction(&mut self, time: RetentionTime) {
         let (partitions, journal) = (&mut self.partitions, &mut self.journal);
@@ -57,14 +57,14 @@ impl Owner {
     pub fn report_compaction(&mut self, metadata: Option<&Metadata>, now: Ticks) {
         for round in self.compacted.drain(..) {
             let mut topics = metadata.into_iter().flat_map(Metadata::topics);
-            let place = topics.find_map(|topic| {
-                let mut places = topic.partitions();
-                let found = places.find(|place| place.stream == round.task.stream)?;
+            let name = topics.find_map(|topic| {
+                let mut locations = topic.partitions();
+                let found = locations.find(|location| location.stream == round.task.stream)?;
                 Some(format!("{}-{}", topic.name, found.partition))
             });
             if let Some(offset) = round.too_large {
                 thalweg_base::warn!(
-                    partition = place.as_deref().unwrap_or("deleted"),
+                    partition = location.as_deref().unwrap_or("deleted"),
                     offset = offset.0,
                     "compaction cannot decompress a batch within {}, and keeps it and all newer \
                      tombstones: give the broker more memory",
@@ -73,7 +73,7 @@ impl Owner {
             }
             let (before, after) = (round.before, round.after);
             thalweg_base::debug!(
-                partition = place.as_deref().unwrap_or("deleted"),
+                partition = location.as_deref().unwrap_or("deleted"),
                 until = round.learned.0,
                 records = before.records,
                 records_kept = after.records,

@@ -9,7 +9,7 @@ use thalweg_journal::{Damage, JournalError, LostRange, StreamId};
 use thalweg_log::LogError;
 use thalweg_replication::RepairEvent;
 
-use super::Owner;
+use super::ReplicaManager;
 
 /// The maximum number of partitions named in one log message; the others are counted.
 const NAMED_MAX: usize = 10;
@@ -25,7 +25,7 @@ const REPAIR: &str = "they are copied from other replicas where there are any";
 /// clients retry, and each range is logged once.
 pub type ReportedDamage = BTreeSet<(String, i32, i64)>;
 
-impl Owner {
+impl ReplicaManager {
     /// Logs the damage that recovery found, once the partitions are open and their names are known.
     pub fn report_damage(&self, shard: ShardId, metadata: &Metadata) {
         let partitions = &self.partitions;
@@ -61,8 +61,8 @@ impl Owner {
     }
 
     /// Returns a report for each replica set with records that could not be repaired.
-    pub fn lost_record_reports(&self, events: &[RepairEvent], known: &Metadata) -> Vec<Command> {
-        let is_reported = known.metadata_version() >= LAST_COPY_VERSION
+    pub fn lost_record_reports(&self, events: &[RepairEvent], metadata: &Metadata) -> Vec<Command> {
+        let is_reported = metadata.metadata_version() >= LAST_COPY_VERSION
             && !is_planted("lost records are not reported");
         let sets = events.iter().filter_map(|event| match event {
             RepairEvent::Waiting { stream, .. }
@@ -88,8 +88,8 @@ impl Owner {
         else {
             return;
         };
-        let place = (topic.to_owned(), partition, end.0);
-        if self.reported_damage.len() < REPORTED_MAX && self.reported_damage.insert(place) {
+        let key = (topic.to_owned(), partition, end.0);
+        if self.reported_damage.len() < REPORTED_MAX && self.reported_damage.insert(key) {
             thalweg_base::error!(
                 topic,
                 partition,
@@ -208,9 +208,10 @@ pub fn report_stray_records(shard: ShardId, stream: StreamId) {
 
 /// Logs, at startup, the partitions whose last complete replica was on this node's lost disk.
 pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
-    let places = metadata.topics().flat_map(|topic| topic.partitions());
-    let lost = places.filter(|place| metadata.holds(node, *place) && metadata.is_lost(*place));
-    let lost: Vec<StreamId> = lost.map(|place| place.stream).collect();
+    let locations = metadata.topics().flat_map(|topic| topic.partitions());
+    let lost =
+        locations.filter(|location| metadata.holds(node, *location) && metadata.is_lost(*location));
+    let lost: Vec<StreamId> = lost.map(|location| location.stream).collect();
     if !lost.is_empty()
         && let Some(partitions) = list(&lost, &names(metadata))
     {
@@ -250,11 +251,11 @@ fn report_one(damage: &Damage, names: &BTreeMap<StreamId, String>, advice: &str)
 
 fn names(metadata: &Metadata) -> BTreeMap<StreamId, String> {
     let topics = metadata.topics();
-    let places = topics.flat_map(|topic| {
-        let places = (0..).zip(topic.partitions_from(0));
-        places.map(|(number, place)| (place.stream, format!("{}-{number}", topic.name)))
+    let locations = topics.flat_map(|topic| {
+        let locations = (0..).zip(topic.partitions_from(0));
+        locations.map(|(number, location)| (location.stream, format!("{}-{number}", topic.name)))
     });
-    places.collect()
+    locations.collect()
 }
 
 fn name_of(stream: StreamId, names: &BTreeMap<StreamId, String>) -> String {

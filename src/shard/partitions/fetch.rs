@@ -9,7 +9,7 @@ use thalweg_journal::{ReadDone, Slice, StreamId};
 use thalweg_log::{LogError, Offset};
 
 use super::reads::{PendingFetch, PendingFetchId, ReadFor};
-use super::{Owner, wait_token, watch_token};
+use super::{ReplicaManager, wait_token, watch_token};
 
 /// The state of a partition's read right after it was started.
 enum ReadState {
@@ -17,7 +17,7 @@ enum ReadState {
     Reading(FetchedPart),
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Reads the available batches and, if they are too few, registers a wait. Both happen in one
     /// step, so no commit is missed.
     pub fn fetch(&mut self, requester: ShardId, token: Token, params: ShardFetch, turn: &mut Turn) {
@@ -39,7 +39,7 @@ impl Owner {
         let mut found = 0;
         let watch = params.watch.map(|session| watch_token(requester, session));
         for (index, part) in params.parts.into_iter().enumerate() {
-            let place = part.place;
+            let part_index = part.place;
             let share = (batches_left / parts_left).max(FETCH_BATCHES_MIN);
             let batches_max = share.min(batches_left);
             parts_left -= 1;
@@ -67,7 +67,7 @@ impl Owner {
             }
             left = left.saturating_sub(taken);
             first &= taken == 0;
-            pending.parts.push((place, result));
+            pending.parts.push((part_index, result));
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found);
         if pending.missing == 0 {

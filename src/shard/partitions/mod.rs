@@ -6,7 +6,7 @@
 //! May use: `message`, `turn`, `timers`.
 //!
 //! Replies go into an outbox. A later `settle` sends those that wait for a flush or a journal read.
-//! Start reading at `Owner::produce`, then `acks`.
+//! Start reading at `ReplicaManager::produce`, then `acks`.
 
 mod acks;
 mod append_times;
@@ -57,7 +57,7 @@ const PAUSE_RECOVERY_WAIT: Span = Span::millis(200);
 pub const COPY_READ: ReadToken = FIRST_COPY;
 
 /// The partitions of a shard, its journal, and the requests that wait for them.
-pub struct Owner {
+pub struct ReplicaManager {
     pub journal: Journal,
     pub partitions: Partitions,
     settled: Settled,
@@ -122,7 +122,7 @@ pub struct Owner {
     pub decided: Vec<Decided>,
 }
 
-impl Owner {
+impl ReplicaManager {
     pub fn new(journal: Journal, partitions: Partitions) -> Self {
         Self {
             journal,

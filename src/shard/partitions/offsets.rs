@@ -8,7 +8,7 @@ use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_journal::{ReadDone, StreamId};
 use thalweg_log::{Isolation, OffsetPlan, OffsetSpec, RecordSearch};
 
-use super::Owner;
+use super::ReplicaManager;
 use super::acks::ReplyId;
 use super::reads::{PendingSearch, ReadFor};
 
@@ -18,7 +18,7 @@ pub(super) struct LongSearch {
     batch: RecordSearch,
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Returns the high watermark of a partition of this shard, if it is known.
     pub fn end_of(&self, stream: StreamId) -> Option<i64> {
         let (spec, isolation) = (OffsetSpec::Latest, Isolation::ReadUncommitted);

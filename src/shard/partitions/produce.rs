@@ -13,7 +13,7 @@ use thalweg_log::{
 };
 use thalweg_runtime::ConnectionId;
 
-use super::Owner;
+use super::ReplicaManager;
 use super::acks::ReplyId;
 use super::refusals::Batch;
 
@@ -48,7 +48,7 @@ impl PendingProduce {
     }
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Appends the batches in order. If the journal is too busy for one, that and all later
     /// requests are queued, which keeps the order of each producer.
     pub fn produce(

@@ -11,7 +11,7 @@ use thalweg_base::{Now, ShardId};
 use thalweg_journal::JournalError;
 use thalweg_log::{LogError, Offset};
 
-use super::Owner;
+use super::ReplicaManager;
 use super::acks::ReplyId;
 
 /// The maximum number of copies in one page of `PartitionQuery::ListSetAside`.
@@ -24,7 +24,7 @@ pub struct PendingQueries {
     parts: VecDeque<QueryPart>,
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Answers the queries in order. If the journal is too busy for a deletion, that and the
     /// queries after it are retried in the next turn.
     pub fn query(&mut self, reply_to: (ShardId, Token), request: ShardQuery, turn: &mut Turn) {

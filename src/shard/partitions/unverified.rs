@@ -19,7 +19,7 @@ use crate::turn::Turn;
 use thalweg_log::LogError;
 use thalweg_txn::{Producer, TxnRequest};
 
-use super::Owner;
+use super::ReplicaManager;
 use super::produce::{Origin, PendingProduce};
 
 /// The reason why transaction verification failed.
@@ -100,7 +100,7 @@ impl Unverified {
     }
 }
 
-impl Owner {
+impl ReplicaManager {
     /// Returns true if the coordinator has to confirm the batch's transaction before it is
     /// appended.
     pub(super) fn needs_verification(&self, part: &ProducePart) -> bool {
@@ -140,15 +140,15 @@ impl Owner {
             return;
         };
         let (id, producer, joins) = (txn.id.clone(), producer_of(part), txn.joins);
-        let (place, mut newest) = (txn.place.clone(), part.stream);
-        let mut places = Vec::new();
+        let (partition, mut newest) = (txn.place.clone(), part.stream);
+        let mut partitions = Vec::new();
         for (index, part) in pending.parts.iter_mut().enumerate() {
             if (index == 0 || joins && self.may_join(part, producer))
                 && let Some(txn) = &mut part.unverified
             {
                 let leader_epoch = self.partitions.leader_epoch(part.stream);
                 txn.verification = Verification::Requested(leader_epoch);
-                places.push(txn.place.clone());
+                partitions.push(txn.place.clone());
                 newest = newest.max(part.stream);
             }
         }
@@ -156,13 +156,13 @@ impl Owner {
             TxnRequest::Add {
                 id,
                 producer,
-                places,
+                places: partitions,
             }
         } else {
             TxnRequest::Verify {
                 id,
                 producer,
-                place,
+                place: partition,
             }
         });
         let token = turn.next_token();
@@ -209,10 +209,10 @@ impl Owner {
         turn: &mut Turn,
     ) {
         let mut in_flight = self.unverified.in_flight.iter();
-        let Some(place) = in_flight.position(|(other, _)| *other == token) else {
+        let Some(position) = in_flight.position(|(other, _)| *other == token) else {
             return;
         };
-        let Some((_, mut pending)) = self.unverified.in_flight.remove(place) else {
+        let Some((_, mut pending)) = self.unverified.in_flight.remove(position) else {
             return;
         };
         for mut part in std::mem::take(&mut pending.parts) {

@@ -47,10 +47,10 @@ impl RelayedLinks {
 impl Shard {
     /// Opens the relayed links that new replica sets need.
     pub(crate) fn open_relayed_links(&mut self) {
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
-        for peer in (nodes.replicator).take_new_links(&self.owner.journal, self.turn.now) {
+        for peer in (nodes.replicator).take_new_links(&self.replicas.journal, self.turn.now) {
             self.send_link_message(self.id.min(peer.shard), LinkMessage::Open(peer));
         }
     }
@@ -58,7 +58,7 @@ impl Shard {
     /// Sends the frames that replication and repair have for relayed links.
     #[cold]
     pub(crate) fn send_relayed_frames(&mut self) {
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
         let (frames, broken) = nodes.replicator.take_relayed();
@@ -83,7 +83,7 @@ impl Shard {
         (from, to): (ShardId, ShardId),
         frame: Bytes,
     ) {
-        let Some(nodes) = &mut self.nodes else {
+        let Some(nodes) = &mut self.cluster else {
             return;
         };
         if from == to || from.min(to) != self.id {
@@ -100,7 +100,7 @@ impl Shard {
     /// Delivers the relay's messages to the local ends of their links.
     pub(crate) fn notify_link_ends(&mut self) {
         let messages = self
-            .nodes
+            .cluster
             .as_mut()
             .map(|it| it.relayed.relay.take_messages());
         for (shard, message) in messages.unwrap_or_default() {
@@ -117,7 +117,10 @@ impl Shard {
 
     /// Sends a message to the shard that relays the link to `peer`, if the link is up.
     fn send_to_relay(&mut self, peer: NodeShard, message: impl FnOnce(Session) -> LinkMessage) {
-        let link = self.nodes.as_ref().and_then(|it| it.relayed.up.get(&peer));
+        let link = self
+            .cluster
+            .as_ref()
+            .and_then(|it| it.relayed.up.get(&peer));
         if let Some((session, _)) = link.copied() {
             self.send_link_message(self.id.min(peer.shard), message(session));
         }
@@ -133,7 +136,7 @@ impl Shard {
     }
 
     fn handle_link_message(&mut self, from: ShardId, message: LinkMessage) {
-        let Some(nodes) = self.nodes.as_deref_mut() else {
+        let Some(nodes) = self.cluster.as_deref_mut() else {
             return;
         };
         let (links, now) = (&mut nodes.relayed, self.turn.now);
@@ -156,13 +159,15 @@ impl Shard {
             }
             LinkMessage::Up(peer, session) => {
                 links.up.insert(peer, (session, Span(0)));
-                nodes.replicator.on_link_up(peer, &self.owner.journal, now);
+                nodes
+                    .replicator
+                    .on_link_up(peer, &self.replicas.journal, now);
             }
             LinkMessage::Down(peer) => {
                 links.up.remove(&peer);
                 nodes
                     .replicator
-                    .on_link_down(peer, &self.owner.journal, now);
+                    .on_link_down(peer, &self.replicas.journal, now);
             }
             LinkMessage::Delay(peer, delay) => {
                 links.up.entry(peer).and_modify(|link| link.1 = delay);
@@ -170,7 +175,7 @@ impl Shard {
             LinkMessage::Received(peer, frame) => {
                 let is_valid = match PeerMessage::decode(&frame) {
                     Ok(PeerMessage::Replication(frame)) => {
-                        let mut storage = self.owner.storage();
+                        let mut storage = self.replicas.storage();
                         (nodes.replicator).on_link_frame(peer, frame, &mut storage, now)
                     }
                     Ok(PeerMessage::Repair(pieces)) => nodes.repairer.on_frame(peer, &pieces[0]),

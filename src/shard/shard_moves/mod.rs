@@ -83,7 +83,7 @@ impl Shard {
         self.schedule_shard_move();
         self.with_source(Source::on_timer);
         if let Some(target) = &mut self.shard_moves.target {
-            target.on_timer(&mut self.owner.journal, &mut self.turn);
+            target.on_timer(&mut self.replicas.journal, &mut self.turn);
         }
     }
 
@@ -95,20 +95,22 @@ impl Shard {
                 self.turn.send_shard_move(ShardId::ZERO, ended);
             }
             ShardMoveMessage::Start(job) => {
-                self.shard_moves.source = Some(Source::new(job, &mut self.owner));
+                self.shard_moves.source = Some(Source::new(job, &mut self.replicas));
                 self.with_source(Source::start);
             }
             ShardMoveMessage::Read(done) => self.with_source(|it, at| it.on_read(done, at)),
             ShardMoveMessage::Store(job, part) => {
-                let (owner, turn) = (&mut self.owner, &mut self.turn);
+                let (replicas, turn) = (&mut self.replicas, &mut self.turn);
                 let target = self.shard_moves.target.as_mut();
-                if target.is_some_and(|it| it.store(&job, &part, (owner, &self.config), turn)) {
+                if target.is_some_and(|it| it.store(&job, &part, (replicas, &self.config), turn)) {
                     // A rollback of this disk to before the copy must be recognised.
-                    self.metadata.log_reports.note_truncation(&owner.journal);
+                    self.metadata.log_reports.note_truncation(&replicas.journal);
                 }
             }
             ShardMoveMessage::ReadBack(done) => match &mut self.shard_moves.target {
-                Some(target) => target.on_read_back(done, &mut self.owner.journal, &mut self.turn),
+                Some(target) => {
+                    target.on_read_back(done, &mut self.replicas.journal, &mut self.turn)
+                }
                 None => self.shard_moves.has_stale_read = false,
             },
             ShardMoveMessage::Stored(job, result) => {
@@ -120,7 +122,7 @@ impl Shard {
                 self.apply_changes(usize::MAX);
                 if let Some(target) = self.shard_moves.target.take() {
                     self.shard_moves.has_stale_read = target.is_reading();
-                    target.release(&mut self.owner);
+                    target.release(&mut self.replicas);
                     self.empty_former_replicas();
                 }
             }
@@ -128,8 +130,8 @@ impl Shard {
     }
 
     fn schedule_shard_move(&mut self) {
-        let (Some(scheduler), Some(known)) =
-            (&mut self.shard_moves.scheduler, &self.metadata.known)
+        let (Some(scheduler), Some(image)) =
+            (&mut self.shard_moves.scheduler, &self.metadata.image)
         else {
             return;
         };
@@ -137,15 +139,15 @@ impl Shard {
             return;
         }
         let settings = self.metadata.broker_config(&self.config).balance_settings();
-        let is_possible = match self.nodes {
-            Some(_) => known.may_mix_shards(),
+        let is_possible = match self.cluster {
+            Some(_) => image.may_mix_shards(),
             // A former member that runs alone has replica sets that nothing replicates.
-            None => known.member(self.config.node).is_none(),
+            None => image.member(self.config.node).is_none(),
         };
         let is_running = self.lifecycle.stopping.is_none() && self.metadata.failed.is_empty();
         let may_move = is_possible && is_running && settings.is_enabled != Some(false);
-        let known = Some(known).filter(|_| may_move);
-        match scheduler.next(self.config.node, known, &settings, &mut self.turn) {
+        let image = Some(image).filter(|_| may_move);
+        match scheduler.next(self.config.node, image, &settings, &mut self.turn) {
             Next::Wait => {}
             Next::Start(job) => {
                 (self.turn).send_shard_move(job.what.to, ShardMoveMessage::Prepare(job));
@@ -163,11 +165,11 @@ impl Shard {
 
     fn prepare_future_replicas(&mut self, job: Arc<Job>) {
         self.apply_changes(usize::MAX);
-        let known = self.metadata.known();
-        let is_current = known.is_some_and(|it| it.shard_switch(&job.what).is_some());
+        let image = self.metadata.image();
+        let is_current = image.is_some_and(|it| it.shard_switch(&job.what).is_some());
         let is_ready =
             is_current && !self.shard_moves.has_stale_read && !self.shard_moves.has_missed_switch;
-        let target = is_ready.then(|| Target::prepare(job.clone(), &mut self.owner));
+        let target = is_ready.then(|| Target::prepare(job.clone(), &mut self.replicas));
         self.shard_moves.target = target.flatten();
         let (to, message) = match self.shard_moves.target {
             Some(_) => (job.what.from, ShardMoveMessage::Start(job)),
@@ -181,18 +183,18 @@ impl Shard {
 
     /// Handles the controller's decision about this shard's switch.
     pub(crate) fn on_shard_switch_decided(&mut self, outcomes: &[Outcome]) {
-        let is_standalone = self.nodes.is_none();
+        let is_standalone = self.cluster.is_none();
         self.with_source(|it, at| it.on_decided(outcomes, is_standalone, at));
     }
 
     /// Passes an event to the source of a move, and does what it returns.
     fn with_source(&mut self, event: impl FnOnce(&mut Source, &mut Context<'_>) -> Step) {
-        let (Some(source), Some(metadata)) = (&mut self.shard_moves.source, &self.metadata.known)
+        let (Some(source), Some(metadata)) = (&mut self.shard_moves.source, &self.metadata.image)
         else {
             return;
         };
         let mut context = Context {
-            owner: &mut self.owner,
+            replicas: &mut self.replicas,
             metadata,
             config: self.metadata.broker_config(&self.config),
             turn: &mut self.turn,
@@ -200,13 +202,13 @@ impl Shard {
         let was_frozen = source.frozen_streams().is_some() || is_planted("share state stays");
         let step = event(source, &mut context);
         if let Some(streams) = source.frozen_streams().filter(|_| !was_frozen) {
-            (self.share_partitions).unload(streams, &self.owner, &mut self.turn);
+            (self.share_partitions).unload(streams, &self.replicas, &mut self.turn);
         }
         match step {
             Step::Wait => {}
             Step::Propose(switch) => self.propose_shard_switch(Command::SwitchShard(switch)),
             Step::End(result) => {
-                source.end(&mut self.owner);
+                source.end(&mut self.replicas);
                 self.shard_moves.source = None;
                 (self.turn).send_shard_move(ShardId::ZERO, ShardMoveMessage::Ended(result));
             }

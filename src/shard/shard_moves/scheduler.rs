@@ -74,14 +74,14 @@ impl Scheduler {
             is_deferred: &|stream| self.deferred.get(&stream).is_some_and(|it| now < it.1),
             partitions_max: self.partitions_max,
         };
-        let plan = metadata.map(|known| (known, known.plan_shard_move(node, &limits)));
+        let plan = metadata.map(|image| (image, image.plan_shard_move(node, &limits)));
         match plan {
             Some((_, ShardPlan::Even)) => {
                 thalweg_base::info!(moved = self.moved, "replicas are spread over all shards");
                 return Next::Done;
             }
-            Some((known, ShardPlan::Move(what))) => {
-                self.running = job_of(what, known).map(Arc::new);
+            Some((image, ShardPlan::Move(what))) => {
+                self.running = job_of(what, image).map(Arc::new);
                 self.running.iter().for_each(|job| log(job, "moving"));
             }
             Some((_, ShardPlan::Blocked)) | None => {}
@@ -116,9 +116,11 @@ impl Scheduler {
 
 fn job_of(what: ShardMove, metadata: &Metadata) -> Option<Job> {
     let topic = metadata.topic_by_id(what.topic)?;
-    let places = what.partitions.iter().map(|it| topic.partition(*it));
+    let locations = what.partitions.iter().map(|it| topic.partition(*it));
     Some(Job {
-        streams: places.map(|it| Some(it?.stream)).collect::<Option<_>>()?,
+        streams: locations
+            .map(|it| Some(it?.stream))
+            .collect::<Option<_>>()?,
         topic_name: topic.name.clone(),
         what,
     })

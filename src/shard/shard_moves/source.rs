@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::protocol::{CopyPart, Job, MoveError, ShardMoveMessage};
 use crate::message::Outcome;
-use crate::partitions::{COPY_READ, Owner};
+use crate::partitions::{COPY_READ, ReplicaManager};
 use crate::turn::Turn;
 use thalweg_admin::InForce;
 use thalweg_base::scale::Limit;
@@ -34,7 +34,7 @@ const PROPOSAL_INTERVAL: Span = Span::millis(100);
 
 /// The parts of the shard that a move uses.
 pub struct Context<'a> {
-    pub owner: &'a mut Owner,
+    pub replicas: &'a mut ReplicaManager,
     pub metadata: &'a Metadata,
     pub config: InForce<'a>,
     pub turn: &'a mut Turn,
@@ -91,7 +91,7 @@ pub struct Source {
 }
 
 impl Source {
-    pub fn new(job: Arc<Job>, owner: &mut Owner) -> Self {
+    pub fn new(job: Arc<Job>, replicas: &mut ReplicaManager) -> Self {
         let remainder = |stream: &StreamId| Remainder {
             stream: *stream,
             from: Offset(0),
@@ -107,14 +107,16 @@ impl Source {
             is_round_flushed: false,
             frozen: None,
         };
-        source.set_copy_state(owner, CopyState::Copying);
+        source.set_copy_state(replicas, CopyState::Copying);
         source
     }
 
     /// Sends the target the size of the partitions.
     pub fn start(&mut self, at: &mut Context<'_>) -> Step {
         let streams = self.job.streams.iter();
-        let bytes = streams.map(|it| at.owner.journal.stream_bytes(*it).0).sum();
+        let bytes = streams
+            .map(|it| at.replicas.journal.stream_bytes(*it).0)
+            .sum();
         if bytes > BATCH_BYTES_MAX && self.job.streams.len() > 1 {
             return Step::End(Err(MoveError::TooLarge));
         }
@@ -131,13 +133,13 @@ impl Source {
     }
 
     /// Lets the replicas that are still here be written and compacted again.
-    pub fn end(&self, owner: &mut Owner) {
-        self.set_copy_state(owner, CopyState::None);
+    pub fn end(&self, replicas: &mut ReplicaManager) {
+        self.set_copy_state(replicas, CopyState::None);
     }
 
-    fn set_copy_state(&self, owner: &mut Owner, state: CopyState) {
+    fn set_copy_state(&self, replicas: &mut ReplicaManager, state: CopyState) {
         for stream in &self.job.streams {
-            owner.partitions.set_copy_state(*stream, state);
+            replicas.partitions.set_copy_state(*stream, state);
         }
     }
 
@@ -160,7 +162,7 @@ impl Source {
 
     /// Starts the next read, or has the target flush the round.
     fn copy(&mut self, at: &mut Context<'_>) -> Step {
-        let is_valid = |stream: &StreamId| at.owner.partitions.is_copy_valid(*stream);
+        let is_valid = |stream: &StreamId| at.replicas.partitions.is_copy_valid(*stream);
         let switch = at.metadata.shard_switch(&self.job.what);
         let Some(switch) = switch.filter(|_| self.job.streams.iter().all(is_valid)) else {
             return Step::End(Err(MoveError::Obsolete));
@@ -170,12 +172,12 @@ impl Source {
             return Step::End(Err(MoveError::Stopped));
         }
         // A round of compaction changes the state together with records that may be copied already.
-        if (at.owner.compactor.current()).is_some_and(|it| self.job.streams.contains(&it)) {
+        if (at.replicas.compactor.current()).is_some_and(|it| self.job.streams.contains(&it)) {
             return self.pause(RETRY_INTERVAL, at);
         }
         loop {
             while let Some(rest) = self.remainders.get_mut(self.current) {
-                rest.from = rest.from.max(log_range(at.owner, rest.stream).0);
+                rest.from = rest.from.max(log_range(at.replicas, rest.stream).0);
                 if rest.from < rest.until {
                     return self.read(at);
                 }
@@ -191,7 +193,7 @@ impl Source {
     }
 
     fn begin_round(&mut self, switch: &ShardSwitch, at: &mut Context<'_>) -> Result<(), MoveError> {
-        let owner = &mut *at.owner;
+        let replicas = &mut *at.replicas;
         if self.rounds == ROUNDS_MAX {
             return Err(MoveError::TooSlow);
         }
@@ -200,11 +202,11 @@ impl Source {
         {
             self.frozen = Some((switch.clone(), at.turn.wake_shard_moves_after(FREEZE_MAX)));
             if !is_planted("a moving replica is not frozen") {
-                self.set_copy_state(owner, CopyState::Frozen);
+                self.set_copy_state(replicas, CopyState::Frozen);
             }
         }
         for rest in &mut self.remainders {
-            rest.until = log_range(owner, rest.stream).1;
+            rest.until = log_range(replicas, rest.stream).1;
         }
         (self.current, self.rounds, self.round_bytes) = (0, self.rounds + 1, 0);
         Ok(())
@@ -213,7 +215,7 @@ impl Source {
     fn read(&mut self, at: &mut Context<'_>) -> Step {
         let rest = &self.remainders[self.current];
         self.phase = Phase::Reading;
-        let done = at.owner.journal.read(ReadRequest {
+        let done = at.replicas.journal.read(ReadRequest {
             token: COPY_READ,
             stream: rest.stream,
             from: rest.from.into(),
@@ -233,7 +235,7 @@ impl Source {
 
     pub fn on_read(&mut self, done: ReadDone, at: &mut Context<'_>) -> Step {
         let Remainder { stream, from, .. } = self.remainders[self.current];
-        let (start, _) = log_range(at.owner, stream);
+        let (start, _) = log_range(at.replicas, stream);
         let slices = match done.result {
             Ok(slices) if start <= from => slices,
             Err(error) if start <= from => return Step::End(Err(MoveError::Log(error.into()))),
@@ -258,7 +260,7 @@ impl Source {
 
     fn end_round(&mut self, at: &mut Context<'_>) -> Step {
         let streams = self.job.streams.iter().filter(|_| self.frozen.is_some());
-        let states = streams.filter_map(|it| at.owner.partitions.replica_state(*it));
+        let states = streams.filter_map(|it| at.replicas.partitions.replica_state(*it));
         let part = CopyPart::States(states.collect());
         self.phase = Phase::Flushing;
         self.send(part, at)
@@ -315,8 +317,9 @@ impl Source {
         let frozen = self.frozen.as_ref().map(|it| &it.0);
         let Some(switch) = switch.filter(|it| Some(it) == frozen) else {
             let topic = at.metadata.topic_by_id(what.topic);
-            let place = topic.and_then(|topic| topic.partition(what.partitions[0]));
-            let is_moved = place.is_some_and(|it| at.metadata.shard_on(what.node, it) == what.to);
+            let location = topic.and_then(|topic| topic.partition(what.partitions[0]));
+            let is_moved =
+                location.is_some_and(|it| at.metadata.shard_on(what.node, it) == what.to);
             return Step::End(if is_moved {
                 Ok(())
             } else {
@@ -359,7 +362,7 @@ impl Source {
 }
 
 /// Returns a partition's log start and end offsets, which are 0 if it was deleted.
-fn log_range(owner: &Owner, stream: StreamId) -> (Offset, Offset) {
-    let facts = owner.partitions.facts(&owner.journal, stream);
+fn log_range(replicas: &ReplicaManager, stream: StreamId) -> (Offset, Offset) {
+    let facts = replicas.partitions.facts(&replicas.journal, stream);
     facts.map_or((Offset(0), Offset(0)), |it| (it.log_start, it.end))
 }

@@ -21,10 +21,10 @@ use thalweg_journal::{Index, Journal, JournalError, StreamId};
 impl Shard {
     /// Stores the count of the switches in this shard's metadata, if it is new.
     pub(crate) fn store_switch_count(&mut self) -> Result<(), JournalError> {
-        let count = self.metadata.known().map_or(0, Metadata::shard_switches);
-        let (journal, moves) = (&mut self.owner.journal, &mut self.shard_moves);
+        let count = self.metadata.image().map_or(0, Metadata::shard_switches);
+        let (journal, moves) = (&mut self.replicas.journal, &mut self.shard_moves);
         moves.has_missed_switch =
-            moves.has_missed_switch && !self.owner.partitions.next_former_replicas(1).is_empty();
+            moves.has_missed_switch && !self.replicas.partitions.next_former_replicas(1).is_empty();
         if stored_count(journal) < count && !moves.has_missed_switch {
             journal.trim(StreamId::SWITCHES, Index(count.into()))?;
         }
@@ -33,8 +33,8 @@ impl Shard {
 
     /// Notes whether this shard has missed a switch, and these former replicas have records.
     pub(crate) fn note_missed_switch(&mut self, former: &[StreamId]) {
-        let count = self.metadata.known().map_or(0, Metadata::shard_switches);
-        let journal = &self.owner.journal;
+        let count = self.metadata.image().map_or(0, Metadata::shard_switches);
+        let journal = &self.replicas.journal;
         let mut ranges = former.iter().filter_map(|stream| journal.range(*stream));
         self.shard_moves.has_missed_switch |=
             stored_count(journal) < count && ranges.any(|(first, end)| first < end);
@@ -42,9 +42,11 @@ impl Shard {
 
     /// Returns true, and logs why the node cannot start, if the metadata has lost a switch.
     pub(crate) fn has_lost_switches(&self) -> bool {
-        let stored = stored_count(&self.owner.journal);
-        let known = self.metadata.known().map(Metadata::shard_switches);
-        if known.is_none_or(|known| stored <= known) || is_planted("switches are not counted") {
+        let stored = stored_count(&self.replicas.journal);
+        let recorded = self.metadata.image().map(Metadata::shard_switches);
+        if recorded.is_none_or(|recorded| stored <= recorded)
+            || is_planted("switches are not counted")
+        {
             return false;
         }
         thalweg_base::error!(

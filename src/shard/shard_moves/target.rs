@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::protocol::{CopyPart, Job, MoveError, ShardMoveMessage};
 use crate::config::ShardConfig;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::turn::Turn;
 use thalweg_base::{ByteCount, Span, is_planted};
 use thalweg_journal::{Index, Journal, JournalError, ReadDone, ScrubRange, Sequence};
@@ -28,12 +28,18 @@ pub struct Target {
 
 impl Target {
     /// Creates the future replicas. Returns `None` while a former replica of one is still here.
-    pub fn prepare(job: Arc<Job>, owner: &mut Owner) -> Option<Self> {
-        if job.streams.iter().any(|it| owner.partitions.contains(*it)) {
+    pub fn prepare(job: Arc<Job>, replicas: &mut ReplicaManager) -> Option<Self> {
+        if job
+            .streams
+            .iter()
+            .any(|it| replicas.partitions.contains(*it))
+        {
             return None;
         }
         for stream in job.streams.iter().copied() {
-            owner.partitions.create_future(&mut owner.journal, stream);
+            replicas
+                .partitions
+                .create_future(&mut replicas.journal, stream);
         }
         Some(Self {
             verified: vec![Index(0); job.streams.len()],
@@ -48,13 +54,13 @@ impl Target {
         &mut self,
         job: &Arc<Job>,
         part: &CopyPart,
-        (owner, config): (&mut Owner, &ShardConfig),
+        (replicas, config): (&mut ReplicaManager, &ShardConfig),
         turn: &mut Turn,
     ) -> bool {
         if !Arc::ptr_eq(job, &self.job) {
             return false;
         }
-        let (partitions, journal) = (&mut owner.partitions, &mut owner.journal);
+        let (partitions, journal) = (&mut replicas.partitions, &mut replicas.journal);
         let result = match part {
             CopyPart::Size(bytes) => check_space(*bytes, journal, config),
             CopyPart::Entries {
@@ -146,8 +152,8 @@ impl Target {
     }
 
     /// Gives up the future replicas to which the metadata has not switched.
-    pub fn release(self, owner: &mut Owner) {
-        owner.partitions.give_up_futures(&self.job.streams);
+    pub fn release(self, replicas: &mut ReplicaManager) {
+        replicas.partitions.give_up_futures(&self.job.streams);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads records from the log and acquires them for a share group member.
 
 use crate::message::{AcquireError, FetchPart, FetchedPart, Message, PartIndex, ShardFetch, Wait};
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::limits::SHARE_READ_BYTES;
@@ -26,7 +26,7 @@ impl SharePartitionManager {
         &mut self,
         caller: Caller,
         fetch: &mut PendingFetch,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         if fetch.read.is_some() {
@@ -41,7 +41,7 @@ impl SharePartitionManager {
         let mut parts = Vec::new();
         for (index, part) in fetch.request.parts.iter().enumerate() {
             let state = self.partitions.get_mut(&fetch.key(index));
-            let facts = owner.partitions.facts(&owner.journal, part.stream);
+            let facts = replicas.partitions.facts(&replicas.journal, part.stream);
             let Some((partition, facts)) = state.and_then(|it| it.partition()).zip(facts) else {
                 continue;
             };
@@ -94,7 +94,7 @@ impl SharePartitionManager {
         token: Token,
         parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
         waits: bool,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         if self.dlq_writes.contains_key(&token) {
@@ -107,8 +107,8 @@ impl SharePartitionManager {
             return self.end_read(Some(token), turn);
         };
         let mut has_moved = false;
-        for (place, result) in parts {
-            has_moved |= self.acquire_records(&mut fetch, place.0 as usize, result, turn);
+        for (part_index, result) in parts {
+            has_moved |= self.acquire_records(&mut fetch, part_index.0 as usize, result, turn);
         }
         if !waits {
             self.reads.remove(&token);
@@ -124,7 +124,7 @@ impl SharePartitionManager {
             self.end_read(read, turn);
         }
         self.fetches.insert(caller, fetch);
-        self.advance(caller, owner, turn);
+        self.advance(caller, replicas, turn);
     }
 
     /// Wakes a waiting fetch after new records arrived in the log.

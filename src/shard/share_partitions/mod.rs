@@ -22,7 +22,7 @@ use std::sync::Arc;
 use crate::config::groups::SharePartitionConfig;
 use crate::coordinator::alarm::Alarm;
 use crate::message::{AcquireError, AcquireRequest, Message, PartIndex, ShareMessage};
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use thalweg_admin::group_config::ShareOffsetReset;
@@ -109,7 +109,7 @@ impl SharePartitionManager {
         &mut self,
         caller: Caller,
         mut request: AcquireRequest,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         self.unwatch(caller, turn);
@@ -123,17 +123,17 @@ impl SharePartitionManager {
         self.alarm.set(Some(until), turn);
         let mut fetch = PendingFetch::new(request, until);
         for index in 0..fetch.replies.len() {
-            if (owner.partitions).is_changing_shard(fetch.request.parts[index].stream) {
+            if (replicas.partitions).is_changing_shard(fetch.request.parts[index].stream) {
                 fetch.fail(&fetch.key(index), AcquireError::Log(LogError::NotLeader));
             }
         }
         self.fetches.insert(caller, fetch);
-        self.advance(caller, owner, turn);
+        self.advance(caller, replicas, turn);
     }
 
     /// Unloads the share partitions of replicas that are about to change their shard. A standalone
     /// node has no new leader epoch that would fence them.
-    pub fn unload(&mut self, streams: &[StreamId], owner: &Owner, turn: &mut Turn) {
+    pub fn unload(&mut self, streams: &[StreamId], replicas: &ReplicaManager, turn: &mut Turn) {
         let keys = self
             .partitions
             .keys()
@@ -142,7 +142,7 @@ impl SharePartitionManager {
             self.resume(
                 &key,
                 Err(AcquireError::Log(LogError::NotLeader)),
-                owner,
+                replicas,
                 turn,
             );
         }
@@ -164,7 +164,7 @@ impl SharePartitionManager {
     }
 
     /// Advances a fetch through its stages until it blocks or completes.
-    fn advance(&mut self, caller: Caller, owner: &Owner, turn: &mut Turn) {
+    fn advance(&mut self, caller: Caller, replicas: &ReplicaManager, turn: &mut Turn) {
         let Some(mut fetch) = self.fetches.remove(&caller) else {
             return;
         };
@@ -173,7 +173,7 @@ impl SharePartitionManager {
             fetch.stage = Stage::Acquiring;
         }
         if fetch.stage == Stage::Acquiring {
-            self.read(caller, &mut fetch, owner, turn);
+            self.read(caller, &mut fetch, replicas, turn);
             if fetch.read.is_none() {
                 fetch.stage = Stage::Persisting;
             }
@@ -190,10 +190,10 @@ impl SharePartitionManager {
         let waits = fetch.request.waits && !has_result;
         let keys = fetch.keys();
         let should_wake = fetch.is_woken || self.releases(&keys) != fetch.releases;
-        let places = fetch.request.parts.iter().map(|part| part.place);
+        let partitions = fetch.request.parts.iter().map(|part| part.place);
         let message = ShareMessage::Acquired {
             token: caller.1,
-            parts: places.zip(fetch.replies).collect(),
+            parts: partitions.zip(fetch.replies).collect(),
             waits,
         };
         turn.send(caller.0, Message::Share(message));
@@ -223,7 +223,7 @@ impl SharePartitionManager {
         &mut self,
         token: Token,
         response: ShareResponse,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         if self.dlq_writes.contains_key(&token) {
@@ -238,7 +238,7 @@ impl SharePartitionManager {
         };
         let result = match response {
             ShareResponse::Read(Ok((state_epoch, saved))) => {
-                let facts = owner.partitions.facts(&owner.journal, key.1);
+                let facts = replicas.partitions.facts(&replicas.journal, key.1);
                 let config = self.config.of(&key.0);
                 match (facts, config.offset_reset) {
                     (Some(_), ShareOffsetReset::Ago(ms)) if saved.start < 0 => {
@@ -276,7 +276,7 @@ impl SharePartitionManager {
                 return;
             }
         };
-        self.resume(&key, result, owner, turn);
+        self.resume(&key, result, replicas, turn);
     }
 
     /// Resumes the fetches of a share partition after a response, or fails them on error.
@@ -284,23 +284,23 @@ impl SharePartitionManager {
         &mut self,
         key: &Key,
         result: Result<(), AcquireError>,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         match result {
             Ok(()) => self.persist(key, turn),
             Err(error) => self.close(key, error),
         }
-        self.advance_fetches_of(key, owner, turn);
+        self.advance_fetches_of(key, replicas, turn);
         self.close_if_idle(key);
     }
 
     /// Advances every pending fetch that includes this share partition.
-    fn advance_fetches_of(&mut self, key: &Key, owner: &Owner, turn: &mut Turn) {
+    fn advance_fetches_of(&mut self, key: &Key, replicas: &ReplicaManager, turn: &mut Turn) {
         let concerned = self.fetches.iter().filter(|(_, fetch)| fetch.includes(key));
         let concerned: Vec<Caller> = concerned.map(|(caller, _)| *caller).collect();
         for caller in concerned {
-            self.advance(caller, owner, turn);
+            self.advance(caller, replicas, turn);
         }
     }
 
@@ -313,7 +313,7 @@ impl SharePartitionManager {
     }
 
     /// Expires acquisition locks, retries coordinator requests and times out fetches.
-    pub fn wake(&mut self, owner: &Owner, turn: &mut Turn) {
+    pub fn wake(&mut self, replicas: &ReplicaManager, turn: &mut Turn) {
         let now = turn.now.ticks;
         if !self.alarm.take_due(now) {
             return;
@@ -338,7 +338,7 @@ impl SharePartitionManager {
             ended.push(*caller);
         }
         for caller in ended {
-            self.advance(caller, owner, turn);
+            self.advance(caller, replicas, turn);
         }
         let locks = self
             .partitions

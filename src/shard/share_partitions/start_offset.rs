@@ -4,7 +4,7 @@ use crate::message::{
     AcquireError, ListOffsetsQuery, Message, PartIndex, PartitionQuery, QueryPart, QueryResult,
     ShardQuery,
 };
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_log::{Isolation, LogError, Offset, OffsetFound, OffsetSpec};
@@ -48,7 +48,7 @@ impl SharePartitionManager {
         &mut self,
         token: Token,
         parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
         let Some(key) = self.requests.remove(&token) else {
@@ -62,7 +62,7 @@ impl SharePartitionManager {
             return;
         };
         let found = parts.into_iter().next().map(|(_, result)| result);
-        let facts = owner.partitions.facts(&owner.journal, key.1);
+        let facts = replicas.partitions.facts(&replicas.journal, key.1);
         let result = match (found, facts) {
             (Some(Ok(QueryResult::Offset(OffsetFound { offset, .. }))), Some(facts)) => {
                 // No record is that recent, so start at the high watermark.
@@ -82,6 +82,6 @@ impl SharePartitionManager {
             (Some(Err(error)), _) => Err(AcquireError::Log(error)),
             _ => Err(AcquireError::Log(LogError::UnknownPartition)),
         };
-        self.resume(&key, result, owner, turn);
+        self.resume(&key, result, replicas, turn);
     }
 }

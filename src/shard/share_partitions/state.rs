@@ -164,12 +164,12 @@ impl SharePartitionState {
         if self.in_flight.is_some() || self.retry_at.is_some() {
             return None;
         }
-        let (group, place) = (group.clone(), self.id);
+        let (group, id) = (group.clone(), self.id);
         let leader_epoch = self.epoch.0;
         let Some(partition) = &self.partition else {
             return Some(ShareRequest::Read {
                 group,
-                place,
+                place: id,
                 leader_epoch,
             });
         };
@@ -178,7 +178,7 @@ impl SharePartitionState {
             self.sent_start = partition.start();
             ShareRequest::Write {
                 group,
-                place,
+                place: id,
                 leader_epoch,
                 state_epoch: self.state_epoch,
                 saved: partition.saved(),

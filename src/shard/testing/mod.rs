@@ -10,7 +10,7 @@ use crate::clients::Clients;
 use crate::cluster::ClusterState;
 use crate::lag::LagMonitor;
 use crate::metadata::MetadataCopy;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use crate::stop::Lifecycle;
 use crate::{Shard, ShardConfig};
 use thalweg_base::activity::Activity;
@@ -39,22 +39,22 @@ pub struct Parts<'a> {
     pub clients: &'a Clients,
     pub access: &'a AccessControl,
     pub requests: &'a Requests,
-    pub owner: &'a Owner,
+    pub replicas: &'a ReplicaManager,
     pub lag: Option<&'a LagMonitor>,
     pub metadata: &'a MetadataCopy,
     pub controller: Option<&'a Controller>,
     pub lifecycle: &'a Lifecycle,
     pub shard_moves: &'a ShardMoves,
-    pub nodes: Option<&'a ClusterState>,
+    pub cluster: Option<&'a ClusterState>,
 }
 
 /// The state of a shard that tests change in order to stage a fault.
 pub struct PartsMut<'a> {
     pub config: &'a mut ShardConfig,
-    pub owner: &'a mut Owner,
+    pub replicas: &'a mut ReplicaManager,
     pub metadata: &'a mut MetadataCopy,
     pub controller: Option<&'a mut Controller>,
-    pub nodes: Option<&'a mut ClusterState>,
+    pub cluster: Option<&'a mut ClusterState>,
 }
 
 impl Shard {
@@ -65,34 +65,34 @@ impl Shard {
             clients: &self.clients,
             access: &self.access,
             requests: &self.requests,
-            owner: &self.owner,
+            replicas: &self.replicas,
             lag: self.lag.as_deref(),
             metadata: &self.metadata,
             controller: self.controller.as_ref(),
             lifecycle: &self.lifecycle,
             shard_moves: &self.shard_moves,
-            nodes: self.nodes.as_deref(),
+            cluster: self.cluster.as_deref(),
         }
     }
 
     pub fn parts_mut(&mut self) -> PartsMut<'_> {
         PartsMut {
             config: &mut self.config,
-            owner: &mut self.owner,
+            replicas: &mut self.replicas,
             metadata: &mut self.metadata,
             controller: self.controller.as_mut(),
-            nodes: self.nodes.as_deref_mut(),
+            cluster: self.cluster.as_deref_mut(),
         }
     }
 
     /// Returns the partition that is being compacted.
     pub fn compacted_stream(&self) -> Option<StreamId> {
-        self.owner.compactor.current()
+        self.replicas.compactor.current()
     }
 
     /// Forgets the requests to other nodes, so that their responses are dropped.
     pub fn forget_peer_requests(&mut self) {
-        (self.nodes.iter_mut()).for_each(|it| it.pending = Default::default());
+        (self.cluster.iter_mut()).for_each(|it| it.pending = Default::default());
     }
 
     /// Takes the report of the stages alone, which starts none of the other reports.

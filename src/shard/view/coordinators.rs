@@ -12,36 +12,37 @@ use thalweg_txn::TRANSACTIONS_TOPIC;
 impl BrokerView<'_> {
     /// Returns the shard and partition of an internal topic for `key`, if this node is its leader.
     pub fn local_coordinator(&self, topic: &str, key: &str) -> Result<(ShardId, u32), GroupError> {
-        let place = self.metadata.coordinator_partition(topic, key);
-        let place = place.ok_or(GroupError::NotCoordinator)?;
-        if self.metadata.is_leaderless(place.shard) {
+        let location = self.metadata.coordinator_partition(topic, key);
+        let location = location.ok_or(GroupError::NotCoordinator)?;
+        if self.metadata.is_leaderless(location.shard) {
             return Err(GroupError::NotAvailable);
         }
 
-        let is_sole = self.metadata.is_led_here(place)
-            && !(self.may_be_deposed && self.metadata.is_shared(place));
+        let is_sole = self.metadata.is_led_here(location)
+            && !(self.may_be_deposed && self.metadata.is_shared(location));
         if !is_sole && !is_planted("two coordinators") {
             return Err(GroupError::NotCoordinator);
         }
         // Only committed offsets are returned without a write, which a former leader cannot make.
-        if let (Some(nodes), Some(set), OFFSETS_TOPIC) = (self.nodes, place.set, topic)
-            && (nodes.fenced).may_still_answer(set, &nodes.peers, self.now.ticks)
+        if let (Some(cluster), Some(set), OFFSETS_TOPIC) = (self.cluster, location.set, topic)
+            && (cluster.fenced).may_still_answer(set, &cluster.peers, self.now.ticks)
         {
             return Err(GroupError::Loading);
         }
-        Ok((place.shard, place.partition))
+        Ok((location.shard, location.partition))
     }
 
     /// Returns each local shard that has partitions of an internal topic, with one of its
     /// partitions.
     pub fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
-        let topic = self.metadata.known().and_then(|known| known.topic(topic));
-        let places = topic.into_iter().flat_map(|topic| topic.partitions());
+        let topic = self.metadata.image().and_then(|image| image.topic(topic));
+        let locations = topic.into_iter().flat_map(|topic| topic.partitions());
         // Another node may have more shards.
-        let places = places.filter(|place| self.config.shards.contains(&place.shard));
-        let places = places.filter(|place| !self.metadata.is_leaderless(place.shard));
-        let homes: BTreeMap<ShardId, u32> =
-            places.map(|place| (place.shard, place.partition)).collect();
+        let locations = locations.filter(|location| self.config.shards.contains(&location.shard));
+        let locations = locations.filter(|location| !self.metadata.is_leaderless(location.shard));
+        let homes: BTreeMap<ShardId, u32> = locations
+            .map(|location| (location.shard, location.partition))
+            .collect();
         homes.into_iter().collect()
     }
 

@@ -32,7 +32,7 @@ pub struct BrokerView<'a> {
     pub metadata: &'a MetadataCopy,
     pub clients: &'a Clients,
     /// The cluster state, or `None` on a standalone node.
-    pub nodes: Option<&'a ClusterState>,
+    pub cluster: Option<&'a ClusterState>,
     /// Whether other nodes may have replaced this one as leader unnoticed.
     pub may_be_deposed: bool,
     pub now: Now,
@@ -40,30 +40,30 @@ pub struct BrokerView<'a> {
 
 impl<'a> BrokerView<'a> {
     /// Returns the metadata if it is loaded and this node is not standalone.
-    pub fn cluster(&self) -> Option<&Metadata> {
-        self.nodes.and(self.metadata.known())
+    pub fn cluster_metadata(&self) -> Option<&Metadata> {
+        self.cluster.and(self.metadata.image())
     }
 
     /// Returns the configured or joining peers that have no link and have never registered.
     pub fn never_seen(&self) -> Vec<Awaited> {
-        let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
+        let (Some(cluster), Some(image)) = (self.cluster, self.metadata.image()) else {
             return Vec::new();
         };
-        let mut missing = nodes.peers.awaited(self.now);
-        missing.retain(|one| !known.nodes().any(|(node, _)| node.0 == one.node));
+        let mut missing = cluster.peers.awaited(self.now);
+        missing.retain(|one| !image.nodes().any(|(node, _)| node.0 == one.node));
         missing
     }
 
     /// Returns the replica placement context, or `None` on a single node or before metadata is
     /// loaded.
     pub fn placement_context(&self) -> Option<PlacementContext<'a>> {
-        let nodes = self.nodes?;
+        let cluster = self.cluster?;
         let voters = &self.metadata.quorum.voters[..];
         Some(PlacementContext {
-            known: self.metadata.known()?,
+            known: self.metadata.image()?,
             broker: self.metadata.broker_config(self.config),
             decides_alone: voters.first().copied().filter(|_| voters.len() == 1),
-            listed: nodes.peers.node_count(),
+            listed: cluster.peers.node_count(),
         })
     }
 
@@ -93,7 +93,7 @@ impl<'a> BrokerView<'a> {
 
     /// Returns the command that creates the replica sets for `command`, if any are missing.
     pub fn missing_sets(&self, command: &Command) -> Option<Command> {
-        self.metadata.known()?.missing_sets(command)
+        self.metadata.image()?.missing_sets(command)
     }
 
     /// Returns this node's advertised address for a connection. Shards may have further ports.
@@ -103,7 +103,7 @@ impl<'a> BrokerView<'a> {
     }
 
     pub fn cluster_id(&self) -> StrBytes {
-        let id = self.metadata.known().map_or("", |known| known.cluster_id());
+        let id = self.metadata.image().map_or("", |image| image.cluster_id());
         StrBytes::from_string(id.to_owned())
     }
 

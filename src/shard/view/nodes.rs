@@ -50,25 +50,25 @@ impl ReplicaView {
 }
 
 impl BrokerView<'_> {
-    pub fn replica_view(&self, place: PartitionLocation, sees_shards: bool) -> ReplicaView {
-        let epoch = self.metadata.epoch_of(place).0;
-        if let Some(known) = self.cluster() {
-            let mut view = cluster_replica_view(known, place, epoch);
+    pub fn replica_view(&self, location: PartitionLocation, sees_shards: bool) -> ReplicaView {
+        let epoch = self.metadata.epoch_of(location).0;
+        if let Some(metadata) = self.cluster_metadata() {
+            let mut view = cluster_replica_view(metadata, location, epoch);
             if self.is_suspected(view.leader) {
                 view.leader = -1;
             }
-            if self.metadata.is_cut_off(place) {
+            if self.metadata.is_cut_off(location) {
                 view.mark_unreachable(&self.metadata.quorum.missed);
             }
             if sees_shards {
                 let ids = |node| Ids { node, ..self.ids() };
-                view.show_shards(|node| ids(node).of(known.shard_on(node, place), true));
+                view.show_shards(|node| ids(node).of(metadata.shard_on(node, location), true));
             }
             return view;
         }
-        let id = self.ids().of(place.shard, sees_shards);
+        let id = self.ids().of(location.shard, sees_shards);
         let replicas = vec![id];
-        if self.metadata.is_leaderless(place.shard) {
+        if self.metadata.is_leaderless(location.shard) {
             ReplicaView {
                 leader: -1,
                 epoch,
@@ -91,7 +91,7 @@ impl BrokerView<'_> {
     /// leader change is likely. A client that gets no leader retries soon, whereas one sent to a
     /// dead leader waits for seconds.
     pub fn is_suspected(&self, broker: i32) -> bool {
-        let peers = self.nodes.map(|nodes| &nodes.peers);
+        let peers = self.cluster.map(|cluster| &cluster.peers);
         let now = self.now.ticks;
         let contact = peers.and_then(|peers| peers.contact(NodeId::named_by(broker)?));
         contact.is_some_and(|contact| contact.is_suspected(now))
@@ -100,14 +100,14 @@ impl BrokerView<'_> {
     /// Returns the nodes that are suspected to have failed.
     pub fn suspected_nodes(&self) -> Vec<NodeId> {
         let now = self.now.ticks;
-        let nodes = self.nodes.iter();
-        nodes.flat_map(|it| it.peers.suspected(now)).collect()
+        let cluster = self.cluster.iter();
+        cluster.flat_map(|it| it.peers.suspected(now)).collect()
     }
 
     /// Returns the live brokers with their endpoints on this client's listener.
     pub fn brokers(&self, id: ConnectionId, sees_shards: bool) -> Vec<(i32, Endpoint)> {
         let local = self.endpoint(id);
-        if self.nodes.is_some() && self.metadata.known().is_some() {
+        if self.cluster.is_some() && self.metadata.image().is_some() {
             return self.brokers_matching(id, sees_shards, Metadata::is_live);
         }
         let shards = self.config.shards.len();
@@ -123,7 +123,7 @@ impl BrokerView<'_> {
 
     /// Returns the brokers of the cluster's nodes that are not live.
     pub fn missing_brokers(&self, id: ConnectionId) -> Vec<(i32, Endpoint)> {
-        self.brokers_matching(id, false, |known, node| !known.is_live(node))
+        self.brokers_matching(id, false, |metadata, node| !metadata.is_live(node))
     }
 
     /// Returns the brokers of the nodes that match `filter`, with their endpoints for this client.
@@ -133,12 +133,12 @@ impl BrokerView<'_> {
         sees_shards: bool,
         filter: impl Fn(&Metadata, NodeId) -> bool,
     ) -> Vec<(i32, Endpoint)> {
-        let Some(known) = self.cluster() else {
+        let Some(metadata) = self.cluster_metadata() else {
             return Vec::new();
         };
         let mut brokers = Vec::new();
-        let is_listed = |node| known.is_broker(node) && filter(known, node);
-        for (node, shards) in known.nodes().filter(|(node, _)| is_listed(*node)) {
+        let is_listed = |node| metadata.is_broker(node) && filter(metadata, node);
+        for (node, shards) in metadata.nodes().filter(|(node, _)| is_listed(*node)) {
             if let Some(endpoint) = self.endpoint_of(id, node) {
                 let ids = Ids { node, ..self.ids() }.shown(shards.len(), sees_shards);
                 brokers.extend(ids.map(|id| (id, endpoint.clone())));
@@ -160,24 +160,24 @@ impl BrokerView<'_> {
     /// Returns whether the broker has an endpoint for clients of this listener.
     pub fn is_reachable(&self, broker: i32, listener: Option<ListenerId>) -> bool {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
-        self.nodes.is_none() || other.is_none_or(|node| self.address_of(node, listener).is_some())
+        self.cluster.is_none() || other.is_none_or(|node| self.address_of(node, listener).is_some())
     }
 
     fn address_of(&self, node: NodeId, listener: Option<ListenerId>) -> Option<&ListenerAddress> {
         let addresses = &self.clients.listeners.addresses;
         let listener = listener.and_then(|listener| addresses.listener(listener));
         let name = listener.map_or("", |listener| &listener.name);
-        let known = self.metadata.known()?;
-        let local = known.member(self.config.node);
+        let image = self.metadata.image()?;
+        let local = image.member(self.config.node);
         let local = local.map_or(&[][..], |local| &local.listeners);
-        matching_listener(name, local, &known.member(node)?.listeners)
+        matching_listener(name, local, &image.member(node)?.listeners)
     }
 
     /// Returns the `broker.rack` of the node with this broker id.
     pub fn rack_of(&self, broker: i32) -> Option<StrBytes> {
         let other = NodeId::of_broker(broker).filter(|node| *node != self.config.node);
-        let rack = match other.filter(|_| self.nodes.is_some()) {
-            Some(node) => self.metadata.known()?.member(node)?.rack.as_deref(),
+        let rack = match other.filter(|_| self.cluster.is_some()) {
+            Some(node) => self.metadata.image()?.member(node)?.rack.as_deref(),
             None => self.config.rack(),
         };
         rack.map(|rack| StrBytes::from_string(rack.to_owned()))
@@ -200,17 +200,21 @@ fn matching_listener<'a>(
     })
 }
 
-fn cluster_replica_view(known: &Metadata, place: PartitionLocation, epoch: i32) -> ReplicaView {
+fn cluster_replica_view(
+    metadata: &Metadata,
+    location: PartitionLocation,
+    epoch: i32,
+) -> ReplicaView {
     let ids = |nodes: &[NodeId]| {
         nodes
             .iter()
             .map(|node| node.broker_id())
             .collect::<Vec<_>>()
     };
-    let Some(set) = place.set.and_then(|set| known.set(set)) else {
-        let founder: Vec<NodeId> = known.founder().into_iter().collect();
-        let is_there = founder.iter().all(|node| known.is_live(*node));
-        let leads = is_there && !known.is_lost(place);
+    let Some(set) = location.set.and_then(|set| metadata.set(set)) else {
+        let founder: Vec<NodeId> = metadata.founder().into_iter().collect();
+        let is_there = founder.iter().all(|node| metadata.is_live(*node));
+        let leads = is_there && !metadata.is_lost(location);
         let all = ids(&founder);
         return ReplicaView {
             leader: all.first().copied().filter(|_| leads).unwrap_or(-1),
@@ -222,7 +226,7 @@ fn cluster_replica_view(known: &Metadata, place: PartitionLocation, epoch: i32) 
         };
     };
     let gone: Vec<NodeId> = (set.nodes.iter().copied())
-        .filter(|node| !known.is_live(*node))
+        .filter(|node| !metadata.is_live(*node))
         .collect();
     // As in Kafka, a replica that may have lost its page cache is only a last known ELR.
     let is_complete = |node: &NodeId| !set.is_relaxed || !set.candidates.restarted.contains(node);

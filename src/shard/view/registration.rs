@@ -13,10 +13,10 @@ use thalweg_cluster::{
 impl BrokerView<'_> {
     /// Returns the command that registers this incarnation, or `None` on a standalone node.
     pub fn registration(&self) -> Option<Command> {
-        let nodes = self.nodes?;
-        let config = nodes.peers.config();
+        let cluster = self.cluster?;
+        let config = cluster.peers.config();
         let peer = config.peer(self.config.node);
-        let (offline_shards, free_space) = nodes.storage.report();
+        let (offline_shards, free_space) = cluster.storage.report();
         let facts = Arc::new(Registration {
             process: config.process,
             state: NodeState::Live,
@@ -42,28 +42,28 @@ impl BrokerView<'_> {
     /// Returns whether this incarnation is live, and the metadata lacks its current offline shards,
     /// free space, listeners or supported metadata version.
     pub fn is_registration_outdated(&self) -> bool {
-        let known = self.metadata.known();
-        let member = known.and_then(|known| known.member(self.config.node));
-        let (Some(nodes), Some(member)) = (self.nodes, member) else {
+        let image = self.metadata.image();
+        let member = image.and_then(|image| image.member(self.config.node));
+        let (Some(cluster), Some(member)) = (self.cluster, member) else {
             return false;
         };
-        let (offline_shards, free_space) = nodes.storage.report();
+        let (offline_shards, free_space) = cluster.storage.report();
         // A controller running an older release does not record the metadata version.
         let is_current = (&member.troubled, member.room) == (&offline_shards, free_space)
-            && member.level == nodes.peers.config().metadata_version()
-            && member.listeners == self.registered_listeners(nodes.peers.config())
+            && member.level == cluster.peers.config().metadata_version()
+            && member.listeners == self.registered_listeners(cluster.peers.config())
             && member.cleanup_defaults.is_some() == self.registers_cleanup_defaults()
             && member.cleanup_resumes_at == self.metadata.history.cleanup_resumes_at
             && member.relaxes_by_default == self.metadata.topic_configs.relax_by_default();
         // A fenced node reports when it rejoins, and a stopping node leads nothing.
-        !is_current && nodes.local_state(known) == Some(NodeState::Live)
+        !is_current && cluster.local_state(image) == Some(NodeState::Live)
     }
 
     /// Returns false while a node is known to run an earlier release. It would drop the defaults
     /// from its copy of the metadata, and not get them again after its upgrade.
     fn registers_cleanup_defaults(&self) -> bool {
-        let known = self.metadata.known();
-        known.is_none_or(|it| it.registrations().all(|it| it.level >= LAST_COPY_VERSION))
+        let image = self.metadata.image();
+        image.is_none_or(|it| it.registrations().all(|it| it.level >= LAST_COPY_VERSION))
     }
 
     /// Returns the current listeners to register. All but the first can change at runtime.

@@ -13,7 +13,7 @@ use thalweg_cluster::roster::RosterCommand;
 impl BrokerView<'_> {
     /// Returns the configured role of this node.
     pub fn role(&self) -> Role {
-        self.nodes
+        self.cluster
             .map_or(Role::Combined, |it| it.peers.config().role)
     }
 
@@ -29,8 +29,10 @@ impl BrokerView<'_> {
 
     /// Returns the static config that a separate controller enforces, if its brokers change that.
     pub fn config_of_brokers(&self) -> Option<BrokerConfig> {
-        let known = self.cluster().filter(|_| self.role() == Role::Controller)?;
-        let defaults = known.broker_defaults();
+        let metadata = self
+            .cluster_metadata()
+            .filter(|_| self.role() == Role::Controller)?;
+        let defaults = metadata.broker_defaults();
         let applies = defaults != BrokerDefaults::default();
         (applies && !is_planted("the controller's minimum applies"))
             .then(|| with_defaults(&self.config.broker, defaults))
@@ -38,11 +40,11 @@ impl BrokerView<'_> {
 
     /// Returns the broker ids and peer addresses of the separate controllers.
     pub fn controllers(&self) -> Vec<(i32, Endpoint)> {
-        let Some(known) = self.cluster() else {
+        let Some(metadata) = self.cluster_metadata() else {
             return Vec::new();
         };
-        let nodes = known.roster().controllers.iter();
-        let peers = nodes.filter_map(|node| Peer::at(*node, &known.member(*node)?.peer));
+        let nodes = metadata.roster().controllers.iter();
+        let peers = nodes.filter_map(|node| Peer::at(*node, &metadata.member(*node)?.peer));
         let endpoint = |it: Peer| (it.node.broker_id(), Endpoint::new(&it.host, it.port));
         peers.map(endpoint).collect()
     }

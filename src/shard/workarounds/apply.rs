@@ -30,11 +30,11 @@ const HIDE_LEADERS_FOR: Span = Span::millis(60);
 impl Shard {
     /// Schedules the disconnects for a node that is being fenced because it is silent.
     pub(crate) fn schedule_disconnects(&mut self, silent: NodeId) {
-        let Some(known) = self.metadata.known() else {
+        let Some(image) = self.metadata.image() else {
             return;
         };
-        let is_ahead = |node| node < self.config.node && node != silent && known.is_live(node);
-        let is_first = !known.brokers().any(is_ahead);
+        let is_ahead = |node| node < self.config.node && node != silent && image.is_live(node);
+        let is_first = !image.brokers().any(is_ahead);
         let connections = &self.clients.connections;
         let mut ids = connections.ids();
         ids.retain(|id| connections.needs(*id, Workaround::Disconnect));
@@ -90,7 +90,7 @@ impl Shard {
     ) {
         self.requests.disconnects.cancel(id);
         let now = self.turn.now.ticks;
-        let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
+        let mut contacts = self.cluster.iter().flat_map(|it| it.peers.contacts());
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         if is_producer
             && contacts.any(|(_, contact)| contact.has_just_ended(now))
@@ -105,7 +105,7 @@ impl BrokerView<'_> {
     /// Returns whether a Metadata request that arrived at `received_at` must still wait.
     /// `is_scheduled` is true if its connection is scheduled for a disconnect.
     pub(crate) fn must_metadata_wait(&self, received_at: Ticks, is_scheduled: bool) -> bool {
-        let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
+        let (Some(cluster), Some(image)) = (self.cluster, self.metadata.image()) else {
             return false;
         };
         if self.now.ticks >= received_at + METADATA_WAIT_MAX {
@@ -113,8 +113,8 @@ impl BrokerView<'_> {
         }
         // The client was told that there is no leader, and would be told the same again.
         let is_early = is_scheduled && self.hides_leaders();
-        let leads = |node: NodeId| known.sets().any(|set| set.leader == Some(node));
-        let mut contacts = nodes.peers.contacts();
+        let leads = |node: NodeId| image.sets().any(|set| set.leader == Some(node));
+        let mut contacts = cluster.peers.contacts();
         is_early
             || contacts
                 .any(|(node, it)| it.link.is_some() && it.alive_at < received_at && leads(node))
@@ -122,17 +122,17 @@ impl BrokerView<'_> {
 
     /// Returns whether `hides_leader_of` holds for some partitions.
     pub(crate) fn hides_leaders(&self) -> bool {
-        let mut contacts = self.nodes.iter().flat_map(|it| it.peers.contacts());
+        let mut contacts = self.cluster.iter().flat_map(|it| it.peers.contacts());
         contacts.any(|(_, contact)| contact.has_died_within(HIDE_LEADERS_FOR, self.now.ticks))
     }
 
     /// Whether the partition is reported without a leader, as its preferred leader has just died.
-    pub(crate) fn hides_leader_of(&self, place: PartitionLocation) -> bool {
-        let (Some(nodes), Some(known)) = (self.nodes, self.metadata.known()) else {
+    pub(crate) fn hides_leader_of(&self, location: PartitionLocation) -> bool {
+        let (Some(cluster), Some(image)) = (self.cluster, self.metadata.image()) else {
             return false;
         };
-        let set = place.set.and_then(|set| known.set(set));
-        let preferred = set.and_then(|set| nodes.peers.contact(*set.nodes.first()?));
+        let set = location.set.and_then(|set| image.set(set));
+        let preferred = set.and_then(|set| cluster.peers.contact(*set.nodes.first()?));
         preferred.is_some_and(|it| it.has_died_within(HIDE_LEADERS_FOR, self.now.ticks))
     }
 

@@ -297,5 +297,5 @@ pub fn topic_name<'a>(metadata: &'a MetadataCopy, name: &'a str, id: Uuid) -> Op
     if id.is_nil() {
         return Some(name);
     }
-    Some(&metadata.known()?.topic_by_id(id)?.name)
+    Some(&metadata.image()?.topic_by_id(id)?.name)
 }

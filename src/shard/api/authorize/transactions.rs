@@ -58,8 +58,8 @@ pub fn add_partitions(check: &mut Check<'_>, request: &AddPartitionsToTxnRequest
     let results = topics.iter().zip(denials).map(|(topic, denial)| {
         let found = check.metadata.topic_named(&topic.name).ok();
         let partitions = topic.partitions.iter().map(|index| {
-            let place = found.and_then(|it| check.metadata.find_partition(it, *index).ok());
-            let otherwise = match place {
+            let location = found.and_then(|it| check.metadata.find_partition(it, *index).ok());
+            let otherwise = match location {
                 Some(_) => ErrorCode::OperationNotAttempted,
                 None => ErrorCode::UnknownTopicOrPartition,
             };

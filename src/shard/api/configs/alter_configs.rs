@@ -61,7 +61,7 @@ impl Shard {
         context: RequestContext,
         request: AlterConfigsRequest,
     ) {
-        let Some(known) = self.metadata.known() else {
+        let Some(known) = self.metadata.image() else {
             return self.send_reply(context, AlterConfigsCall::new(context).finish(&[]));
         };
         let alterable = alterable(&self.config, known);
@@ -78,7 +78,7 @@ impl Shard {
         context: RequestContext,
         request: IncrementalAlterConfigsRequest,
     ) {
-        let Some(known) = self.metadata.known() else {
+        let Some(known) = self.metadata.image() else {
             return self.send_reply(context, AlterConfigsCall::new(context).finish(&[]));
         };
         let alterable = alterable(&self.config, known);
@@ -171,7 +171,7 @@ fn check_alteration(
     memory: &mut ConfigMemory,
 ) -> Result<Alteration, ApiError> {
     let alteration = alteration.map_err(|error| ApiError::from(&error))?;
-    let (Alteration::Command(command), Some(known)) = (&alteration, metadata.known()) else {
+    let (Alteration::Command(command), Some(known)) = (&alteration, metadata.image()) else {
         return Ok(alteration);
     };
     match known.decide(command) {

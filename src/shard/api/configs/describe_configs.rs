@@ -148,7 +148,7 @@ fn describe_resource(
         }
         Some(ResourceKind::Group) => {
             let nothing = Overrides::new();
-            let known = view.metadata.known();
+            let known = view.metadata.image();
             let set = known.map_or(&nothing, |known| known.group_overrides(name));
             let configs = GroupValues { set, broker }.describe(wanted);
             Ok(configs.map(show).collect())

@@ -48,14 +48,14 @@ pub fn list_config_resources(
 fn names_of(view: &BrokerView<'_>, kind: ResourceKind) -> Vec<String> {
     match kind {
         ResourceKind::Topic => {
-            let topics = view.metadata.known().into_iter().flat_map(Metadata::topics);
+            let topics = view.metadata.image().into_iter().flat_map(Metadata::topics);
             topics.map(|topic| topic.name.to_string()).collect()
         }
         ResourceKind::Broker | ResourceKind::BrokerLogger => {
             vec![view.config.node.broker_id().to_string()]
         }
         ResourceKind::Group => {
-            let known = view.metadata.known().into_iter();
+            let known = view.metadata.image().into_iter();
             let groups = known.flat_map(Metadata::configured_groups);
             groups.map(|(group, _)| group.to_string()).collect()
         }

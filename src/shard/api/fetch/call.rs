@@ -70,7 +70,7 @@ pub struct SessionCursor {
     pub full: bool,
     /// The session's id for each entry of `FetchCall::parts`.
     pub parts: Vec<PartId>,
-    pub places: IdMap<PartId, PartIndex>,
+    pub part_indexes: IdMap<PartId, PartIndex>,
     pub topics: HashMap<Arc<SessionTopic>, usize>,
     /// The request topic that is currently being parsed.
     pub topic: Option<Arc<SessionTopic>>,
@@ -89,7 +89,7 @@ impl SessionCursor {
             id,
             full,
             parts: Vec::with_capacity(requested),
-            places: IdMap::with_capacity_and_hasher(requested, Default::default()),
+            part_indexes: IdMap::with_capacity_and_hasher(requested, Default::default()),
             topics: HashMap::new(),
             topic: None,
             next_key: 0,
@@ -193,8 +193,8 @@ impl FetchCall {
     }
 
     /// Sets or replaces a partition's result and updates the totals.
-    pub fn set_outcome(&mut self, place: PartIndex, outcome: Result<FetchedPart, ApiError>) {
-        let part = &mut self.parts[place.0 as usize];
+    pub fn set_outcome(&mut self, part_index: PartIndex, outcome: Result<FetchedPart, ApiError>) {
+        let part = &mut self.parts[part_index.0 as usize];
         let before = part.found();
         part.outcome = Some(outcome);
         self.found.replace(before, part.found());

@@ -243,10 +243,10 @@ impl Shard {
             return;
         };
         if let Some(cursor) = &mut call.session {
-            let known = changed
+            let in_session = changed
                 .iter()
-                .filter(|part| cursor.places.contains_key(*part));
-            cursor.changed.extend(known);
+                .filter(|part| cursor.part_indexes.contains_key(*part));
+            cursor.changed.extend(in_session);
         }
         if !call.is_scanning() {
             self.read_next_slice(token);
@@ -258,10 +258,10 @@ impl Shard {
 fn owners_of(metadata: &MetadataCopy, request: &FetchRequest) -> impl Iterator<Item = ShardId> {
     request.topics.iter().flat_map(move |topic| {
         let found = metadata.find_topic(&topic.topic, topic.topic_id).ok();
-        let places = topic.partitions.iter();
-        places.filter_map(move |one| {
-            let place = metadata.led_partition(found?, one.partition).ok();
-            place.map(|place| place.shard)
+        let partitions = topic.partitions.iter();
+        partitions.filter_map(move |one| {
+            let location = metadata.led_partition(found?, one.partition).ok();
+            location.map(|location| location.shard)
         })
     })
 }
@@ -336,8 +336,8 @@ impl FetchCall {
             }),
         };
         let new = PartIndex(self.parts.len() as u32);
-        let place = *cursor.places.entry(id).or_insert(new);
-        if place == new {
+        let part_index = *cursor.part_indexes.entry(id).or_insert(new);
+        if part_index == new {
             cursor.parts.push(id);
             self.parts.push(Part {
                 topic,
@@ -354,12 +354,12 @@ impl FetchCall {
                 let request = read_request(part.position, self.isolation);
                 let stream = location.stream;
                 self.owner_mut(location.shard).parts.push(FetchPart {
-                    place,
+                    place: part_index,
                     stream,
                     ask: request,
                 });
             }
-            Err(error) => self.set_outcome(place, Err(error)),
+            Err(error) => self.set_outcome(part_index, Err(error)),
         }
     }
 }

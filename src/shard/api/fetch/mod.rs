@@ -249,12 +249,12 @@ impl Shard {
         call.time_result(&mut self.clients, (from, disk), &parts, self.turn.now.ticks);
         let mut damaged = Vec::new();
         let before = call.found.bytes;
-        for (place, outcome) in parts {
+        for (part_index, outcome) in parts {
             if let Err(error @ LogError::Journal(_)) = &outcome {
-                let part = &call.parts[place.0 as usize];
+                let part = &call.parts[part_index.0 as usize];
                 damaged.push((call.topics[part.topic].clone(), part.index, *error));
             }
-            call.set_outcome(place, outcome.map_err(ApiError::from));
+            call.set_outcome(part_index, outcome.map_err(ApiError::from));
         }
         let Some(state) = call.owners.get_mut(&from) else {
             return;
@@ -273,7 +273,8 @@ impl Shard {
                 .find_topic(&name, id)
                 .map(|topic| topic.name.to_string());
             let topic = found.unwrap_or_else(|_| name.to_string());
-            self.owner.report_damaged_fetch(&topic, partition, &error);
+            self.replicas
+                .report_damaged_fetch(&topic, partition, &error);
         }
         self.continue_fetch(token);
     }
@@ -289,7 +290,13 @@ impl Shard {
     ) {
         let turn = &mut self.turn;
         if self.share_partitions.awaits(token) {
-            return (self.share_partitions).on_records_read(token, parts, waits, &self.owner, turn);
+            return (self.share_partitions).on_records_read(
+                token,
+                parts,
+                waits,
+                &self.replicas,
+                turn,
+            );
         }
         if waits {
             turn.send(from, Message::Unwatch { token });
@@ -402,14 +409,14 @@ impl MetadataCopy {
         version: i16,
         any_replica: bool,
     ) -> Result<PartitionLocation, ApiError> {
-        let place = self.served_partition(topic, index, any_replica)?;
+        let location = self.served_partition(topic, index, any_replica)?;
         let stored_in = || self.topic_configs.of(topic).compression;
         if version < ZSTD_SINCE && stored_in() == Some(Codec::Zstd) {
             let code = ErrorCode::UnsupportedCompressionType;
             let message = "the topic is stored in zstd, which needs Fetch version 10 or later";
             return Err(ApiError::new(code, message));
         }
-        Ok(place)
+        Ok(location)
     }
 }
 
@@ -470,8 +477,8 @@ impl FetchCall {
         }
         let mut with_records = parts.iter();
         let found = with_records.find(|it| it.1.as_ref().is_ok_and(|it| !it.batches.is_empty()));
-        if let Some((place, _)) = found.or(parts.first()) {
-            let (name, id) = &self.topics[self.parts[place.0 as usize].topic];
+        if let Some((part_index, _)) = found.or(parts.first()) {
+            let (name, id) = &self.topics[self.parts[part_index.0 as usize].topic];
             timing.set_topic(name, *id);
         }
     }

@@ -58,7 +58,7 @@ impl Shard {
     /// Classifies a fetch's rack. As in Kafka, only the leader needs `replica.selector.class`.
     pub(super) fn client_rack(&self, request: &FetchRequest) -> ClientRack {
         let rack = request.rack_id.as_str();
-        if rack.is_empty() || self.nodes.is_none() {
+        if rack.is_empty() || self.cluster.is_none() {
             return ClientRack::Unused;
         }
         if is_from_replica(request) || !self.metadata.is_current {
@@ -79,7 +79,7 @@ impl Shard {
     /// that has lost the quorum may follow a deposed leader, so it serves none. Runs after each
     /// metadata change and at each tick.
     pub(crate) fn update_readable_sets(&mut self) {
-        let (Some(nodes), Some(known)) = (&self.nodes, self.metadata.known()) else {
+        let (Some(cluster), Some(image)) = (&self.cluster, self.metadata.image()) else {
             return;
         };
         if self.config.rack().is_none() {
@@ -87,13 +87,13 @@ impl Shard {
         }
         let is_cut_off = self.metadata.quorum.is_cut_off() && !is_planted("a minority serves");
         let is_in_sync = |set: &SetId| {
-            let set = known.set(*set);
+            let set = image.set(*set);
             set.is_some_and(|set| set.is_in_sync(self.config.node))
                 || is_planted("a follower serves outside the ISR")
         };
-        let sets = nodes.replicator.reconciled_sets();
+        let sets = cluster.replicator.reconciled_sets();
         let sets: BTreeSet<SetId> = sets.filter(|set| !is_cut_off && is_in_sync(set)).collect();
-        self.owner.partitions.set_readable_sets(&sets);
+        self.replicas.partitions.set_readable_sets(&sets);
     }
 
     /// Replaces the results of the partitions that a follower in the consumer's rack is to serve.
@@ -107,15 +107,15 @@ impl Shard {
             return;
         };
         let (client, now) = (call.context.connection, self.turn.now.ticks);
-        for (place, result) in results {
+        for (part_index, result) in results {
             let (ClientRack::Remote(rack), Ok(fetched)) = (&mut call.rack, &*result) else {
                 continue;
             };
-            let (part, plan) = (&call.parts[place.0 as usize], fetched.plan);
+            let (part, plan) = (&call.parts[part_index.0 as usize], fetched.plan);
             let (name, id) = &call.topics[part.topic];
             let view = self.view();
-            let place = view.place_of((name, *id), part.index);
-            let follower = place.and_then(|it| view.follower_in(&rack.name, it, client));
+            let part_index = view.location_of((name, *id), part.index);
+            let follower = part_index.and_then(|it| view.follower_in(&rack.name, it, client));
             let Some(follower) = follower else { continue };
             if rack.redirected.contains_key(&plan.stream)
                 || (self.requests.redirects).try_redirect((client, plan.stream), now)
@@ -146,13 +146,13 @@ impl BrokerView<'_> {
                 if partition.error == ErrorCode::None {
                     return None;
                 }
-                let place = self.place_of(name, partition.index)?;
+                let location = self.location_of(name, partition.index)?;
                 let node = match rack {
                     ClientRack::Unused => None,
-                    ClientRack::Local => self.return_to_leader(place, partition),
-                    ClientRack::Remote(rack) => rack.complete_redirect(place, partition),
+                    ClientRack::Local => self.return_to_leader(location, partition),
+                    ClientRack::Remote(rack) => rack.complete_redirect(location, partition),
                 }?;
-                let shard = self.metadata.known()?.shard_on(node, place);
+                let shard = self.metadata.image()?.shard_on(node, location);
                 Some(Ids { node, ..self.ids() }.of(shard, self.sees_shards(client)))
             };
             let replicas = topic.partitions.iter_mut().map(&mut replica_for);
@@ -166,10 +166,10 @@ impl BrokerView<'_> {
     /// replica is named, and Java stays after UNKNOWN_LEADER_EPOCH.
     fn return_to_leader(
         &self,
-        place: PartitionLocation,
+        location: PartitionLocation,
         partition: &mut PartitionReply,
     ) -> Option<NodeId> {
-        let leader = self.cluster()?.set(place.set?)?.leader;
+        let leader = self.cluster_metadata()?.set(location.set?)?.leader;
         if leader == Some(self.config.node) {
             return None;
         }
@@ -191,7 +191,7 @@ impl BrokerView<'_> {
         }
     }
 
-    fn place_of(&self, (name, id): (&str, Uuid), index: i32) -> Option<PartitionLocation> {
+    fn location_of(&self, (name, id): (&str, Uuid), index: i32) -> Option<PartitionLocation> {
         let topic = self.metadata.find_topic(name, id).ok()?;
         self.metadata.find_partition(topic, index).ok()
     }
@@ -201,30 +201,30 @@ impl BrokerView<'_> {
     fn follower_in(
         &self,
         rack: &str,
-        place: PartitionLocation,
+        location: PartitionLocation,
         client: ConnectionId,
     ) -> Option<NodeId> {
-        let known = self.cluster()?;
-        let set = known.set(place.set?)?;
+        let metadata = self.cluster_metadata()?;
+        let set = metadata.set(location.set?)?;
         // Below the minimum ISR, a follower may never learn the high watermark.
         if set.leader != Some(self.config.node) || !set.has_min_isr() {
             return None;
         }
         let is_in_rack = |node: &&NodeId| {
-            let member = known
+            let member = metadata
                 .member(**node)
                 .filter(|it| it.level >= ELASTIC_VERSION);
             member.is_some_and(|it| it.rack.as_deref() == Some(rack))
         };
         let is_available = |node: &&NodeId| {
             set.is_in_sync(**node)
-                && known.is_live(**node)
+                && metadata.is_live(**node)
                 && !self.is_suspected(node.broker_id())
                 && self.endpoint_of(client, **node).is_some()
         };
         let followers = set.nodes.iter().filter(is_in_rack).filter(is_available);
         let followers: Vec<&NodeId> = followers.collect();
-        let chosen = place.stream.0.checked_rem(followers.len() as u64)?;
+        let chosen = location.stream.0.checked_rem(followers.len() as u64)?;
         Some(*followers[chosen as usize])
     }
 }
@@ -233,10 +233,10 @@ impl RemoteRack {
     /// Gives a redirected partition its offsets in place of the error, and returns its follower.
     fn complete_redirect(
         &self,
-        place: PartitionLocation,
+        location: PartitionLocation,
         partition: &mut PartitionReply,
     ) -> Option<NodeId> {
-        let redirect = self.redirected.get(&place.stream);
+        let redirect = self.redirected.get(&location.stream);
         let (node, plan) =
             redirect.filter(|_| partition.error == ErrorCode::NotLeaderOrFollower)?;
         partition.error = ErrorCode::None;

@@ -41,8 +41,8 @@ impl Redirects {
             self.recent.retain(|_, it| it.expires > now);
             self.sweep_at = now + RETURN_WINDOW;
         }
-        let known = self.recent.get_mut(&consumer);
-        if let Some(redirect) = known.filter(|it| it.expires > now) {
+        let recent = self.recent.get_mut(&consumer);
+        if let Some(redirect) = recent.filter(|it| it.expires > now) {
             if !std::mem::replace(&mut redirect.has_returned, true) {
                 redirect.expires = now + LEADER_SERVES;
             }

@@ -78,7 +78,7 @@ impl ReplyBuilder {
         if session.is_none() {
             self.session = None;
         }
-        for (place, part) in self.parts.by_ref().take(limit) {
+        for (index, part) in self.parts.by_ref().take(limit) {
             let outcome = match part.outcome {
                 Some(outcome) => outcome,
                 // An unread partition stays due for the session's next fetch.
@@ -101,7 +101,7 @@ impl ReplyBuilder {
             };
             if let (Some(cursor), Some(session)) = (&self.session, &mut session) {
                 let has_changed =
-                    session.record_result(cursor.parts[place], summarize(&reply, more));
+                    session.record_result(cursor.parts[index], summarize(&reply, more));
                 if !has_changed && !cursor.full {
                     continue;
                 }

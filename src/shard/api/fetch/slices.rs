@@ -246,7 +246,7 @@ impl FetchCall {
                 Some(address) => metadata.set_aside_copy(found, index, address),
             }
         });
-        let place = PartIndex(self.parts.len() as u32);
+        let part_index = PartIndex(self.parts.len() as u32);
         self.parts.push(Part {
             topic,
             index: partition.partition,
@@ -255,13 +255,13 @@ impl FetchCall {
         match found {
             Ok(location) => {
                 let part = FetchPart {
-                    place,
+                    place: part_index,
                     stream: location.stream,
                     ask: read_request(position_of(partition), self.isolation),
                 };
                 self.owner_mut(location.shard).parts.push(part);
             }
-            Err(error) => self.set_outcome(place, Err(error)),
+            Err(error) => self.set_outcome(part_index, Err(error)),
         }
     }
 

@@ -59,11 +59,11 @@ impl Shard {
             topic,
             keys,
         };
-        let found = self.metadata.known().and_then(|known| known.topic(topic));
+        let found = self.metadata.image().and_then(|image| image.topic(topic));
 
         // If this node is isolated, send the client to another broker.
         let is_cut_off = match found {
-            Some(topic) => (topic.partitions()).any(|place| self.metadata.is_cut_off(place)),
+            Some(topic) => (topic.partitions()).any(|location| self.metadata.is_cut_off(location)),
             // The topic cannot be created without the controller.
             None => self.metadata.quorum.is_cut_off(),
         };
@@ -127,8 +127,8 @@ fn coordinator_of(
     key: &str,
 ) -> Option<Coordinator> {
     let leader = view
-        .cluster()
-        .and_then(|known| known.leader_of(view.metadata.coordinator_partition(topic, key)?));
+        .cluster_metadata()
+        .and_then(|metadata| metadata.leader_of(view.metadata.coordinator_partition(topic, key)?));
     let node = leader.map_or(view.config.node, |(node, _)| node);
     let endpoint = view.endpoint_of(id, node)?;
     let layout = view.config.layout;

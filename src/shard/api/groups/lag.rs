@@ -19,7 +19,7 @@ impl Shard {
         if is_stopping || !self.lag.as_mut().is_some_and(|lag| lag.wake(now)) {
             return;
         }
-        let version = self.metadata.known().map_or(0, |it| it.metadata_version());
+        let version = self.metadata.image().map_or(0, |it| it.metadata_version());
         let may_query_peers = version >= BACKLOG_VERSION;
         let lag = self.lag.as_ref();
         let slice = lag.and_then(|lag| lag.next_slice(&self.view(), &self.coordinators));
@@ -62,24 +62,24 @@ impl Shard {
 
     /// Answers the queries about partitions that this shard is sure to lead.
     fn backlogs(&mut self, queries: &[BacklogQuery]) -> Vec<Option<Backlog>> {
-        let owner = &mut self.owner;
-        let is_serving = self.metadata.is_current && !owner.has_failed();
-        let may_be_deposed = owner.may_be_deposed(self.turn.now.ticks);
+        let replicas = &mut self.replicas;
+        let is_serving = self.metadata.is_current && !replicas.has_failed();
+        let may_be_deposed = replicas.may_be_deposed(self.turn.now.ticks);
         let backlogs = queries.iter().map(|query| {
-            if !is_serving || may_be_deposed && owner.partitions.is_shared(query.stream) {
+            if !is_serving || may_be_deposed && replicas.partitions.is_shared(query.stream) {
                 return None;
             }
-            owner.partitions.backlog(&mut owner.journal, *query)
+            replicas.partitions.backlog(&mut replicas.journal, *query)
         });
         backlogs.collect()
     }
 
     /// Lists the changed partitions, unless this shard may no longer lead the others.
     fn changes(&mut self, since: Generation) -> ChangedStreams {
-        let (owner, now) = (&mut self.owner, self.turn.now);
-        let mut changes = (owner.journal).changed_since(since, LAG_CHANGES_PER_LEADER_MAX, now);
-        let is_serving = self.metadata.is_current && !owner.has_failed();
-        if !is_serving || owner.may_be_deposed(now.ticks) {
+        let (replicas, now) = (&mut self.replicas, self.turn.now);
+        let mut changes = (replicas.journal).changed_since(since, LAG_CHANGES_PER_LEADER_MAX, now);
+        let is_serving = self.metadata.is_current && !replicas.has_failed();
+        if !is_serving || replicas.may_be_deposed(now.ticks) {
             changes.streams = None;
         }
         // The coordinator then only has to merge the lists.

@@ -159,10 +159,10 @@ impl Shard {
         }
         let call = Call::Group(Box::new(call));
         let token = self.requests.calls.start(call, &mut self.turn);
-        for (place, (shard, partition), request) in routable {
+        for (part_index, (shard, partition), request) in routable {
             let message = Message::Group {
                 token,
-                place,
+                place: part_index,
                 partition,
                 topic_ids: committed_topic_ids(&self.metadata, &request),
                 ask: Box::new(request),
@@ -176,7 +176,7 @@ impl Shard {
     /// deletion would be inherited by a recreated topic.
     pub(crate) fn on_group_request(
         &mut self,
-        (from, token, place): (ShardId, Token, PartIndex),
+        (from, token, part_index): (ShardId, Token, PartIndex),
         partition: u32,
         request: GroupRequest,
         topic_ids: &[Uuid],
@@ -186,7 +186,7 @@ impl Shard {
             .all(|id| self.metadata.find_topic("", *id).is_ok())
         {
             return (self.coordinators.groups).on_request(
-                (from, token, place),
+                (from, token, part_index),
                 partition,
                 request,
                 &mut self.turn,
@@ -194,7 +194,7 @@ impl Shard {
         }
         let message = Message::Grouped {
             token,
-            place,
+            place: part_index,
             answer: Box::new(request.refused(GroupError::Loading)),
         };
         self.turn.send(from, message);
@@ -204,7 +204,7 @@ impl Shard {
     pub(crate) fn on_group_response(
         &mut self,
         token: Token,
-        place: PartIndex,
+        part_index: PartIndex,
         response: GroupResponse,
     ) {
         if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
@@ -213,7 +213,7 @@ impl Shard {
         let Some(Call::Group(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        call.record(place, response);
+        call.record(part_index, response);
         if call.is_complete()
             && let Some(Call::Group(call)) = self.requests.calls.close(token)
         {
@@ -241,13 +241,13 @@ impl Shard {
                 streams_groups::describe_reply(to, groups, responses)
             }
             ReplyKind::Leave(leavers) => members::leave_reply(to, leavers, responses),
-            ReplyKind::Commit(places) => offsets::commit_reply(to, places, responses),
-            ReplyKind::CommitInTransaction(places) => {
-                offsets::txn_commit_reply(call.context, places, responses)
+            ReplyKind::Commit(checked) => offsets::commit_reply(to, checked, responses),
+            ReplyKind::CommitInTransaction(checked) => {
+                offsets::txn_commit_reply(call.context, checked, responses)
             }
             ReplyKind::Fetch(groups) => {
                 let has_ids = offsets::has_topic_ids(call.context);
-                let ids_from = self.metadata.known().filter(|_| has_ids);
+                let ids_from = self.metadata.image().filter(|_| has_ids);
                 offset_fetch::fetch_reply(to, ids_from, groups, responses)
             }
             ReplyKind::Describe(groups) => describe::describe_reply(to, groups, responses),
@@ -255,7 +255,7 @@ impl Shard {
             ReplyKind::Delete(groups, shares) => {
                 describe::delete_reply(to, groups, shares, responses)
             }
-            ReplyKind::DeleteOffsets(places) => offsets::delete_reply(to, places, responses),
+            ReplyKind::DeleteOffsets(checked) => offsets::delete_reply(to, checked, responses),
         };
         self.send_frame(call.context, frame);
     }
@@ -263,11 +263,11 @@ impl Shard {
 
 /// Returns the ids of the topics for which a request commits offsets.
 fn committed_topic_ids(metadata: &MetadataCopy, request: &GroupRequest) -> Box<[Uuid]> {
-    let (GroupRequest::Commit(commit), Some(known)) = (request, metadata.known()) else {
+    let (GroupRequest::Commit(commit), Some(image)) = (request, metadata.image()) else {
         return Box::default();
     };
     let topics = (commit.offsets).chunk_by(|one, next| one.place.0 == next.place.0);
-    let topics = topics.filter_map(|offsets| known.topic(&offsets[0].place.0));
+    let topics = topics.filter_map(|offsets| image.topic(&offsets[0].place.0));
     topics.map(|topic| topic.id).collect()
 }
 

@@ -99,7 +99,7 @@ fn resolve_topic_ids(metadata: &MetadataCopy, context: RequestContext, fetch: &m
 }
 
 fn to_group_request(fetch: &GroupFetch) -> GroupRequest {
-    let places = fetch.topics.as_ref().map(|topics| {
+    let keys = fetch.topics.as_ref().map(|topics| {
         let of_topic = |(name, partitions): &(TopicName, Vec<i32>)| {
             let name: Arc<str> = owned(&name.0);
             let indexes = partitions.iter();
@@ -112,7 +112,7 @@ fn to_group_request(fetch: &GroupFetch) -> GroupRequest {
     GroupRequest::Fetch {
         group: owned(&fetch.group),
         member: (fetch.member.as_ref()).map(|(id, epoch)| (owned(id), *epoch)),
-        places,
+        places: keys,
     }
 }
 
@@ -131,8 +131,8 @@ pub(super) fn fetch_reply(
     for (fetch, result) in groups.into_iter().zip(results) {
         if to.version >= GROUPS_SINCE {
             let mut group = fetched_group(&fetch, result);
-            if let Some(known) = ids_from {
-                replace_names_with_ids(&mut group, fetch, known);
+            if let Some(image) = ids_from {
+                replace_names_with_ids(&mut group, fetch, image);
             }
             response.groups.push(group);
             continue;
@@ -195,7 +195,7 @@ fn fetched_group(
 fn replace_names_with_ids(
     group: &mut OffsetFetchResponseGroup,
     fetch: GroupFetch,
-    known: &Metadata,
+    metadata: &Metadata,
 ) {
     if group.error_code != ErrorCode::None.code() {
         return;
@@ -204,7 +204,7 @@ fn replace_names_with_ids(
     let requested: BTreeMap<_, _> = names.zip(fetch.requested_ids).collect();
     group.topics.retain_mut(|topic| {
         let current = || {
-            let id = known.topic(&topic.name)?.id;
+            let id = metadata.topic(&topic.name)?.id;
             Some(TopicName(later::id_as_name(id).into()))
         };
         let id = requested.get(&topic.name).cloned().or_else(current);

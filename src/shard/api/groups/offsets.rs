@@ -59,7 +59,7 @@ pub(super) fn offset_commit(
         });
         (topic.name, partitions)
     });
-    let (places, offsets) = check_commits(metadata, context, topics);
+    let (checked, offsets) = check_commits(metadata, context, topics);
     let is_empty = offsets.is_empty();
     let retention = request.retention_time_ms;
     let routed = GroupRequest::Commit(CommitRequest {
@@ -76,7 +76,7 @@ pub(super) fn offset_commit(
     });
     // No valid partition is left, so no coordinator is needed.
     let requests = if is_empty { Vec::new() } else { vec![routed] };
-    (ReplyKind::Commit(places), requests)
+    (ReplyKind::Commit(checked), requests)
 }
 
 pub(super) fn txn_offset_commit(
@@ -93,7 +93,7 @@ pub(super) fn txn_offset_commit(
         });
         (topic.name, partitions)
     });
-    let (places, offsets) = check_commits(metadata, context, topics);
+    let (checked, offsets) = check_commits(metadata, context, topics);
     let is_empty = offsets.is_empty();
     let member = MemberRef {
         group: owned(&request.group_id.0),
@@ -114,7 +114,7 @@ pub(super) fn txn_offset_commit(
         offsets,
     });
     let requests = if is_empty { Vec::new() } else { vec![routed] };
-    (ReplyKind::CommitInTransaction(places), requests)
+    (ReplyKind::CommitInTransaction(checked), requests)
 }
 
 pub(super) fn offset_delete(
@@ -122,21 +122,24 @@ pub(super) fn offset_delete(
     context: RequestContext,
     request: OffsetDeleteRequest,
 ) -> Converted {
-    let (mut shown, mut places) = (CheckedTopics::new(), Vec::new());
+    let (mut shown, mut keys) = (CheckedTopics::new(), Vec::new());
     for topic in request.topics {
-        let known = offsets_topic(metadata, context, &topic.name);
+        let found = offsets_topic(metadata, context, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for entry in topic.partitions {
             let index = entry.partition_index;
-            let place = known.and_then(|known| offset_key(metadata, known, index));
-            partitions.push((index, place.as_ref().err().copied()));
-            places.extend(place);
+            let key = found.and_then(|found| offset_key(metadata, found, index));
+            partitions.push((index, key.as_ref().err().copied()));
+            keys.extend(key);
         }
         shown.push((topic.name, partitions));
     }
-    let is_empty = places.is_empty();
+    let is_empty = keys.is_empty();
     let group = owned(&request.group_id.0);
-    let routed = GroupRequest::DeleteOffsets { group, places };
+    let routed = GroupRequest::DeleteOffsets {
+        group,
+        places: keys,
+    };
     let requests = if is_empty { Vec::new() } else { vec![routed] };
     (ReplyKind::DeleteOffsets(shown), requests)
 }
@@ -147,25 +150,25 @@ fn check_commits<P: Iterator<Item = PartitionCommit>>(
     context: RequestContext,
     topics: impl Iterator<Item = (TopicName, P)>,
 ) -> (CheckedTopics, Vec<NewOffset>) {
-    let (mut places, mut offsets) = (CheckedTopics::new(), Vec::new());
+    let (mut checked, mut offsets) = (CheckedTopics::new(), Vec::new());
     for (topic, commits) in topics {
-        let known = offsets_topic(metadata, context, &topic);
+        let found = offsets_topic(metadata, context, &topic);
         let mut partitions = Vec::new();
         for entry in commits {
-            let place = known.and_then(|known| offset_key(metadata, known, entry.index));
-            partitions.push((entry.index, place.as_ref().err().copied()));
-            if let Ok(place) = place {
+            let key = found.and_then(|found| offset_key(metadata, found, entry.index));
+            partitions.push((entry.index, key.as_ref().err().copied()));
+            if let Ok(key) = key {
                 offsets.push(NewOffset {
-                    place,
+                    place: key,
                     offset: entry.offset,
                     leader_epoch: entry.leader_epoch,
                     metadata: owned_or_null(entry.metadata.as_ref()),
                 });
             }
         }
-        places.push((topic, partitions));
+        checked.push((topic, partitions));
     }
-    (places, offsets)
+    (checked, offsets)
 }
 
 /// Finds the topic that a request about offsets names, by name or by id.
@@ -202,13 +205,13 @@ pub(super) fn has_topic_ids(context: RequestContext) -> bool {
 
 /// Returns each partition's error code. Partitions rejected before routing come first, as in Kafka.
 fn with_codes(
-    places: CheckedTopics,
+    checked: CheckedTopics,
     results: Vec<Result<(), GroupError>>,
 ) -> Vec<(TopicName, Vec<(i32, i16)>)> {
     let mut results = results.into_iter();
-    let mut topics: Vec<(TopicName, Vec<(i32, i16)>)> = Vec::with_capacity(places.len());
-    let mut forwarded = Vec::with_capacity(places.len());
-    for (name, partitions) in places {
+    let mut topics: Vec<(TopicName, Vec<(i32, i16)>)> = Vec::with_capacity(checked.len());
+    let mut forwarded = Vec::with_capacity(checked.len());
+    for (name, partitions) in checked {
         let (mut refused, mut answered) = (Vec::new(), Vec::new());
         for (index, error) in partitions {
             match error {
@@ -226,13 +229,13 @@ fn with_codes(
             forwarded.push((name, answered));
         }
     }
-    let mut known = BTreeMap::<TopicName, usize>::new();
-    for (place, (name, _)) in topics.iter().enumerate() {
-        known.entry(name.clone()).or_insert(place);
+    let mut positions = BTreeMap::<TopicName, usize>::new();
+    for (position, (name, _)) in topics.iter().enumerate() {
+        positions.entry(name.clone()).or_insert(position);
     }
     for (name, answered) in forwarded {
-        let place = *known.entry(name.clone()).or_insert(topics.len());
-        match topics.get_mut(place) {
+        let position = *positions.entry(name.clone()).or_insert(topics.len());
+        match topics.get_mut(position) {
             Some((_, partitions)) => partitions.extend(answered),
             None => topics.push((name, answered)),
         }
@@ -242,7 +245,7 @@ fn with_codes(
 
 pub(super) fn commit_reply(
     to: ReplyTo,
-    places: CheckedTopics,
+    checked: CheckedTopics,
     mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let mut results = match responses.next() {
@@ -256,7 +259,7 @@ pub(super) fn commit_reply(
             }
         }
     }
-    let topics = with_codes(places, results)
+    let topics = with_codes(checked, results)
         .into_iter()
         .map(|(name, partitions)| {
             let partition = |(index, code)| {
@@ -274,7 +277,7 @@ pub(super) fn commit_reply(
 
 pub(super) fn txn_commit_reply(
     context: RequestContext,
-    places: CheckedTopics,
+    checked: CheckedTopics,
     mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let mut results = match responses.next() {
@@ -289,7 +292,7 @@ pub(super) fn txn_commit_reply(
             *result = Err(GroupError::IllegalGeneration);
         }
     }
-    let topics = with_codes(places, results)
+    let topics = with_codes(checked, results)
         .into_iter()
         .map(|(name, partitions)| {
             let partition = |(index, code)| {
@@ -313,7 +316,7 @@ pub(super) fn txn_commit_reply(
 
 pub(super) fn delete_reply(
     to: ReplyTo,
-    places: CheckedTopics,
+    checked: CheckedTopics,
     mut responses: impl Iterator<Item = GroupResponse>,
 ) -> Result<Bytes, WireError> {
     let results = match responses.next() {
@@ -324,7 +327,7 @@ pub(super) fn delete_reply(
         }
         _ => Vec::new(),
     };
-    let topics = with_codes(places, results)
+    let topics = with_codes(checked, results)
         .into_iter()
         .map(|(name, partitions)| {
             let partition = |(index, code)| {
@@ -352,10 +355,10 @@ mod tests {
             let name = StrBytes::from_string(format!("topic-{number}"));
             (TopicName(name), vec![(7, None), (8, refused)])
         };
-        let places: CheckedTopics = (0..100_000).map(topic).collect();
-        let results = vec![Ok(()); places.len()];
+        let checked: CheckedTopics = (0..100_000).map(topic).collect();
+        let results = vec![Ok(()); checked.len()];
 
-        let topics = with_codes(places, results);
+        let topics = with_codes(checked, results);
 
         assert_eq!(topics.len(), 100_000);
         let codes = [(8, 3), (7, 0)];

@@ -300,7 +300,7 @@ fn to_response(found: StreamsHeartbeatResult) -> wire::StreamsGroupHeartbeatResp
         });
         it.collect()
     };
-    let place = |it: EndpointOf| wire::EndpointToPartitions {
+    let to_wire = |it: EndpointOf| wire::EndpointToPartitions {
         user_endpoint: endpoint(&it.endpoint),
         active_partitions: partitions(it.active),
         standby_partitions: partitions(it.standby),
@@ -308,7 +308,7 @@ fn to_response(found: StreamsHeartbeatResult) -> wire::StreamsGroupHeartbeatResp
     };
     let endpoints = found
         .endpoints
-        .map(|all| all.into_iter().map(place).collect());
+        .map(|all| all.into_iter().map(to_wire).collect());
     let assigned = found.assigned.as_ref();
     wire::StreamsGroupHeartbeatResponse {
         member_id: text(&found.member),

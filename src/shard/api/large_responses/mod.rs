@@ -283,13 +283,13 @@ fn estimated_entries(
 /// Counts the topics and partitions of a Metadata response.
 fn metadata_entries(metadata: &MetadataCopy, named: Option<&[MetadataRequestTopic]>) -> usize {
     let Some(named) = named else {
-        let Some(known) = metadata.known() else {
+        let Some(image) = metadata.image() else {
             return 0;
         };
         // Only the first topics are visited, because a cached response must stay cheap.
-        let first = known.topics().take(SMALL_ENTRIES_MAX);
+        let first = image.topics().take(SMALL_ENTRIES_MAX);
         let partitions: usize = first.map(|it| it.partition_count() as usize).sum();
-        return known.topic_count() + partitions;
+        return image.topic_count() + partitions;
     };
     let entries = named.iter().map(|topic| {
         let name = topic.name.as_ref().map_or("", |name| name.0.as_str());

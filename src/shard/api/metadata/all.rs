@@ -78,11 +78,11 @@ impl Shard {
     ) {
         let visible = self.view().visibility(context.connection);
         if *visible.permissions != Permissions::Everything {
-            let all = self.metadata.known().into_iter().flat_map(Metadata::topics);
+            let all = self.metadata.image().into_iter().flat_map(Metadata::topics);
             let shown = all.filter(|topic| visible.describes_topic(&topic.name));
             let shown: Vec<Entry> = shown.cloned().map(Entry::Topic).collect();
             // Shared replies have all topics, with the operations of an unrestricted client.
-            let has_all = Some(shown.len()) == self.metadata.known().map(Metadata::topic_count);
+            let has_all = Some(shown.len()) == self.metadata.image().map(Metadata::topic_count);
             if !has_all || options.topic_operations || options.cluster_operations {
                 return self.respond_in_slices(context, shown, options, None);
             }
@@ -103,8 +103,8 @@ impl Shard {
         }) {
             return same.contexts.push(context);
         }
-        let known = self.metadata.known().into_iter().flat_map(Metadata::topics);
-        let topics = known.cloned().map(Entry::Topic).collect();
+        let image = self.metadata.image().into_iter().flat_map(Metadata::topics);
+        let topics = image.cloned().map(Entry::Topic).collect();
         self.respond_in_slices(context, topics, options, Some(key));
     }
 
@@ -218,8 +218,8 @@ impl FullReply {
                 continue;
             };
             let mut next = first;
-            for place in topic.partitions_from(first).take(*left) {
-                let partition = partition_response(view, place, self.options);
+            for location in topic.partitions_from(first).take(*left) {
+                let partition = partition_response(view, location, self.options);
                 self.reply.partition(&partition)?;
                 next += 1;
             }
@@ -234,7 +234,7 @@ impl FullReply {
 /// Returns the version of the state from which all-topics responses are encoded.
 fn metadata_state_version(view: &BrokerView<'_>) -> StateVersion {
     StateVersion {
-        version: view.metadata.known().map_or(0, Metadata::version),
+        version: view.metadata.image().map_or(0, Metadata::version),
         failed_shards: view.metadata.failed.len(),
         suspects: view.suspected_nodes(),
         hides_leaders: view.hides_leaders(),

@@ -39,7 +39,7 @@ pub(super) fn describe_cluster_quorum(view: &BrokerView<'_>, has_times: bool) ->
         }
         state
     };
-    let end = view.metadata.known().map_or(0, Metadata::version) as i64;
+    let end = view.metadata.image().map_or(0, Metadata::version) as i64;
     PartitionData::default()
         .with_leader_id(quorum.leader.map_or(-1, NodeId::broker_id).into())
         .with_leader_epoch(i32::try_from(quorum.term).unwrap_or(i32::MAX))
@@ -51,9 +51,9 @@ pub(super) fn describe_cluster_quorum(view: &BrokerView<'_>, has_times: bool) ->
 /// Returns the last known version of a node's metadata, or -1.
 fn log_end_of(view: &BrokerView<'_>, node: NodeId) -> i64 {
     if node == view.config.node {
-        return view.metadata.known().map_or(0, Metadata::version) as i64;
+        return view.metadata.image().map_or(0, Metadata::version) as i64;
     }
-    let contact = view.nodes.and_then(|it| it.peers.contact(node));
+    let contact = view.cluster.and_then(|it| it.peers.contact(node));
     let reported = contact.filter(|contact| contact.version > 0);
     reported.map_or(UNKNOWN, |contact| contact.version as i64)
 }
@@ -64,12 +64,12 @@ fn last_contact_ms(view: &BrokerView<'_>, node: NodeId) -> i64 {
     if node == view.config.node {
         return now.wall.0;
     }
-    let known = view.metadata.known();
-    if known.is_some_and(|known| !known.is_live(node)) {
-        let since = known.and_then(|known| known.fenced_since(node));
+    let image = view.metadata.image();
+    if image.is_some_and(|image| !image.is_live(node)) {
+        let since = image.and_then(|image| image.fenced_since(node));
         return since.map_or(UNKNOWN, |at| at.0);
     }
-    let contact = view.nodes.and_then(|it| it.peers.contact(node));
+    let contact = view.cluster.and_then(|it| it.peers.contact(node));
     let is_missed = view.metadata.quorum.missed.contains(&node);
     let live = contact.filter(|it| it.link.is_some() || is_missed && it.process != 0);
     live.map_or(UNKNOWN, |contact| {

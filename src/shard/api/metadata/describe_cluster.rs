@@ -55,8 +55,10 @@ pub fn describe_cluster(
                 (response.unknown_tagged_fields).insert(METADATA_STALLED, Bytes::new());
             }
             let missed = &view.metadata.quorum.missed;
-            let is_fenced =
-                |node| missed.contains(&node) || view.cluster().is_some_and(|it| !it.is_live(node));
+            let is_fenced = |node| {
+                missed.contains(&node)
+                    || view.cluster_metadata().is_some_and(|it| !it.is_live(node))
+            };
             let brokers = brokers.into_iter().map(|(id, endpoint)| {
                 DescribeClusterBroker::default()
                     .with_is_fenced(NodeId::of_broker(id).is_some_and(is_fenced))
@@ -84,7 +86,10 @@ pub fn describe_cluster(
 }
 
 fn add_shard_counts(view: &BrokerView<'_>, brokers: &mut [DescribeClusterBroker]) {
-    let nodes = view.cluster().into_iter().flat_map(|known| known.nodes());
+    let nodes = view
+        .cluster_metadata()
+        .into_iter()
+        .flat_map(|metadata| metadata.nodes());
     let counts = nodes.map(|(node, shards)| (node.broker_id(), shards.len() as i16));
     let counts: BTreeMap<i32, i16> = counts.collect();
     for broker in brokers {
@@ -96,26 +101,26 @@ fn add_shard_counts(view: &BrokerView<'_>, brokers: &mut [DescribeClusterBroker]
 
 /// Returns the tagged fields with a node's extra status for `thalweg cluster status`.
 fn tags_of(view: &BrokerView<'_>, broker: i32) -> BTreeMap<i32, Bytes> {
-    let (Some(node), Some(known)) = (NodeId::named_by(broker), view.metadata.known()) else {
+    let (Some(node), Some(image)) = (NodeId::named_by(broker), view.metadata.image()) else {
         return BTreeMap::new();
     };
     let quorum = &view.metadata.quorum;
-    let is_offline = known
+    let is_offline = image
         .member(node)
         .is_some_and(|it| it.has_offline_storage());
-    let (is_full, role) = (!view.metadata.full.is_empty(), known.roster().role(node));
+    let (is_full, role) = (!view.metadata.full.is_empty(), image.roster().role(node));
     let flags = [
         (CONTROLLER_ONLY, role == Role::Controller),
         (BROKER_ONLY, role == Role::Broker),
         (DISK_FULL, is_full),
         (DISK_IN_TROUBLE, is_offline || is_full),
         (WITHOUT_VOTE, quorum.learners.contains(&node)),
-        (VOTE_REMOVED, !known.roster().may_vote(node)),
-        (CORDONED, known.roster().cordoned.contains(&node)),
+        (VOTE_REMOVED, !image.roster().may_vote(node)),
+        (CORDONED, image.roster().cordoned.contains(&node)),
         (EMPTY, quorum.empty.contains(&node)),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
-    let needed = view.nodes.and_then(|_| known.shards_needed(node));
+    let needed = view.cluster.and_then(|_| image.shards_needed(node));
     let needed = needed.map(|count| Bytes::copy_from_slice(&(count as i16).to_be_bytes()));
     let flags = flags.map(|(tag, _)| (tag, Bytes::new()));
     flags.chain(needed.map(|it| (SHARDS_NEEDED, it))).collect()

@@ -58,7 +58,7 @@ pub fn describe_quorum(
 
 /// Reports the metadata version as log offset.
 fn metadata_partition(view: &BrokerView<'_>, version: i16) -> PartitionData {
-    let end = view.metadata.known().map_or(0, Metadata::version) as i64;
+    let end = view.metadata.image().map_or(0, Metadata::version) as i64;
     let id = view.config.node.broker_id();
     let mut voter = ReplicaState::default()
         .with_replica_id(id.into())
@@ -67,7 +67,7 @@ fn metadata_partition(view: &BrokerView<'_>, version: i16) -> PartitionData {
         voter.last_fetch_timestamp = view.now.wall.0;
         voter.last_caught_up_timestamp = view.now.wall.0;
     }
-    let mut partition = if view.nodes.is_some() {
+    let mut partition = if view.cluster.is_some() {
         describe_cluster_quorum(view, version >= TIMES_SINCE)
     } else {
         PartitionData::default()

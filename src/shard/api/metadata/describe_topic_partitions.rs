@@ -80,9 +80,9 @@ fn names_from(visible: Visibility<'_>, request: &DescribeTopicPartitionsRequest)
         .map_or("", |cursor: &From| cursor.topic_name.as_str());
     if request.topics.is_empty() {
         let topics = (visible.metadata)
-            .known()
+            .image()
             .into_iter()
-            .flat_map(|known| known.topics_from(from));
+            .flat_map(|image| image.topics_from(from));
         let topics = topics.filter(|topic| visible.describes_topic(&topic.name));
         let topics = topics.take(DESCRIBED_PARTITIONS_MAX + 1);
         return topics.map(|topic| topic.name.to_string()).collect();
@@ -130,12 +130,12 @@ fn partitions_page(
     topic: &Topic,
     page: Page,
 ) -> Vec<DescribeTopicPartitionsResponsePartition> {
-    let places = topic.partitions_from(page.first).take(page.remaining);
-    let partitions = places.map(|place| {
-        let replicas = view.replica_view(place, page.sees_shards);
+    let locations = topic.partitions_from(page.first).take(page.remaining);
+    let partitions = locations.map(|location| {
+        let replicas = view.replica_view(location, page.sees_shards);
         let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
         let response = DescribeTopicPartitionsResponsePartition::default()
-            .with_partition_index(place.partition as i32)
+            .with_partition_index(location.partition as i32)
             .with_leader_epoch(replicas.epoch)
             .with_leader_id(replicas.leader.into())
             .with_replica_nodes(ids(replicas.replicas))
@@ -144,7 +144,7 @@ fn partitions_page(
             .with_eligible_leader_replicas(Some(ids(replicas.eligible)))
             .with_last_known_elr(Some(ids(replicas.suspect)));
         match replicas.leader {
-            -1 => without_leader(view, response, place),
+            -1 => without_leader(view, response, location),
             _ => response,
         }
     });
@@ -155,10 +155,10 @@ fn partitions_page(
 fn without_leader(
     view: &BrokerView<'_>,
     mut response: DescribeTopicPartitionsResponsePartition,
-    place: PartitionLocation,
+    location: PartitionLocation,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let known = view.cluster();
-    if let Some(node) = known.and_then(|known| known.unclean_candidate(place).ok()) {
+    let metadata = view.cluster_metadata();
+    if let Some(node) = metadata.and_then(|metadata| metadata.unclean_candidate(location).ok()) {
         let id = node.broker_id().to_be_bytes().to_vec();
         let tags = &mut response.unknown_tagged_fields;
         tags.insert(UNCLEAN_CANDIDATE, id.into());

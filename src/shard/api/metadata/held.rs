@@ -25,8 +25,8 @@ impl Shard {
         options: ResponseOptions,
     ) {
         let received_at = self.turn.now.ticks;
-        if let Some(nodes) = &mut self.nodes {
-            nodes.peers.ping_all(received_at);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.peers.ping_all(received_at);
         }
         let held = HeldMetadata {
             received_at,

@@ -141,11 +141,11 @@ impl Shard {
 
 impl MemberCall {
     fn result(&self, view: &BrokerView<'_>, now: Ticks) -> Option<Result<(), ApiError>> {
-        let (known, quorum, node) = (view.metadata.known()?, &view.metadata.quorum, self.node);
+        let (image, quorum, node) = (view.metadata.image()?, &view.metadata.quorum, self.node);
         let is_done = match self.goal {
             // A node may learn of its own removal only from a query.
             Goal::Unregister => {
-                known.roster().removed.contains(&node) || quorum.peers.removed.contains(&node)
+                image.roster().removed.contains(&node) || quorum.peers.removed.contains(&node)
             }
             Goal::AddVoter => quorum.voters.contains(&node),
             Goal::RemoveVoter => !quorum.voters.contains(&node),
@@ -153,9 +153,9 @@ impl MemberCall {
         if is_done {
             return Some(Ok(()));
         }
-        if self.goal == Goal::Unregister && !known.roster().removing.contains(&node) {
+        if self.goal == Goal::Unregister && !image.roster().removing.contains(&node) {
             let why = format!("node {} got a replica during its removal", node.0);
-            let refusal = known.check_removal(node).err();
+            let refusal = image.check_removal(node).err();
             let error = refusal.as_ref().map(ApiError::from);
             return Some(Err(error.unwrap_or(invalid(why))));
         }
@@ -177,7 +177,9 @@ fn check(
         return Err(ApiError::new(ErrorCode::InconsistentClusterId, why));
     }
     let is_member = |node: &NodeId| {
-        let contact = view.nodes.and_then(|nodes| nodes.peers.contact(*node));
+        let contact = view
+            .cluster
+            .and_then(|cluster| cluster.peers.contact(*node));
         *node == view.config.node || contact.is_some()
     };
     let Some(node) = NodeId::named_by(id).filter(is_member) else {
@@ -188,9 +190,11 @@ fn check(
         return Err(ApiError::new(code, format!("there is no broker {id}")));
     };
     let (voters, number) = (&view.metadata.quorum.voters, node.0);
-    let votes = view.nodes.is_none() || voters.contains(&node);
-    match (goal, view.cluster()) {
-        (Goal::AddVoter, known) if votes && known.is_none_or(|it| it.roster().may_vote(node)) => {
+    let votes = view.cluster.is_none() || voters.contains(&node);
+    match (goal, view.cluster_metadata()) {
+        (Goal::AddVoter, metadata)
+            if votes && metadata.is_none_or(|it| it.roster().may_vote(node)) =>
+        {
             let why = format!("node {number} is a voter already");
             Err(ApiError::new(ErrorCode::DuplicateVoter, why))
         }

@@ -114,7 +114,7 @@ impl Shard {
             created.retain(|_| self.try_charge_mutation(context.connection, partitions));
         }
         if created.is_empty() {
-            return if options.delays_leaders && self.nodes.is_some() {
+            return if options.delays_leaders && self.cluster.is_some() {
                 self.hold_metadata(context, topics, options)
             } else {
                 self.respond_with_topics(context, &topics, &CreationErrors::new(), options)
@@ -269,23 +269,23 @@ fn topic_response(
     visible: Visibility<'_>,
 ) -> MetadataResponseTopic {
     let partitions = topic.partitions();
-    let partitions = partitions.map(|place| partition_response(view, place, options));
+    let partitions = partitions.map(|location| partition_response(view, location, options));
     topic_head(topic, options, visible).with_partitions(partitions.collect())
 }
 
 pub(super) fn partition_response(
     view: &BrokerView<'_>,
-    place: PartitionLocation,
+    location: PartitionLocation,
     options: ResponseOptions,
 ) -> MetadataResponsePartition {
-    let mut replicas = view.replica_view(place, options.sees_shards);
-    let is_hidden = options.delays_leaders && view.hides_leader_of(place);
+    let mut replicas = view.replica_view(location, options.sees_shards);
+    let is_hidden = options.delays_leaders && view.hides_leader_of(location);
     if is_hidden || !view.is_reachable(replicas.leader, options.listener) {
         replicas.leader = -1;
     }
     let ids = |ids: Vec<i32>| ids.into_iter().map(Into::into).collect();
     let response = MetadataResponsePartition::default()
-        .with_partition_index(place.partition as i32)
+        .with_partition_index(location.partition as i32)
         .with_leader_epoch(replicas.epoch)
         .with_leader_id(replicas.leader.into())
         .with_replica_nodes(ids(replicas.replicas))

@@ -25,8 +25,10 @@ pub struct RemovalCheck {
 }
 
 /// Returns true if the node runs a release that sets records aside, and has this shard.
-fn is_checked(known: &Metadata, node: NodeId, shard: ShardId) -> bool {
-    let member = known.member(node).filter(|it| it.state != NodeState::Gone);
+fn is_checked(metadata: &Metadata, node: NodeId, shard: ShardId) -> bool {
+    let member = metadata
+        .member(node)
+        .filter(|it| it.state != NodeState::Gone);
     member
         .is_some_and(|it| it.level >= LAST_COPY_VERSION && usize::from(shard.0) < it.journals.len())
         && !is_planted("a removal ignores copies")
@@ -39,8 +41,8 @@ impl Shard {
 
     /// Asks a shard of the node, or proposes the removal if none is left.
     fn check_shard(&mut self, call: MemberCall, shard: ShardId, has_replicas: bool) {
-        let (node, known) = (call.node, self.metadata.known());
-        if !known.is_some_and(|known| is_checked(known, node, shard)) {
+        let (node, image) = (call.node, self.metadata.image());
+        if !image.is_some_and(|image| is_checked(image, node, shard)) {
             return self.propose_member_call(call);
         }
         let check = RemovalCheck {
@@ -64,8 +66,8 @@ impl Shard {
             if replicas == 0 && copies == 0 {
                 return self.check_shard(check.call, ShardId(check.shard.0 + 1), false);
             }
-            let known = self.metadata.known();
-            if let Some(refusal) = known.and_then(|known| known.check_removal(node).err()) {
+            let image = self.metadata.image();
+            if let Some(refusal) = image.and_then(|image| image.check_removal(node).err()) {
                 return self.refuse_member_call(&check.call, ApiError::from(&refusal));
             }
             if copies > 0 {

@@ -50,12 +50,12 @@ impl ProduceCall {
         }
     }
 
-    /// Takes over the stages of the owner that replied last. `place` is one of its partitions.
+    /// Takes over the stages of the owner that replied last. `part_index` is one of its partitions.
     #[inline]
     pub fn time_appended(
         &self,
         clients: &mut Clients,
-        place: Option<PartIndex>,
+        part_index: Option<PartIndex>,
         stages: AppendStages,
         now: Ticks,
     ) {
@@ -68,8 +68,8 @@ impl ProduceCall {
         timing.charge(Stage::WriteGroup, stages.write_group, now);
         // From here on, a response is only delayed until a new leader has taken over.
         timing.enter(Stage::Replicas, now);
-        if let Some(place) = place {
-            let (name, id) = &self.topics[self.parts[place.0 as usize].topic];
+        if let Some(part_index) = part_index {
+            let (name, id) = &self.topics[self.parts[part_index.0 as usize].topic];
             timing.set_topic(name, *id);
         }
     }

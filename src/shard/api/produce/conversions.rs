@@ -82,12 +82,12 @@ impl Shard {
         let Some(Call::Produce(call)) = self.requests.calls.get_mut(token) else {
             unreachable!("a request was answered before its batches were converted");
         };
-        for (place, error) in converted.refused.drain(..) {
-            call.parts[place.0 as usize].outcome = Some(Err(error.into()));
+        for (part_index, error) in converted.refused.drain(..) {
+            call.parts[part_index.0 as usize].outcome = Some(Err(error.into()));
         }
         let mut converted_bytes = 0;
-        for (place, bytes) in converted.made.drain(..) {
-            call.parts[place.0 as usize].converted_bytes = bytes;
+        for (part_index, bytes) in converted.made.drain(..) {
+            call.parts[part_index.0 as usize].converted_bytes = bytes;
             converted_bytes += bytes;
         }
         let by_owner = std::mem::take(&mut converted.ready);
@@ -144,7 +144,7 @@ fn conversions_of(token: Token, slice: Slice) -> Conversions {
         owned.map(move |part| (owner, part))
     });
     let waiting = parts.map(|(owner, part)| {
-        let found = conversions.binary_search_by_key(&part.place, |(place, _)| *place);
+        let found = conversions.binary_search_by_key(&part.place, |(part_index, _)| *part_index);
         let conversion = found.ok().map(|index| conversions[index].1);
         (owner, part, conversion)
     });

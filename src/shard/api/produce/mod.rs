@@ -181,9 +181,9 @@ impl Shard {
             }
             error => ApiError::from(error).for_client(knows_abortable),
         };
-        let last = parts.last().map(|(place, _)| *place);
-        for (place, outcome) in parts {
-            let part = &mut call.parts[place.0 as usize];
+        let last = parts.last().map(|(part_index, _)| *part_index);
+        for (part_index, outcome) in parts {
+            let part = &mut call.parts[part_index.0 as usize];
             part.outcome = Some(outcome.map_err(to_api_error));
             converted_bytes += std::mem::take(&mut part.converted_bytes);
         }
@@ -279,17 +279,17 @@ fn check_part(
         let message = format!("invalid acks {acks}: it can be -1 (all), 1 (leader) or 0 (none)");
         return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
     }
-    let place = metadata.led_partition(topic, index)?;
+    let location = metadata.led_partition(topic, index)?;
     if topic.is_internal() {
         let message = format!("Cannot append to internal topic {}", topic.name);
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
     }
-    if metadata.is_leaderless(place.shard) {
+    if metadata.is_leaderless(location.shard) {
         let message = "the disk of this partition has failed; it has no leader until the \
                            broker is restarted";
         return Err(ApiError::new(ErrorCode::KafkaStorageError, message));
     }
-    Ok(place)
+    Ok(location)
 }
 
 impl ProduceCall {
@@ -351,7 +351,7 @@ impl ProduceCall {
             None => metadata.find_topic(name, *id),
         };
         let checked = found.and_then(|found| {
-            let place = check_part(metadata, found, partition.index, self.unread.acks)?;
+            let location = check_part(metadata, found, partition.index, self.unread.acks)?;
             let transaction = self.unread.transaction.as_ref();
             let batch = check_batch(partition.records, self.context, transaction.is_some())?;
             let configs = &metadata.topic_configs;
@@ -367,11 +367,11 @@ impl ProduceCall {
             });
             let part = ProducePart {
                 place: PartIndex(self.parts.len() as u32),
-                stream: place.stream,
+                stream: location.stream,
                 batch,
                 unverified,
             };
-            Ok((place.shard, part, conversion))
+            Ok((location.shard, part, conversion))
         });
         let mut part = Part {
             topic,

@@ -40,7 +40,7 @@ impl Shard {
                 return self.requests.calls.waiting_log_dirs.push_back(context);
             }
             None => {
-                let topics = self.metadata.known().into_iter().flat_map(Metadata::topics);
+                let topics = self.metadata.image().into_iter().flat_map(Metadata::topics);
                 topics.map(|topic| all_partitions(topic)).collect()
             }
         };
@@ -50,9 +50,9 @@ impl Shard {
                 let query = PartitionQuery::Facts;
                 let part = match local_replica(&self.view(), &name, index) {
                     Some(found) => {
-                        let (place, stream) = (PartIndex(0), found.stream);
+                        let (part_index, stream) = (PartIndex(0), found.stream);
                         let part = QueryPart {
-                            place,
+                            place: part_index,
                             stream,
                             query,
                         };
@@ -116,8 +116,8 @@ fn log_dirs(view: &BrokerView<'_>, space: Option<DiskSpace>, topics: &[TopicName
     let named = |name: &TopicName| DescribeLogDirsTopic::default().with_name(name.clone());
     let mut dirs: Vec<LogDir> = Vec::new();
     for (shard, name) in view.config.shards.iter().zip(&view.config.log_dirs) {
-        let place = dirs.iter().position(|dir| dir.name == *name);
-        let place = place.unwrap_or_else(|| {
+        let position = dirs.iter().position(|dir| dir.name == *name);
+        let position = position.unwrap_or_else(|| {
             dirs.push(LogDir {
                 name: name.clone(),
                 shards: Vec::new(),
@@ -127,7 +127,7 @@ fn log_dirs(view: &BrokerView<'_>, space: Option<DiskSpace>, topics: &[TopicName
             });
             dirs.len() - 1
         });
-        let dir = &mut dirs[place];
+        let dir = &mut dirs[position];
         dir.shards.push(*shard);
         dir.has_failed &= view.metadata.failed.contains(shard);
         if *shard == view.shard {
@@ -139,16 +139,16 @@ fn log_dirs(view: &BrokerView<'_>, space: Option<DiskSpace>, topics: &[TopicName
 
 /// Finds a partition of a cluster that has a replica on this node, whichever node leads it.
 fn local_replica(view: &BrokerView<'_>, name: &TopicName, index: i32) -> Option<PartitionLocation> {
-    let metadata = view.cluster()?;
-    let place = metadata.partition(name, u32::try_from(index).ok()?)?;
-    view.metadata.has_replica(place).then_some(place)
+    let metadata = view.cluster_metadata()?;
+    let location = metadata.partition(name, u32::try_from(index).ok()?)?;
+    view.metadata.has_replica(location).then_some(location)
 }
 
 /// Returns true for a local replica without a leader. The response has its log end offset, so
 /// that an operator sees what an unclean election would keep.
 fn is_leaderless_replica(view: &BrokerView<'_>, name: &TopicName, index: i32) -> bool {
-    let found = view.metadata.known().zip(local_replica(view, name, index));
-    found.is_some_and(|(metadata, place)| metadata.leader_of(place).is_none())
+    let found = view.metadata.image().zip(local_replica(view, name, index));
+    found.is_some_and(|(metadata, location)| metadata.leader_of(location).is_none())
 }
 
 /// One of the directories of `log.dirs`.

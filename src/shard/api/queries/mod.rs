@@ -152,11 +152,14 @@ impl QueryCall {
 
     /// Adds a partition of the last topic: its owner and the query, or the error to reply.
     pub fn part(&mut self, index: i32, found: Result<(ShardId, QueryPart), ApiError>) {
-        let place = PartIndex(self.parts.len() as u32);
+        let part_index = PartIndex(self.parts.len() as u32);
         let owner = found.as_ref().ok().map(|(shard, _)| *shard);
         let outcome = match found {
             Ok((shard, part)) => {
-                let part = QueryPart { place, ..part };
+                let part = QueryPart {
+                    place: part_index,
+                    ..part
+                };
                 self.by_owner.entry(shard).or_default().push(part);
                 None
             }
@@ -205,13 +208,13 @@ impl Shard {
         parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
     ) {
         let Some(Call::Query(call)) = self.requests.calls.get_mut(token) else {
-            let (owner, turn) = (&self.owner, &mut self.turn);
+            let (replicas, turn) = (&self.replicas, &mut self.turn);
             return self
                 .share_partitions
-                .on_start_offset(token, parts, owner, turn);
+                .on_start_offset(token, parts, replicas, turn);
         };
-        for (place, outcome) in parts {
-            call.parts[place.0 as usize].outcome = Some(outcome.map_err(ApiError::from));
+        for (part_index, outcome) in parts {
+            call.parts[part_index.0 as usize].outcome = Some(outcome.map_err(ApiError::from));
         }
         call.missing -= 1;
         if call.missing > 0 {
@@ -240,7 +243,7 @@ impl Shard {
             QueryKind::EpochEnds => offset_for_leader_epoch::encode,
             QueryKind::Producers => describe_producers::encode,
             QueryKind::LogDirs => {
-                let space = self.owner.journal.disk_space();
+                let space = self.replicas.journal.disk_space();
                 let response = describe_log_dirs::response(&self.view(), space, call);
                 return self.respond(context, &response);
             }
@@ -278,12 +281,12 @@ impl MetadataCopy {
         any_replica: bool,
     ) -> Result<(ShardId, QueryPart), ApiError> {
         let topic = self.find_topic(name, thalweg_cluster::Uuid::nil())?;
-        let place = self.served_partition(topic, index, any_replica)?;
+        let location = self.served_partition(topic, index, any_replica)?;
         let part = QueryPart {
             place: PartIndex(0),
-            stream: place.stream,
+            stream: location.stream,
             query: query?,
         };
-        Ok((place.shard, part))
+        Ok((location.shard, part))
     }
 }

@@ -48,14 +48,14 @@ impl MetadataCopy {
         index: i32,
         address: &Bytes,
     ) -> Result<PartitionLocation, ApiError> {
-        let place = self.find_partition(topic, index)?;
+        let location = self.find_partition(topic, index)?;
         let CopyAddress { shard, number } =
             serde_json::from_slice(address).map_err(|_| invalid())?;
-        let original = place.stream;
+        let original = location.stream;
         Ok(PartitionLocation {
             stream: CopyId { original, number }.stream().ok_or_else(invalid)?,
             shard: self.local_shard(shard)?,
-            ..place
+            ..location
         })
     }
 
@@ -116,16 +116,16 @@ pub(super) fn response(view: &BrokerView<'_>, mut call: QueryCall) -> DescribeLo
 
 fn listed(view: &BrokerView<'_>, shard: ShardId, copies: &[CopyFacts]) -> Vec<ListedCopy> {
     let streams = BTreeSet::from_iter(copies.iter().map(|copy| copy.id.original));
-    let located = view.metadata.known().map(|known| known.locate(&streams));
+    let located = view.metadata.image().map(|image| image.locate(&streams));
     let located = located.into_iter().flatten();
     let located = BTreeMap::from_iter(located.map(|it| (it.1.stream, it)));
     let listed = copies.iter().filter_map(|copy| {
-        let ((topic, place), number) = (located.get(&copy.id.original)?, copy.id.number);
+        let ((topic, location), number) = (located.get(&copy.id.original)?, copy.id.number);
         Some(ListedCopy {
             address: CopyAddress { shard, number },
             topic: topic.name.to_string(),
             topic_id: topic.id,
-            partition: place.partition,
+            partition: location.partition,
             start_offset: copy.offsets.start.0,
             end_offset: copy.offsets.end.0,
             bytes: copy.bytes.0,

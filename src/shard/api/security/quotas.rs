@@ -137,9 +137,9 @@ fn command_of(entity: QuotaEntity, ops: &[alter::OpData]) -> Result<AccessComman
     let mut edits = Vec::new();
     for op in ops {
         let Some(kind) = QuotaKind::of_key(&op.key) else {
-            let known = QuotaKind::ALL.map(QuotaKind::key).join(", ");
+            let keys = QuotaKind::ALL.map(QuotaKind::key).join(", ");
             let key = Quoted(&op.key);
-            return Err(invalid(format!("unknown quota {key}: it can be {known}")));
+            return Err(invalid(format!("unknown quota {key}: it can be {keys}")));
         };
         if edits.iter().any(|(other, _)| *other == kind) {
             return Err(ApiError::duplicate(kind.key()));

@@ -21,8 +21,8 @@ impl Shard {
     /// Starts creating the internal topic if it is missing, and then fails so that the client
     /// retries.
     pub(super) fn ensure_internal_topic(&mut self, topic: &str) -> Result<(), ShareError> {
-        let known = self.metadata.known();
-        if known.is_none_or(|known| known.topic(topic).is_some()) {
+        let image = self.metadata.image();
+        if image.is_none_or(|image| image.topic(topic).is_some()) {
             return Ok(());
         }
         let id = self.turn.new_topic_id();
@@ -82,8 +82,12 @@ impl Shard {
             }
             groups::GroupResponse::Claimed(Err(GroupError::OtherKind)) => {
                 let group = request.group().cloned().unwrap_or_else(|| "".into());
-                let known = ReplyKind::Conflict(Box::new(Claim { kind, request }));
-                self.route_share_requests(context, known, vec![ShareRequest::Describe { group }]);
+                let conflict = ReplyKind::Conflict(Box::new(Claim { kind, request }));
+                self.route_share_requests(
+                    context,
+                    conflict,
+                    vec![ShareRequest::Describe { group }],
+                );
             }
             groups::GroupResponse::Claimed(Err(error)) => {
                 self.refuse_claim(context, kind, &request, share_error(error))

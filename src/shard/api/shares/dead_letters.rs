@@ -47,7 +47,7 @@ pub struct DeadLetterWrites {
 /// The dead-letter partition and its maximum batch size.
 struct DlqTarget {
     topic: Uuid,
-    place: PartitionLocation,
+    location: PartitionLocation,
     bytes_max: usize,
 }
 
@@ -90,21 +90,21 @@ impl Shard {
 
     /// Sends the batch to the leader of the dead-letter partition, on this node or another.
     fn send_dlq_batch(&mut self, token: Token, target: &DlqTarget, batch: Bytes) {
-        if self.metadata.is_led_here(target.place) {
-            return self.append_dlq_batch(token, target.place, batch);
+        if self.metadata.is_led_here(target.location) {
+            return self.append_dlq_batch(token, target.location, batch);
         }
         let request = PeerRequest::DeadLetters {
             topic: target.topic,
-            partition: target.place.partition,
+            partition: target.location.partition,
             batch,
         };
-        self.send_to_leader(target.place, (token, PartIndex(0)), request);
+        self.send_to_leader(target.location, (token, PartIndex(0)), request);
     }
 
     pub(crate) fn append_dlq_batch(
         &mut self,
         token: Token,
-        place: PartitionLocation,
+        location: PartitionLocation,
         batch: Bytes,
     ) {
         let Ok(batch) = CheckedBatch::of_broker(batch) else {
@@ -112,8 +112,8 @@ impl Shard {
             return self.on_share_response(token, PartIndex(0), refused);
         };
         self.requests.dead_letters.appending.insert(token);
-        let message = Message::internal_batch(token, place.stream, batch);
-        self.turn.send(place.shard, message);
+        let message = Message::internal_batch(token, location.stream, batch);
+        self.turn.send(location.shard, message);
     }
 }
 
@@ -156,8 +156,8 @@ fn dlq_target(view: &BrokerView<'_>, letters: &DeadLetterBatch) -> Result<DlqTar
         return Err(DlqError::Permanent(bad.to_string()));
     }
     let creates = broker.number(CREATES) == Some(1);
-    let known = view.metadata.known().ok_or(DlqError::Retriable)?;
-    let Some(topic) = known.topic(name) else {
+    let image = view.metadata.image().ok_or(DlqError::Retriable)?;
+    let Some(topic) = image.topic(name) else {
         if creates {
             return Err(DlqError::TopicToCreate);
         }
@@ -173,11 +173,11 @@ fn dlq_target(view: &BrokerView<'_>, letters: &DeadLetterBatch) -> Result<DlqTar
         return Err(DlqError::Permanent(reason));
     }
     let index = letters.from.1.unsigned_abs() % topic.partition_count().max(1);
-    let place = topic.partition(index).ok_or(DlqError::Retriable)?;
+    let location = topic.partition(index).ok_or(DlqError::Retriable)?;
     let config = view.metadata.topic_configs.of(topic);
     Ok(DlqTarget {
         topic: topic.id,
-        place,
+        location,
         bytes_max: config.batch_bytes_max() as usize,
     })
 }
@@ -185,8 +185,8 @@ fn dlq_target(view: &BrokerView<'_>, letters: &DeadLetterBatch) -> Result<DlqTar
 /// Builds the dead-letter batch, omitting the original keys and values if it would be too
 /// large.
 fn dlq_batch(view: &BrokerView<'_>, letters: &DeadLetterBatch, bytes_max: usize) -> Bytes {
-    let known = view.metadata.known();
-    let source = known.and_then(|known| known.topic_by_id(letters.from.0));
+    let image = view.metadata.image();
+    let source = image.and_then(|image| image.topic_by_id(letters.from.0));
     let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
     let now = view.now.wall.0;
     let whole = batch_of(letters, source, now, true);

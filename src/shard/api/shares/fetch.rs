@@ -50,11 +50,11 @@ pub struct ShareCall {
     pub(super) reserved: usize,
     /// Whether the call waits for response memory.
     pub(super) is_paused: bool,
-    /// Owner shards that have yet to be queried.
+    /// ReplicaManager shards that have yet to be queried.
     pub(super) queued: VecDeque<ShardId>,
-    /// Owner shards with a request in flight.
+    /// ReplicaManager shards with a request in flight.
     in_flight: BTreeSet<ShardId>,
-    /// Owner shards that will send `Woken` when records become available.
+    /// ReplicaManager shards that will send `Woken` when records become available.
     waiting: BTreeSet<ShardId>,
 }
 
@@ -126,8 +126,8 @@ impl ShareCall {
 
     /// Records an owner's acquired records and acknowledgement results.
     fn on_acquired(&mut self, from: ShardId, parts: Vec<(PartIndex, AcquiredPart)>, waits: bool) {
-        for (place, fetched) in parts {
-            let part = &mut self.parts[place.0 as usize];
+        for (part_index, fetched) in parts {
+            let part = &mut self.parts[part_index.0 as usize];
             if !part.is_acked {
                 part.is_acked = true;
                 part.ack_error = fetched.refused.map(ApiError::from);
@@ -442,9 +442,9 @@ impl Part {
         });
         let found = topic.and_then(|topic| metadata.led_partition(topic, id.1));
         let (home, fetch_error) = match found {
-            Ok(place) => {
-                let epoch = metadata.epoch_of(place);
-                (Some((place.shard, place.stream, epoch)), None)
+            Ok(location) => {
+                let epoch = metadata.epoch_of(location);
+                (Some((location.shard, location.stream, epoch)), None)
             }
             Err(error) => (None, Some(error)),
         };

@@ -211,13 +211,13 @@ impl Shard {
     pub(crate) fn on_share_group_response(
         &mut self,
         token: Token,
-        place: PartIndex,
+        part_index: PartIndex,
         response: ShareResponse,
     ) {
         let Some(Call::ShareGroup(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        call.record(place, response);
+        call.record(part_index, response);
         if call.is_complete()
             && let Some(Call::ShareGroup(call)) = self.requests.calls.close(token)
         {
@@ -330,7 +330,7 @@ fn described_share_member(metadata: &MetadataCopy, member: DescribedMember) -> d
 }
 
 pub(super) fn topic_name(metadata: &MetadataCopy, id: Uuid) -> Option<TopicName> {
-    let topic = metadata.known()?.topic_by_id(id)?;
+    let topic = metadata.image()?.topic_by_id(id)?;
     Some(TopicName(text(&topic.name)))
 }
 

@@ -14,40 +14,40 @@ impl Shard {
     pub(crate) fn route_share_request(
         &mut self,
         token: Token,
-        place: PartIndex,
+        part_index: PartIndex,
         request: ShareRequest,
     ) {
         let group = request.group().map_or("", |group| group);
         let Some(home) = self.metadata.coordinator_partition(SHARES_TOPIC, group) else {
             // The first share group creates the topic. Until then, Describe can fail immediately.
-            let is_known = self.metadata.known().is_some();
+            let is_known = self.metadata.image().is_some();
             let error = if is_known && matches!(request, ShareRequest::Describe { .. }) {
                 ShareError::GroupNotFound
             } else {
                 ShareError::NotAvailable
             };
-            return self.on_share_response(token, place, request.refused(error));
+            return self.on_share_response(token, part_index, request.refused(error));
         };
         if self.metadata.is_led_here(home) {
             let target = (home.shard, home.partition);
-            return self.send_to_share_coordinator((token, place), target, request);
+            return self.send_to_share_coordinator((token, part_index), target, request);
         }
-        self.send_to_leader(home, (token, place), PeerRequest::Share(request));
+        self.send_to_leader(home, (token, part_index), PeerRequest::Share(request));
     }
 
     pub(crate) fn send_to_share_coordinator(
         &mut self,
-        (token, place): (Token, PartIndex),
+        (token, part_index): (Token, PartIndex),
         (shard, partition): (ShardId, u32),
         request: ShareRequest,
     ) {
         if self.metadata.is_leaderless(shard) {
             let response = request.refused(ShareError::NotAvailable);
-            return self.on_share_response(token, place, response);
+            return self.on_share_response(token, part_index, response);
         }
         let message = ShareMessage::Request {
             token,
-            place,
+            place: part_index,
             partition,
             request: Box::new(request),
         };
@@ -58,9 +58,9 @@ impl Shard {
     pub(crate) fn on_share_response(
         &mut self,
         token: Token,
-        place: PartIndex,
+        part_index: PartIndex,
         response: ShareResponse,
     ) {
-        self.complete_request((token, place), PeerResponse::Share(response));
+        self.complete_request((token, part_index), PeerResponse::Share(response));
     }
 }

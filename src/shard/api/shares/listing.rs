@@ -40,8 +40,8 @@ impl Shard {
         context: RequestContext,
         request: DeleteGroupsRequest,
     ) {
-        let known = self.metadata.known();
-        if known.is_none_or(|known| known.topic(SHARES_TOPIC).is_none()) {
+        let image = self.metadata.image();
+        if image.is_none_or(|image| image.topic(SHARES_TOPIC).is_none()) {
             return self.delete_groups(context, request, Deleted::default());
         }
         let groups = request.groups_names.iter();

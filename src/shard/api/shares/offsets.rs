@@ -64,20 +64,20 @@ impl Shard {
         }
         let (homes, pending): (Vec<Location>, Vec<Vec<PendingLag>>) = homes.into_iter().unzip();
         let queries = pending.iter().map(|parts| {
-            let places = parts.iter().map(|one| one.reached.0);
-            places.collect::<Vec<_>>()
+            let partitions = parts.iter().map(|one| one.reached.0);
+            partitions.collect::<Vec<_>>()
         });
         let queries: Vec<_> = queries.collect();
         let token = self.open_share_call(context, ReplyKind::Ends(response, pending), homes.len());
-        let version = self.metadata.known().map(|it| it.metadata_version());
-        for (index, ((leader, _), places)) in homes.into_iter().zip(queries).enumerate() {
+        let version = self.metadata.image().map(|it| it.metadata_version());
+        for (index, ((leader, _), partitions)) in homes.into_iter().zip(queries).enumerate() {
             let at = (token, PartIndex(index as u32));
             match leader {
                 Some(leader) if version >= Some(END_OFFSETS_VERSION) => {
-                    self.send_to_peer(leader, at, PeerRequest::EndOffsets(places))
+                    self.send_to_peer(leader, at, PeerRequest::EndOffsets(partitions))
                 }
                 Some(_) => self.on_share_response(at.0, at.1, ShareResponse::Ends(Vec::new())),
-                None => self.query_local_end_offsets(at, &places),
+                None => self.query_local_end_offsets(at, &partitions),
             }
         }
     }
@@ -85,22 +85,22 @@ impl Shard {
     /// Requests end offsets from a local shard. The result goes to `on_share_response`.
     pub(crate) fn query_local_end_offsets(
         &mut self,
-        (token, place): (Token, PartIndex),
-        places: &[request::TopicIdPartition],
+        (token, part_index): (Token, PartIndex),
+        partitions: &[request::TopicIdPartition],
     ) {
-        let homes = places.iter().map(|at| {
-            let home = partition_place(&self.metadata, *at);
+        let homes = partitions.iter().map(|at| {
+            let home = partition_location(&self.metadata, *at);
             home.filter(|home| self.metadata.is_led_here(*home))
         });
         let homes: Vec<_> = homes.collect();
         let Some(shard) = homes.iter().flatten().next().map(|home| home.shard) else {
-            return self.on_share_response(token, place, ShareResponse::Ends(Vec::new()));
+            return self.on_share_response(token, part_index, ShareResponse::Ends(Vec::new()));
         };
         let streams = homes.into_iter();
         let streams = streams.map(|home| Some(home.filter(|home| home.shard == shard)?.stream));
         let message = ShareMessage::EndOffsets {
             token,
-            place,
+            place: part_index,
             streams: streams.collect(),
         };
         self.turn.send(shard, Message::Share(message));
@@ -126,10 +126,14 @@ pub(super) fn start_offsets(
         };
         match found {
             Ok(found) => {
-                let known = found.into_iter().map(|progress| (progress.0, progress));
-                let known = known.collect();
-                entry.topics = offsets_of(metadata, group.topics, &known);
-                lags.extend(pending_lags(response.groups.len(), &entry.topics, &known));
+                let by_partition = found.into_iter().map(|progress| (progress.0, progress));
+                let by_partition = by_partition.collect();
+                entry.topics = offsets_of(metadata, group.topics, &by_partition);
+                lags.extend(pending_lags(
+                    response.groups.len(),
+                    &entry.topics,
+                    &by_partition,
+                ));
             }
             Err(error) => entry.error_code = ApiError::from(error).code.code(),
         }
@@ -159,10 +163,10 @@ pub(super) fn add_lags(
 fn offsets_of(
     metadata: &MetadataCopy,
     wanted: Option<Vec<TopicToDescribe>>,
-    known: &GroupProgress,
+    by_partition: &GroupProgress,
 ) -> Vec<TopicOffsets> {
     let part = |id, index| {
-        let found = known.get(&(id, index));
+        let found = by_partition.get(&(id, index));
         let (start, epoch) = found.map_or((-1, 0), |progress| (progress.1, progress.2));
         PartitionOffsets {
             partition_index: index,
@@ -178,8 +182,10 @@ fn offsets_of(
         ..Default::default()
     };
     let Some(wanted) = wanted else {
-        let places = known.keys().map(|(id, index)| (*id, part(*id, *index)));
-        let topics = by_topic(places).into_iter();
+        let keys = by_partition
+            .keys()
+            .map(|(id, index)| (*id, part(*id, *index)));
+        let topics = by_topic(keys).into_iter();
         let topics =
             topics.filter_map(|(id, parts)| Some(topic(topic_name(metadata, id)?.0, id, parts)));
         return topics.collect();
@@ -195,30 +201,34 @@ fn offsets_of(
 
 /// Returns where a partition is led, or `None` if it has no leader or was deleted.
 fn partition_home(metadata: &MetadataCopy, at: request::TopicIdPartition) -> Option<Location> {
-    let place = partition_place(metadata, at)?;
-    if metadata.is_led_here(place) {
-        return Some((None, place.shard));
+    let location = partition_location(metadata, at)?;
+    if metadata.is_led_here(location) {
+        return Some((None, location.shard));
     }
-    let known = metadata.known()?;
-    let (leader, _) = known.leader_of(place)?;
-    Some((Some(leader), known.shard_on(leader, place)))
+    let image = metadata.image()?;
+    let (leader, _) = image.leader_of(location)?;
+    Some((Some(leader), image.shard_on(leader, location)))
 }
 
 /// Looks up a partition's placement by topic id and index.
-fn partition_place(
+fn partition_location(
     metadata: &MetadataCopy,
     (topic, index): request::TopicIdPartition,
 ) -> Option<PartitionLocation> {
-    let topic = metadata.known()?.topic_by_id(topic)?;
+    let topic = metadata.image()?.topic_by_id(topic)?;
     topic.partition(u32::try_from(index).ok()?)
 }
 
 /// Returns the partitions of a group for which a lag can be computed.
-fn pending_lags(group: usize, topics: &[TopicOffsets], known: &GroupProgress) -> Vec<PendingLag> {
+fn pending_lags(
+    group: usize,
+    topics: &[TopicOffsets],
+    by_partition: &GroupProgress,
+) -> Vec<PendingLag> {
     let mut lags = Vec::new();
     for (topic, entry) in topics.iter().enumerate() {
         for (index, part) in entry.partitions.iter().enumerate() {
-            let progress = known.get(&(entry.topic_id, part.partition_index));
+            let progress = by_partition.get(&(entry.topic_id, part.partition_index));
             let progress = progress.filter(|progress| progress.lag(0).is_some());
             lags.extend(progress.map(|progress| PendingLag {
                 at: [group, topic, index],

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::api::produce::call::ProduceCall;
 use crate::connection::client_row::ClientRow;
 use crate::metadata::MetadataCopy;
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use thalweg_base::activity::{Activity, TopicActivity, TopicCounts, TopicShape};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
 use thalweg_base::{IdMap, Now, ShardId, Ticks};
@@ -159,11 +159,11 @@ impl TopicTraffic {
         &mut self,
         now: Now,
         metadata: &MetadataCopy,
-        owner: &mut Owner,
+        replicas: &mut ReplicaManager,
         out: &mut Vec<Activity>,
     ) -> bool {
-        let known = metadata.known();
-        let has_more = known.is_some_and(|known| self.update(now, known, owner));
+        let image = metadata.image();
+        let has_more = image.is_some_and(|image| self.update(now, image, replicas));
         let count = self.changed.len().min(ACTIVITY_ROWS_MAX);
         for name in self.changed.drain(..count) {
             let Some(row) = self.rows.get_mut(&name) else {

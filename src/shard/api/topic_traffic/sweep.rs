@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::partitions::Owner;
+use crate::partitions::ReplicaManager;
 use thalweg_base::activity::TopicShape;
 use thalweg_base::limits::{ACTIVITY_WAIT, SIZE_SWEEP_PARTITIONS_MAX, SIZE_SWEEP_WAIT};
 use thalweg_base::{IdMap, Now};
@@ -16,8 +16,13 @@ use super::{Cursor, TopicTraffic};
 
 impl TopicTraffic {
     /// Does one slice of the work that is due. Returns whether more remains, now or later.
-    pub(super) fn update(&mut self, now: Now, known: &Metadata, owner: &mut Owner) -> bool {
-        let journal = &mut owner.journal;
+    pub(super) fn update(
+        &mut self,
+        now: Now,
+        metadata: &Metadata,
+        replicas: &mut ReplicaManager,
+    ) -> bool {
+        let journal = &mut replicas.journal;
         let may_poll = self.resized.is_empty() && self.next_poll_at <= now.ticks;
         if may_poll && journal.has_changed_since(self.generation) {
             let changes = journal.changed_since(self.generation, usize::MAX, now);
@@ -25,38 +30,38 @@ impl TopicTraffic {
             self.swept_version.take_if(|_| changes.streams.is_none());
             self.resized = changes.streams.unwrap_or_default();
         }
-        let is_stale = self.swept_version != Some(known.version());
+        let is_stale = self.swept_version != Some(metadata.version());
         if is_stale && self.sweep.is_none() && self.next_sweep_at <= now.ticks {
             self.sweeps += 1;
             self.sweep = Some(Cursor {
-                measures_all: self.swept_version.replace(known.version()).is_none(),
+                measures_all: self.swept_version.replace(metadata.version()).is_none(),
                 ..Cursor::default()
             });
         }
         let mut budget = SIZE_SWEEP_PARTITIONS_MAX;
         if let Some(from) = self.sweep.take() {
-            self.sweep = self.continue_sweep(from, known, owner, &mut budget);
+            self.sweep = self.continue_sweep(from, metadata, replicas, &mut budget);
             self.next_sweep_at = now.ticks + ACTIVITY_WAIT;
         }
         // A sweep that has not ended leaves no budget, so no half-measured topic is changed here.
         for stream in (self.resized).split_off(self.resized.len().saturating_sub(budget)) {
-            self.measure_again(stream, owner);
+            self.measure_again(stream, replicas);
         }
         self.sweep.is_some()
-            || self.swept_version != Some(known.version())
+            || self.swept_version != Some(metadata.version())
             || !self.resized.is_empty()
-            || owner.journal.has_changed_since(self.generation)
+            || replicas.journal.has_changed_since(self.generation)
     }
 
     /// Visits the next topics. Returns where to go on if the budget is spent.
     fn continue_sweep(
         &mut self,
         from: Cursor,
-        known: &Metadata,
-        owner: &Owner,
+        metadata: &Metadata,
+        replicas: &ReplicaManager,
         budget: &mut usize,
     ) -> Option<Cursor> {
-        for topic in known.topics_from(&from.topic) {
+        for topic in metadata.topics_from(&from.topic) {
             let mut at = Cursor {
                 topic: topic.name.clone(),
                 measures_all: from.measures_all,
@@ -67,14 +72,14 @@ impl TopicTraffic {
             if *budget == 0 {
                 return Some(at);
             }
-            let is_same = self.visit(topic, known);
+            let is_same = self.visit(topic, metadata);
             if is_same && is_resumed {
                 (at.partition, at.bytes) = (from.partition, from.bytes);
             } else if is_same && !from.measures_all {
                 *budget -= 1;
                 continue;
             }
-            if !self.measure(topic, &mut at, owner, budget) {
+            if !self.measure(topic, &mut at, replicas, budget) {
                 return Some(at);
             }
         }
@@ -83,10 +88,10 @@ impl TopicTraffic {
     }
 
     /// Records that a topic exists. Returns whether the last sweep has found it the same.
-    fn visit(&mut self, topic: &Arc<Topic>, known: &Metadata) -> bool {
+    fn visit(&mut self, topic: &Arc<Topic>, metadata: &Metadata) -> bool {
         let row = self.rows.entry(topic.name.clone()).or_default();
         row.seen_in = self.sweeps;
-        let shape = self.reports_shapes.then(|| shape_of(topic, known));
+        let shape = self.reports_shapes.then(|| shape_of(topic, metadata));
         if row.shape != shape {
             if !row.is_queued() {
                 self.changed.push_back(topic.name.clone());
@@ -109,23 +114,23 @@ impl TopicTraffic {
         &mut self,
         topic: &Topic,
         at: &mut Cursor,
-        owner: &Owner,
+        replicas: &ReplicaManager,
         budget: &mut usize,
     ) -> bool {
         let row = self.rows.entry(topic.name.clone()).or_default();
         if at.partition == 0 {
             row.sizes = IdMap::default();
         }
-        for place in topic.partitions_from(at.partition) {
+        for location in topic.partitions_from(at.partition) {
             if *budget == 0 {
-                at.partition = place.partition;
+                at.partition = location.partition;
                 return false;
             }
             *budget -= 1;
-            if let Some(bytes) = stored_bytes(place.stream, owner) {
+            if let Some(bytes) = stored_bytes(location.stream, replicas) {
                 *at.bytes.get_or_insert(0) += bytes;
                 row.sizes
-                    .extend((bytes > 0).then_some((place.stream, bytes)));
+                    .extend((bytes > 0).then_some((location.stream, bytes)));
             }
         }
         let stored_bytes = at.bytes.unwrap_or(0);
@@ -136,7 +141,7 @@ impl TopicTraffic {
     }
 
     /// Updates a stream's topic. A stream that no sweep has found yet is measured by the next one.
-    fn measure_again(&mut self, stream: StreamId, owner: &Owner) {
+    fn measure_again(&mut self, stream: StreamId, replicas: &ReplicaManager) {
         let range = self.ranges.range(..=stream).next_back();
         let Some((_, (_, name))) = range.filter(|(_, (end, _))| stream < *end) else {
             return;
@@ -144,7 +149,7 @@ impl TopicTraffic {
         let Some(row) = self.rows.get_mut(name) else {
             return;
         };
-        let bytes = stored_bytes(stream, owner).unwrap_or(0);
+        let bytes = stored_bytes(stream, replicas).unwrap_or(0);
         let before = match bytes {
             0 => row.sizes.remove(&stream),
             _ => row.sizes.insert(stream, bytes),
@@ -179,13 +184,13 @@ impl TopicTraffic {
 }
 
 /// Returns the bytes of a partition's replica, or `None` if this shard has none.
-fn stored_bytes(stream: StreamId, owner: &Owner) -> Option<u64> {
-    let is_here = owner.partitions.contains(stream);
-    is_here.then(|| owner.journal.stream_bytes(stream).0)
+fn stored_bytes(stream: StreamId, replicas: &ReplicaManager) -> Option<u64> {
+    let is_here = replicas.partitions.contains(stream);
+    is_here.then(|| replicas.journal.stream_bytes(stream).0)
 }
 
-fn shape_of(topic: &Topic, known: &Metadata) -> TopicShape {
-    let set = topic.partition(0).and_then(|it| known.set(it.set?));
+fn shape_of(topic: &Topic, metadata: &Metadata) -> TopicShape {
+    let set = topic.partition(0).and_then(|it| metadata.set(it.set?));
     TopicShape {
         name: topic.name.clone(),
         partitions: topic.partition_count(),

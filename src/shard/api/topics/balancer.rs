@@ -37,11 +37,11 @@ impl Shard {
         &mut self,
         call: impl FnOnce(&mut Balancer, Context<'_>) -> T,
     ) -> Option<T> {
-        let (nodes, controller) = (self.nodes.as_mut()?, self.controller.as_mut()?);
+        let (cluster, controller) = (self.cluster.as_mut()?, self.controller.as_mut()?);
         let is_started = (controller.quorum()).is_some_and(QuorumLog::take_balance_start);
         let quorum = controller.quorum_ref();
         let Some((quorum, metadata)) = quorum.zip(quorum.and_then(QuorumLog::proposed)) else {
-            nodes.balancer = None;
+            cluster.balancer = None;
             return None;
         };
         let broker = InForce::of(&self.config.broker, self.config.node, Some(metadata));
@@ -51,7 +51,7 @@ impl Shard {
             placements: quorum.placements(),
             now: self.turn.now.ticks,
         };
-        let balancer = nodes.balancer.get_or_insert_default();
+        let balancer = cluster.balancer.get_or_insert_default();
         if is_started {
             balancer.start(context);
         }
@@ -59,7 +59,7 @@ impl Shard {
     }
 
     fn query_sizes(&mut self) {
-        while let Some(balancer) = self.nodes.as_mut().and_then(|it| it.balancer.as_mut())
+        while let Some(balancer) = self.cluster.as_mut().and_then(|it| it.balancer.as_mut())
             && let Some((id, node, request)) = balancer.next_query(|| self.turn.next_token().0)
         {
             self.send_balance_request(node, Token(id), request);
@@ -105,8 +105,8 @@ impl Shard {
         let response = match request {
             BalanceRequest::Sizes { from, .. } => self.led_sizes(from),
             BalanceRequest::Stored(_) => Some(BalanceResponse::Stored {
-                replicas: self.owner.partitions.count(),
-                copies: self.owner.partitions.set_aside_count(),
+                replicas: self.replicas.partitions.count(),
+                copies: self.replicas.partitions.set_aside_count(),
             }),
             BalanceRequest::Plan(number) => self.with_balancer(|it, at| it.report(at, number)),
             BalanceRequest::Start => self.with_balancer(Balancer::start),
@@ -120,12 +120,19 @@ impl Shard {
 
     fn led_sizes(&self, from: usize) -> Option<BalanceResponse> {
         let slots = from..from.saturating_add(QUERIES_PER_TURN_MAX);
-        let (sizes, next) = self.owner.partitions.led_sizes(&self.owner.journal, slots);
+        let (sizes, next) = self
+            .replicas
+            .partitions
+            .led_sizes(&self.replicas.journal, slots);
         let sizes = sizes.into_iter().map(|(stream, bytes)| (stream.0, bytes.0));
         let page = SizePage {
             sizes: sizes.collect(),
             next,
-            free_bytes: self.owner.journal.disk_space().map(|space| space.usable.0),
+            free_bytes: self
+                .replicas
+                .journal
+                .disk_space()
+                .map(|space| space.usable.0),
         };
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
@@ -159,7 +166,7 @@ impl Shard {
         };
         // A query can fail while it is sent. The next tick then goes on, to avoid recursion.
         let may_continue = page.is_some();
-        if let Some(balancer) = self.nodes.as_mut().and_then(|it| it.balancer.as_mut()) {
+        if let Some(balancer) = self.cluster.as_mut().and_then(|it| it.balancer.as_mut()) {
             balancer.on_sizes(token.0, page, self.turn.now.ticks);
         }
         if may_continue {

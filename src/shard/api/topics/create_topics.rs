@@ -154,8 +154,8 @@ impl CreateTopicsCall {
     /// Builds the response, given the outcomes of the proposed commands.
     pub fn finish(mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> CreateTopicsResponse {
         let version = self.context.to.version;
-        for (place, outcome) in self.proposed.iter().zip(outcomes) {
-            let result = &mut self.results[*place];
+        for (index, outcome) in self.proposed.iter().zip(outcomes) {
+            let result = &mut self.results[*index];
             match outcome {
                 Ok(change) => describe_created(view, result, &change.kind, version),
                 Err(refusal) => set_error(result, refusal.into()),
@@ -188,7 +188,7 @@ fn describe_created(
     }
     result.num_partitions = created.partition_count() as i32;
     let set = view
-        .cluster()
+        .cluster_metadata()
         .and_then(|it| it.set(created.partition(0)?.set?));
     result.replication_factor = set.map_or(1, |set| set.nodes.len() as i16);
     let broker = view.metadata.broker_config(view.config);

@@ -60,11 +60,11 @@ impl Shard {
                 let found = self.metadata.topic_named(&topic);
                 let results = partitions.into_iter().enumerate().map(|(result, index)| {
                     let checked = check_election(&self.view(), &found, index, kind);
-                    if let (Ok(topic), Ok(place)) = (&found, &checked) {
+                    if let (Ok(topic), Ok(location)) = (&found, &checked) {
                         wanted
                             .entry(topic.id)
                             .or_default()
-                            .push((*place, (at, result)));
+                            .push((*location, (at, result)));
                     }
                     let error = checked.err();
                     let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
@@ -111,20 +111,20 @@ impl Shard {
 /// Lists the partitions of a request that names none. Kafka reports every topic then, with only
 /// the partitions that needed an election.
 fn all_to_elect(view: &BrokerView<'_>, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
-    let Some(metadata) = view.metadata.known() else {
+    let Some(metadata) = view.metadata.image() else {
         return Vec::new();
     };
-    let needs_election = |place: &PartitionLocation| match kind {
-        UNCLEAN => metadata.leader_of(*place).is_none(),
+    let needs_election = |location: &PartitionLocation| match kind {
+        UNCLEAN => metadata.leader_of(*location).is_none(),
         PREFERRED => {
-            let set = place.set.and_then(|set| metadata.set(set));
+            let set = location.set.and_then(|set| metadata.set(set));
             set.is_some_and(|set| set.leader != Some(set.nodes[0]))
         }
         _ => false,
     };
     let listed = |topic: &Arc<Topic>| {
-        let places = topic.partitions().take_while(|_| view.nodes.is_some());
-        let needed = places.filter(needs_election);
+        let locations = topic.partitions().take_while(|_| view.cluster.is_some());
+        let needed = locations.filter(needs_election);
         let name = TopicName(StrBytes::from_string(topic.name.to_string()));
         (name, needed.map(|it| it.partition as i32).collect())
     };
@@ -160,24 +160,24 @@ fn check_election(
         return Err(ApiError::new(ErrorCode::InvalidRequest, message));
     }
     let found = topic.clone();
-    let place = found.and_then(|topic| view.metadata.find_partition(topic, index))?;
-    let metadata = view.cluster();
+    let location = found.and_then(|topic| view.metadata.find_partition(topic, index))?;
+    let metadata = view.cluster_metadata();
     if let Some(metadata) = metadata.filter(|_| kind == UNCLEAN) {
-        return check_unclean(metadata, place).map(|()| place);
+        return check_unclean(metadata, location).map(|()| location);
     }
     if let Some(metadata) = metadata
-        && let Some(set) = place.set.and_then(|set| metadata.set(set))
+        && let Some(set) = location.set.and_then(|set| metadata.set(set))
     {
-        return check_preferred(metadata, set).map(|()| place);
+        return check_preferred(metadata, set).map(|()| location);
     }
-    if metadata.is_some_and(|metadata| metadata.is_lost(place)) {
+    if metadata.is_some_and(|metadata| metadata.is_lost(location)) {
         let message = "the only disk that had the partition was lost";
         return Err(ApiError::new(
             ErrorCode::EligibleLeadersNotAvailable,
             message,
         ));
     }
-    if view.metadata.is_leaderless(place.shard) {
+    if view.metadata.is_leaderless(location.shard) {
         let code = match kind {
             PREFERRED => ErrorCode::PreferredLeaderNotAvailable,
             _ => ErrorCode::EligibleLeadersNotAvailable,
@@ -223,7 +223,7 @@ fn steps(view: &BrokerView<'_>, kind: i8, wanted: Wanted) -> Steps {
     let mut steps = Steps::default();
     if kind == PREFERRED && !wanted.is_empty() {
         let all = || wanted.values().flatten();
-        let sets = BTreeSet::from_iter(all().filter_map(|(place, _)| place.set));
+        let sets = BTreeSet::from_iter(all().filter_map(|(location, _)| location.set));
         let of = Some(sets.into_iter().collect());
         steps.push(
             Command::PreferLeaders { of },
@@ -234,12 +234,12 @@ fn steps(view: &BrokerView<'_>, kind: i8, wanted: Wanted) -> Steps {
     }
     // Below this version the log reports of a set are dropped when one partition leaves it.
     let may_split = view
-        .cluster()
+        .cluster_metadata()
         .is_some_and(|it| it.metadata_version() >= LAST_COPY_VERSION);
     for (id, mut all) in wanted {
-        all.sort_by_key(|(place, _)| place.set);
+        all.sort_by_key(|(location, _)| location.set);
         let parts = match may_split {
-            true => split_by_groups(&all, |(place, _)| place.set),
+            true => split_by_groups(&all, |(location, _)| location.set),
             false => vec![&all[..]],
         };
         for part in parts {
@@ -265,8 +265,8 @@ fn check_preferred(metadata: &Metadata, set: &ReplicaSet) -> Result<(), ApiError
     Ok(())
 }
 
-fn check_unclean(metadata: &Metadata, place: PartitionLocation) -> Result<(), ApiError> {
-    let message = match metadata.unclean_candidate(place) {
+fn check_unclean(metadata: &Metadata, location: PartitionLocation) -> Result<(), ApiError> {
+    let message = match metadata.unclean_candidate(location) {
         Err(NoCandidate::HasLeader) => {
             let message = "the partition has a leader";
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));

@@ -26,7 +26,7 @@ pub(in crate::api) struct TopicMemory {
 
 impl TopicMemory {
     pub fn of(view: &BrokerView<'_>) -> Self {
-        let known = view.metadata.known();
+        let known = view.metadata.image();
         let brokers = known.map_or(0, |it| it.brokers().count() as u64);
         let partition_bytes = PARTITION_BYTES * REPLICAS / brokers.max(REPLICAS);
         let used = known.map_or(0, |it| {

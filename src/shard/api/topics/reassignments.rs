@@ -80,9 +80,10 @@ impl Shard {
             for wanted in &topic.partitions {
                 let index = wanted.partition_index;
                 let checked = found.clone().and_then(|topic| {
-                    let place = view.metadata.find_partition(topic, index)?;
-                    let group = groups.entry((place.set, place.shard, wanted.replicas.as_deref()));
-                    let check = || Ok(plan.add_group(reassign(&view, place, wanted, may_grow)?));
+                    let location = view.metadata.find_partition(topic, index)?;
+                    let group =
+                        groups.entry((location.set, location.shard, wanted.replicas.as_deref()));
+                    let check = || Ok(plan.add_group(reassign(&view, location, wanted, may_grow)?));
                     group.or_insert_with(check).clone()
                 });
                 let mut result = ReassignablePartitionResponse::default()
@@ -204,7 +205,7 @@ pub fn list_partition_reassignments(
     view: &BrokerView<'_>,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let metadata = view.cluster();
+    let metadata = view.cluster_metadata();
     // Usually no reassignment is in progress, so avoid scanning up to 140,000 partitions.
     let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.is_reassigning()));
     let topics = metadata
@@ -231,17 +232,17 @@ pub fn list_partition_reassignments(
 /// Validates a reassignment and returns its target, or `None` if nothing changes.
 fn reassign(
     view: &BrokerView<'_>,
-    place: PartitionLocation,
+    location: PartitionLocation,
     wanted: &ReassignablePartition,
     may_grow: bool,
 ) -> Result<Option<Target>, ApiError> {
     let cluster = view.placement_context();
-    let set = cluster.and_then(|cluster| cluster.known.set(place.set?));
+    let set = cluster.and_then(|cluster| cluster.known.set(location.set?));
     let Some(replicas) = &wanted.replicas else {
-        return cancel(view.cluster().zip(set), place).map(Some);
+        return cancel(view.cluster_metadata().zip(set), location).map(Some);
     };
     let Some(cluster) = cluster else {
-        return reassign_shard(view.config, place.shard, replicas).map(|()| None);
+        return reassign_shard(view.config, location.shard, replicas).map(|()| None);
     };
     let nodes = cluster.resolve_nodes(replicas);
     let nodes = nodes.map_err(|error| ApiError::from(&error))?;
@@ -255,7 +256,7 @@ fn reassign(
         let message = format!("the replication factor would change from {before} to {after}");
         return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
     }
-    let possible = cluster.known.check_replicas(place, &nodes);
+    let possible = cluster.known.check_replicas(location, &nodes);
     possible.map_err(|refusal| ApiError::from(&refusal))?;
     let current = set.map_or(before, |set| &set.nodes);
     let is_addition = current.iter().all(|node| nodes.contains(node));
@@ -268,13 +269,13 @@ fn reassign(
 /// Validates the cancellation of a partition's reassignment.
 fn cancel(
     state: Option<(&Metadata, &Arc<ReplicaSet>)>,
-    place: PartitionLocation,
+    location: PartitionLocation,
 ) -> Result<Target, ApiError> {
-    let Some((known, set)) = state.filter(|(_, set)| set.is_reassigning()) else {
+    let Some((metadata, set)) = state.filter(|(_, set)| set.is_reassigning()) else {
         let message = "no reassignment is in progress";
         return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, message));
     };
-    let possible = known.check_replicas(place, &set.former());
+    let possible = metadata.check_replicas(location, &set.former());
     possible.map_err(|refusal| ApiError::from(&refusal))?;
     Ok(Target {
         nodes: None,
@@ -345,17 +346,23 @@ fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> Ongoing
             .with_removing_replicas(ids(&set.removing()))
     };
     let mut of_sets = BTreeMap::new();
-    let ongoing = |place: PartitionLocation| {
-        let set = metadata.set(place.set?).filter(|it| it.is_reassigning())?;
+    let ongoing = |location: PartitionLocation| {
+        let set = metadata
+            .set(location.set?)
+            .filter(|it| it.is_reassigning())?;
         let entry = of_sets.entry(set.id).or_insert_with(|| of_set(set));
-        Some(entry.clone().with_partition_index(place.partition as i32))
+        Some(
+            entry
+                .clone()
+                .with_partition_index(location.partition as i32),
+        )
     };
     let partitions: Vec<_> = match among {
         None => topic.partitions().filter_map(ongoing).collect(),
         Some(among) => {
             let indexes = among.iter().filter_map(|index| u32::try_from(*index).ok());
-            let places = indexes.filter_map(|index| topic.partition(index));
-            places.filter_map(ongoing).collect()
+            let locations = indexes.filter_map(|index| topic.partition(index));
+            locations.filter_map(ongoing).collect()
         }
     };
     OngoingTopicReassignment::default()

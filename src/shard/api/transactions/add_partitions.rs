@@ -37,23 +37,23 @@ impl Addition {
             id: transaction.producer_id.0,
             epoch: transaction.producer_epoch,
         };
-        let places = transaction.topics.iter().flat_map(|topic| {
+        let partitions = transaction.topics.iter().flat_map(|topic| {
             let name: Arc<str> = topic.name.as_str().into();
             (topic.partitions.iter()).map(move |index| (name.clone(), *index))
         });
         match (&self.refused, transaction.verify_only) {
             (Some(_), _) => Vec::new(),
-            (None, true) => places
-                .map(|place| TxnRequest::Verify {
+            (None, true) => partitions
+                .map(|partition| TxnRequest::Verify {
                     id: id.clone(),
                     producer,
-                    place,
+                    place: partition,
                 })
                 .collect(),
             (None, false) => vec![TxnRequest::Add {
                 id,
                 producer,
-                places: places.collect(),
+                places: partitions.collect(),
             }],
         }
     }
@@ -69,8 +69,8 @@ impl Addition {
         let shared = is_shared.then(&mut next);
         let mut refused = self.refused.into_iter().flatten();
         let mut code = || {
-            let known = shared.or_else(|| refused.next());
-            known.unwrap_or_else(|| match next() {
+            let first_error = shared.or_else(|| refused.next());
+            first_error.unwrap_or_else(|| match next() {
                 ErrorCode::InvalidTxnState => ErrorCode::TransactionAbortable,
                 code => code,
             })

@@ -18,19 +18,19 @@ use crate::timers::Token;
 impl Shard {
     /// Sends a transaction marker from this shard's coordinator to the partition's leader.
     pub(crate) fn send_txn_marker(&mut self, token: Token, pending: &TxnMarker) {
-        let Some(known) = self.metadata.known() else {
+        let Some(image) = self.metadata.image() else {
             return;
         };
         let (topic, index) = (&pending.place.0, pending.place.1);
         let found = u32::try_from(index).ok();
-        let Some(found) = found.and_then(|index| known.partition(topic, index)) else {
+        let Some(found) = found.and_then(|index| image.partition(topic, index)) else {
             // The topic was deleted, since `on_txn_request` admits only known partitions.
             self.coordinators
                 .transactions
                 .on_marker_result(token, true, &mut self.turn);
             return;
         };
-        let home = known.partition(TRANSACTIONS_TOPIC, pending.partition);
+        let home = image.partition(TRANSACTIONS_TOPIC, pending.partition);
         let marker = Marker {
             producer_id: pending.producer.id,
             producer_epoch: pending.producer.epoch,
@@ -53,12 +53,12 @@ impl Shard {
     pub(crate) fn write_txn_marker(
         &mut self,
         token: Token,
-        place: PartitionLocation,
+        location: PartitionLocation,
         marker: Marker,
     ) {
         if let Ok(batch) = marker.batch(self.turn.now.wall.0) {
-            let message = Message::internal_batch(token, place.stream, batch);
-            self.turn.send(place.shard, message);
+            let message = Message::internal_batch(token, location.stream, batch);
+            self.turn.send(location.shard, message);
         }
     }
 
@@ -100,7 +100,7 @@ impl Shard {
         let id = request.id().map_or("", |id| id);
         let home = self.metadata.coordinator_partition(TRANSACTIONS_TOPIC, id);
         let Some(home) = home.filter(|home| !self.is_superseded(*home, &request, newest)) else {
-            return (self.owner).verified(
+            return (self.replicas).verified(
                 token,
                 Err(VerificationError::Unavailable),
                 &mut self.turn,
@@ -115,8 +115,8 @@ impl Shard {
                 Some(newest),
             );
         }
-        let known = self.metadata.known();
-        let is_supported = known.is_some_and(|known| known.metadata_version() >= REPAIR_VERSION);
+        let image = self.metadata.image();
+        let is_supported = image.is_some_and(|image| image.metadata_version() >= REPAIR_VERSION);
         let newest = is_supported.then_some(newest);
         let request = PeerRequest::Verify { request, newest };
         self.send_to_leader(home, (token, PartIndex(0)), request);
@@ -131,10 +131,13 @@ impl Shard {
         request: &TxnRequest,
         stream: StreamId,
     ) -> bool {
-        let (TxnRequest::Verify { producer, .. }, Some(_)) = (request, &self.nodes) else {
+        let (TxnRequest::Verify { producer, .. }, Some(_)) = (request, &self.cluster) else {
             return false;
         };
-        let last = self.owner.partitions.coordinator_epoch(stream, producer.id);
+        let last = self
+            .replicas
+            .partitions
+            .coordinator_epoch(stream, producer.id);
         last.is_some_and(|last| last > self.metadata.epoch_of(home))
     }
 }

@@ -48,7 +48,7 @@ impl Shard {
             };
             for topic in &one.topics {
                 for index in &topic.partition_indexes {
-                    let place = PartIndex(codes.len() as u32);
+                    let part_index = PartIndex(codes.len() as u32);
                     let found = self.metadata.find_topic(&topic.name, Uuid::nil());
                     let found = found.and_then(|it| self.metadata.led_partition(it, *index));
                     let batch = found.and_then(|it| Ok((it, marker.batch(self.turn.now.wall.0)?)));
@@ -61,7 +61,7 @@ impl Shard {
                     };
                     codes.push(ErrorCode::None);
                     by_shard.entry(found.shard).or_default().push(ProducePart {
-                        place,
+                        place: part_index,
                         stream: found.stream,
                         batch,
                         unverified: None,
@@ -95,9 +95,9 @@ impl Shard {
         let Some(Call::Markers(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        for (place, outcome) in parts {
+        for (part_index, outcome) in parts {
             if let Err(error) = outcome {
-                call.codes[place.0 as usize] = ApiError::from(error).code;
+                call.codes[part_index.0 as usize] = ApiError::from(error).code;
             }
         }
         call.missing -= 1;

@@ -66,7 +66,7 @@ impl Shard {
         request: AddOffsetsToTxnRequest,
     ) {
         let group = &request.group_id;
-        let Some(place) = self.metadata.coordinator_partition(OFFSETS_TOPIC, group) else {
+        let Some(location) = self.metadata.coordinator_partition(OFFSETS_TOPIC, group) else {
             // The client's FindCoordinator for the group creates the topic.
             let code = ErrorCode::CoordinatorNotAvailable.code();
             let response = AddOffsetsToTxnResponse::default().with_error_code(code);
@@ -78,7 +78,7 @@ impl Shard {
                 id: request.producer_id.0,
                 epoch: request.producer_epoch,
             },
-            places: vec![(OFFSETS_TOPIC.into(), place.partition as i32)],
+            places: vec![(OFFSETS_TOPIC.into(), location.partition as i32)],
         };
         self.route_txn_requests(context, ReplyKind::AddOffsets, vec![routed]);
     }
@@ -190,22 +190,22 @@ impl Shard {
         }
         let call = Call::Transaction(Box::new(call));
         let token = self.requests.calls.start(call, &mut self.turn);
-        for (place, coordinator, routed) in routable {
-            self.send_to_txn_coordinator((token, place), coordinator, routed, None);
+        for (part_index, coordinator, routed) in routable {
+            self.send_to_txn_coordinator((token, part_index), coordinator, routed, None);
         }
     }
 
     /// Sends a request to the coordinator on `shard`. The result goes to `on_txn_response`.
     pub(crate) fn send_to_txn_coordinator(
         &mut self,
-        (token, place): (Token, PartIndex),
+        (token, part_index): (Token, PartIndex),
         (shard, partition): (ShardId, u32),
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
         let message = TxnMessage::Request {
             token,
-            place,
+            place: part_index,
             partition,
             request: Box::new(routed),
             newest,
@@ -218,15 +218,15 @@ impl Shard {
     /// deleted and writes no marker.
     pub(crate) fn on_txn_request(
         &mut self,
-        (from, token, place): (ShardId, Token, PartIndex),
+        (from, token, part_index): (ShardId, Token, PartIndex),
         partition: u32,
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
         if knows_partitions(&self.metadata, &routed, newest) {
-            let origin = (from, token, place);
-            let known = self.metadata.known();
-            let home = known.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
+            let origin = (from, token, part_index);
+            let image = self.metadata.image();
+            let home = image.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
             let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
             return (self.coordinators.transactions).on_request(
                 origin,
@@ -237,18 +237,23 @@ impl Shard {
         }
         let message = TxnMessage::Response {
             token,
-            place,
+            place: part_index,
             response: Box::new(routed.refused(TxnError::Concurrent)),
         };
         self.turn.send(from, Message::Txn(message));
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.
-    pub(crate) fn on_txn_response(&mut self, token: Token, place: PartIndex, outcome: TxnResponse) {
+    pub(crate) fn on_txn_response(
+        &mut self,
+        token: Token,
+        part_index: PartIndex,
+        outcome: TxnResponse,
+    ) {
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
             return self.complete_request((token, PartIndex(0)), links::verified(outcome));
         };
-        call.record(place, outcome);
+        call.record(part_index, outcome);
         if call.is_complete()
             && let Some(Call::Transaction(call)) = self.requests.calls.close(token)
         {
@@ -287,17 +292,20 @@ fn knows_partitions(
     routed: &TxnRequest,
     newest: Option<StreamId>,
 ) -> bool {
-    let Some(known) = metadata.known() else {
+    let Some(image) = metadata.image() else {
         return true;
     };
-    if newest.is_some_and(|stream| stream >= known.next_stream()) {
+    if newest.is_some_and(|stream| stream >= image.next_stream()) {
         return false;
     }
-    let TxnRequest::Add { places, .. } = routed else {
+    let TxnRequest::Add {
+        places: partitions, ..
+    } = routed
+    else {
         return true;
     };
-    places.iter().all(|(topic, index)| {
-        u32::try_from(*index).is_ok_and(|index| known.partition(topic, index).is_some())
+    partitions.iter().all(|(topic, index)| {
+        u32::try_from(*index).is_ok_and(|index| image.partition(topic, index).is_some())
     })
 }
 

@@ -118,12 +118,12 @@ impl Reports {
             let known = shard
                 .parts()
                 .metadata
-                .known()
+                .image()
                 .ok_or("a shard has no metadata")?;
             let expected = known.topics().map(|topic| {
                 let held = topic.partitions().map(|it| it.stream);
-                let held = held.filter(|it| shard.parts().owner.partitions.contains(*it));
-                let bytes = held.map(|it| shard.parts().owner.journal.stream_bytes(it).0);
+                let held = held.filter(|it| shard.parts().replicas.partitions.contains(*it));
+                let bytes = held.map(|it| shard.parts().replicas.journal.stream_bytes(it).0);
                 (&topic.name, bytes.sum::<u64>())
             });
             let expected: Vec<_> = expected.filter(|it| it.1 > 0).collect();

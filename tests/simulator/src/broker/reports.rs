@@ -116,7 +116,7 @@ fn a_connection_that_migrates_is_reported_by_its_new_shard_only() {
     let known = broker
         .world
         .machine(ShardId::ZERO)
-        .and_then(|it| it.parts().metadata.known());
+        .and_then(|it| it.parts().metadata.image());
     let owner = known
         .and_then(|it| it.partition("t", 0))
         .expect("it exists")

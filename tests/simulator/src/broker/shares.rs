@@ -123,7 +123,7 @@ impl Member {
         let topic = machine
             .parts()
             .metadata
-            .known()
+            .image()
             .and_then(|known| known.topic("t"));
         let topic = topic.expect("a topic").id;
         let reader = Reader {

@@ -295,7 +295,7 @@ fn with_more_shards_than_ids_every_partition_is_reached_by_the_ids_that_are_show
     broker.create_topic("t", 10);
     let has_some = |shard| {
         let machine = broker.world.machine(ShardId(shard)).expect("up");
-        machine.parts().owner.partitions.count() > 0
+        machine.parts().replicas.partitions.count() > 0
     };
     assert!((0..5).all(has_some));
     let by_id = [1000, 1001].map(|id| (id, java(&mut broker, 0)));

@@ -274,14 +274,14 @@ fn a_batch_that_waits_for_the_disk_is_validated_once() {
 
     turns.disk_stalled = true;
     (0..40).for_each(|_| turns.turn(&[(1, produce.clone())]));
-    let walked = turns.shard.parts().owner.partitions.walked();
+    let walked = turns.shard.parts().replicas.partitions.walked();
     (0..20).for_each(|_| turns.turn(&[]));
 
     assert!(walked > 200_000, "the journal takes all of it");
-    assert_eq!(turns.shard.parts().owner.partitions.walked(), walked);
+    assert_eq!(turns.shard.parts().replicas.partitions.walked(), walked);
     turns.disk_stalled = false;
     (0..100).for_each(|_| turns.turn(&[]));
-    assert!(turns.shard.parts().owner.is_idle(), "it was forgotten");
+    assert!(turns.shard.parts().replicas.is_idle(), "it was forgotten");
 }
 
 #[test]
@@ -391,16 +391,16 @@ fn a_topic_of_very_many_partitions_is_created_and_deleted_in_slices() {
         turns.turn(&[(ADMIN, request)]);
         let mut slices = 0;
         for _ in 0..50 {
-            let before = turns.shard.parts().owner.partitions.count();
+            let before = turns.shard.parts().replicas.partitions.count();
             turns.turn(&[]);
-            let changed = before.abs_diff(turns.shard.parts().owner.partitions.count());
+            let changed = before.abs_diff(turns.shard.parts().replicas.partitions.count());
             assert!(
                 changed <= PARTITIONS_CHANGED_PER_TURN_MAX,
                 "{changed} in one turn"
             );
             slices += usize::from(changed > 0);
 
-            let is_whole = turns.shard.parts().owner.partitions.count() == 1 + COUNT;
+            let is_whole = turns.shard.parts().replicas.partitions.count() == 1 + COUNT;
             let metadata = turns.shard.known_metadata().expect("it has started");
             assert_eq!(
                 metadata.topic("large").is_some(),
@@ -413,7 +413,7 @@ fn a_topic_of_very_many_partitions_is_created_and_deleted_in_slices() {
         }
 
         assert!(slices >= 5, "{slices} slices");
-        assert_eq!(turns.shard.parts().owner.partitions.count(), count_after);
+        assert_eq!(turns.shard.parts().replicas.partitions.count(), count_after);
         assert_eq!(turns.sent, [ADMIN], "it is answered");
     }
 }

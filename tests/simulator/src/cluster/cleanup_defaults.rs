@@ -36,7 +36,12 @@ fn kept(cluster: &mut Cluster) -> usize {
     let partitions = (0..NODES as u32).filter(|partition| {
         let stream = cluster.place(TOPIC, *partition).stream;
         let shard = cluster.net.world(0).machine(ShardId::ZERO);
-        let range = shard.expect("it runs").parts().owner.journal.range(stream);
+        let range = shard
+            .expect("it runs")
+            .parts()
+            .replicas
+            .journal
+            .range(stream);
         range.is_some_and(|(first, end)| first < end)
     });
     partitions.count()

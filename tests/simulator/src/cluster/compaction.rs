@@ -296,7 +296,7 @@ fn is_key_back_after_repair(compacts_value: bool) -> bool {
         cluster.advance(Span::seconds(40));
     }
     let machine = cluster.net.world(victim).machine_mut(ShardId::ZERO);
-    let owner = machine.expect("it is up").parts_mut().owner;
+    let owner = machine.expect("it is up").parts_mut().replicas;
     let state = (owner.partitions).compaction_state(&owner.journal, stream, &[]);
     assert_eq!(state.until.0, i64::from(compacts_value));
     // Without its clock the shard compacts nothing.
@@ -361,7 +361,7 @@ fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
             let read = read.with_replica_id(DEBUGGING_REPLICA_ID.into());
             cluster.send_request(victim, &read, 12);
             let shard = cluster.owner_of(victim, place).expect("it is up");
-            (shard.parts().owner.partitions).damaged_at(place.stream, Offset(offset))
+            (shard.parts().replicas.partitions).damaged_at(place.stream, Offset(offset))
         };
         // The first batch needs a resync only if the repair of the later one has begun before.
         cluster.until("the later batch is damaged", |it| {
@@ -387,7 +387,12 @@ fn with_tombstone_dropped_by_one_replica() -> (Cluster, usize) {
     let victim = (cluster.leads() + 1) % NODES;
     for source in (0..NODES).filter(|it| *it != victim) {
         let machine = cluster.net.world(source).machine_mut(ShardId::ZERO);
-        machine.expect("it is up").parts_mut().owner.retention.clock = None;
+        machine
+            .expect("it is up")
+            .parts_mut()
+            .replicas
+            .retention
+            .clock = None;
     }
     cluster.write_one("first", Some("first"));
     cluster.write_one("a key", Some("deleted"));

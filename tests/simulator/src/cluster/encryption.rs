@@ -41,7 +41,7 @@ impl Cluster {
         let shards = self.shards(node);
         let world = self.net.world(node);
         let of_shard = |shard: ShardId| {
-            let nodes = world.machine(shard).and_then(|it| it.parts().nodes);
+            let nodes = world.machine(shard).and_then(|it| it.parts().cluster);
             let contacts = nodes.expect("it is up").peers.contacts();
             contacts.filter(|(_, it)| it.link.is_some()).count()
         };
@@ -273,7 +273,7 @@ fn a_probe_between_encrypting_nodes_shows_that_the_process_still_runs_or_has_exi
     let mut cluster = Cluster::encrypted(509, 1, &[0, 1]);
     let has_ended = |cluster: &mut Cluster| {
         let machine = cluster.net.world(1).machine(ShardId::ZERO);
-        let nodes = machine.and_then(|it| it.parts().nodes).expect("it is up");
+        let nodes = machine.and_then(|it| it.parts().cluster).expect("it is up");
         nodes.peers.contact(NodeId(0)).expect("listed").has_ended
     };
     cluster.until("they link", |cluster| cluster.links(1) == 1);

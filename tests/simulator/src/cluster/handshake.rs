@@ -71,7 +71,7 @@ fn a_reflected_proof_is_rejected() {
         "a reflected proof was accepted"
     );
     let machine = cluster.net.world(node).machine(ShardId::ZERO);
-    let nodes = machine.and_then(|machine| machine.parts().nodes);
+    let nodes = machine.and_then(|machine| machine.parts().cluster);
     let links = nodes.expect("the node is clustered").peers.contacts();
     let linked = links.filter(|(_, contact)| contact.link.is_some()).count();
     assert_eq!(linked, NODES - 2);

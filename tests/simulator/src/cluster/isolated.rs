@@ -200,7 +200,7 @@ fn a_failover_loses_only_acks_1_writes_and_counts_the_truncation() {
         let truncated = machine
             .expect("it is up")
             .parts()
-            .owner
+            .replicas
             .partitions
             .truncated;
         assert_eq!(truncated, 2, "seed {seed}");

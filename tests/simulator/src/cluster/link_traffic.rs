@@ -171,7 +171,7 @@ fn after_a_reset_all_of_sixteen_shards_have_their_link_again_within_one_dial() {
     cluster.advance(Span::seconds(1));
     let links = |cluster: &mut Cluster| {
         let link = |shard| {
-            let nodes = cluster.net.world(1).machine(shard)?.parts().nodes?;
+            let nodes = cluster.net.world(1).machine(shard)?.parts().cluster?;
             nodes.peers.contact(NodeId(0))?.link
         };
         (0..16).map(ShardId).map(link).collect::<Vec<_>>()

@@ -43,7 +43,7 @@ fn a_node_that_registers_again_is_dialled_without_backoff() {
 
         for node in 0..2 {
             let machine = cluster.net.world(node).machine(ShardId::ZERO);
-            let nodes = machine.and_then(|it| it.parts().nodes).expect("it is up");
+            let nodes = machine.and_then(|it| it.parts().cluster).expect("it is up");
             let link = nodes.peers.contact(back).and_then(|it| it.link);
             assert!(link.is_some(), "seed {seed}: node {node}");
         }

@@ -136,7 +136,7 @@ fn a_node_that_finds_its_metadata_rolled_back_notifies_all_other_nodes() {
     *cluster.net.world(victim).disk(ShardId::ZERO) = earlier;
     let sees_metadata = |cluster: &mut Cluster| {
         let machine = cluster.net.world(other).machine(ShardId::ZERO);
-        let peers = &machine?.parts().nodes?.peers;
+        let peers = &machine?.parts().cluster?.peers;
         let contact = peers.contact(NodeId(victim as u16))?;
         contact.link.map(|_| contact.has_quorum)
     };

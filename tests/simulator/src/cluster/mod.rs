@@ -299,7 +299,7 @@ impl Cluster {
                 replicate(Arc::make_mut(&mut config.broker), cluster.peers.len());
             }
             let mut shard = Shard::open(boot, config)?;
-            let stored = HistoryPosition::stored_in(&shard.parts().owner.journal);
+            let stored = HistoryPosition::stored_in(&shard.parts().replicas.journal);
             let defaults = &mut shard.parts_mut().config.defaults;
             defaults.accepted_history = stored.filter(|_| accepts_metadata);
             Ok(shard)

@@ -72,8 +72,8 @@ impl Cluster {
                 let others = shards.iter().filter(|it| !is_held || **it != place.shard);
                 let world = self.net.world(node);
                 others.filter_map(|it| world.machine(*it)).any(|it| {
-                    it.parts().owner.partitions.contains(place.stream)
-                        || it.parts().owner.journal.stream_bytes(place.stream).0 > 0
+                    it.parts().replicas.partitions.contains(place.stream)
+                        || it.parts().replicas.journal.stream_bytes(place.stream).0 > 0
                 })
             })
         })

@@ -51,7 +51,7 @@ fn attempts_within(cluster: &mut Cluster, span: Span) -> usize {
     let (end, mut waits) = (cluster.net.now() + span, Vec::new());
     while cluster.net.now() < end {
         let shard = cluster.net.world(SMALL).machine(ShardId::ZERO);
-        let nodes = shard.and_then(|it| it.parts().nodes).expect("it is up");
+        let nodes = shard.and_then(|it| it.parts().cluster).expect("it is up");
         waits.push(nodes.replicator.awaits_leader(set));
         cluster.advance(Span::millis(5));
     }

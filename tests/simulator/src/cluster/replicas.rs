@@ -253,13 +253,13 @@ impl Cluster {
 
     /// Returns a replica's offsets and epochs, or `None` if the node is down or lacks the replica.
     fn history(&mut self, node: usize, place: PartitionLocation) -> Option<History> {
-        let partitions = &self.owner_of(node, place)?.parts().owner.partitions;
+        let partitions = &self.owner_of(node, place)?.parts().replicas.partitions;
         let histories = partitions.histories(partitions.set_of(place.stream)?);
         histories.into_iter().find(|it| it.stream == place.stream)
     }
 
     fn stable_end(&mut self, node: usize, place: PartitionLocation) -> Option<i64> {
-        let owner = self.owner_of(node, place)?.parts().owner;
+        let owner = self.owner_of(node, place)?.parts().replicas;
         Some(
             owner
                 .partitions
@@ -273,7 +273,7 @@ impl Cluster {
         let Some(machine) = self.owner_of(node, place) else {
             return false;
         };
-        let owner = machine.parts().owner;
+        let owner = machine.parts().replicas;
         let facts = owner.partitions.facts(&owner.journal, place.stream);
         facts.is_some_and(|facts| facts.high_watermark == facts.end)
     }
@@ -282,7 +282,7 @@ impl Cluster {
     /// progress, which may differ between replicas.
     fn snapshot(&mut self, node: usize, place: PartitionLocation) -> Vec<u8> {
         let machine = self.owner_of(node, place);
-        let partitions = &machine.expect("it is up").parts().owner.partitions;
+        let partitions = &machine.expect("it is up").parts().replicas.partitions;
         let mut state = Vec::new();
         partitions.snapshot(place.stream, &mut state);
         state
@@ -290,7 +290,7 @@ impl Cluster {
 
     fn producers(&mut self, node: usize, place: PartitionLocation) -> Option<Vec<ProducerFacts>> {
         let now = self.net.world(node).clocks();
-        let partitions = &self.owner_of(node, place)?.parts().owner.partitions;
+        let partitions = &self.owner_of(node, place)?.parts().replicas.partitions;
         Some(producers_in(partitions, place.stream, now))
     }
 

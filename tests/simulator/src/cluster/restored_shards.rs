@@ -49,7 +49,7 @@ fn write(cluster: &mut Cluster, node: usize, topic: &str) -> StreamId {
 
 fn has_records(cluster: &mut Cluster, node: usize, stream: StreamId) -> bool {
     let shard = cluster.net.world(node).machine(SECOND).expect("it runs");
-    let range = shard.parts().owner.journal.range(stream);
+    let range = shard.parts().replicas.journal.range(stream);
     range.is_some_and(|(first, end)| first < end)
 }
 
@@ -138,7 +138,7 @@ fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes(
                 .world(0)
                 .machine(ShardId::ZERO)
                 .expect("it runs");
-            let range = first.and_then(|it| shard.parts().owner.journal.range(it.stream));
+            let range = first.and_then(|it| shard.parts().replicas.journal.range(it.stream));
             let member = cluster.metadata(0).and_then(|it| it.member(NodeId(0)));
             let is_kept = range.is_some_and(|(first, end)| first < end);
             (

@@ -208,7 +208,7 @@ fn a_copy_is_deleted_with_its_topic_also_on_a_node_that_is_down() {
 
         let machine = cluster.net.world(2).machine(shard).expect("it is up");
         assert_eq!(
-            machine.parts().owner.partitions.set_aside_count(),
+            machine.parts().replicas.partitions.set_aside_count(),
             0,
             "{is_down}"
         );

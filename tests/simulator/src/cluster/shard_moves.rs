@@ -168,7 +168,7 @@ fn a_copy_that_the_new_shards_disk_has_damaged_does_not_replace_the_original() {
         cluster.boot_as(0, false);
         cluster.until("the copy has begun", |it| {
             let machine = it.net.world(0).machine(ShardId(1)).expect("it runs");
-            machine.parts().owner.partitions.count() > 0
+            machine.parts().replicas.partitions.count() > 0
         });
         cluster.advance(Span::millis(200));
         let disk = cluster.net.world(0).disk(ShardId(1));

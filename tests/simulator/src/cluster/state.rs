@@ -21,19 +21,19 @@ impl Cluster {
                 quorum.voters().clone(),
             )
         });
-        let links = machine.parts().nodes.map(|nodes| {
+        let links = machine.parts().cluster.map(|nodes| {
             let contacts = nodes.peers.contacts();
             let facts = contacts.map(|(node, it)| (node.0, it.link, it.process, it.has_quorum));
             facts.collect::<Vec<_>>()
         });
         let mut lines = format!("node {node}: {listeners:?}\n  {quorum:?}\n  {links:?}");
-        let journal = &machine.parts().owner.journal;
+        let journal = &machine.parts().replicas.journal;
         let (flushed, staged) = (journal.flushed(), journal.newest_staged());
         let (is_full, is_idle) = (journal.is_full(), journal.is_idle());
         lines += &format!("\n  journal: {flushed:?} of {staged:?}, full {is_full}, idle {is_idle}");
         for shard in self.shards(node) {
             let machine = self.net.world(node).machine(shard);
-            let nodes = machine.and_then(|machine| machine.parts().nodes);
+            let nodes = machine.and_then(|machine| machine.parts().cluster);
             lines += &nodes.map_or_else(String::new, |nodes| nodes.replicator.state());
         }
         lines + &self.metadata_state(node)

@@ -112,11 +112,11 @@ fn no_summary_is_sent_while_a_node_may_run_an_older_release() {
     ] {
         let shard = cluster.net.world(0).machine_mut(ShardId::ZERO);
         let shard = shard.expect("it is up");
-        let (original, node) = (shard.parts().metadata.known.clone(), NodeId(1));
+        let (original, node) = (shard.parts().metadata.image.clone(), NodeId(1));
         let known = shard
             .parts_mut()
             .metadata
-            .known
+            .image
             .as_mut()
             .expect("it has joined");
         let mut facts = Registration::clone(known.member(node).expect("it is registered"));
@@ -130,7 +130,7 @@ fn no_summary_is_sent_while_a_node_may_run_an_older_release() {
         enrolled.expect("the registration differs");
 
         shard.share_summary(summary_of(0, 1, 5));
-        shard.parts_mut().metadata.known = original;
+        shard.parts_mut().metadata.image = original;
         cluster.advance(Span::seconds(1));
         observers.read(&mut cluster);
 

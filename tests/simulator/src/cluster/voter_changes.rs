@@ -227,7 +227,9 @@ fn a_fenced_coordinator_returns_no_offset_that_its_successor_has_overwritten() {
         let others = [1, 2].map(|step| (former + step) % NODES);
         for node in others {
             let shard = cluster.net.world(node).machine_mut(ShardId::ZERO);
-            let nodes = shard.and_then(|it| it.parts_mut().nodes).expect("it is up");
+            let nodes = shard
+                .and_then(|it| it.parts_mut().cluster)
+                .expect("it is up");
             nodes.peers.disconnect(NodeId(former as u16));
         }
         cluster.until("the successor accepts a commit", |cluster| {

@@ -159,7 +159,7 @@ impl Run {
         for node in 0..sim.cluster.nodes {
             for shard in sim.cluster.shards(node) {
                 let machine = sim.cluster.net.world(node).machine(shard);
-                let truncated = machine.map_or(0, |it| it.parts().owner.partitions.truncated);
+                let truncated = machine.map_or(0, |it| it.parts().replicas.partitions.truncated);
                 sim.tally.add("event: records truncated", truncated);
             }
         }

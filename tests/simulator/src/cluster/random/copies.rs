@@ -33,7 +33,7 @@ impl Sim {
     pub fn stored_offsets(&mut self, node: usize, stream: StreamId) -> Range<i64> {
         let world = self.cluster.net.world(node);
         let shards = (0..).map_while(|shard| world.machine(ShardId(shard)));
-        let ranges = shards.filter_map(|it| it.parts().owner.journal.range(stream));
+        let ranges = shards.filter_map(|it| it.parts().replicas.journal.range(stream));
         let ranges = ranges.map(|(first, end)| first.0..end.0);
         let all = ranges.filter(|it| !it.is_empty());
         let all = all.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
@@ -45,7 +45,7 @@ impl Sim {
         let world = self.cluster.net.world(node);
         let mut all = Vec::new();
         for shard in (0..).map_while(|shard| world.machine(ShardId(shard))) {
-            let owner = shard.parts().owner;
+            let owner = shard.parts().replicas;
             let copies = (owner.partitions).set_aside_after(&owner.journal, StreamId(0));
             let copies = copies.filter(|copy| copy.id.original == stream);
             all.extend(copies.map(|copy| copy.offsets.start.0..copy.offsets.end.0));

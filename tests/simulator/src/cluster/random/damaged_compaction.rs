@@ -82,7 +82,7 @@ impl Run {
         let shard = self.sim.cluster.owner_of(node, place);
         shard.is_some_and(|it| {
             it.parts()
-                .owner
+                .replicas
                 .partitions
                 .has_repairable_damage(place.stream)
         })

@@ -80,7 +80,7 @@ impl Sim {
         let (place, machine) = (self.place(id), self.cluster.net.world(node).machine(shard));
         let damage = |(place, it): (PartitionLocation, &Shard)| {
             it.parts()
-                .owner
+                .replicas
                 .partitions
                 .damaged_at(place.stream, Offset(offset))
         };

@@ -78,7 +78,7 @@ fn have_shards_stored(cluster: &mut Cluster) -> bool {
     let version = cluster.metadata(0).map(Metadata::version);
     cluster.shards(0).into_iter().all(|shard| {
         cluster.net.world(0).machine(shard).is_some_and(|it| {
-            let journal = &it.parts().owner.journal;
+            let journal = &it.parts().replicas.journal;
             it.known_metadata().map(Metadata::version) == version
                 && journal.flushed() >= journal.newest_staged()
         })

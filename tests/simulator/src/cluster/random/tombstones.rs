@@ -142,7 +142,7 @@ impl Tombstones {
         let place = Self::place(sim);
         let is_compacted = (0..sim.cluster.nodes).any(|node| {
             let shard = sim.cluster.owner_of(node, place);
-            let owner = shard.map(|it| it.parts().owner);
+            let owner = shard.map(|it| it.parts().replicas);
             owner.is_some_and(|it| it.partitions.forgotten(&it.journal, place.stream).0 > 0)
         });
         sim.tally

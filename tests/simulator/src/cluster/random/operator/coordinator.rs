@@ -45,7 +45,7 @@ impl Run {
         let is_rejected = !random.one_in(4);
         for node in (0..self.sim.cluster.nodes).filter(|it| is_rejected && *it != former) {
             let shard = self.sim.cluster.net.world(node).machine_mut(ShardId::ZERO);
-            (shard?.parts_mut().nodes?.peers).disconnect(NodeId(former as u16));
+            (shard?.parts_mut().cluster?.peers).disconnect(NodeId(former as u16));
         }
         // The group's partition may have too few other replicas for a successor.
         let end = self.sim.now() + Span::seconds(4);
