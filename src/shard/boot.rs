@@ -11,7 +11,7 @@ use crate::coordinator::transactions::TransactionCoordinator;
 use crate::metadata::MetadataCopy;
 use crate::metadata::controller::Controller;
 use crate::partitions::ReplicaManager;
-use crate::partitions::committed::read_committed;
+use crate::partitions::high_watermarks::read_committed;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_access::SecureRandom;
 use thalweg_base::limits::PRODUCERS_PER_SHARD;

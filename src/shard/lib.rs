@@ -9,8 +9,8 @@
 //! `clients` receives frames, `api` handles requests, `partitions` appends and reads, `coordinator`
 //! runs groups, `share_partitions` tracks acquired records, and `metadata` tracks partition
 //! ownership. Each submodule owns its state and is passed what else it needs, mainly the `turn`;
-//! only `api`, `changes`, `relayed_links`, `shard_moves` and `workarounds` know `Shard`. The files
-//! in this directory route messages and hold the logic that spans submodules.
+//! only `api`, `changes`, `metrics`, `relayed_links`, `shard_moves` and `workarounds` know `Shard`.
+//! The files in this directory route messages and hold the logic that spans submodules.
 //!
 //! A request passes through:
 //!
@@ -53,7 +53,7 @@ mod share_partitions;
 
 mod view;
 
-mod lag;
+mod metrics;
 
 mod api;
 
@@ -63,7 +63,6 @@ mod cluster;
 mod health;
 mod listener_updates;
 mod membership;
-mod metrics;
 mod quorum;
 mod relayed_links;
 mod shard_moves;
@@ -91,7 +90,7 @@ pub use config::security::{ListenerSecurity, PeerTls, SecurityConfig};
 pub use config::set_aside;
 pub use machine::Shard;
 pub use message::Message;
-pub use partitions::committed::{Committed, read_committed};
+pub use partitions::high_watermarks::{Committed, read_committed};
 pub use peers::discovery::join::{JoinClient, JoinProgress};
 pub use peers::probe::{HandshakeProbe, ProbeResult};
 

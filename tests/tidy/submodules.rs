@@ -55,7 +55,7 @@ const LAYERED: &[Layered] = &[
         module: "shard",
         facade: (
             "Shard",
-            "api changes relayed_links shard_moves testing workarounds",
+            "api changes metrics relayed_links shard_moves testing workarounds",
         ),
         shared: "timers",
         submodules: &[
@@ -66,7 +66,10 @@ const LAYERED: &[Layered] = &[
             ("relayed_links", "peer_protocol message machine"),
             ("view", "config clients metadata cluster"),
             ("workarounds", "config connection message view machine"),
-            ("clients", "config connection workarounds message turn"),
+            (
+                "clients",
+                "config connection workarounds metrics message turn",
+            ),
             ("partitions", "message turn"),
             ("metadata", "config message turn"),
             ("coordinator", "partitions message turn"),
@@ -75,7 +78,11 @@ const LAYERED: &[Layered] = &[
                 "config coordinator partitions message turn",
             ),
             ("shard_moves", "config message turn partitions machine stop"),
-            ("lag", "coordinator view message turn"),
+            (
+                "metrics",
+                "connection clients partitions metadata coordinator peer_protocol view api \
+                 message turn machine",
+            ),
             (
                 "changes",
                 "config message turn clients partitions metadata machine",
@@ -83,12 +90,12 @@ const LAYERED: &[Layered] = &[
             (
                 "api",
                 "config connection workarounds message turn clients partitions metadata \
-                 coordinator peer_protocol view machine",
+                 coordinator peer_protocol view metrics machine",
             ),
             (
                 "testing",
                 "config connection peer_protocol peers clients partitions metadata shard_moves \
-                 lag api cluster membership stop machine",
+                 metrics api cluster membership stop machine",
             ),
         ],
     },

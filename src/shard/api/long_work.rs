@@ -3,7 +3,7 @@
 use crate::machine::Shard;
 
 use super::fetch::slices::LongFetches;
-use super::metadata::all::FullReplies;
+use super::metadata::sliced::FullReplies;
 use super::produce::LongProduces;
 use super::queries::slices::LongQueries;
 

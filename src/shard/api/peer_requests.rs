@@ -31,7 +31,7 @@ impl Shard {
     }
 
     /// Sends a request to another node. `complete_request` always follows.
-    pub(super) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
+    pub(crate) fn send_to_peer(&mut self, to: NodeId, id: RequestId, request: PeerRequest) {
         let lacks_shard = self.metadata.image().is_some_and(|image| {
             let mut nodes = image.nodes();
             nodes.any(|(node, shards)| node == to && !shards.contains(&self.id))
@@ -41,11 +41,11 @@ impl Shard {
             return self.turn.send(ShardId::ZERO, Message::Relay(id, message));
         }
         let (refusal, now) = (refusal_of(&request), self.turn.now.ticks);
-        let Some(nodes) = self.cluster.as_mut().filter(|it| it.peers.is_linked(to)) else {
+        let Some(cluster) = self.cluster.as_mut().filter(|it| it.peers.is_linked(to)) else {
             return self.complete_request(id, refusal);
         };
-        nodes.pending.on_sent(id, to, refusal);
-        nodes
+        cluster.pending.on_sent(id, to, refusal);
+        cluster
             .peers
             .send_to(to, PeerMessage::Request(id, request), now);
     }

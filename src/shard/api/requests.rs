@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use crate::config::Defaults;
 use crate::connection::slots::Slot;
 use crate::message::LoginReply;
+use crate::metrics::requests::RequestMetrics;
+use crate::metrics::topic_traffic::TopicTraffic;
 use crate::timers::Token;
 use crate::workarounds::disconnect::Disconnects;
 use thalweg_access::sasl::Mechanism;
@@ -21,11 +23,9 @@ use super::large_responses::LargeResponses;
 use super::long_work::LongWork;
 use super::metadata::cache::MetadataCache;
 use super::metadata::held::HeldMetadata;
-use super::metrics::RequestMetrics;
 use super::produce::call::ProduceCall;
 use super::produce::conversions::WaitingConversions;
 use super::shares::dead_letters::DeadLetterWrites;
-use super::topic_traffic::TopicTraffic;
 
 #[derive(Debug)]
 pub struct Requests {

@@ -21,7 +21,6 @@ mod budget;
 mod login_memory;
 mod rate_limiter;
 mod receive;
-mod stages;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

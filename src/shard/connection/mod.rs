@@ -16,7 +16,6 @@ pub mod inbound;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
-pub mod stage_stats;
 pub mod timings;
 pub mod view;
 

@@ -18,14 +18,14 @@ const SENDING_MAX: usize = 1_024;
 /// The stages of one request so far. Instances are reused, so that a request allocates nothing.
 #[derive(Debug, Default)]
 pub struct Timing {
-    pub(super) api: TimedApi,
+    pub(crate) api: TimedApi,
     /// The topic of the last result from an owning shard: its name, or else its id.
-    pub(super) topic: (String, Uuid),
-    pub(super) spans: ByStage<Span>,
+    pub(crate) topic: (String, Uuid),
+    pub(crate) spans: ByStage<Span>,
     start: Ticks,
     stage: Stage,
     /// The time up to which `spans` account.
-    pub(super) until: Ticks,
+    pub(crate) until: Ticks,
 }
 
 impl Timing {
@@ -55,12 +55,12 @@ impl Timing {
         self.topic.1 = id;
     }
 
-    pub(super) fn total(&self) -> Span {
+    pub(crate) fn total(&self) -> Span {
         self.until.since(self.start)
     }
 
     /// Returns the total without the wait that the client asked for.
-    pub(super) fn delay(&self) -> Span {
+    pub(crate) fn delay(&self) -> Span {
         Span(self.total().0.saturating_sub(self.spans[Stage::Wait].0))
     }
 }
@@ -110,13 +110,13 @@ impl Timings {
     }
 
     /// Records that a request of any API was decoded. Returns whether it can be timed.
-    pub(super) fn on_decoded(&mut self) -> bool {
+    pub(crate) fn on_decoded(&mut self) -> bool {
         self.pause_before_next = Span(0);
         self.sending.len() < SENDING_MAX
     }
 
     /// Starts to time the request that was just decoded, in `Stage::Queue`.
-    pub(super) fn begin(&mut self, slot: Slot, api: TimedApi, mut timing: Box<Timing>) {
+    pub(crate) fn begin(&mut self, slot: Slot, api: TimedApi, mut timing: Box<Timing>) {
         let (start, throttled) = self.buffered;
         (timing.api, timing.stage) = (api, Stage::Queue);
         (timing.start, timing.until) = (start, start + throttled);
@@ -132,7 +132,7 @@ impl Timings {
     }
 
     /// Removes a request that gets no response (acks=0).
-    pub(super) fn remove(&mut self, slot: Slot) -> Option<Box<Timing>> {
+    pub(crate) fn remove(&mut self, slot: Slot) -> Option<Box<Timing>> {
         let index = self.index_of(slot)?;
         self.in_flight.remove(index).map(|(_, timing)| timing)
     }
@@ -164,12 +164,12 @@ impl Timings {
         }
     }
 
-    pub(super) fn on_send_completed(&mut self) {
+    pub(crate) fn on_send_completed(&mut self) {
         self.sends_completed += 1;
     }
 
     /// Removes the oldest request whose response is sent.
-    pub(super) fn pop_sent(&mut self) -> Option<Box<Timing>> {
+    pub(crate) fn pop_sent(&mut self) -> Option<Box<Timing>> {
         let completed = self.sends_completed;
         let sent = self.sending.pop_front_if(|it| it.0 <= completed);
         sent.map(|(_, timing)| timing)
@@ -177,7 +177,7 @@ impl Timings {
 
     /// Removes a request of a closed connection whose response was ready. The others are not
     /// counted, because only their owning shards know what they were waiting for.
-    pub(super) fn pop_unsent(&mut self) -> Option<Box<Timing>> {
+    pub(crate) fn pop_unsent(&mut self) -> Option<Box<Timing>> {
         if let Some((_, timing)) = self.sending.pop_front() {
             return Some(timing);
         }

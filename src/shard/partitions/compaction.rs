@@ -64,7 +64,7 @@ impl ReplicaManager {
             });
             if let Some(offset) = round.too_large {
                 thalweg_base::warn!(
-                    partition = location.as_deref().unwrap_or("deleted"),
+                    partition = name.as_deref().unwrap_or("deleted"),
                     offset = offset.0,
                     "compaction cannot decompress a batch within {}, and keeps it and all newer \
                      tombstones: give the broker more memory",
@@ -73,7 +73,7 @@ impl ReplicaManager {
             }
             let (before, after) = (round.before, round.after);
             thalweg_base::debug!(
-                partition = location.as_deref().unwrap_or("deleted"),
+                partition = name.as_deref().unwrap_or("deleted"),
                 until = round.learned.0,
                 records = before.records,
                 records_kept = after.records,

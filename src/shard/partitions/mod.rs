@@ -11,10 +11,10 @@
 mod acks;
 mod append_times;
 mod budget;
-pub mod committed;
 mod compaction;
 pub mod damage;
 mod fetch;
+pub mod high_watermarks;
 mod offsets;
 mod produce;
 mod query;

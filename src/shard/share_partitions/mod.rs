@@ -190,10 +190,10 @@ impl SharePartitionManager {
         let waits = fetch.request.waits && !has_result;
         let keys = fetch.keys();
         let should_wake = fetch.is_woken || self.releases(&keys) != fetch.releases;
-        let partitions = fetch.request.parts.iter().map(|part| part.place);
+        let indexes = fetch.request.parts.iter().map(|part| part.place);
         let message = ShareMessage::Acquired {
             token: caller.1,
-            parts: partitions.zip(fetch.replies).collect(),
+            parts: indexes.zip(fetch.replies).collect(),
             waits,
         };
         turn.send(caller.0, Message::Share(message));

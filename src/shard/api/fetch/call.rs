@@ -18,7 +18,7 @@ use thalweg_wire::messages::TopicName;
 use super::racks::ClientRack;
 use super::sessions::{Session, SessionId, SessionTopic};
 use super::slab::PartId;
-use super::unread::Unread;
+use super::unprocessed::Unread;
 
 /// A Fetch request that waits for the owning shards or for new records.
 #[derive(Debug)]

@@ -29,7 +29,7 @@ use thalweg_wire::{ErrorCode, StrBytes};
 use super::call::{FetchCall, Part, SessionCursor};
 use super::sessions::{Position, Session, SessionId, SessionTopic, Sessions};
 use super::slab::PartId;
-use super::unread::RequestItem;
+use super::unprocessed::RequestItem;
 
 /// The `session_epoch` that creates a session. `FINAL_EPOCH` requests a sessionless fetch.
 const INITIAL_EPOCH: i32 = 0;

@@ -15,7 +15,7 @@ mod memory;
 mod racks;
 mod reply;
 mod slab;
-mod unread;
+mod unprocessed;
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ use incremental::partition_count;
 use memory::first_batch_max;
 use racks::ClientRack;
 use reply::ReplyBuilder;
-use unread::Unread;
+use unprocessed::Unread;
 
 /// The first version whose clients support zstd (KIP-110).
 const ZSTD_SINCE: i16 = 10;

@@ -114,8 +114,8 @@ impl Shard {
             let (part, plan) = (&call.parts[part_index.0 as usize], fetched.plan);
             let (name, id) = &call.topics[part.topic];
             let view = self.view();
-            let part_index = view.location_of((name, *id), part.index);
-            let follower = part_index.and_then(|it| view.follower_in(&rack.name, it, client));
+            let location = view.location_of((name, *id), part.index);
+            let follower = location.and_then(|it| view.follower_in(&rack.name, it, client));
             let Some(follower) = follower else { continue };
             if rack.redirected.contains_key(&plan.stream)
                 || (self.requests.redirects).try_redirect((client, plan.stream), now)

@@ -26,7 +26,7 @@ use super::call::{FetchCall, Part};
 use super::incremental::{position_of, read_request};
 use super::racks::ClientRack;
 use super::reply::ReplyBuilder;
-use super::unread::{RequestItem, Unread};
+use super::unprocessed::{RequestItem, Unread};
 
 /// Fetches that continue in later turns, served round-robin.
 #[derive(Debug, Default)]

@@ -8,7 +8,6 @@ pub(in crate::api) mod describe;
 pub mod find_coordinator;
 
 mod consumer_groups;
-mod lag;
 mod members;
 mod offset_fetch;
 mod offsets;

@@ -1,7 +1,7 @@
 //! Metadata 0-13: brokers, topics, and the leader of each partition; and auto-creation of topics.
 
-pub mod all;
 pub mod cache;
+pub mod sliced;
 
 mod cluster_quorum;
 mod describe_cluster;
@@ -39,7 +39,7 @@ use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
 use thalweg_wire::{ErrorCode, StrBytes};
 
 use crate::workarounds::Workaround;
-use all::Entry;
+use sliced::Entry;
 use thalweg_runtime::ListenerId;
 
 /// Version 0 has no controller, and its empty list means all topics.

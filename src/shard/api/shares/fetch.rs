@@ -50,11 +50,11 @@ pub struct ShareCall {
     pub(super) reserved: usize,
     /// Whether the call waits for response memory.
     pub(super) is_paused: bool,
-    /// ReplicaManager shards that have yet to be queried.
+    /// Owning shards that have yet to be queried.
     pub(super) queued: VecDeque<ShardId>,
-    /// ReplicaManager shards with a request in flight.
+    /// Owning shards with a request in flight.
     in_flight: BTreeSet<ShardId>,
-    /// ReplicaManager shards that will send `Woken` when records become available.
+    /// Owning shards that will send `Woken` when records become available.
     waiting: BTreeSet<ShardId>,
 }
 

@@ -1,6 +1,6 @@
 //! Share group APIs (KIP-932). `request`, `acks`, `fetch` and `responses` handle ShareFetch and
 //! ShareAcknowledge. `groups`, `offsets` and `listing` handle membership and administration,
-//! `dead_letters` writes the dead-letter topic, and `links` routes to remote coordinators.
+//! `dead_letters` writes the dead-letter topic, and `routing` routes to remote coordinators.
 
 pub mod dead_letters;
 pub mod fetch;
@@ -8,12 +8,12 @@ pub mod groups;
 pub mod request;
 
 mod acks;
-mod claims;
-mod links;
+mod group_ids;
 mod listing;
 mod memory;
 mod offsets;
 mod responses;
+mod routing;
 
 use std::collections::BTreeMap;
 

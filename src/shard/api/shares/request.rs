@@ -59,11 +59,7 @@ impl SessionRequest {
             partitions.map(|index| (topic.topic_id, *index))
         });
         let changes = SessionChanges {
-            added: request
-                .topics
-                .iter()
-                .flat_map(NamedTopic::partition_ids)
-                .collect(),
+            added: request.topics.iter().flat_map(NamedTopic::places).collect(),
             forgotten: forgotten.collect(),
         };
         let renewed = request.is_renew_ack.then(|| now + lock(&group));

@@ -62,7 +62,10 @@ impl Shard {
                 ..Report::default()
             }))
         };
-        let version = self.view().cluster().map(|it| it.metadata_version());
+        let version = self
+            .view()
+            .cluster_metadata()
+            .map(|it| it.metadata_version());
         let is_supported = version.map(|version| version >= ELASTIC_VERSION);
         let has_start_command =
             version >= Some(LAST_COPY_VERSION) && !is_planted("a start has no deadline");

@@ -2,11 +2,11 @@
 //! 0, ListTransactions 0-2, and InitProducerId with a transactional id.
 //!
 //! A request is routed to the coordinators of its ids and completes when all have responded.
-//! Transaction markers are written by `Shard::write_txn_marker` in `links`.
+//! Transaction markers are written by `Shard::write_txn_marker` in `routing`.
 
 mod add_partitions;
-mod links;
 pub mod markers;
+mod routing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -251,7 +251,7 @@ impl Shard {
         outcome: TxnResponse,
     ) {
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
-            return self.complete_request((token, PartIndex(0)), links::verified(outcome));
+            return self.complete_request((token, PartIndex(0)), routing::verified(outcome));
         };
         call.record(part_index, outcome);
         if call.is_complete()
@@ -298,13 +298,10 @@ fn knows_partitions(
     if newest.is_some_and(|stream| stream >= image.next_stream()) {
         return false;
     }
-    let TxnRequest::Add {
-        places: partitions, ..
-    } = routed
-    else {
+    let TxnRequest::Add { places, .. } = routed else {
         return true;
     };
-    partitions.iter().all(|(topic, index)| {
+    places.iter().all(|(topic, index)| {
         u32::try_from(*index).is_ok_and(|index| image.partition(topic, index).is_some())
     })
 }

@@ -6,13 +6,13 @@
 //! sums over all nodes are correct. Without a majority there is no controller, and one of the
 //! remaining nodes reports its local view.
 
+use crate::machine::Shard;
 use thalweg_base::activity::Activity;
 use thalweg_base::{Metric, NodeId, Now, Reading};
 use thalweg_cluster::{Metadata, ReplicaSet};
 
-use super::api::topic_traffic::TopicTraffic;
 use super::lag::LagMonitor;
-use super::machine::Shard;
+use super::topic_traffic::TopicTraffic;
 
 static RECEIVED: Metric = Metric::counter("thalweg_received_bytes_total", "Bytes from clients.");
 static SENT: Metric = Metric::counter("thalweg_sent_bytes_total", "Bytes of replies to clients.");
@@ -157,7 +157,7 @@ fn offline(metadata: &Metadata, missed: &[NodeId]) -> u32 {
 }
 
 impl Shard {
-    pub(super) fn collect_metrics(&self, out: &mut Vec<Reading>) {
+    pub(crate) fn collect_metrics(&self, out: &mut Vec<Reading>) {
         self.requests.metrics.readings(out);
         let mut whole = |metric, value| out.push(Reading::whole(metric, value));
         whole(&RECEIVED, self.clients.received_bytes());
@@ -190,7 +190,7 @@ impl Shard {
     }
 
     /// Reports what has changed in topics, groups and requests; see `Machine::take_activity`.
-    pub(super) fn collect_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
+    pub(crate) fn collect_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
         self.report_stages(now, out);
         let topics = &mut self.requests.topic_traffic;
         let topics = topics.get_or_insert_with(|| TopicTraffic::new(self.id));
@@ -207,7 +207,7 @@ impl Shard {
     }
 
     /// Collects the cluster metrics. Does nothing on a standalone node.
-    pub(super) fn cluster_readings(&self, out: &mut Vec<Reading>) {
+    fn cluster_readings(&self, out: &mut Vec<Reading>) {
         let Some(cluster) = &self.cluster else {
             return;
         };

@@ -12,8 +12,8 @@ use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, Offset};
 
 use super::changes::Changes;
-use super::notes::{HELD_WAIT, Notes};
 use super::status::{Findings, GroupHistory, PartitionHistory};
+use super::warnings::{HELD_WAIT, Warnings};
 
 /// The offsets of one group within one slice.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ struct Sums {
     topics: BTreeMap<Arc<str>, Option<Lag>>,
     partitions: usize,
     findings: Findings,
-    notes: Notes,
+    warnings: Warnings,
     basis: Basis,
 }
 
@@ -170,7 +170,7 @@ impl TrackedGroups {
             members: u32::try_from(progress.members).unwrap_or(u32::MAX),
             rebalances: progress.rebalances,
             status,
-            notes: sums.notes.sentences(),
+            notes: sums.warnings.sentences(),
             lags,
         };
         if group.activity.as_ref() != Some(&activity) {
@@ -238,15 +238,15 @@ impl TrackedGroup {
         }
         if let Some(backlog) = partition.backlog {
             let lost = (backlog.log_start.0 - commit.offset.0).max(0);
-            sums.notes.lost = sums.notes.lost.saturating_add(lost.unsigned_abs());
+            sums.warnings.lost = sums.warnings.lost.saturating_add(lost.unsigned_abs());
             if backlog.held_by.is_some()
                 && partition.history.has_waited(HELD_WAIT, now.ticks, findings)
             {
-                sums.notes.held_by = sums.notes.held_by.or(backlog.held_by);
+                sums.warnings.held_by = sums.warnings.held_by.or(backlog.held_by);
             }
         }
         if let Some((oldest, kept)) = lag.and_then(|lag| lag.oldest).zip(commit.retention_ms) {
-            findings.may_change_at(sums.notes.add_expiry(oldest, kept, now));
+            findings.may_change_at(sums.warnings.add_expiry(oldest, kept, now));
         }
         sums.add(commit, lag);
     }

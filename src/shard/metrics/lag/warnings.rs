@@ -1,20 +1,20 @@
 //! The sentences that say what holds a group, and what retention does to its records.
 //!
 //! They name no topic and no transactional id, which a reader of the group may not be allowed to
-//! see. Times are rounded, so that a note rarely causes a report.
+//! see. Times are rounded, so that a warning rarely causes a report.
 
 use thalweg_base::{Now, Span, Ticks, WallMs};
 
-/// How long a transaction may hold a group before that is noted. Most end within a second.
+/// How long a transaction may hold a group before that is warningd. Most end within a second.
 pub const HELD_WAIT: Span = Span::seconds(10);
 
-/// Retention is noted once half of `retention.ms` has passed, but at most this long in advance.
+/// Retention is warningd once half of `retention.ms` has passed, but at most this long in advance.
 const RETENTION_NOTICE_MS_MAX: i64 = 24 * 60 * MINUTE_MS;
 const MINUTE_MS: i64 = 60_000;
 
 /// What a round has found in any of a group's partitions.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Notes {
+pub struct Warnings {
     /// The producer of a transaction that has held the group for `HELD_WAIT`.
     pub held_by: Option<i64>,
     /// The offsets between the committed ones and the log start offsets.
@@ -23,9 +23,9 @@ pub struct Notes {
     expires_in_ms: Option<i64>,
 }
 
-impl Notes {
-    /// Adds a partition whose first unread batch has the timestamp `oldest`. Returns when its note
-    /// may change.
+impl Warnings {
+    /// Adds a partition whose first unread batch has the timestamp `oldest`. Returns when
+    /// its warning may change.
     pub fn add_expiry(&mut self, oldest: WallMs, retention_ms: i64, now: Now) -> Option<Ticks> {
         // Retention ignores batches without a timestamp.
         let expiry = (oldest.0 >= 0).then(|| oldest.0.saturating_add(retention_ms))?;
@@ -74,19 +74,19 @@ fn counted(count: u64, noun: &str) -> String {
 mod tests {
     use super::*;
 
-    fn notes_at(age_minutes: i64, retention_minutes: i64) -> Vec<String> {
+    fn warnings_at(age_minutes: i64, retention_minutes: i64) -> Vec<String> {
         let (ticks, wall) = (Ticks(0), WallMs(age_minutes * MINUTE_MS));
-        let mut notes = Notes::default();
+        let mut warnings = Warnings::default();
         let retention_ms = retention_minutes.saturating_mul(MINUTE_MS);
-        notes.add_expiry(WallMs(0), retention_ms, Now { ticks, wall });
-        notes.sentences()
+        warnings.add_expiry(WallMs(0), retention_ms, Now { ticks, wall });
+        warnings.sentences()
     }
 
     #[test]
     fn retention_is_noted_in_its_second_half_and_last_day_only() {
         let week = 7 * 24 * 60;
         for (age, retention) in [(29, 60), (week - 25 * 60, week), (5, i64::MAX), (-9, 10)] {
-            assert_eq!(notes_at(age, retention), [""; 0], "{age} of {retention}");
+            assert_eq!(warnings_at(age, retention), [""; 0], "{age} of {retention}");
         }
         for (age, retention, left) in [
             (week - 200, week, "3 hours"),
@@ -94,9 +94,9 @@ mod tests {
             (46, 60, "14 minutes"),
             (59, 60, "1 minute"),
         ] {
-            let note = format!("Retention overtakes it in {left}.");
-            assert_eq!(notes_at(age, retention), [note]);
+            let warning = format!("Retention overtakes it in {left}.");
+            assert_eq!(warnings_at(age, retention), [warning]);
         }
-        assert_eq!(notes_at(99, 60), ["Retention is about to overtake it."]);
+        assert_eq!(warnings_at(99, 60), ["Retention is about to overtake it."]);
     }
 }

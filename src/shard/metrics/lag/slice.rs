@@ -15,7 +15,7 @@ use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset, TopicConfig};
 use thalweg_shares::SHARES_TOPIC;
 
 use super::changes::{Answer, Changes, Leader};
-use super::tracked::{Commit, GroupPart, TrackedGroup, TrackedGroups};
+use super::group_state::{Commit, GroupPart, TrackedGroup, TrackedGroups};
 
 /// A position in a round.
 #[derive(Clone, Debug)]

@@ -1,10 +1,5 @@
 //! Consumer lag: measures the groups that this shard coordinates, for `Activity::Group`.
 //!
-//! Knows: the committed offsets of all kinds of groups, who leads their partitions, what was
-//! reported last.
-//! Must not know: requests, how a query reaches a leader.
-//! May use: `coordinator`, `view`, `message`, `turn`, `timers`.
-//!
 //! A round first asks the partitions' leaders what has changed (`changes`). It then visits the
 //! groups in the order of their names, one `Slice` per turn. It skips a group if neither its
 //! offsets nor its partitions have changed, and queries a leader only for what earlier answers do
@@ -12,14 +7,15 @@
 //! answered or have timed out. Leaders keep no state for a coordinator, and answer at once. After a
 //! lost message the lag is unknown, and is queried again.
 //!
-//! Start reading at `LagMonitor`, then `slice`, then `tracked`. `status` and `notes` assess a
-//! group.
+//! Start reading at `LagMonitor`, then `slice`, then `group_state`. `status` and `warnings`
+//! assess a group. `requests` carries the queries to the leaders.
 
 mod changes;
-mod notes;
+mod group_state;
+mod requests;
 mod slice;
 mod status;
-mod tracked;
+mod warnings;
 
 use std::collections::VecDeque;
 
@@ -36,8 +32,8 @@ use thalweg_journal::{ChangedStreams, Generation};
 use thalweg_log::Backlog;
 
 use changes::{Changes, Leader};
+use group_state::TrackedGroups;
 use slice::{Cursor, Slice};
-use tracked::TrackedGroups;
 
 /// The lag of one shard's groups. It is created when metrics first have a reader.
 #[derive(Debug)]

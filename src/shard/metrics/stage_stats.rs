@@ -3,16 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
+use crate::connection::client_row::ChangedClients;
+use crate::connection::slots::Slot;
+use crate::connection::timings::{Timing, Timings};
 use thalweg_base::stages::{
     ByStage, SLOW_REQUESTS_MAX, SLOW_REQUESTS_WINDOW, SlowRequest, Stage, StageReport, TimedApi,
 };
 use thalweg_base::{Now, Span, SpanHistogram, Ticks, WallMs};
 use thalweg_cluster::Uuid;
 use thalweg_wire::ApiKey;
-
-use super::client_row::ChangedClients;
-use super::slots::Slot;
-use super::timings::{Timing, Timings};
 
 /// The slowest requests are kept for each interval of this length. With a single list, a burst
 /// would displace the requests that are the slowest once the burst has expired.

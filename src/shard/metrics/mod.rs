@@ -1,0 +1,16 @@
+//! What a shard measures: counters and gauges, consumer lag, traffic by topic, and the stages of
+//! requests.
+//!
+//! Knows: the names of the metrics, and what was reported last.
+//! Must not know: HTTP, the format in which metrics are exported.
+//! May use: the submodules that it measures; its files extend `Shard`.
+//!
+//! Start reading at `readings`. Lag, traffic and stages are measured only while metrics have a
+//! reader.
+
+pub mod lag;
+mod readings;
+pub mod requests;
+pub mod stage_stats;
+mod stages;
+pub mod topic_traffic;
