@@ -37,7 +37,7 @@ pub use thalweg_admin::compat as admin;
 #[doc(hidden)]
 pub use thalweg_cli::compat as cli;
 #[doc(hidden)]
-pub use thalweg_client as client;
+pub use thalweg_client::compat as client;
 #[doc(hidden)]
 pub use thalweg_cluster::compat as cluster;
 #[doc(hidden)]

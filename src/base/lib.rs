@@ -33,6 +33,13 @@ pub mod unit;
 pub mod varint;
 
 #[doc(hidden)]
+pub mod escape;
+#[doc(hidden)]
+pub mod roles;
+#[doc(hidden)]
+pub mod table;
+
+#[doc(hidden)]
 pub mod compat;
 
 pub use by_name::ByName;

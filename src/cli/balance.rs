@@ -7,12 +7,11 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
-use super::client::{Client, check, shown};
-use super::config::{self, Changes, Resource};
-use super::retry::{RetryPolicy, with_retries};
 use super::table::Table;
 use super::{Failure, print_line};
 use thalweg_base::{ByteCount, NodeId};
+use thalweg_client::admin::configs::{Changes, ConfigResource};
+use thalweg_client::{Admin, Client, Connector, RetryPolicy, shown};
 use thalweg_cluster::balance::{
     BalanceRequest, BalanceResponse, ENABLE_KEY, Hold, NodeLoad, PlannedMove, Report,
 };
@@ -49,10 +48,11 @@ pub struct Balance {
 ///
 /// # Errors
 /// With `--wait`: exit code 1 if moves are left. 75 if no controller answers.
-pub fn run(options: &Balance) -> Result<u8, Failure> {
-    let broker = &options.broker;
+pub fn run(options: &Balance, connector: &Connector) -> Result<u8, Failure> {
+    let (broker, admin) = (&options.broker, options.broker.admin(connector));
     if options.on || options.off {
-        switch(options.on, broker)?;
+        let set = &[(ENABLE_KEY.to_owned(), options.on.to_string())];
+        admin.alter_configs(ConfigResource::AllBrokers, Changes { set, unset: &[] })?;
         if options.wait.is_none() {
             return match (broker.output, options.on) {
                 (Output::Json, on) => print_line(json!({ "is_enabled": on })),
@@ -63,8 +63,8 @@ pub fn run(options: &Balance) -> Result<u8, Failure> {
         }
     }
     let report = match options.wait {
-        Some(limit) => wait(limit, broker)?,
-        None => with_retries(|| plan(&mut Client::connect(&broker.bootstrap_server)?))?,
+        Some(limit) => wait(limit, &admin)?,
+        None => connector.with_retries(|| plan(&mut admin.connect()?))?,
     };
     match broker.output {
         Output::Json => print_line(to_json(&report))?,
@@ -79,20 +79,10 @@ pub fn run(options: &Balance) -> Result<u8, Failure> {
     )))
 }
 
-fn switch(is_on: bool, broker: &Broker) -> Result<(), Failure> {
-    let resource = Resource {
-        topic: None,
-        broker_id: None,
-        all_brokers: true,
-    };
-    let set = &[(ENABLE_KEY.to_owned(), is_on.to_string())];
-    config::alter(&resource, Changes { set, unset: &[] }, broker)
-}
-
 /// Returns the first report that shows no move, or that balancing is off, or else the last one.
-fn wait(limit: Duration, broker: &Broker) -> Result<Report, Failure> {
+fn wait(limit: Duration, admin: &Admin) -> Result<Report, Failure> {
     let attempt = || {
-        let mut client = Client::connect(&broker.bootstrap_server)?;
+        let mut client = admin.connect()?;
         let report = plan(&mut client)?;
         let is_delayed = matches!(report.hold, Some(Hold::Delay { .. } | Hold::Upgraded));
         if is_delayed && !report.is_balanced() {
@@ -142,7 +132,7 @@ pub(crate) fn call(
         let (_, it) = client.call(&request.with_unknown_tagged_fields(tags))?;
         (it.error_code, it.error_message, it.unknown_tagged_fields)
     };
-    check(code, message.as_deref(), "the cluster")?;
+    client.check(code, message.as_deref(), "the cluster")?;
     match tags.get(&BALANCE).map(|it| serde_json::from_slice(it)) {
         Some(Ok(BalanceResponse::Refused(why))) => Err(Failure::failed(why)),
         Some(Ok(BalanceResponse::Unavailable)) => Err(Failure::try_again(

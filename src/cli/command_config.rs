@@ -3,12 +3,12 @@
 //! The flag is added when the command line is parsed, so the public `Broker` has no field for it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use clap::{Arg, ArgMatches};
 
 use super::{Failure, paths};
-use thalweg_client::ClientSecurity;
+use thalweg_client::{ClientSecurity, Connector};
 use thalweg_server::config_file::providers::Providers;
 use thalweg_server::config_file::{ConfigFileError, properties, text};
 
@@ -65,9 +65,6 @@ const NEEDS: &[(&str, &str)] = &[
     ("acl", "Alter on the cluster"),
 ];
 
-/// The running command's entry of `NEEDS`.
-static NEEDED: OnceLock<&str> = OnceLock::new();
-
 /// What a command line says about the command's connections.
 #[derive(Debug)]
 pub(super) struct CommandConfig {
@@ -104,16 +101,14 @@ impl CommandConfig {
         properties.bootstrap_servers.as_deref()
     }
 
-    /// Applies the file's security settings to all connections of this process.
-    pub(super) fn install(&self) -> Result<(), Failure> {
-        if let Some((_, needed)) = NEEDS.iter().find(|it| self.command.starts_with(it.0)) {
-            NEEDED.get_or_init(|| needed);
-        }
-        if let Some(file) = &self.file {
-            let properties = file.as_ref().map_err(|why| Failure::config(why.clone()))?;
-            Arc::clone(&properties.security).install();
-        }
-        Ok(())
+    /// Returns the identity of the command's connections.
+    pub(super) fn connector(self) -> Result<Connector, Failure> {
+        let file = self.file.transpose().map_err(Failure::config)?;
+        let mut connector = Connector::new(file.map(|it| it.security).unwrap_or_default());
+        let needs = NEEDS.iter().find(|it| self.command.starts_with(it.0));
+        connector.needed_acls = needs.map(|it| it.1);
+        connector.notify = super::hint;
+        Ok(connector)
     }
 }
 
@@ -172,18 +167,4 @@ fn parse_file(path: &Path) -> Result<ClientProperties, String> {
         security: Arc::new(ClientSecurity::from_properties(&lookup).map_err(fail)?),
         bootstrap_servers: lookup("bootstrap.servers").filter(|it| !it.is_empty()),
     })
-}
-
-/// Words a denial by the broker's authorizer, with what the running command needs.
-pub(super) fn missing_acl() -> String {
-    let security = super::console::caller::security();
-    let who = security.user().map_or("this client".to_owned(), |user| {
-        format!("user {}", super::client::shown(user))
-    });
-    let needed = NEEDED.get().map(|it| format!(": this command needs {it}"));
-    format!(
-        "{who} lacks an ACL, or one denies it{}; an administrator can check that with `thalweg \
-         acl explain`, and allow it with `thalweg acl grant`",
-        needed.unwrap_or_default()
-    )
 }

@@ -9,11 +9,8 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Error, ValueEnum};
 
 use super::arguments::{Command, Topic};
-use super::client::{Client, text};
-use super::config::TOPIC;
+use thalweg_client::Client;
 use thalweg_log::TopicConfig;
-use thalweg_wire::messages::DescribeConfigsRequest;
-use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResult;
 
 const FLAG: &str = "durability";
@@ -119,18 +116,8 @@ pub(super) fn describe<'a>(
     topics: impl Iterator<Item = &'a str>,
     client: &mut Client,
 ) -> BTreeMap<String, Durability> {
-    let resources = topics.map(|name| {
-        DescribeConfigsResource::default()
-            .with_resource_type(TOPIC)
-            .with_resource_name(text(name))
-            .with_configuration_keys(Some(vec![text(FLUSH_MESSAGES), text(FLUSH_MS)]))
-    });
-    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-    let results = client
-        .call(&request)
-        .into_iter()
-        .flat_map(|it| it.1.results);
-    results
-        .filter_map(|it| Some((it.resource_name.to_string(), Durability::of(&it)?)))
+    let results = client.topic_configs(topics, &[FLUSH_MESSAGES, FLUSH_MS]);
+    (results.iter().flatten())
+        .filter_map(|it| Some((it.resource_name.to_string(), Durability::of(it)?)))
         .collect()
 }

@@ -10,40 +10,31 @@
 mod accept_metadata;
 pub mod acl;
 pub mod arguments;
-mod assignments;
 pub mod balance;
-pub mod client;
-pub mod cluster;
 pub mod command_config;
 mod command_line;
 pub mod config;
 mod console;
 pub mod consume;
-pub mod coordinator;
 pub mod demo;
 pub mod doctor;
 mod durability;
 pub mod elect;
-mod escape;
 mod flag_compat;
 pub mod group;
 pub mod inspect;
 pub mod logs;
 pub mod manual;
 pub mod monitoring;
-mod node_numbers;
-mod partition_stats;
 pub mod paths;
 pub mod produce;
 pub mod recover;
 pub mod remove_node;
 mod replicate;
-pub mod retry;
 pub mod secure;
 pub mod serve;
 mod set_aside;
 pub mod status;
-pub mod table;
 pub mod time;
 pub mod top;
 pub mod topic;
@@ -58,11 +49,15 @@ use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
+use thalweg_base::escape;
+use thalweg_client::{Admin, Client, Connector, notify_terminal as hint};
 use thalweg_runtime::{end_with_closed_pipe, keep_freed_memory};
 
-use arguments::{Cluster, Command, Consume};
+use arguments::{Broker, Cluster, Command, Consume, Output};
+use compat::{client, cluster, coordinator, retry};
 
 pub use thalweg_base::failure::{EXIT_CODES, Failure};
+pub use thalweg_base::table;
 
 /// The version string, including the git commit if known.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));
@@ -112,10 +107,21 @@ fn program() -> String {
     )
 }
 
-/// Prints a hint to standard error, only if that is a terminal and the user sits at it.
-fn hint(message: &str) {
-    if std::io::stderr().is_terminal() && console::caller::current().is_none() {
-        eprintln!("{}", escape::lines(message));
+impl Broker {
+    fn admin(&self, connector: &Connector) -> Admin {
+        Admin::new(connector, &self.bootstrap_server)
+    }
+
+    fn connect(&self, connector: &Connector) -> Result<Client, Failure> {
+        connector.connect(&self.bootstrap_server)
+    }
+
+    /// Prints a result in the selected format.
+    fn print(&self, text: impl Display, json: serde_json::Value) -> Result<(), Failure> {
+        match self.output {
+            Output::Text => print_line(text),
+            Output::Json => print_line(json),
+        }
     }
 }
 
@@ -131,8 +137,8 @@ pub fn main() -> ExitCode {
     ) {
         end_with_closed_pipe();
     }
-    let installed = arguments.config.install();
-    match installed.and_then(|()| run(arguments.command)) {
+    let connector = arguments.config.connector();
+    match connector.and_then(|it| run(arguments.command, &it)) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             if failure.code != CLOSED_PIPE {
@@ -144,29 +150,32 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs a command, and returns its exit code.
-fn run(command: Command) -> Result<u8, Failure> {
+fn run(command: Command, connector: &Connector) -> Result<u8, Failure> {
+    connector.security.clone().install();
     match command {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
-        Command::Topic(command) => topic::run(&command),
+        Command::Topic(command) => topic::run(&command, connector),
         Command::Produce(options) => produce::run(&options),
         Command::Consume(options) => consume::run(&options),
-        Command::Config(command) => config::run(&command),
-        Command::Group(command) => group::run(&command),
-        Command::Transaction(command) => transaction::run(&command),
+        Command::Config(command) => config::run(&command, connector),
+        Command::Group(command) => group::run(&command, connector),
+        Command::Transaction(command) => transaction::run(&command, connector),
         Command::Secure(command) => secure::run(&command),
-        Command::User(command) => user::run(&command),
-        Command::Acl(command) => acl::run(&command),
-        Command::Cluster(Cluster::Balance(options)) => balance::run(&options),
-        Command::Cluster(Cluster::Elect(options)) => elect::run(&options),
-        Command::Cluster(Cluster::Status { health, broker }) => status::run_with(&health, &broker),
+        Command::User(command) => user::run(&command, connector),
+        Command::Acl(command) => acl::run(&command, connector),
+        Command::Cluster(Cluster::Balance(options)) => balance::run(&options, connector),
+        Command::Cluster(Cluster::Elect(options)) => elect::run(&options, connector),
+        Command::Cluster(Cluster::Status { health, broker }) => {
+            status::run(&health, &broker, connector)
+        }
         Command::Cluster(Cluster::SetAside(command)) => set_aside::run(&command),
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
-        Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options),
+        Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options, connector),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options),
-        Command::Top(options) => top::run(options).map(|()| 0),
+        Command::Top(options) => top::run(options, connector).map(|()| 0),
         Command::Metrics(command) => monitoring::run(command),
         Command::Completions { shell } => {
             manual::print_completions(command_line::definition(), shell).map(|()| 0)

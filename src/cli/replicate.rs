@@ -5,49 +5,45 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::arguments::{Broker, Output};
-use super::assignments::{self, Assignment, Reassignment};
-use super::client::{Client, NEWEST, check, shown};
-use super::config::{self, Resource};
-use super::topic::{call_controller, fetch_metadata};
 use super::{Failure, print_line};
+use thalweg_client::admin::assignments::{self, Assignment, Reassignment};
+use thalweg_client::admin::configs::ConfigResource;
+use thalweg_client::{Admin, Client, Connector, shown};
 use thalweg_cluster::balance::{Host, Loads};
 use thalweg_wire::codes::{CORDONED, SHARD_COUNT};
 use thalweg_wire::messages::{DescribeClusterRequest, MetadataResponse};
 
 /// Sets the topic's replication factor to `wanted`. `None` raises it to the broker's default.
-pub fn run(name: &str, wanted: Option<usize>, broker: &Broker) -> Result<(), Failure> {
-    let mut client = Client::connect(&broker.bootstrap_server)?;
+pub fn run(
+    name: &str,
+    wanted: Option<usize>,
+    broker: &Broker,
+    connector: &Connector,
+) -> Result<(), Failure> {
+    let admin = broker.admin(connector);
+    let mut client = admin.connect()?;
     // Raising the factor needs no permission to list reassignments.
     let listed = assignments::list(&mut client).unwrap_or_default();
-    let reply = fetch_metadata(Some(name), &mut client)?;
+    let reply = client.describe_topics(Some(name))?;
     let hosts = hosts(&reply, &mut client);
     let available = hosts.iter().filter(|(_, host)| host.is_available);
     let brokers: Vec<i32> = available.map(|(id, _)| *id).collect();
-    for topic in &reply.topics {
-        check(topic.error_code, None, &shown(name))?;
-    }
     let partitions = Assignment::all(&listed, &reply);
     let count = match wanted {
         Some(count) => count,
-        None => default_factor(&brokers, broker)?,
+        None => default_factor(&brokers, &admin)?,
     };
     let current_max = partitions.iter().map(|it| it.target().len()).max();
-    if let Some(why) = refusal(
-        count,
-        current_max.unwrap_or(0),
-        brokers.len(),
-        wanted.is_some(),
-    ) {
+    let current_max = current_max.unwrap_or(0);
+    if let Some(why) = refusal(count, current_max, brokers.len(), wanted.is_some()) {
         return Err(Failure::failed(format!("{}: {why}", shown(name))));
     }
-    let all = Assignment::all(&listed, &fetch_metadata(None, &mut client)?);
+    let all = Assignment::all(&listed, &client.metadata(None)?);
     let mut chooser = Chooser::new(hosts, all.iter().chain(&partitions));
     all.iter().for_each(|it| chooser.add(it));
     let assigned = chooser.plan(&partitions, count, wanted.is_some());
     if !assigned.is_empty() {
-        let request = assignments::request_of(&assigned);
-        let reply = call_controller(broker, &request, NEWEST, |reply| Some(reply.error_code))?;
-        assignments::check_response(&reply, |_| false)?;
+        admin.reassign(&assigned)?;
     }
     report(name, count, assigned.len(), &partitions, broker)
 }
@@ -64,10 +60,10 @@ fn hosts(metadata: &MetadataResponse, client: &mut Client) -> BTreeMap<i32, Host
     let mut hosts: BTreeMap<i32, Host> = live.collect();
     for it in &described {
         let (entry, tags) = (hosts.entry(it.broker_id.0), &it.unknown_tagged_fields);
-        let known = entry.or_insert_with(|| host(it.rack.as_deref(), false));
+        let entry = entry.or_insert_with(|| host(it.rack.as_deref(), false));
         let shards = tags.get(&SHARD_COUNT).and_then(|it| it.first_chunk());
-        known.shards = shards.map_or(1, |it| u16::from_be_bytes(*it).into());
-        known.is_available &= !tags.contains_key(&CORDONED);
+        entry.shards = shards.map_or(1, |it| u16::from_be_bytes(*it).into());
+        entry.is_available &= !tags.contains_key(&CORDONED);
     }
     hosts
 }
@@ -148,13 +144,9 @@ impl Chooser {
 }
 
 /// Returns the broker's `default.replication.factor`.
-fn default_factor(brokers: &[i32], broker: &Broker) -> Result<usize, Failure> {
-    let resource = Resource {
-        topic: None,
-        broker_id: brokers.first().copied(),
-        all_brokers: false,
-    };
-    let configs = config::fetch_configs(&resource, broker)?;
+fn default_factor(brokers: &[i32], admin: &Admin) -> Result<usize, Failure> {
+    let resource = brokers.first().copied().map(ConfigResource::Broker);
+    let configs = admin.describe_configs(resource.unwrap_or(ConfigResource::AllBrokers))?;
     let mut values = configs.iter().filter_map(|config| {
         let is_match = &*config.name == "default.replication.factor";
         config.value.as_ref().filter(|_| is_match)?.parse().ok()

@@ -1,36 +1,23 @@
 //! `thalweg topic`: create, list, describe, alter, delete. `replicate` has a file of its own.
 
 use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use kafka_protocol::protocol::Request;
 use serde_json::json;
 
-use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
-use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{
-    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
-    MetadataResponse, TopicName,
-};
-
 use super::arguments::{Broker, Output, Topic};
-use super::client::{Client, NEWEST, check, shown, text};
-use super::config::{self, Changes, Resource};
 use super::durability::{self, Durability};
-use super::node_numbers::NodeNumbers;
-use super::partition_stats::{Figures, Leaders, cell};
-use super::table::Table;
+use super::table::{Table, cell};
 use super::{Failure, print_line, replicate};
-
-pub(super) const ADMIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The last DeleteTopics version with `topic_names`; later versions use `topics`.
-const DELETE_BY_NAME: i16 = 5;
+use thalweg_client::admin::configs::{Changes, ConfigResource};
+use thalweg_client::admin::partition_stats::Logs;
+use thalweg_client::admin::{TopicCounts, name_of};
+use thalweg_client::{Connector, NodeNumbers};
+use thalweg_wire::messages::BrokerId;
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
 
 /// Runs a `topic` subcommand.
-pub fn run(command: &Topic) -> Result<u8, Failure> {
+pub fn run(command: &Topic, connector: &Connector) -> Result<u8, Failure> {
     match command {
         Topic::Create {
             name,
@@ -43,14 +30,13 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
                 partitions: partitions.unwrap_or(-1),
                 replication_factor: replication_factor.unwrap_or(-1),
             };
-            create_topic(name, counts, configs, broker)?;
-            match broker.output {
-                Output::Text => print_line(format_args!("Created topic {name}.")),
-                Output::Json => print_line(json!({ "created": name })),
-            }
+            broker
+                .admin(connector)
+                .create_topic(name, counts, configs)?;
+            broker.print(format!("Created topic {name}."), json!({ "created": name }))
         }
-        Topic::List { broker } => list(broker),
-        Topic::Describe { name, broker } => describe(name.as_deref(), broker),
+        Topic::List { broker } => list(broker, connector),
+        Topic::Describe { name, broker } => describe(name.as_deref(), broker, connector),
         Topic::Alter {
             name,
             partitions,
@@ -62,58 +48,19 @@ pub fn run(command: &Topic) -> Result<u8, Failure> {
                 set: configs,
                 unset,
             };
-            alter(name, *partitions, changes, broker)
+            alter(name, *partitions, changes, broker, connector)
         }
         Topic::Replicate {
             name,
             replicas,
             broker,
-        } => replicate::run(name, replicas.map(usize::from), broker),
+        } => replicate::run(name, replicas.map(usize::from), broker, connector),
         Topic::Delete { name, more, broker } => {
             let mut names = std::iter::once(name).chain(more);
-            names.try_for_each(|name| delete(name, broker))
+            names.try_for_each(|name| delete(name, broker, connector))
         }
     }
     .map(|()| 0)
-}
-
-/// The partition and replica counts of a new topic; -1 means the broker's default.
-#[derive(Clone, Copy)]
-pub(super) struct TopicCounts {
-    pub partitions: i32,
-    pub replication_factor: i16,
-}
-
-pub(super) fn create_topic(
-    name: &str,
-    counts: TopicCounts,
-    configs: &[(String, String)],
-    broker: &Broker,
-) -> Result<(), Failure> {
-    let wanted = configs.iter().map(|(key, value)| {
-        CreatableTopicConfig::default()
-            .with_name(text(key))
-            .with_value(Some(text(value)))
-    });
-    let topic = CreatableTopic::default()
-        .with_name(TopicName(text(name)))
-        .with_num_partitions(counts.partitions)
-        .with_replication_factor(counts.replication_factor)
-        .with_configs(wanted.collect());
-    let request = CreateTopicsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
-    let reply = call_controller(broker, &request, NEWEST, |reply| {
-        reply.topics.first().map(|topic| topic.error_code)
-    })?;
-    for topic in &reply.topics {
-        check(
-            topic.error_code,
-            topic.error_message.as_deref(),
-            &shown(name),
-        )?;
-    }
-    Ok(())
 }
 
 /// Alters a topic. Validates configs before adding partitions, which is irreversible, so that a
@@ -123,6 +70,7 @@ fn alter(
     partitions: Option<i32>,
     changes: Changes<'_>,
     broker: &Broker,
+    connector: &Connector,
 ) -> Result<(), Failure> {
     let has_configs = !changes.set.is_empty() || !changes.unset.is_empty();
     if partitions.is_none() && !has_configs {
@@ -130,31 +78,16 @@ fn alter(
             "nothing to alter; give --partitions, --config or --unset",
         ));
     }
-    let resource = Resource::topic(name);
+    let (admin, resource) = (broker.admin(connector), ConfigResource::Topic(name));
     if has_configs {
-        config::validate(&resource, changes, broker)?;
+        admin.validate_configs(resource, changes)?;
     }
     if let Some(count) = partitions {
-        let grown = CreatePartitionsTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_count(count)
-            .with_assignments(None);
-        let request = CreatePartitionsRequest::default()
-            .with_topics(vec![grown])
-            .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
-        let reply = call_controller(broker, &request, NEWEST, |reply| {
-            reply.results.first().map(|result| result.error_code)
-        })?;
-        for result in &reply.results {
-            check(
-                result.error_code,
-                result.error_message.as_deref(),
-                &shown(name),
-            )?;
-        }
+        admin.create_partitions(name, count)?;
     }
     if has_configs {
-        config::alter(&resource, changes, broker).map_err(|failure| match partitions {
+        let altered = admin.alter_configs(resource, changes);
+        altered.map_err(|failure| match partitions {
             Some(count) => Failure {
                 message: format!(
                     "{name} has {count} partitions now; for its configs, run the command again \
@@ -166,52 +99,16 @@ fn alter(
             None => failure,
         })?;
     }
-    match broker.output {
-        Output::Text => print_line(format_args!("Altered topic {name}.")),
-        Output::Json => print_line(json!({ "altered": name })),
-    }
+    broker.print(format!("Altered topic {name}."), json!({ "altered": name }))
 }
 
-fn delete(name: &str, broker: &Broker) -> Result<(), Failure> {
-    let request = DeleteTopicsRequest::default()
-        .with_topic_names(vec![TopicName(text(name))])
-        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
-    let reply = call_controller(broker, &request, DELETE_BY_NAME, |reply| {
-        reply.responses.first().map(|result| result.error_code)
-    })?;
-    for result in &reply.responses {
-        check(
-            result.error_code,
-            result.error_message.as_deref(),
-            &shown(name),
-        )?;
-    }
-    match broker.output {
-        Output::Text => print_line(format_args!("Deleted topic {name}.")),
-        Output::Json => print_line(json!({ "deleted": name })),
-    }
+fn delete(name: &str, broker: &Broker, connector: &Connector) -> Result<(), Failure> {
+    broker.admin(connector).delete_topic(name)?;
+    broker.print(format!("Deleted topic {name}."), json!({ "deleted": name }))
 }
 
-/// Sends `request` to the bootstrap server at `max_version` or lower. Resends it to the controller
-/// if `code_of` returns `NOT_CONTROLLER`, as in ZooKeeper-based clusters.
-pub(super) fn call_controller<R: Request>(
-    broker: &Broker,
-    request: &R,
-    max_version: i16,
-    code_of: impl Fn(&R::Response) -> Option<i16>,
-) -> Result<R::Response, Failure> {
-    let mut client = Client::connect(&broker.bootstrap_server)?;
-    let (_, reply) = client.call_at_most(request, max_version)?;
-    if code_of(&reply) != Some(ErrorCode::NotController.code()) {
-        return Ok(reply);
-    }
-    let mut controller = client.connect_other(|metadata| metadata.controller_id.0)?;
-    let (_, reply) = controller.call_at_most(request, max_version)?;
-    Ok(reply)
-}
-
-fn list(broker: &Broker) -> Result<(), Failure> {
-    let reply = metadata(None, broker)?;
+fn list(broker: &Broker, connector: &Connector) -> Result<(), Failure> {
+    let reply = broker.connect(connector)?.metadata(None)?;
     let mut names: Vec<&str> = reply.topics.iter().filter_map(name_of).collect();
     names.sort_unstable();
     match broker.output {
@@ -220,63 +117,31 @@ fn list(broker: &Broker) -> Result<(), Failure> {
     }
 }
 
-/// What the leaders report about their partitions' logs.
-pub(super) struct Logs {
-    starts: Figures,
-    ends: Figures,
-    sizes: Figures,
-}
-
-impl Logs {
-    /// Queries the leaders of all partitions in `metadata`; see `Leaders::connect`.
-    pub fn fetch(metadata: &MetadataResponse, client: Client, started: Instant) -> Self {
-        let mut leaders = Leaders::connect(metadata, vec![client], started);
-        Self {
-            starts: leaders.start_offsets(),
-            ends: leaders.end_offsets(),
-            sizes: leaders.sizes(),
-        }
-    }
-
-    /// Returns a partition's start offset, end offset and size in bytes, where known.
-    pub fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
-        let partition = (topic.name.clone().unwrap_or_default(), index);
-        [&self.starts, &self.ends, &self.sizes].map(|figures| figures.get(&partition).copied())
-    }
-}
-
-fn describe(name: Option<&str>, broker: &Broker) -> Result<(), Failure> {
+fn describe(name: Option<&str>, broker: &Broker, connector: &Connector) -> Result<(), Failure> {
     // `topic describe | grep` should not print a line for every topic.
     let shows_durability = name.is_some() || std::io::stdout().is_terminal();
-    describe_with(name, broker, shows_durability)
+    describe_with(name, broker, connector, shows_durability)
 }
 
 /// Prints what `topic describe` prints on standard output, and nothing on standard error.
-pub(super) fn describe_partitions(name: &str, broker: &Broker) -> Result<(), Failure> {
-    describe_with(Some(name), broker, false)
+pub(super) fn describe_partitions(
+    name: &str,
+    broker: &Broker,
+    connector: &Connector,
+) -> Result<(), Failure> {
+    describe_with(Some(name), broker, connector, false)
 }
 
 fn describe_with(
     name: Option<&str>,
     broker: &Broker,
+    connector: &Connector,
     shows_durability: bool,
 ) -> Result<(), Failure> {
     let started = Instant::now();
-    let mut client = Client::connect(&broker.bootstrap_server)?;
-    let mut reply = fetch_metadata(name, &mut client)?;
+    let mut client = broker.connect(connector)?;
+    let reply = client.describe_topics(name)?;
     let numbers = client.node_numbers();
-    reply
-        .topics
-        .sort_by(|left, right| left.name.cmp(&right.name));
-    for topic in &mut reply.topics {
-        check(
-            topic.error_code,
-            None,
-            &shown(name_of(topic).unwrap_or("a topic")),
-        )?;
-        let partitions = &mut topic.partitions;
-        partitions.sort_by_key(|partition| partition.partition_index);
-    }
     let described = (shows_durability || broker.output == Output::Json)
         .then(|| durability::describe(reply.topics.iter().filter_map(name_of), &mut client));
     let durability_of = |topic| described.as_ref()?.get(name_of(topic)?).copied();
@@ -289,25 +154,6 @@ fn describe_with(
             print_line(json!(topics))
         }
     }
-}
-
-pub(super) fn metadata(name: Option<&str>, broker: &Broker) -> Result<MetadataResponse, Failure> {
-    fetch_metadata(name, &mut Client::connect(&broker.bootstrap_server)?)
-}
-
-pub(super) fn fetch_metadata(
-    name: Option<&str>,
-    client: &mut Client,
-) -> Result<MetadataResponse, Failure> {
-    let wanted = name.map(|name| {
-        let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
-        vec![topic]
-    });
-    let request = MetadataRequest::default()
-        .with_topics(wanted)
-        .with_allow_auto_topic_creation(false);
-    let (_, reply) = client.call(&request)?;
-    Ok(reply)
 }
 
 fn print_topic(
@@ -381,8 +227,4 @@ fn json_topic(
         "partitions": partitions,
         "durability": durability.map(Durability::name),
     })
-}
-
-fn name_of(topic: &MetadataResponseTopic) -> Option<&str> {
-    topic.name.as_ref().map(|name| name.0.as_str())
 }

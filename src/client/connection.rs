@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::login::Login;
-use crate::security::host_name;
 use crate::{ClientError, ClientSecurity, NEWEST, Stream, mismatch, text};
 use thalweg_tls::rustls::ClientConfig;
 use thalweg_wire::ErrorCode;
@@ -50,14 +49,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `address` with the installed `ClientSecurity`, and asks which API versions the
-    /// broker supports. See `remember_host_name` for the name that is verified.
-    pub fn open(address: SocketAddr, config: ConnectionConfig) -> Result<Self, ClientError> {
-        let host = host_name(address);
-        Self::open_with(address, &host, config, ClientSecurity::installed())
-    }
-
-    /// Connects like `open`, but with `security`. With TLS, the certificate must name `host`.
+    /// Connects to `address`, and asks which API versions the broker supports. With TLS, the
+    /// certificate must name `host`.
     pub fn open_with(
         address: SocketAddr,
         host: &str,

@@ -1,11 +1,19 @@
-//! Finds the coordinator of a group or a transactional id.
+//! Finds a group or transaction coordinator, sends it requests, and follows it when it moves.
 
-use crate::{ClientError, Connection, address_of, text};
-use thalweg_wire::StrBytes;
-use thalweg_wire::messages::FindCoordinatorRequest;
+use std::time::Duration;
+
+use crate::admin::status::Status;
+use crate::member::GroupCoordinator;
+use crate::retry::RetryPolicy;
+use crate::{Client, ClientError, Connection, Connector, Failure, address_of, shown, text};
+use thalweg_wire::client::Message as Request;
+use thalweg_wire::messages::{FindCoordinatorRequest, GroupId};
+use thalweg_wire::{ApiKey, ErrorCode, StrBytes};
 
 /// The last FindCoordinator version with a single key; later versions are batched.
 pub const FIND_VERSION_MAX: i16 = 3;
+/// JoinGroup timeout. A member can delay a rebalance by `max.poll.interval.ms` (default 5 minutes).
+const JOIN_TIMEOUT: Duration = Duration::from_secs(310);
 
 /// The `key_type` of FindCoordinator.
 #[derive(Clone, Copy, Debug)]
@@ -40,4 +48,226 @@ impl Connection {
             code => Lookup::Rejected(code, reply.error_message),
         })
     }
+}
+
+/// A connection to the broker that coordinates one group, or one transactional id.
+#[derive(Debug)]
+pub struct Coordinator {
+    connector: Connector,
+    /// Comma-separated brokers to send FindCoordinator to.
+    servers: String,
+    kind: KeyType,
+    /// The group id or transactional id.
+    key: String,
+    /// The connection, or `None` if the coordinator must be rediscovered.
+    client: Option<Client>,
+    /// Whether a response was COORDINATOR_NOT_AVAILABLE since the last `take_unavailable`.
+    was_unavailable: bool,
+}
+
+impl Coordinator {
+    /// Connects to the coordinator of `key`. Retries during an election, but fails at once on an
+    /// unreachable address, which indicates a misconfiguration.
+    pub fn open(
+        connector: &Connector,
+        servers: &str,
+        kind: KeyType,
+        key: &str,
+    ) -> Result<Self, Failure> {
+        let mut client = connector.connect(servers)?;
+        let address = connector.with_retries(|| find(&mut client, kind, key))?;
+        Ok(Self {
+            connector: connector.clone(),
+            servers: servers.to_owned(),
+            kind,
+            key: key.to_owned(),
+            client: Some(connector.connect_advertised(&address)?),
+            was_unavailable: false,
+        })
+    }
+
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// See `Connector::check`.
+    pub(crate) fn check(
+        &self,
+        code: i16,
+        message: Option<&str>,
+        what: &str,
+    ) -> Result<(), Failure> {
+        self.connector.check(code, message, what)
+    }
+
+    /// Returns a handle to the same coordinator with a separate connection.
+    pub fn another(&self) -> Self {
+        Self {
+            connector: self.connector.clone(),
+            servers: self.servers.clone(),
+            kind: self.kind,
+            key: self.key.clone(),
+            client: None,
+            was_unavailable: false,
+        }
+    }
+
+    pub fn group_id(&self) -> GroupId {
+        GroupId(text(&self.key))
+    }
+
+    /// Sends `request` at `max_version` or lower. Retries while the coordinator is unreachable, or
+    /// the error code from `code_of` says that it has moved or is loading.
+    pub fn call<R: Request>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        RetryPolicy::new(self.connector.retry_timeout)
+            .run(|| self.call_once(request, max_version, &code_of))
+    }
+
+    /// Sends `request` to the coordinator once, without retries.
+    pub fn call_once<R: Request>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        let mut client = self.take_client()?;
+        let (_, reply) = if R::KEY == ApiKey::JoinGroup as i16 {
+            client.call_within(request, max_version, JOIN_TIMEOUT)?
+        } else {
+            client.call_at_most(request, max_version)?
+        };
+        let code = code_of(&reply);
+        self.was_unavailable |= code == ErrorCode::CoordinatorNotAvailable.code();
+        if is_coordinator_error(code) {
+            let kind = match self.kind {
+                KeyType::Group => "group",
+                KeyType::Transaction => "transactional id",
+            };
+            client.check(code, None, &format!("{kind} {}", shown(&self.key)))?;
+        }
+        self.client = Some(client);
+        Ok(reply)
+    }
+
+    /// Returns whether a response was COORDINATOR_NOT_AVAILABLE since the last call of this.
+    pub fn take_unavailable(&mut self) -> bool {
+        std::mem::take(&mut self.was_unavailable)
+    }
+
+    /// Returns the failure for a group whose state cannot be written. The error code has no cause,
+    /// so that is taken from the cluster's status, if the user may see it.
+    pub fn write_failure(&self) -> Failure {
+        let client = self.connector.connect(&self.servers);
+        let status = client.and_then(|mut it| Status::gather(&mut it));
+        let cause = match status.map(|it| it.problems()) {
+            Ok(problems) if !problems.is_empty() => problems.join("; "),
+            _ => "its disk may be full, or too few replicas in sync".to_owned(),
+        };
+        Failure::try_again(format!(
+            "the coordinator of group {} cannot store the group's assignment: {cause}",
+            shown(&self.key)
+        ))
+    }
+
+    /// Returns true if the coordinator supports requests of type `R`.
+    pub fn supports<R: Request>(&mut self) -> Result<bool, Failure> {
+        let client = RetryPolicy::new(self.connector.retry_timeout).run(|| self.take_client())?;
+        Ok(self.client.insert(client).version_for::<R>().is_ok())
+    }
+
+    /// Takes the open connection, or finds the coordinator again and connects to it.
+    fn take_client(&mut self) -> Result<Client, Failure> {
+        if let Some(client) = self.client.take().filter(Client::is_open) {
+            return Ok(client);
+        }
+        let mut client = self.connector.connect(&self.servers)?;
+        let address = find(&mut client, self.kind, &self.key)?;
+        drop(client);
+        self.connector.connect_advertised(&address)
+    }
+}
+
+impl GroupCoordinator for Coordinator {
+    type Error = Failure;
+
+    fn group_id(&self) -> GroupId {
+        self.group_id()
+    }
+
+    fn call<R: Request>(
+        &mut self,
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        // A command leaves its group on exit, which retries must not delay.
+        if R::KEY == ApiKey::LeaveGroup as i16 {
+            return self.call_once(request, max_version, code_of);
+        }
+        self.call(request, max_version, code_of)
+    }
+
+    fn check(code: i16, _: &'static str, what: &str) -> Result<(), Failure> {
+        Connector::plaintext().check(code, None, what)
+    }
+
+    fn check_code(&self, code: i16, _: &'static str, what: &str) -> Result<(), Failure> {
+        self.connector.check(code, None, what)
+    }
+}
+
+impl Connector {
+    /// Sends `request` to every broker, since each lists only what it coordinates. Yields each
+    /// connection with its response.
+    pub fn call_each<R: Request>(
+        self,
+        servers: &str,
+        request: &R,
+        code_of: impl Fn(&R::Response) -> i16,
+    ) -> Result<impl Iterator<Item = Result<(Client, R::Response), Failure>>, Failure> {
+        let metadata = self.connect(servers)?.brokers()?;
+        Ok(metadata.brokers.into_iter().map(move |broker| {
+            let address = address_of(broker.host.as_str(), broker.port);
+            let mut client = self.connect_advertised(&address)?;
+            // Retry: a broker that has just started is still loading its coordinator state.
+            let reply = self.with_retries(|| {
+                let (_, reply) = client.call(request)?;
+                self.check(code_of(&reply), None, &address)?;
+                Ok(reply)
+            })?;
+            Ok((client, reply))
+        }))
+    }
+}
+
+/// Returns the address of the coordinator of `key`.
+fn find(client: &mut Client, kind: KeyType, key: &str) -> Result<String, Failure> {
+    let lookup = client.with_connection(|connection| {
+        let version = connection.negotiate::<FindCoordinatorRequest>(FIND_VERSION_MAX)?;
+        connection.find_coordinator(kind, key, version)
+    });
+    match lookup? {
+        Lookup::Found(address) => Ok(address),
+        Lookup::Rejected(code, message) => {
+            let what = format!("the coordinator of {}", shown(key));
+            Err(client.connector.rejection(code, message.as_deref(), &what))
+        }
+    }
+}
+
+/// Returns true if `code` means that the coordinator is loading, unavailable or has moved.
+fn is_coordinator_error(code: i16) -> bool {
+    matches!(
+        ErrorCode::from_i16(code),
+        Some(
+            ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::NotCoordinator
+        )
+    )
 }

@@ -1,14 +1,23 @@
-//! A small blocking client for any Kafka-protocol broker.
+//! A blocking client for any Kafka-protocol broker.
 //!
 //! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
-//! leaders, coordinators, the classic group protocol.
-//! Must not know: the broker's modules, flags, exit codes.
+//! leaders, coordinators, the classic group protocol, admin requests.
+//! Must not know: the broker's modules, how flags are parsed.
 //! May use: `base`, `wire`, `access`, `tls`. Used by: `cli`, `console`, `load`.
 //!
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.
 //!
-//! Start reading at `Connection::open`.
+//! Invariant: the identity of a connection comes from a `Connector` that the caller passes. Only
+//! `compat` has a process-wide one.
+//!
+//! Start reading at `Connector`, then `Client`, `Cluster` and `Admin`.
+
+mod client;
+mod connector;
+mod failures;
+mod node_numbers;
+mod pool;
 
 mod connection;
 mod error;
@@ -22,23 +31,40 @@ mod tls;
 mod bootstrap;
 mod retry;
 
+mod cluster;
 mod leaders;
+pub mod offsets;
 
 pub mod coordinator;
 pub mod member;
 
+pub mod admin;
+
+#[doc(hidden)]
+pub mod compat;
+
 use std::fmt::Display;
+use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use thalweg_base::failure::Failure;
 use thalweg_wire::StrBytes;
 
+pub use admin::Admin;
 pub use bootstrap::first_answer;
+pub use client::Client;
+pub use cluster::{Cluster, METADATA_AGE_MAX, Round};
 pub use connection::{Connection, ConnectionConfig};
+pub use connector::Connector;
+pub use coordinator::Coordinator;
 pub use error::ClientError;
+pub use failures::{shown, waits};
 pub use leaders::{Leaders, metadata_request};
 pub use login::LOGIN_FAILED;
-pub use retry::Retry;
-pub use security::{ClientSecurity, remember_host_name};
+pub use node_numbers::NodeNumbers;
+pub use pool::Pool;
+pub use retry::{Retry, RetryPolicy};
+pub use security::ClientSecurity;
 pub use stream::Stream;
 
 /// The version limit that allows the latest version of a request.
@@ -60,6 +86,13 @@ pub fn address_of(host: &str, port: impl Display) -> String {
 /// Converts a string to the protocol's string type.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
+}
+
+/// Prints a notice to standard error, only if that is a terminal. See `Connector::notify`.
+pub fn notify_terminal(message: &str) {
+    if std::io::stderr().is_terminal() {
+        eprintln!("{}", thalweg_base::escape::lines(message));
+    }
 }
 
 /// Locks `mutex`. A panic of another thread is reported where that thread is joined.

@@ -51,6 +51,11 @@ pub trait GroupCoordinator {
 
     /// Converts a non-zero `code` into an error. `api` names the request, `what` its purpose.
     fn check(code: i16, api: &'static str, what: &str) -> Result<(), Self::Error>;
+
+    /// Like `check`, for an implementation whose errors name the connection's user.
+    fn check_code(&self, code: i16, api: &'static str, what: &str) -> Result<(), Self::Error> {
+        Self::check(code, api, what)
+    }
 }
 
 /// Whether a member's assignment is still valid.
@@ -101,7 +106,12 @@ impl GroupMember {
             self.member_id = reply.member_id.to_string();
             return Ok(None);
         }
-        let status = self.status::<C>(reply.error_code, "JoinGroup", "joining the group")?;
+        let status = self.status(
+            coordinator,
+            reply.error_code,
+            "JoinGroup",
+            "joining the group",
+        )?;
         if status == MemberStatus::Rebalance {
             return Ok(None);
         }
@@ -131,7 +141,12 @@ impl GroupMember {
             .with_member_id(text(&self.member_id))
             .with_assignments(assignments.collect());
         let reply = coordinator.call(&request, SYNC_VERSION, |it| it.error_code)?;
-        let status = self.status::<C>(reply.error_code, "SyncGroup", "the group's assignment")?;
+        let status = self.status(
+            coordinator,
+            reply.error_code,
+            "SyncGroup",
+            "the group's assignment",
+        )?;
         Ok((status == MemberStatus::Member).then_some(reply.assignment))
     }
 
@@ -145,7 +160,12 @@ impl GroupMember {
             .with_generation_id(self.generation)
             .with_member_id(text(&self.member_id));
         let reply = coordinator.call(&request, NEWEST, |it| it.error_code)?;
-        self.status::<C>(reply.error_code, "Heartbeat", "the group's heartbeat")
+        self.status(
+            coordinator,
+            reply.error_code,
+            "Heartbeat",
+            "the group's heartbeat",
+        )
     }
 
     /// Commits `offsets`. If the status is `Rebalance`, they were not stored.
@@ -155,7 +175,12 @@ impl GroupMember {
         offsets: impl IntoIterator<Item = (PartitionOf, i64)>,
     ) -> Result<MemberStatus, C::Error> {
         let code = self.send_commit(coordinator, offsets)?;
-        self.status::<C>(code, "OffsetCommit", "committing the group's offsets")
+        self.status(
+            coordinator,
+            code,
+            "OffsetCommit",
+            "committing the group's offsets",
+        )
     }
 
     /// Sends OffsetCommit. Returns the first error code in the response, or 0.
@@ -202,6 +227,7 @@ impl GroupMember {
     /// Maps an error code to the member's status. Resets the member id if it is no longer valid.
     fn status<C: GroupCoordinator>(
         &mut self,
+        coordinator: &C,
         code: i16,
         api: &'static str,
         what: &str,
@@ -213,7 +239,9 @@ impl GroupMember {
                 self.member_id.clear();
                 Ok(MemberStatus::Rebalance)
             }
-            _ => C::check(code, api, what).map(|()| MemberStatus::Member),
+            _ => coordinator
+                .check_code(code, api, what)
+                .map(|()| MemberStatus::Member),
         }
     }
 }
@@ -232,11 +260,11 @@ pub fn committed<C: GroupCoordinator>(
         .with_group_id(coordinator.group_id())
         .with_topics(wanted.map(|wanted| by_topic(wanted, topic)));
     let reply = coordinator.call(&request, OFFSET_FETCH_VERSION, |it| it.error_code)?;
-    C::check(reply.error_code, "OffsetFetch", "the group's offsets")?;
+    coordinator.check_code(reply.error_code, "OffsetFetch", "the group's offsets")?;
     let mut found = BTreeMap::new();
     for topic in &reply.topics {
         for partition in &topic.partitions {
-            C::check(partition.error_code, "OffsetFetch", &topic.name.0)?;
+            coordinator.check_code(partition.error_code, "OffsetFetch", &topic.name.0)?;
             if partition.committed_offset >= 0 {
                 let at = (topic.name.0.to_string(), partition.partition_index);
                 found.insert(at, partition.committed_offset);

@@ -12,11 +12,10 @@ use crate::login::SASL_HANDSHAKE_VERSION;
 use crate::security::Protocol;
 use crate::{ClientError, Connection, ConnectionConfig};
 use thalweg_wire::ErrorCode;
+use thalweg_wire::awaited::OWN_SOFTWARE;
 use thalweg_wire::codes::SECURITY_PROTOCOL_TAG;
 use thalweg_wire::messages::{ApiVersionsResponse, SaslHandshakeRequest};
 
-/// The software name to which Thalweg responds with `SECURITY_PROTOCOL_TAG`.
-const OWN_SOFTWARE: &str = "thalweg";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds the error for a listener with the protocol `theirs`.

@@ -3,6 +3,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::{Connector, Failure};
+
+/// Default retry timeout. Covers a failover (Kafka's broker.session.timeout.ms is 9 s) and,
+/// usually, log recovery after a restart.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+
 /// The pause between attempts, and the time from the first attempt after which none is repeated.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
@@ -23,10 +30,9 @@ impl Retry {
         let started = Instant::now();
         loop {
             let outcome = attempt();
-            if !is_retriable(&outcome) || started.elapsed() >= self.timeout {
+            if !is_retriable(&outcome) || !self.back_off(started) {
                 return outcome;
             }
-            thread::sleep(self.backoff);
         }
     }
 
@@ -37,5 +43,108 @@ impl Retry {
         is_retriable: fn(&E) -> bool,
     ) -> Result<T, E> {
         self.run(attempt, |result| result.as_ref().is_err_and(is_retriable))
+    }
+
+    /// Sleeps before the next attempt. Returns false at once if the timeout has expired.
+    fn back_off(self, started: Instant) -> bool {
+        let has_time = started.elapsed() < self.timeout;
+        if has_time {
+            thread::sleep(self.backoff);
+        }
+        has_time
+    }
+}
+
+/// A fixed backoff with a timeout that runs from the first consecutive failure.
+#[derive(Debug)]
+pub struct RetryPolicy {
+    retry: Retry,
+    since: Option<Instant>,
+}
+
+impl Default for RetryPolicy {
+    fn default() -> Self {
+        Self::new(RETRY_TIMEOUT)
+    }
+}
+
+impl RetryPolicy {
+    pub fn new(limit: Duration) -> Self {
+        let retry = Retry {
+            backoff: RETRY_BACKOFF,
+            timeout: limit,
+        };
+        Self { retry, since: None }
+    }
+
+    /// Calls `attempt` until it succeeds, fails with a non-retriable error, or the timeout expires.
+    pub fn run<T>(mut self, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+        loop {
+            match attempt() {
+                Err(failure) if failure.is_retriable() => self.wait(failure)?,
+                done => return done,
+            }
+        }
+    }
+
+    /// Sleeps before the next attempt, or returns `failure` if the timeout has expired.
+    pub fn wait(&mut self, failure: Failure) -> Result<(), Failure> {
+        let since = *self.since.get_or_insert_with(Instant::now);
+        self.retry.back_off(since).then_some(()).ok_or(failure)
+    }
+
+    /// Returns true if an attempt has failed since the last `reset`.
+    pub fn is_retrying(&self) -> bool {
+        self.since.is_some()
+    }
+
+    /// Resets the timeout after a success.
+    pub fn reset(&mut self) {
+        self.since = None;
+    }
+}
+
+impl Connector {
+    /// Calls `attempt` until it succeeds, fails for good, or `retry_timeout` expires.
+    pub fn with_retries<T>(
+        &self,
+        attempt: impl FnMut() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        RetryPolicy::new(self.retry_timeout).run(attempt)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_stop_at_the_timeout_and_a_success_resets_it() {
+        let failure = || Failure::try_again("trouble");
+        let mut retry = RetryPolicy::new(RETRY_BACKOFF);
+
+        assert_eq!(retry.wait(failure()), Ok(()));
+        assert_eq!(retry.wait(failure()), Err(failure()));
+        retry.reset();
+        assert_eq!(retry.wait(failure()), Ok(()));
+    }
+
+    #[test]
+    fn only_retriable_failures_are_retried() {
+        let tried = |fail: fn(&'static str) -> Failure| {
+            let mut tries = 0;
+            let ended = RetryPolicy::default().run(|| {
+                tries += 1;
+                match tries {
+                    1 => Err(fail("trouble")),
+                    _ => Ok(()),
+                }
+            });
+            (tries, ended)
+        };
+
+        assert_eq!(tried(Failure::try_again), (2, Ok(())));
+        let failure = Failure::failed("trouble");
+        assert_eq!(tried(Failure::failed), (1, Err(failure)));
     }
 }

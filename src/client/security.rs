@@ -1,9 +1,7 @@
 //! A client's security settings, read from Kafka's or librdkafka's client properties.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex};
 
 use crate::lock;
 use thalweg_access::sasl::{ClientLogin, Mechanism, SaltedPassword, ScramMechanism};
@@ -13,12 +11,6 @@ use thalweg_tls::rustls::ClientConfig;
 
 const JAAS: &str = "sasl.jaas.config";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-
-/// The settings of `Connection::open`. They are process-wide, because the load engine's released
-/// `Plan` has no field for them.
-static INSTALLED: LazyLock<Mutex<Arc<ClientSecurity>>> = LazyLock::new(Mutex::default);
-/// The host name that each address was last resolved from.
-static HOST_NAMES: Mutex<BTreeMap<SocketAddr, String>> = Mutex::new(BTreeMap::new());
 
 /// Returns the value of a client property.
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -114,16 +106,6 @@ impl ClientSecurity {
             tls: self.tls.clone(),
             sasl: Some(Arc::new(credentials)),
         })
-    }
-
-    /// Makes these the settings of all connections that this process opens from now on.
-    pub fn install(self: Arc<Self>) {
-        *lock(&INSTALLED) = self;
-    }
-
-    /// Returns the settings that were last installed.
-    pub fn installed() -> Arc<Self> {
-        Arc::clone(&lock(&INSTALLED))
     }
 
     /// Returns the SASL mechanism, if there is a login.
@@ -248,19 +230,6 @@ fn read_token(path: &Path) -> Result<Secret, String> {
     Ok(Secret::new(token))
 }
 
-/// Records that `address` was resolved from `host_port`, so that `Connection::open` verifies the
-/// broker's certificate for that name rather than for the IP address.
-pub fn remember_host_name(address: SocketAddr, host_port: &str) {
-    let host = host_port.rsplit_once(':').map_or(host_port, |it| it.0);
-    lock(&HOST_NAMES).insert(address, host.trim_matches(['[', ']']).to_owned());
-}
-
-/// Returns the name that the certificate of the broker at `address` must have.
-pub(crate) fn host_name(address: SocketAddr) -> String {
-    let known = lock(&HOST_NAMES).get(&address).cloned();
-    known.unwrap_or_else(|| address.ip().to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -314,16 +283,5 @@ mod tests {
             assert!(error.contains(expected), "{error}");
             assert!(!error.contains("s3cr"), "{error}");
         }
-    }
-
-    #[test]
-    fn a_certificate_is_verified_for_the_name_that_was_resolved() {
-        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-
-        remember_host_name(address(1), "broker.example:1");
-        remember_host_name(address(2), "[::1]:2");
-
-        let names = [1, 2, 3].map(|port| host_name(address(port)));
-        assert_eq!(names, ["broker.example", "::1", "127.0.0.1"]);
     }
 }

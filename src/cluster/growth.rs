@@ -13,8 +13,7 @@ use super::metadata::Metadata;
 use super::quorum::{Change, Voters};
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
-/// How long learners must be up before promotion. It outlasts a process that fails at startup.
-pub const STEADY: Span = Span::seconds(15);
+pub use thalweg_base::roles::STEADY;
 
 /// The controller's current view of a Raft follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,17 +13,7 @@ use super::replicate::ELASTIC_VERSION;
 use super::roster::Roster;
 use thalweg_base::NodeId;
 
-/// What a node does in its cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Role {
-    /// Hosts replicas, and may vote.
-    #[default]
-    Combined,
-    /// Hosts replicas, and never votes.
-    Broker,
-    /// May vote, and has neither replicas nor clients.
-    Controller,
-}
+pub use thalweg_base::roles::Role;
 
 /// The static configs of a broker that the controller enforces. A separate controller's own
 /// configuration usually lacks them.
@@ -44,17 +34,6 @@ pub struct RoleRequest {
     /// The peer address of a joining node, for which its id is reserved too. It replaces an earlier
     /// one, because a container may get another address when it is restarted.
     pub joins_from: Option<String>,
-}
-
-impl Role {
-    /// Returns the value of `process.roles`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Combined => "broker,controller",
-            Self::Broker => "broker",
-            Self::Controller => "controller",
-        }
-    }
 }
 
 impl Roster {

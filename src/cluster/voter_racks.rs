@@ -4,29 +4,14 @@
 //! with the most votes is demoted. In that order the quorum never tolerates fewer failures than
 //! before. Each step follows from the voters alone, so a new controller continues the move.
 
-use std::collections::BTreeMap;
-
 use super::quorum::Change;
-use super::voting::VOTERS_MAX;
 use thalweg_base::NodeId;
+use thalweg_base::roles::{RACKS_MIN, count_by_rack};
+
+pub use thalweg_base::roles::voters_max;
 
 /// A node and its `broker.rack`. As in placement, the nodes without one form a rack together.
 pub type InRack<'a> = (NodeId, Option<&'a str>);
-
-/// With fewer racks, one always has half of the votes.
-const RACKS_MIN: usize = 3;
-
-/// Returns how many of the nodes in these racks should vote at most. That is three if any five
-/// would have a majority in one rack.
-pub fn voters_max<'a>(racks: impl IntoIterator<Item = Option<&'a str>>) -> usize {
-    let sizes = count(racks);
-    let usable: usize = sizes.values().map(|it| (*it).min(VOTERS_MAX / 2)).sum();
-    if sizes.len() >= RACKS_MIN && usable < VOTERS_MAX {
-        RACKS_MIN
-    } else {
-        VOTERS_MAX
-    }
-}
 
 /// Returns the next change, if the loss of one rack would cost the majority and that can be helped.
 /// `voters` are in the order of their promotion, and `learners` are those that could vote now.
@@ -36,10 +21,10 @@ pub fn next_change(
     learners: &[InRack<'_>],
 ) -> Option<Change> {
     let all = || voters.iter().chain(learners).map(|(_, rack)| *rack);
-    let votes = count(voters.iter().map(|(_, rack)| *rack));
+    let votes = count_by_rack(voters.iter().map(|(_, rack)| *rack));
     let votes_of = |(_, rack): &InRack<'_>| votes.get(rack).copied().unwrap_or(0);
     let (most, total) = (*votes.values().max()?, voters.len());
-    if count(all()).len() < RACKS_MIN || total < RACKS_MIN || most * 2 < total {
+    if count_by_rack(all()).len() < RACKS_MIN || total < RACKS_MIN || most * 2 < total {
         return None;
     }
     if total > voters_max(all()) {
@@ -50,14 +35,6 @@ pub fn next_change(
     }
     let best = learners.iter().min_by_key(|it| votes_of(it))?;
     (total.is_multiple_of(2) || votes_of(best) + 2 <= most).then_some(Change::Voter(best.0))
-}
-
-fn count<'a>(racks: impl IntoIterator<Item = Option<&'a str>>) -> BTreeMap<Option<&'a str>, usize> {
-    let mut counts = BTreeMap::new();
-    for rack in racks {
-        *counts.entry(rack).or_default() += 1;
-    }
-    counts
 }
 
 #[cfg(test)]

@@ -16,8 +16,7 @@ use super::voter_racks::{self, InRack};
 use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Span, Ticks, is_planted};
 
-/// Learners are promoted only while there are fewer voters. More would slow every commit.
-pub const VOTERS_MAX: usize = 5;
+pub use thalweg_base::roles::VOTERS_MAX;
 
 /// How long a voter is down before a learner replaces it. It outlasts a restart, and an early
 /// replacement costs nothing.

@@ -12,9 +12,8 @@ use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering, Route};
 use super::sender::{CONNECT_TIMEOUT, connection_config};
 use super::{LoadError, Plan};
-use thalweg_client::{
-    Connection, LATEST, Leaders, Retry, metadata_request, remember_host_name, text,
-};
+use thalweg_client::compat::remember_host_name;
+use thalweg_client::{Connection, LATEST, Leaders, Retry, metadata_request, text};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

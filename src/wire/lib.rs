@@ -48,6 +48,8 @@ pub mod shares;
 pub mod streams;
 pub mod throttle;
 
+#[doc(hidden)]
+pub mod awaited;
 pub mod client;
 
 pub mod batch;

@@ -11,6 +11,7 @@ use crate::arguments::{Broker, Output};
 use crate::{Failure, print_line};
 use thalweg_access::acl::{Acls, Action, Decision, Operation, ResourceType};
 use thalweg_base::failure::FAILED;
+use thalweg_client::Connector;
 
 const SETTINGS_NOTE: &str = "Only ACLs are considered. The broker's settings may allow more: \
     super.users may do everything, and allow.everyone.if.no.acl.found=true opens resources that \
@@ -36,12 +37,12 @@ pub struct Explain {
     broker: Broker,
 }
 
-pub(super) fn run(options: &Explain) -> Result<u8, Failure> {
+pub(super) fn run(options: &Explain, connector: &Connector) -> Result<u8, Failure> {
     let resources = options.resources.patterns();
     let actions = actions(&options.operations, &resources)?;
     let mut acls = Acls::default();
     let mut has_skipped_hosts = false;
-    for acl in describe(&resources, &options.broker)? {
+    for acl in describe(&resources, &options.broker.admin(connector))? {
         let is_of_user = [options.user.as_str(), "User:*"].contains(&&*acl.principal);
         has_skipped_hosts |= options.host.is_none() && is_of_user && &*acl.host != "*";
         acls.insert(acl);

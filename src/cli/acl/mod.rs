@@ -9,22 +9,14 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
-use super::client::{Client, check, text};
 use super::table::Table;
 use super::{Failure, print_line};
 use selection::{Pattern, parse_principal};
-use thalweg_access::acl::{
-    Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
-};
-use thalweg_wire::messages::create_acls_request::AclCreation;
-use thalweg_wire::messages::delete_acls_request::DeleteAclsFilter;
-use thalweg_wire::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use thalweg_access::acl::{Acl, AclFilter, PatternFilter};
+use thalweg_client::{Admin, Connector};
 
 pub use explain::Explain;
 pub use selection::{Operations, Resources, Selection};
-
-/// The code that matches every value in a filter.
-const ANY: i8 = 1;
 
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
@@ -77,94 +69,45 @@ pub enum AclCommand {
 }
 
 /// Runs an `acl` subcommand.
-pub fn run(command: &AclCommand) -> Result<u8, Failure> {
+pub fn run(command: &AclCommand, connector: &Connector) -> Result<u8, Failure> {
     match command {
-        AclCommand::Grant { selection, broker } => grant(selection, broker),
+        AclCommand::Grant { selection, broker } => grant(selection, broker, connector),
         AclCommand::List {
             user,
             resources,
             broker,
-        } => list(user.as_deref(), resources, broker),
+        } => list(user.as_deref(), resources, broker, connector),
         AclCommand::Revoke {
             selection,
             all,
             broker,
-        } => revoke(&revoked(selection, *all)?, broker),
-        AclCommand::Explain(options) => return explain::run(options),
+        } => revoke(&revoked(selection, *all)?, broker, connector),
+        AclCommand::Explain(options) => return explain::run(options, connector),
     }
     .map(|()| 0)
 }
 
-fn grant(selection: &Selection, broker: &Broker) -> Result<(), Failure> {
+fn grant(selection: &Selection, broker: &Broker, connector: &Connector) -> Result<(), Failure> {
     let acls = selection.acls()?;
-    create(&acls, broker)?;
+    broker.admin(connector).create_acls(&acls)?;
     print(Some("Added"), &acls, broker.output)
 }
 
-pub(super) fn create(acls: &[Acl], broker: &Broker) -> Result<(), Failure> {
-    let creations = acls.iter().map(|acl| {
-        AclCreation::default()
-            .with_resource_type(acl.resource.code())
-            .with_resource_name(text(&acl.name))
-            .with_resource_pattern_type(acl.pattern.code())
-            .with_principal(text(&acl.principal))
-            .with_host(text(&acl.host))
-            .with_operation(acl.operation.code())
-            .with_permission_type(acl.permission.code())
-    });
-    let request = CreateAclsRequest::default().with_creations(creations.collect());
-    let (_, reply) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
-    for (result, acl) in reply.results.iter().zip(acls) {
-        let message = result.error_message.as_deref();
-        check(result.error_code, message, &format!("adding {acl}"))?;
-    }
-    Ok(())
-}
-
-fn list(user: Option<&str>, resources: &Resources, broker: &Broker) -> Result<(), Failure> {
-    let mut acls = describe(&resources.patterns(), broker)?;
+fn list(
+    user: Option<&str>,
+    resources: &Resources,
+    broker: &Broker,
+    connector: &Connector,
+) -> Result<(), Failure> {
+    let mut acls = describe(&resources.patterns(), &broker.admin(connector))?;
     acls.retain(|acl| user.is_none_or(|user| [user, "User:*"].contains(&&*acl.principal)));
     print(None, &acls, broker.output)
 }
 
-/// Returns all ACLs, sorted.
-pub(super) fn describe_all(broker: &Broker) -> Result<Vec<Acl>, Failure> {
-    describe(&[], broker)
-}
-
 /// Returns the ACLs that apply to any of the resources, or all if none is given, sorted.
-fn describe(resources: &[Pattern<'_>], broker: &Broker) -> Result<Vec<Acl>, Failure> {
-    let mut client = Client::connect(&broker.bootstrap_server)?;
-    let mut acls = Vec::new();
-    for wanted in or_any(resources) {
-        let pattern = wanted.map_or(PatternFilter::Any, |_| PatternFilter::Match);
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(wanted.map_or(ANY, |it| it.resource.code()))
-            .with_resource_name_filter(wanted.map(|it| text(it.name)))
-            .with_pattern_type_filter(pattern.code())
-            .with_principal_filter(None)
-            .with_host_filter(None)
-            .with_operation(ANY)
-            .with_permission_type(ANY);
-        let (_, reply) = client.call(&request)?;
-        check(reply.error_code, reply.error_message.as_deref(), "the ACLs")?;
-        for on in &reply.resources {
-            for it in &on.acls {
-                acls.push(decode(
-                    [
-                        on.resource_type,
-                        on.pattern_type,
-                        it.operation,
-                        it.permission_type,
-                    ],
-                    [&on.resource_name, &it.principal, &it.host],
-                )?);
-            }
-        }
-    }
-    acls.sort_unstable();
-    acls.dedup();
-    Ok(acls)
+fn describe(resources: &[Pattern<'_>], admin: &Admin) -> Result<Vec<Acl>, Failure> {
+    let resources = resources.iter().map(|it| (it.resource, it.name));
+    admin.describe_acls(&resources.collect::<Vec<_>>())
 }
 
 /// Returns the filters for the ACLs that `revoke` removes.
@@ -196,8 +139,8 @@ fn revoked(selection: &Selection, all: bool) -> Result<Vec<AclFilter>, Failure> 
     Ok(filters)
 }
 
-fn revoke(filters: &[AclFilter], broker: &Broker) -> Result<(), Failure> {
-    let acls = delete(filters, broker)?;
+fn revoke(filters: &[AclFilter], broker: &Broker, connector: &Connector) -> Result<(), Failure> {
+    let acls = broker.admin(connector).delete_acls(filters)?;
     if acls.is_empty() {
         return Err(Failure::failed(
             "no ACL matches, so none was removed; `thalweg acl list` shows the existing ACLs",
@@ -206,66 +149,10 @@ fn revoke(filters: &[AclFilter], broker: &Broker) -> Result<(), Failure> {
     print(Some("Removed"), &acls, broker.output)
 }
 
-/// Deletes the ACLs that match any filter, and returns them, sorted.
-pub(super) fn delete(filters: &[AclFilter], broker: &Broker) -> Result<Vec<Acl>, Failure> {
-    let filters = filters.iter().map(|filter| {
-        DeleteAclsFilter::default()
-            .with_resource_type_filter(filter.resource.map_or(ANY, ResourceType::code))
-            .with_resource_name_filter(filter.name.as_deref().map(text))
-            .with_pattern_type_filter(filter.pattern.code())
-            .with_principal_filter(filter.principal.as_deref().map(text))
-            .with_host_filter(filter.host.as_deref().map(text))
-            .with_operation(filter.operation.map_or(ANY, Operation::code))
-            .with_permission_type(filter.permission.map_or(ANY, Permission::code))
-    });
-    let request = DeleteAclsRequest::default().with_filters(filters.collect());
-    let (_, reply) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
-    let what = "removing ACLs";
-    let mut acls = Vec::new();
-    for result in &reply.filter_results {
-        check(result.error_code, result.error_message.as_deref(), what)?;
-        for it in &result.matching_acls {
-            check(it.error_code, it.error_message.as_deref(), what)?;
-            acls.push(decode(
-                [
-                    it.resource_type,
-                    it.pattern_type,
-                    it.operation,
-                    it.permission_type,
-                ],
-                [&it.resource_name, &it.principal, &it.host],
-            )?);
-        }
-    }
-    acls.sort_unstable();
-    acls.dedup();
-    Ok(acls)
-}
-
 /// Yields each of `values`, or one `None`, which matches anything in a filter, if there are none.
 fn or_any<T>(values: &[T]) -> impl Iterator<Item = Option<&T>> {
     let any = values.is_empty().then_some(None);
     values.iter().map(Some).chain(any)
-}
-
-/// Builds an ACL from the fields of a response.
-fn decode(
-    [resource, pattern, operation, permission]: [i8; 4],
-    [name, principal, host]: [&str; 3],
-) -> Result<Acl, Failure> {
-    let known = || {
-        Some(Acl {
-            resource: ResourceType::of_code(resource)?,
-            pattern: PatternType::of_code(pattern)?,
-            name: name.into(),
-            principal: principal.into(),
-            host: host.into(),
-            operation: Operation::of_code(operation)?,
-            permission: Permission::of_code(permission)?,
-        })
-    };
-    let newer = "the broker has a kind of ACL that this release does not know; use kafka-acls.sh";
-    known().ok_or_else(|| Failure::failed(newer))
 }
 
 fn json_acl(acl: &Acl) -> Value {

@@ -13,10 +13,8 @@ use thalweg_wire::ErrorCode;
 use super::api_error;
 use super::body::{Body, invalid};
 use super::errors::has_error;
-use crate::arguments::Broker;
-use crate::client::Client;
-use crate::user::PASSWORD_BYTES_MAX;
-use crate::{acl, user};
+use thalweg_client::Admin;
+use thalweg_client::admin::users::{PASSWORD_BYTES_MAX, check_name, mechanism_name};
 
 const ACL_FIELDS: [&str; 7] = [
     "principal",
@@ -28,16 +26,16 @@ const ACL_FIELDS: [&str; 7] = [
     "resource",
 ];
 
-pub(super) fn users(broker: &Broker) -> Result<Value, ApiError> {
-    let users = user::describe(broker).map_err(api_error)?;
+pub(super) fn users(admin: &Admin) -> Result<Value, ApiError> {
+    let users = admin.describe_users().map_err(api_error)?;
     let rows = users.iter().map(|it| {
-        let mechanisms = it.credential_infos.iter().map(user::mechanism_name);
+        let mechanisms = it.credential_infos.iter().map(mechanism_name);
         json!({"name": it.user.as_str(), "mechanisms": mechanisms.collect::<Value>()})
     });
     Ok(json!({"rows": rows.collect::<Value>()}))
 }
 
-pub(super) fn add_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+pub(super) fn add_user(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     body.allow_only(&["name", "password"])?;
     let name = body.text("name")?;
     let password = body.text("password").ok();
@@ -45,23 +43,23 @@ pub(super) fn add_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> 
     let expected = || invalid("password", &format!("1 to {PASSWORD_BYTES_MAX} bytes"));
     let password = Secret::new(password.ok_or_else(expected)?);
     let add = || {
-        user::check_name(name)?;
-        let mut client = Client::connect(&broker.bootstrap_server)?;
-        user::set_password(&mut client, name, &password, None, *ITERATIONS.start())
+        check_name(name)?;
+        let mut client = admin.connect()?;
+        client.set_password(name, &password, None, *ITERATIONS.start())
     };
     let mechanisms = add().map_err(api_error)?;
     Ok(json!({"name": name, "mechanisms": mechanisms}))
 }
 
-pub(super) fn remove_user(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+pub(super) fn remove_user(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     body.allow_only(&["name"])?;
     let name = body.text("name")?;
-    user::delete(name, broker).map_err(api_error)?;
+    admin.delete_user(name).map_err(api_error)?;
     Ok(json!({ "name": name }))
 }
 
-pub(super) fn acls(broker: &Broker) -> Result<Value, ApiError> {
-    let acls = match acl::describe_all(broker) {
+pub(super) fn acls(admin: &Admin) -> Result<Value, ApiError> {
+    let acls = match admin.describe_acls(&[]) {
         Err(failure) if has_error(&failure.message, ErrorCode::SecurityDisabled) => None,
         other => Some(other.map_err(api_error)?),
     };
@@ -69,15 +67,15 @@ pub(super) fn acls(broker: &Broker) -> Result<Value, ApiError> {
     Ok(json!({"is_enabled": acls.is_some(), "rows": rows}))
 }
 
-pub(super) fn add_acl(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+pub(super) fn add_acl(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     let acl = parse_acl(body)?;
     acl.validate().map_err(ApiError::bad_request)?;
-    acl::create(std::slice::from_ref(&acl), broker).map_err(api_error)?;
+    (admin.create_acls(std::slice::from_ref(&acl))).map_err(api_error)?;
     Ok(row(&acl))
 }
 
 /// Removes exactly one ACL: no field is a wildcard of the filter.
-pub(super) fn remove_acl(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+pub(super) fn remove_acl(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     let acl = parse_acl(body)?;
     let filter = AclFilter {
         resource: Some(acl.resource),
@@ -88,7 +86,7 @@ pub(super) fn remove_acl(body: &Body, broker: &Broker) -> Result<Value, ApiError
         operation: Some(acl.operation),
         permission: Some(acl.permission),
     };
-    let removed = acl::delete(&[filter], broker).map_err(api_error)?;
+    let removed = admin.delete_acls(&[filter]).map_err(api_error)?;
     let absent = || ApiError::not_found("there is no such ACL");
     removed.first().map(row).ok_or_else(absent)
 }

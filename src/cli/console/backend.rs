@@ -1,5 +1,6 @@
 //! Logs the console's users in to this node, and sends their requests to the brokers.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,26 +8,33 @@ use std::time::Duration;
 use serde_json::Value;
 
 use thalweg_access::Secret;
-use thalweg_client::ClientSecurity;
+use thalweg_client::admin::status;
+use thalweg_client::{Admin, Client, ClientSecurity, Connector, Pool, address_of};
 use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Caller, Method, Visibility};
 use thalweg_console::{Backend, Grant, login_required};
 use thalweg_shard::Listener;
 
 use super::body::{Body, checked_name};
 use super::cache::Cache;
-use super::{access, api_error, caller, groups, pool, records, topics, visibility};
-use crate::arguments::{Broker, Output};
-use crate::client::{Client, address_of};
-use crate::status;
+use super::{access, api_error, groups, records, topics, visibility};
+use crate::Failure;
 use thalweg_server::security::ConsoleListener;
 
 /// The user of connections without a login, as in Kafka.
 const ANONYMOUS: &str = "ANONYMOUS";
+// The console's workers are few, so a frozen node must not hold one for long. Its pages repeat a
+// request by themselves.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct KafkaBackend {
     pub listener: ConsoleListener,
     /// The listener's address for this process.
     bootstrap: String,
+    /// The local address for each of this node's advertised addresses.
+    local_addresses: Arc<BTreeMap<String, String>>,
+    pool: Arc<Pool>,
     visibilities: Cache<Arc<Visibility>>,
     clusters: Cache<Value>,
     topics: Cache<Value>,
@@ -40,9 +48,10 @@ impl KafkaBackend {
             let ports = (0..ports).zip(it.port..=u16::MAX);
             ports.map(|(index, port)| (address_of(&it.host.to_string(), port), local(index)))
         });
-        pool::set_local_addresses(advertised.collect());
         Self {
             bootstrap: local(0),
+            local_addresses: Arc::new(advertised.collect()),
+            pool: Arc::default(),
             listener,
             visibilities: Cache::new(Duration::from_secs(1)),
             clusters: Cache::new(Duration::from_secs(1)),
@@ -52,6 +61,24 @@ impl KafkaBackend {
 
     pub fn requires_login(&self) -> bool {
         !self.listener.mechanisms.is_empty()
+    }
+
+    /// Returns the identity of `caller`. The console opens no connection in any other way.
+    fn connector(&self, caller: &Caller) -> Connector {
+        let mut connector = Connector::new(Arc::clone(&caller.security));
+        connector.config.client_id = "thalweg-console";
+        connector.config.connect_timeout = CONNECT_TIMEOUT;
+        connector.config.timeout = REQUEST_TIMEOUT;
+        connector.retry_timeout = RETRY_TIMEOUT;
+        connector.pool = Some(Arc::clone(&self.pool));
+        connector.local_addresses = Arc::clone(&self.local_addresses);
+        connector
+    }
+
+    /// Connects to this node as `caller`.
+    fn connect(&self, caller: &Caller) -> Result<Client, Failure> {
+        let connector = self.connector(caller);
+        connector.connect_ready(&caller.bootstrap, "this node is starting or stopping")
     }
 
     /// Adds the listener's TLS to `security`. The result shares no connection with another caller.
@@ -66,7 +93,7 @@ impl KafkaBackend {
     /// Logs in on a new connection. An open one would outlast a change of the password.
     fn check_login(&self, security: ClientSecurity) -> Result<Caller, ApiError> {
         let caller = self.caller(security)?;
-        Client::connect_as(&caller).map_err(api_error)?.close();
+        self.connect(&caller).map_err(api_error)?.close();
         Ok(caller)
     }
 
@@ -76,37 +103,41 @@ impl KafkaBackend {
         if authorizer.is_none_or(|it| it.is_log_only || it.super_users.contains(&principal)) {
             return Ok(Arc::new(Visibility::All));
         }
-        let query = || visibility::query(caller).map(|(it, items)| (Arc::new(it), items));
+        let query = || {
+            let (visibility, items) = visibility::query(self.connect(caller)?)?;
+            Ok((Arc::new(visibility), items))
+        };
         self.visibilities.get(user, "", query).map_err(api_error)
     }
 
-    fn route(&self, request: &ApiRequest, caller: &Caller) -> Result<Value, ApiError> {
-        let broker = &Broker {
-            bootstrap_server: caller.bootstrap.clone(),
-            output: Output::Json,
-        };
+    fn route(
+        &self,
+        request: &ApiRequest,
+        caller: &Caller,
+        admin: &Admin,
+    ) -> Result<Value, ApiError> {
         let (user, body) = (user_of(caller), || Body::parse(&request.body));
         match (request.method, &request.segments()[..]) {
             (Method::Get, ["cluster"]) => {
-                let report = || status::report(Client::connect_as(caller)?);
+                let report = || status::report(self.connect(caller)?);
                 self.clusters.get(user, "", report).map_err(api_error)
             }
             (Method::Get, ["topics", name]) => {
-                let describe = || topics::describe(name, broker);
+                let describe = || topics::describe(name, admin);
                 let found = self.topics.get(user, checked_name(name)?, describe);
                 found.map_err(api_error)
             }
-            (Method::Post, ["topics"]) => topics::create(&body()?, broker),
+            (Method::Post, ["topics"]) => topics::create(&body()?, admin),
             (Method::Get, ["group"]) => {
-                groups::describe(checked_name(&request.required::<String>("name")?)?, broker)
+                groups::describe(checked_name(&request.required::<String>("name")?)?, admin)
             }
-            (Method::Post, ["group", "reset"]) => groups::reset(&body()?, broker),
-            (Method::Get, ["users"]) => access::users(broker),
-            (Method::Post, ["users"]) => access::add_user(&body()?, broker),
-            (Method::Delete, ["users"]) => access::remove_user(&body()?, broker),
-            (Method::Get, ["acls"]) => access::acls(broker),
-            (Method::Post, ["acls"]) => access::add_acl(&body()?, broker),
-            (Method::Delete, ["acls"]) => access::remove_acl(&body()?, broker),
+            (Method::Post, ["group", "reset"]) => groups::reset(&body()?, admin),
+            (Method::Get, ["users"]) => access::users(admin),
+            (Method::Post, ["users"]) => access::add_user(&body()?, admin),
+            (Method::Delete, ["users"]) => access::remove_user(&body()?, admin),
+            (Method::Get, ["acls"]) => access::acls(admin),
+            (Method::Post, ["acls"]) => access::add_acl(&body()?, admin),
+            (Method::Delete, ["acls"]) => access::remove_acl(&body()?, admin),
             _ => Err(ApiError::not_found(
                 "the API has no such path, or not with this method",
             )),
@@ -154,22 +185,21 @@ impl Backend for KafkaBackend {
     }
 
     fn respond(&self, request: &ApiRequest, caller: &Caller) -> Result<ApiResponse, ApiError> {
-        caller::run_as(Some(caller), || {
-            if let ["topics", topic, "records"] = request.segments()[..] {
-                return records::respond(request, caller, checked_name(topic)?);
-            }
-            let answer = self.route(request, caller)?;
-            if request.method != Method::Get && answer["executed"] != false {
-                self.visibilities.clear();
-                self.clusters.clear();
-                self.topics.clear();
-            }
-            Ok(ApiResponse::Json(answer))
-        })
+        let admin = &Admin::new(&self.connector(caller), &caller.bootstrap);
+        if let ["topics", topic, "records"] = request.segments()[..] {
+            return records::respond(request, admin, checked_name(topic)?);
+        }
+        let answer = self.route(request, caller, admin)?;
+        if request.method != Method::Get && answer["executed"] != false {
+            self.visibilities.clear();
+            self.clusters.clear();
+            self.topics.clear();
+        }
+        Ok(ApiResponse::Json(answer))
     }
 
     fn release_idle(&self) {
-        pool::close_idle();
+        self.pool.close_idle();
         self.visibilities.remove_expired();
         self.clusters.remove_expired();
         self.topics.remove_expired();

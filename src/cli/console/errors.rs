@@ -1,4 +1,4 @@
-//! Turns the failures of the commands' code into the errors of the API.
+//! Turns the failures of the Kafka client into the errors of the API.
 
 use thalweg_base::failure::{CONFIG, TRY_AGAIN};
 use thalweg_client::LOGIN_FAILED;
@@ -21,7 +21,7 @@ const STATUSES: [(ErrorCode, u16, &str); 9] = [
 ];
 
 /// Chooses the status for a failure. A `Failure` has the broker's error only in its message, as
-/// `client::check` words it.
+/// `Connector::check` words it.
 pub(crate) fn api_error(failure: Failure) -> ApiError {
     let Failure { message, code } = failure;
     match code {
@@ -44,12 +44,14 @@ pub(super) fn has_error(message: &str, error: ErrorCode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::check;
+    use thalweg_client::Connector;
 
     #[test]
     fn the_status_follows_the_error_of_the_broker() {
         let status = |error: ErrorCode| {
-            let failure = check(error.code(), Some("why"), "orders").unwrap_err();
+            let failure = Connector::plaintext()
+                .check(error.code(), Some("why"), "orders")
+                .unwrap_err();
             api_error(failure).status
         };
 

@@ -8,11 +8,11 @@ use thalweg_console::api::ApiError;
 
 use super::api_error;
 use super::body::{Body, exact, integer, invalid};
-use crate::arguments::Broker;
-use crate::group::{self, ALL_TOPICS, Reset};
+use thalweg_client::Admin;
+use thalweg_client::admin::groups::{ALL_TOPICS, OffsetReset, ResetTo};
 
-pub(super) fn describe(name: &str, broker: &Broker) -> Result<Value, ApiError> {
-    let (found, positions) = group::gather(name, broker).map_err(api_error)?;
+pub(super) fn describe(name: &str, admin: &Admin) -> Result<Value, ApiError> {
+    let (found, positions) = admin.describe_group(name).map_err(api_error)?;
     let mut owners = BTreeMap::new();
     for member in found.members.iter().rev() {
         owners.extend(member.partitions.iter().map(|at| (at, &member.id)));
@@ -46,9 +46,9 @@ pub(super) fn describe(name: &str, broker: &Broker) -> Result<Value, ApiError> {
     }))
 }
 
-pub(super) fn reset(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
-    let reset = parse_reset(body, broker)?;
-    let done = reset.perform().map_err(api_error)?;
+pub(super) fn reset(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
+    let reset = parse_reset(body)?;
+    let done = admin.reset_offsets(&reset).map_err(api_error)?;
     let rows = done.targets.iter().map(|(at, offset)| {
         json!({
             "topic": at.0,
@@ -60,30 +60,27 @@ pub(super) fn reset(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
     Ok(json!({"executed": reset.execute, "rows": rows.collect::<Value>()}))
 }
 
-fn parse_reset(body: &Body, broker: &Broker) -> Result<Reset, ApiError> {
+fn parse_reset(body: &Body) -> Result<OffsetReset<'_>, ApiError> {
     body.allow_only(&["name", "topic", "to", "execute"])?;
     let execute = body.get("execute").map_or(Some(false), Value::as_bool);
     let topic = body.get("topic").map(|_| body.text("topic")).transpose()?;
     let to = body.get("to").unwrap_or(&Value::Null);
     let only = to.as_object().filter(|it| it.len() == 1);
     let number = |field| only?.get(field).and_then(integer::<i64>);
-    let reset = Reset {
-        group: body.text("name")?.to_owned(),
-        topic: topic.unwrap_or(ALL_TOPICS).to_owned(),
-        to_earliest: to == "earliest",
-        to_latest: to == "latest",
-        to_offset: number("offset").filter(|it| *it >= 0),
+    let to = match (number("offset"), number("timestamp_ms")) {
+        _ if to == "earliest" => Some(ResetTo::Earliest),
+        _ if to == "latest" => Some(ResetTo::Latest),
+        (Some(offset @ 0..), _) => Some(ResetTo::Offset(offset)),
         // ListOffsets gives negative timestamps other meanings.
-        to_datetime: number("timestamp_ms").filter(|it| *it >= 0),
-        shift_by: number("shift"),
-        to_current: false,
-        execute: execute.ok_or_else(|| invalid("execute", "true or false"))?,
-        broker: broker.clone(),
+        (_, Some(time @ 0..)) => Some(ResetTo::Timestamp(time)),
+        _ => number("shift").map(ResetTo::Shift),
     };
-    let has_number = reset.to_offset.or(reset.to_datetime).or(reset.shift_by);
-    if reset.to_earliest || reset.to_latest || has_number.is_some() {
-        return Ok(reset);
-    }
     let expected = r#""earliest", "latest", {"offset": N}, {"timestamp_ms": N} or {"shift": N}"#;
-    Err(invalid("to", expected))
+    Ok(OffsetReset {
+        group: body.text("name")?,
+        topic: topic.unwrap_or(ALL_TOPICS),
+        topic_option: "the field topic",
+        execute: execute.ok_or_else(|| invalid("execute", "true or false"))?,
+        to: to.ok_or_else(|| invalid("to", expected))?,
+    })
 }

@@ -10,9 +10,7 @@ mod servers;
 
 mod backend;
 mod cache;
-pub(crate) mod caller;
 mod errors;
-pub(crate) mod pool;
 mod visibility;
 
 mod access;

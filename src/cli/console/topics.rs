@@ -10,26 +10,23 @@ use thalweg_wire::messages::BrokerId;
 use super::api_error;
 use super::body::{Body, exact};
 use crate::Failure;
-use crate::arguments::Broker;
-use crate::client::{Client, check, shown};
-use crate::config::{self, DEFAULT_SOURCE, Resource};
-use crate::topic::{self, Logs, TopicCounts};
+use thalweg_client::admin::TopicCounts;
+use thalweg_client::admin::configs::{ConfigResource, DEFAULT_SOURCE};
+use thalweg_client::admin::partition_stats::Logs;
+use thalweg_client::{Admin, shown};
 
 /// Returns the topic's partitions and configs, and the number of its partitions.
-pub(super) fn describe(name: &str, broker: &Broker) -> Result<(Value, usize), Failure> {
+pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Failure> {
     let started = Instant::now();
-    let mut client = Client::connect(&broker.bootstrap_server)?;
-    let reply = topic::fetch_metadata(Some(name), &mut client)?;
+    let mut client = admin.connect()?;
+    let reply = client.describe_topics(Some(name))?;
     let absent = || Failure::failed(format!("there is no topic {}", shown(name)));
     let topic = reply.topics.first().ok_or_else(absent)?;
-    check(topic.error_code, None, &shown(name))?;
     let numbers = client.node_numbers();
     let nodes = |ids: &[BrokerId]| Vec::from_iter(ids.iter().map(|id| numbers.of(id.0)));
     let logs = Logs::fetch(&reply, client, started);
     let at_ms = jiff::Timestamp::now().as_millisecond();
-    let mut partitions: Vec<_> = topic.partitions.iter().collect();
-    partitions.sort_by_key(|it| it.partition_index);
-    let rows = partitions.iter().map(|it| {
+    let rows = topic.partitions.iter().map(|it| {
         let [start, end, bytes] = logs.of(topic, it.partition_index);
         json!({
             "partition": it.partition_index,
@@ -42,7 +39,7 @@ pub(super) fn describe(name: &str, broker: &Broker) -> Result<(Value, usize), Fa
         })
     });
     // DescribeConfigs needs a permission that Metadata does not.
-    let configs = config::fetch_configs(&Resource::topic(name), broker);
+    let configs = admin.describe_configs(ConfigResource::Topic(name));
     let config_rows = configs.iter().flatten().map(|it| {
         json!({
             "name": it.name.as_str(),
@@ -58,16 +55,16 @@ pub(super) fn describe(name: &str, broker: &Broker) -> Result<(Value, usize), Fa
         "configs": config_rows.collect::<Value>(),
         "configs_error": configs.as_ref().err().map(|it| &it.message),
     });
-    Ok((description, partitions.len()))
+    Ok((description, topic.partitions.len()))
 }
 
-pub(super) fn create(body: &Body, broker: &Broker) -> Result<Value, ApiError> {
+pub(super) fn create(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     body.allow_only(&["name", "partitions", "replication_factor"])?;
     let name = body.text("name")?;
     let counts = TopicCounts {
         partitions: body.count("partitions")?.unwrap_or(-1),
         replication_factor: body.count("replication_factor")?.unwrap_or(-1),
     };
-    topic::create_topic(name, counts, &[], broker).map_err(api_error)?;
+    admin.create_topic(name, counts, &[]).map_err(api_error)?;
     Ok(json!({ "name": name }))
 }

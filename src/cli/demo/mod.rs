@@ -229,7 +229,7 @@ fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
     };
     let show = |command: &str| printer.print(&format!("\n$ thalweg {command}\n"));
     show("topic create quickstart --partitions 6")?;
-    topic::run(&Topic::Create {
+    crate::compat::topic::run(&Topic::Create {
         name: TOPIC.to_owned(),
         partitions: Some(6),
         replication_factor: None,
@@ -237,9 +237,9 @@ fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
         broker: broker.clone(),
     })?;
     show("topic describe quickstart")?;
-    topic::describe_partitions(TOPIC, &broker)?;
+    topic::describe_partitions(TOPIC, &broker, &thalweg_client::Connector::plaintext())?;
     show("topic list")?;
-    topic::run(&Topic::List {
+    crate::compat::topic::run(&Topic::List {
         broker: broker.clone(),
     })?;
     show("produce quickstart      # lines of standard input")?;

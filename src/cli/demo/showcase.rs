@@ -18,12 +18,13 @@ use thalweg_wire::messages::{FetchRequest, ProduceRequest, TopicName};
 use thalweg_wire::partitioner::partition_of;
 
 use crate::Failure;
-use crate::arguments::{Broker, Output};
-use crate::client::{Client, check, set_client_id, text};
+use crate::client::{Client, check, text};
 use crate::cluster::Cluster;
 use crate::coordinator::Coordinator;
 use crate::group::offsets::{self, OffsetLookup};
-use crate::topic::{TopicCounts, create_topic};
+use thalweg_client::admin::TopicCounts;
+use thalweg_client::coordinator::KeyType;
+use thalweg_client::{Admin, Connector};
 
 /// Bounds the disk space of a demo that is left running.
 const RETENTION_MS: &str = "3600000";
@@ -77,30 +78,28 @@ static STREAMS: [Stream; 3] = [
 
 /// Creates the topics, with the default number of replicas.
 pub fn create_topics(servers: &str) -> Result<(), Failure> {
-    let broker = Broker {
-        bootstrap_server: servers.to_owned(),
-        output: Output::Text,
-    };
+    let admin = Admin::new(&Connector::plaintext(), servers);
     let configs = [("retention.ms".to_owned(), RETENTION_MS.to_owned())];
     STREAMS.iter().try_for_each(|stream| {
         let counts = TopicCounts {
             partitions: stream.partitions,
             replication_factor: -1,
         };
-        create_topic(stream.topic, counts, &configs, &broker)
+        admin.create_topic(stream.topic, counts, &configs)
     })
 }
 
 /// Starts the clients, which run until the process exits. Returns what to say about them.
 pub fn start(servers: &str, console: Option<&str>) -> String {
-    type Work = fn(&Stream, &str) -> Result<(), Failure>;
+    type Work = fn(&Stream, &str, &Connector) -> Result<(), Failure>;
     for stream in &STREAMS {
         for (client_id, work) in [(stream.producer, produce as Work), (stream.group, consume)] {
             let servers = servers.to_owned();
             thread::spawn(move || {
-                set_client_id(client_id);
+                let mut connector = Connector::plaintext();
+                connector.config.client_id = client_id;
                 // The user may stop a node or delete a topic, to see what the console makes of it.
-                while work(stream, &servers).is_err() {
+                while work(stream, &servers, &connector).is_err() {
                     thread::sleep(Duration::from_secs(1));
                 }
             });
@@ -112,8 +111,8 @@ pub fn start(servers: &str, console: Option<&str>) -> String {
     load.to_owned() + &console.unwrap_or_default()
 }
 
-fn produce(stream: &Stream, servers: &str) -> Result<(), Failure> {
-    let mut cluster = Cluster::connect(servers, stream.topic, false)?;
+fn produce(stream: &Stream, servers: &str, connector: &Connector) -> Result<(), Failure> {
+    let mut cluster = Cluster::open(connector, servers, stream.topic, false)?;
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let mut random = Random::with_seed(now_ms() as u64);
     loop {
@@ -155,10 +154,10 @@ fn produce(stream: &Stream, servers: &str) -> Result<(), Failure> {
 }
 
 /// Reads the topic as the only member of its group.
-fn consume(stream: &Stream, servers: &str) -> Result<(), Failure> {
-    let mut coordinator = Coordinator::connect(servers, stream.group)?;
+fn consume(stream: &Stream, servers: &str, connector: &Connector) -> Result<(), Failure> {
+    let mut coordinator = Coordinator::open(connector, servers, KeyType::Group, stream.group)?;
     let mut member = GroupMember::nobody();
-    let result = consume_as(&mut member, &mut coordinator, stream, servers);
+    let result = consume_as(&mut member, &mut coordinator, stream, servers, connector);
     member.leave(&mut coordinator);
     result
 }
@@ -168,8 +167,9 @@ fn consume_as(
     coordinator: &mut Coordinator,
     stream: &Stream,
     servers: &str,
+    connector: &Connector,
 ) -> Result<(), Failure> {
-    let mut cluster = Cluster::connect(servers, stream.topic, false)?;
+    let mut cluster = Cluster::open(connector, servers, stream.topic, false)?;
     let mut earliest = OffsetLookup::at(EARLIEST, cluster.partitions());
     earliest.find_all(&mut cluster)?;
     let committed = offsets::committed(coordinator)?;

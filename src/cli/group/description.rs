@@ -1,157 +1,117 @@
 //! Prints the description of a group of any type.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 
-use super::offsets::PartitionOf;
-use crate::partition_stats::cell;
-use crate::table::Table;
+use crate::table::{Table, cell};
 use crate::{Failure, escape, print_line};
-
-/// A group, as its coordinator describes it.
-pub(crate) struct GroupDescription {
-    /// The group's type, as ListGroups names it.
-    pub kind: &'static str,
-    pub state: String,
-    /// The name of the partition assignor.
-    pub assignor: String,
-    pub members: Vec<Member>,
-    /// Whether the group is a share group.
-    pub is_shared: bool,
-}
-
-pub(crate) struct Member {
-    pub id: String,
-    pub client: String,
-    /// The client's host in Kafka's format, with a leading slash.
-    pub host: String,
-    /// `group.instance.id` of a static member.
-    pub instance: Option<String>,
-    pub partitions: Vec<PartitionOf>,
-}
-
-/// A group's offset, the log end offset and the lag in one partition, where known.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Position {
-    /// The committed offset, or a share group's start offset.
-    pub offset: Option<i64>,
-    pub end: Option<i64>,
-    pub lag: Option<i64>,
-}
-
-/// The position in every partition that has an offset or is assigned to a member.
-pub(crate) type Positions = BTreeMap<PartitionOf, Position>;
+use thalweg_client::admin::groups::{GroupDescription, Member, Positions};
+use thalweg_wire::membership::PartitionOf;
 
 /// Returns the heading for a group's offsets. Share groups have start offsets, not committed ones.
 pub(super) fn offset_name(is_shared: bool) -> &'static str {
     if is_shared { "start" } else { "committed" }
 }
 
-impl GroupDescription {
-    /// Returns every partition that is assigned to a member.
-    pub fn assigned(&self) -> impl Iterator<Item = &PartitionOf> {
-        self.members.iter().flat_map(|member| &member.partitions)
-    }
+/// Returns the members assigned to a partition; a share group may have several.
+fn owners<'a>(found: &'a GroupDescription, at: &PartitionOf) -> impl Iterator<Item = &'a Member> {
+    let members = found.members.iter();
+    members.filter(move |member| member.partitions.contains(at))
+}
 
-    /// Returns the members assigned to a partition; a share group may have several.
-    fn owners(&self, at: &PartitionOf) -> impl Iterator<Item = &Member> {
-        let members = self.members.iter();
-        members.filter(move |member| member.partitions.contains(at))
-    }
-
-    pub fn print(&self, group: &str, positions: &Positions) -> Result<(), Failure> {
-        let assignor = match self.assignor.as_str() {
-            "" => "none",
-            known => known,
-        };
-        print_line(escape::name(&format!(
-            "Group: {group}  State: {}  Assignor: {assignor}  Members: {}",
-            self.state,
-            self.members.len()
-        )))?;
-        if positions.is_empty() && self.members.is_empty() {
-            Ok(())
-        } else {
-            print_line(self.table(positions))
-        }
-    }
-
-    /// Builds a row for each partition and assigned member, and one for each idle member.
-    fn table(&self, positions: &Positions) -> Table {
-        let offset = offset_name(self.is_shared);
-        let mut headings = vec!["topic", "partition", offset, "end", "lag"];
-        headings.extend(["member", "client", "host"]);
-        if self.members.iter().any(|member| member.instance.is_some()) {
-            headings.push("instance");
-        }
-        let mut table = Table::new(&headings);
-        let mut row = |prefix: [String; 5], member: Option<&Member>| {
-            let member = member.map(Member::cells).unwrap_or_default();
-            let cells = prefix.into_iter().chain(member);
-            let cells = cells.map(|cell| if cell.is_empty() { "-".into() } else { cell });
-            table.row(cells.take(headings.len()).collect());
-        };
-        for (at, position) in positions {
-            let numbers = [position.offset, position.end, position.lag].map(cell);
-            let [offset, end, lag] = numbers;
-            let prefix = [at.0.clone(), at.1.to_string(), offset, end, lag];
-            let mut owners = self.owners(at);
-            row(prefix.clone(), owners.next());
-            owners.for_each(|owner| row(prefix.clone(), Some(owner)));
-        }
-        let idle = self.members.iter().filter(|it| it.partitions.is_empty());
-        idle.for_each(|member| row(Default::default(), Some(member)));
-        table
-    }
-
-    pub fn print_json(&self, group: &str, positions: &Positions) -> Result<(), Failure> {
-        let members = self.members.iter().map(|member| {
-            json!({
-                "member": member.id,
-                "client": member.client,
-                "host": member.host,
-                "instance": member.instance,
-                "partitions": member.partitions,
-            })
-        });
-        let offsets = positions.iter().map(|(at, position)| {
-            json!({
-                "topic": at.0,
-                "partition": at.1,
-                (offset_name(self.is_shared)): position.offset,
-                "end": position.end,
-                "lag": position.lag,
-                "member": self.owners(at).next().map(|member| &member.id),
-            })
-        });
-        let members: Vec<_> = members.collect();
-        let offsets: Vec<_> = offsets.collect();
-        print_line(json!({
-            "group": group,
-            "state": self.state,
-            "assignor": self.assignor,
-            "members": members,
-            "offsets": offsets,
-        }))
+pub fn print(found: &GroupDescription, group: &str, positions: &Positions) -> Result<(), Failure> {
+    let assignor = match found.assignor.as_str() {
+        "" => "none",
+        name => name,
+    };
+    print_line(escape::name(&format!(
+        "Group: {group}  State: {}  Assignor: {assignor}  Members: {}",
+        found.state,
+        found.members.len()
+    )))?;
+    if positions.is_empty() && found.members.is_empty() {
+        Ok(())
+    } else {
+        print_line(table(found, positions))
     }
 }
 
-impl Member {
-    /// Returns the member's table cells: member id, client id, host and instance id.
-    fn cells(&self) -> [String; 4] {
-        [
-            self.id.clone(),
-            self.client.clone(),
-            self.host.trim_start_matches('/').to_owned(),
-            self.instance.clone().unwrap_or_default(),
-        ]
+/// Builds a row for each partition and assigned member, and one for each idle member.
+fn table(found: &GroupDescription, positions: &Positions) -> Table {
+    let offset = offset_name(found.is_shared);
+    let mut headings = vec!["topic", "partition", offset, "end", "lag"];
+    headings.extend(["member", "client", "host"]);
+    if found.members.iter().any(|member| member.instance.is_some()) {
+        headings.push("instance");
     }
+    let mut table = Table::new(&headings);
+    let mut row = |prefix: [String; 5], member: Option<&Member>| {
+        let member = member.map(member_cells).unwrap_or_default();
+        let cells = prefix.into_iter().chain(member);
+        let cells = cells.map(|cell| if cell.is_empty() { "-".into() } else { cell });
+        table.row(cells.take(headings.len()).collect());
+    };
+    for (at, position) in positions {
+        let numbers = [position.offset, position.end, position.lag].map(cell);
+        let [offset, end, lag] = numbers;
+        let prefix = [at.0.clone(), at.1.to_string(), offset, end, lag];
+        let mut owners = owners(found, at);
+        row(prefix.clone(), owners.next());
+        owners.for_each(|owner| row(prefix.clone(), Some(owner)));
+    }
+    let idle = found.members.iter().filter(|it| it.partitions.is_empty());
+    idle.for_each(|member| row(Default::default(), Some(member)));
+    table
+}
+
+pub fn print_json(
+    found: &GroupDescription,
+    group: &str,
+    positions: &Positions,
+) -> Result<(), Failure> {
+    let members = found.members.iter().map(|member| {
+        json!({
+            "member": member.id,
+            "client": member.client,
+            "host": member.host,
+            "instance": member.instance,
+            "partitions": member.partitions,
+        })
+    });
+    let offsets = positions.iter().map(|(at, position)| {
+        json!({
+            "topic": at.0,
+            "partition": at.1,
+            (offset_name(found.is_shared)): position.offset,
+            "end": position.end,
+            "lag": position.lag,
+            "member": owners(found, at).next().map(|member| &member.id),
+        })
+    });
+    let members: Vec<_> = members.collect();
+    let offsets: Vec<_> = offsets.collect();
+    print_line(json!({
+        "group": group,
+        "state": found.state,
+        "assignor": found.assignor,
+        "members": members,
+        "offsets": offsets,
+    }))
+}
+
+/// Returns the member's table cells: member id, client id, host and instance id.
+fn member_cells(member: &Member) -> [String; 4] {
+    [
+        member.id.clone(),
+        member.client.clone(),
+        member.host.trim_start_matches('/').to_owned(),
+        member.instance.clone().unwrap_or_default(),
+    ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use thalweg_client::admin::groups::Position;
 
     fn member(id: &str, instance: Option<&str>, partitions: &[i32]) -> Member {
         let partitions = partitions.iter().map(|number| ("t".to_owned(), *number));
@@ -178,7 +138,7 @@ mod tests {
             lag: Some(4),
         };
         let positions = [0, 1].map(|number| (("t".to_owned(), number), position));
-        let table = found.table(&positions.into()).to_string();
+        let table = table(&found, &positions.into()).to_string();
         let rows = table.lines().map(|row| row.split_whitespace());
         rows.map(|row| row.collect::<Vec<_>>().join(" ")).collect()
     }

@@ -12,20 +12,17 @@ use clap::Args;
 use serde_json::json;
 
 use super::arguments::{Broker, Output};
-use super::assignments::{Assignment, Wait};
 use super::balance;
-use super::client::{Client, check};
-use super::node_numbers::NodeNumbers;
-use super::retry::RetryPolicy;
 use super::{Failure, print_line, set_aside};
 use obstacles::{Layout, Obstacle};
 use thalweg_base::NodeId;
+use thalweg_client::admin::assignments::{Assignment, Wait};
+use thalweg_client::{Client, Connector, NodeNumbers, RetryPolicy};
 use thalweg_cluster::balance::BalanceRequest;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::{CORDONED, DISK_IN_TROUBLE, SHARDS_NEEDED};
 use thalweg_wire::messages::{
-    DescribeClusterRequest, ListPartitionReassignmentsRequest, MetadataRequest,
-    UnregisterBrokerRequest,
+    DescribeClusterRequest, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -78,8 +75,8 @@ struct Removal<'a> {
 /// # Errors
 /// Exit code 1 if the node cannot be emptied, and 75 if a partition stays without a leader or the
 /// cluster does not answer.
-pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
-    let mut client = Some(Client::connect(&options.broker.bootstrap_server)?);
+pub fn run(options: &RemoveNode, connector: &Connector) -> Result<u8, Failure> {
+    let mut client = Some(options.broker.connect(connector)?);
     let mut removal = Removal {
         options,
         servers: options.broker.bootstrap_server.clone(),
@@ -89,7 +86,7 @@ pub fn run(options: &RemoveNode) -> Result<u8, Failure> {
     };
     let mut retry = RetryPolicy::default();
     let outcome = loop {
-        let connected = (client.take()).map_or_else(|| Client::connect(&removal.servers), Ok);
+        let connected = (client.take()).map_or_else(|| connector.connect(&removal.servers), Ok);
         match connected.and_then(|mut it| Ok((removal.step(&mut it)?, it))) {
             Ok((outcome @ (Progress::Done | Progress::Unknown), _)) => break outcome,
             Ok((Progress::Moving, connected)) => {
@@ -189,7 +186,8 @@ impl Removal<'_> {
             return Ok(Progress::Unknown);
         }
         let what = format!("node {}", self.options.node);
-        let Err(failure) = check(reply.error_code, reply.error_message.as_deref(), &what) else {
+        let message = reply.error_message.as_deref();
+        let Err(failure) = client.check(reply.error_code, message, &what) else {
             return Ok(Progress::Done);
         };
         // A new topic may have got a replica on the node meanwhile.
@@ -202,11 +200,8 @@ impl Removal<'_> {
     fn read_layout(&mut self, client: &mut Client) -> Result<(i32, Layout), Failure> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let (_, cluster) = client.call(&request)?;
-        check(
-            cluster.error_code,
-            cluster.error_message.as_deref(),
-            "the cluster",
-        )?;
+        let message = cluster.error_message.as_deref();
+        client.check(cluster.error_code, message, "the cluster")?;
         let (node, numbers) = (self.options.node, client.node_numbers());
         let mut ids = cluster.brokers.iter().map(|it| it.broker_id.0);
         let id = match ids.find(|id| numbers.of(*id) == i32::from(node)) {
@@ -227,12 +222,9 @@ impl Removal<'_> {
 
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         let (_, listed) = client.call(&request)?;
-        check(
-            listed.error_code,
-            listed.error_message.as_deref(),
-            "the cluster",
-        )?;
-        let (_, metadata) = client.call(&MetadataRequest::default().with_topics(None))?;
+        let message = listed.error_message.as_deref();
+        client.check(listed.error_code, message, "the cluster")?;
+        let metadata = client.metadata(None)?;
         let running = cluster.brokers.iter().filter(|it| !it.is_fenced);
         let up = running.clone().filter(|it| {
             let has_tag = |tag| it.unknown_tagged_fields.contains_key(&tag);

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use crate::Failure;
-use crate::assignments::Assignment;
-use crate::status::Partitions;
+use thalweg_client::admin::assignments::Assignment;
+use thalweg_client::admin::status::Partitions;
 use thalweg_shard::set_aside::Listing;
 
 /// The state of the cluster. All ids are broker ids.

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use super::arguments::{Broker, Output};
 use super::client::{Client, address_of, check, shown, text};
 use super::table::Table;
-use super::topic::ADMIN_TIMEOUT;
 use super::{Failure, print_line};
 use thalweg_base::{NodeId, ShardId};
+use thalweg_client::admin::ADMIN_TIMEOUT_MS;
 use thalweg_shard::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -186,7 +186,7 @@ fn delete_one(client: &mut Client, copy: &ListedCopy) -> Result<(), Failure> {
         .with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
-        .with_timeout_ms(ADMIN_TIMEOUT.as_millis() as i32);
+        .with_timeout_ms(ADMIN_TIMEOUT_MS);
     let (_, reply) = client.call(&request)?;
     let mut results = reply.topics.iter().flat_map(|topic| &topic.partitions);
     results.try_for_each(|it| check(it.error_code, None, &shown(&copy.topic)))
@@ -211,7 +211,7 @@ pub fn listing_of(client: &mut Client) -> Result<Option<Listing>, Failure> {
             .with_topics(Some(Vec::new()))
             .with_unknown_tagged_field(SET_ASIDE, encode_tag(&cursor));
         let (_, reply) = client.call(&request)?;
-        check(reply.error_code, None, "the node's log directories")?;
+        client.check(reply.error_code, None, "the node's log directories")?;
         let Some(tag) = reply.unknown_tagged_fields.get(&SET_ASIDE) else {
             return Ok(None);
         };

@@ -22,6 +22,7 @@ const FORBIDDEN: u16 = 403;
 /// A session with a console. It logs out on drop.
 pub struct Api {
     agent: Agent,
+    security: Arc<ClientSecurity>,
     /// `SCHEME://HOST:PORT`.
     url: String,
     may_send_password: bool,
@@ -36,14 +37,15 @@ struct Reply {
 
 impl Api {
     /// Checks that `url` is a console, and logs in if that requires it.
-    pub fn connect(url: &str, allows_plaintext_login: bool) -> Result<Self, Failure> {
+    pub fn connect(
+        url: &str,
+        security: Arc<ClientSecurity>,
+        allows_plaintext_login: bool,
+    ) -> Result<Self, Failure> {
         let uri = parse_url(url)?;
         let scheme = uri.scheme_str().unwrap_or("http");
         let of_system = || TlsSettings::read(&|_| None).and_then(|it| it.client());
-        let tls = (scheme == "https").then(|| {
-            let configured = ClientSecurity::installed().tls.as_ref().map(Arc::clone);
-            configured.map_or_else(of_system, Ok)
-        });
+        let tls = (scheme == "https").then(|| security.tls.clone().map_or_else(of_system, Ok));
         let tls = tls
             .transpose()
             .map_err(|it| Failure::config(it.to_string()))?;
@@ -52,6 +54,7 @@ impl Api {
             url: format!("{scheme}://{authority}"),
             may_send_password: tls.is_some() || is_loopback(&uri) || allows_plaintext_login,
             agent: agent(tls),
+            security,
             bearer: None,
         };
         let session = api.call("session", &[])?;
@@ -110,7 +113,7 @@ impl Api {
     }
 
     fn log_in(&mut self) -> Result<(), Failure> {
-        let (security, url) = (ClientSecurity::installed(), &self.url);
+        let (security, url) = (&self.security, &self.url);
         let Some((user, password)) = security.user().zip(security.password()) else {
             return Err(Failure::config(format!(
                 "the console at {url} needs a login: give client properties with a user and a \

@@ -17,6 +17,7 @@ use crate::arguments::Output;
 use crate::{Failure, print_line};
 use api::Api;
 use columns::Section;
+use thalweg_client::Connector;
 use view::View;
 
 /// Flags of `top`.
@@ -51,8 +52,9 @@ pub struct Top {
 ///
 /// # Errors
 /// No console responds at the start, or it refuses the login.
-pub fn run(top: Top) -> Result<(), Failure> {
-    let mut api = Api::connect(&top.console, top.allow_plaintext_login)?;
+pub fn run(top: Top, connector: &Connector) -> Result<(), Failure> {
+    let security = connector.security.clone();
+    let mut api = Api::connect(&top.console, security, top.allow_plaintext_login)?;
     let view = View::new(top.only, top.filter.unwrap_or_default());
     let snapshot = api.snapshot(&view, top.limit.into())?;
     let has_terminal = std::io::stdin().is_terminal()

@@ -26,12 +26,12 @@ use thalweg_wire::messages::{
 };
 
 use super::arguments::{Broker, Output};
-use super::client::{Client, check, check_allowed, shown, text};
-use super::command_config::missing_acl;
+use super::client::{Client, check, shown, text};
 use super::{Failure, hint, print_line};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
+use thalweg_client::compat::installed;
 use thalweg_server::values::byte_count::parse_bytes;
 
 /// Flags of `cluster verify`.
@@ -90,7 +90,7 @@ fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
     Err(Failure::usage(format!(
         "some topics may be hidden; name the topics with --topic, or get ACLs for the topic '*': \
          {}",
-        missing_acl()
+        installed().missing_acl()
     )))
 }
 
@@ -226,7 +226,7 @@ impl Run<'_> {
         let (_, response) = self.client()?.call(&request)?;
         let mut policies = Vec::new();
         for result in &response.results {
-            let allowed = check_allowed(result.error_code, topic);
+            let allowed = installed().check_allowed(result.error_code, topic);
             allowed.map_err(|failure| Failure::usage(failure.message))?;
             // A topic that was deleted in the meantime is reported when it is read.
             if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {

@@ -11,9 +11,9 @@ use kafka_protocol::protocol::Request;
 use super::compare::{Kind, Read};
 use super::name_of;
 use crate::client::{Client, address_of, text};
-use crate::command_config::missing_acl;
-use crate::partition_stats::list_offsets_request;
 use thalweg_base::NodeId;
+use thalweg_client::admin::partition_stats::list_offsets_request;
+use thalweg_client::compat::installed;
 use thalweg_client::{EARLIEST, LATEST};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
@@ -152,7 +152,7 @@ impl Nodes {
                         .to_owned()
                 }
                 Some(ErrorCode::TopicAuthorizationFailed) => {
-                    return Read::Stopped(Kind::Unavailable(missing_acl()));
+                    return Read::Stopped(Kind::Unavailable(installed().missing_acl()));
                 }
                 Some(code) => format!("the node answers {code}"),
                 None => format!("the node answers with error {}", data.error_code),

@@ -5,8 +5,8 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::compare::{Finding, Kind, Outcome};
-use crate::node_numbers::NodeNumbers;
 use thalweg_base::failure::{FAILED, TRY_AGAIN};
+use thalweg_client::NodeNumbers;
 use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
 /// Maximum number of uncompared ranges in text output. JSON lists all.

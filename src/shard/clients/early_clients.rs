@@ -20,8 +20,8 @@ const CLIENTS_MAX: usize = 64;
 const REQUEST_TIMEOUT: Span = Span::seconds(1);
 /// The request size limit, which is enough for any client's first request.
 const REQUEST_BYTES_MAX: ByteCount = ByteCount::kib(4);
-/// The client software name that the `thalweg` CLI sends in ApiVersions.
-pub const OWN_SOFTWARE: &str = "thalweg";
+
+pub use thalweg_wire::awaited::OWN_SOFTWARE;
 
 #[derive(Debug)]
 struct EarlyClient {

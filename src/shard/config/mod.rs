@@ -6,7 +6,7 @@
 //! May use: nothing else of `shard`.
 
 pub mod address;
-pub mod awaited;
+pub use thalweg_wire::awaited;
 pub mod cluster;
 pub mod groups;
 pub mod layout;

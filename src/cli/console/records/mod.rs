@@ -19,10 +19,10 @@ mod starts;
 use std::thread;
 use std::time::Duration;
 
-use super::caller::run_as;
 use query::Query;
 use slots::Slots;
-use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Caller, Method};
+use thalweg_client::Admin;
+use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Method};
 
 /// The searches and exports that may run at a time, for all users together.
 static SEARCHES: Slots = Slots::new(2);
@@ -30,24 +30,18 @@ static SEARCHES: Slots = Slots::new(2);
 const SLOT_WAIT: Duration = Duration::from_secs(1);
 
 /// Answers a request for `topics/TOPIC/records`. It blocks for up to the 30 s of a search.
-pub fn respond(
-    request: &ApiRequest,
-    caller: &Caller,
-    topic: &str,
-) -> Result<ApiResponse, ApiError> {
+pub fn respond(request: &ApiRequest, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
     match request.method {
-        Method::Get => get(&Query::parse(request)?, caller, topic),
+        Method::Get => get(&Query::parse(request)?, admin, topic),
         Method::Post if !request.query.is_empty() => Err(ApiError::bad_request(
             "a POST takes no parameters; each record may have a field partition",
         )),
-        Method::Post => run_as(Some(caller), || {
-            produce::respond(&request.body, caller, topic)
-        }),
+        Method::Post => produce::respond(&request.body, admin, topic),
         Method::Delete => Err(ApiError::not_found("records cannot be deleted here")),
     }
 }
 
-fn get(query: &Query, caller: &Caller, topic: &str) -> Result<ApiResponse, ApiError> {
+fn get(query: &Query, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
     let busy = || {
         let message = "two searches or exports are running: try again when one has ended";
         ApiError::new(429, "too_many_searches", message)
@@ -61,7 +55,7 @@ fn get(query: &Query, caller: &Caller, topic: &str) -> Result<ApiResponse, ApiEr
         let builder = thread::Builder::new().name("console-read".to_owned());
         let thread = builder.spawn_scoped(scope, || {
             thalweg_runtime::lower_priority();
-            run_as(Some(caller), || read::respond(query, caller, topic))
+            read::respond(query, admin, topic)
         });
         let no_thread = |error| ApiError::unavailable(format!("cannot start a thread: {error}"));
         let ended = thread.map_err(no_thread)?.join();

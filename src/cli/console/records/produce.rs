@@ -6,10 +6,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value, json};
 
-use crate::cluster::Cluster;
 use crate::console::api_error;
 use crate::produce::{Outgoing, send_records};
-use thalweg_console::api::{ApiError, ApiResponse, Caller};
+use thalweg_client::Admin;
+use thalweg_console::api::{ApiError, ApiResponse};
 use thalweg_wire::batch::NewRecord;
 
 const RECORDS_MAX: usize = 10_000;
@@ -28,9 +28,9 @@ struct Posted {
     written: Cell<Option<(i32, i64)>>,
 }
 
-pub fn respond(body: &[u8], caller: &Caller, topic: &str) -> Result<ApiResponse, ApiError> {
+pub fn respond(body: &[u8], admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
     let records = parse(body).map_err(ApiError::bad_request)?;
-    let mut cluster = Cluster::connect(&caller.bootstrap, topic, false).map_err(api_error)?;
+    let mut cluster = admin.leaders_of(topic).map_err(api_error)?;
     for partition in records.iter().filter_map(|record| record.partition) {
         let exists = cluster.check_partition(partition);
         exists.map_err(|failure| ApiError::not_found(failure.message))?;

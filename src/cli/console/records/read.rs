@@ -10,10 +10,10 @@ use super::query::{Format, Query, Start};
 use super::scanner::{Ranges, Scanner, Sink};
 use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after};
 use crate::Failure;
-use crate::cluster::Cluster;
 use crate::console::api_error;
+use thalweg_client::Admin;
 use thalweg_client::EARLIEST;
-use thalweg_console::api::{ApiError, ApiResponse, Caller};
+use thalweg_console::api::{ApiError, ApiResponse};
 use thalweg_wire::batch::Record;
 
 struct Outcome {
@@ -24,9 +24,9 @@ struct Outcome {
     remaining: u64,
 }
 
-pub fn respond(query: &Query, caller: &Caller, topic: &str) -> Result<ApiResponse, ApiError> {
+pub fn respond(query: &Query, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
     let filter = query.criteria.compile()?;
-    let cluster = Cluster::connect(&caller.bootstrap, topic, false).map_err(api_error)?;
+    let cluster = admin.leaders_of(topic).map_err(api_error)?;
     let mut cursor = cursor_of(query, &cluster)?;
     let mut scanner = Scanner::new(cluster, query.isolation, query.time_max());
     let outcome = read(query, &filter, &mut cursor, &mut scanner).map_err(api_error)?;

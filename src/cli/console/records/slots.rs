@@ -40,20 +40,18 @@ impl Drop for Slot<'_> {
 mod tests {
     use super::super::{SEARCHES, respond};
     use super::*;
-    use thalweg_console::api::{ApiRequest, Caller};
+    use thalweg_client::{Admin, Connector};
+    use thalweg_console::api::ApiRequest;
 
     #[test]
     fn a_third_search_is_refused_until_one_has_ended() {
-        let caller = Caller {
-            bootstrap: String::new(),
-            security: std::sync::Arc::default(),
-        };
+        let admin = Admin::new(&Connector::plaintext(), "");
         let is_refused = |name: &str, value: &str| {
             let request = ApiRequest {
                 query: [(name.to_owned(), value.to_owned())].into(),
                 ..ApiRequest::default()
             };
-            respond(&request, &caller, "t").unwrap_err().status == 429
+            respond(&request, &admin, "t").unwrap_err().status == 429
         };
         let [first, second] = [(); 2].map(|()| SEARCHES.acquire(Duration::ZERO));
         assert!(first.is_some() && second.is_some());

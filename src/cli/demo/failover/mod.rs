@@ -160,7 +160,7 @@ fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result
     // Right after the last broker registers, the replica sets may not exist yet, and topic creation
     // fails with a non-retriable error. Retry anyway.
     let mut retry = RetryPolicy::new(CREATION_TIMEOUT);
-    while let Err(failure) = topic::run(&create) {
+    while let Err(failure) = crate::compat::topic::run(&create) {
         retry.wait(failure)?;
     }
     nodes::await_replicas(servers)?;
@@ -170,7 +170,7 @@ fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result
 /// Prints each partition's leader and ISR.
 fn describe(broker: &Broker, printer: Printer) -> Result<(), Failure> {
     printer.print(&format!("\n$ thalweg topic describe {TOPIC}\n"))?;
-    topic::describe_partitions(TOPIC, broker)
+    topic::describe_partitions(TOPIC, broker, &thalweg_client::Connector::plaintext())
 }
 
 type Acks = Vec<Vec<Ack>>;

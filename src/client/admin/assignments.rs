@@ -1,0 +1,200 @@
+//! The replicas of partitions and their reassignments (KIP-455), as a client sees and changes them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use thalweg_wire::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use thalweg_wire::messages::{
+    AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, MetadataResponse, TopicName,
+};
+
+use super::{ADMIN_TIMEOUT_MS, Admin};
+use crate::{Client, Failure, NEWEST, NodeNumbers, shown, text};
+
+/// The replicas of one partition. All ids are broker ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Assignment {
+    pub topic: String,
+    pub partition: i32,
+    pub leader: Option<i32>,
+    /// All replicas, with those that a reassignment adds or removes.
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub removing: Vec<i32>,
+}
+
+/// What a reassignment waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
+    Leader,
+    /// Brokers of the target that are down.
+    Nodes(Vec<i32>),
+    /// Brokers of the target that are not in the ISR.
+    CatchUp(Vec<i32>),
+    Handover,
+    Confirmation,
+}
+
+/// New replicas for a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reassignment {
+    pub topic: String,
+    pub partition: i32,
+    pub replicas: Vec<i32>,
+}
+
+/// Lists the reassignments in progress. Empty if the request fails, unless it is denied.
+pub fn list(client: &mut Client) -> Result<ListPartitionReassignmentsResponse, Failure> {
+    let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+    let reply = client.call(&request).unwrap_or_default().1;
+    (client.connector).check_allowed(reply.error_code, "the cluster")?;
+    Ok(reply)
+}
+
+impl Assignment {
+    /// Returns all partitions of `metadata`, in order. `listed` must be the older response, or a
+    /// move that has ended in between would look like a higher replication factor.
+    pub fn all(
+        listed: &ListPartitionReassignmentsResponse,
+        metadata: &MetadataResponse,
+    ) -> Vec<Self> {
+        let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
+        let ongoing = listed.topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|it| ((topic.name.as_str(), it.partition_index), it))
+        });
+        let ongoing: BTreeMap<_, _> = ongoing.collect();
+        let mut all = Vec::new();
+        for topic in &metadata.topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            all.extend(topic.partitions.iter().map(|it| {
+                let ongoing = ongoing.get(&(name, it.partition_index));
+                Self {
+                    topic: name.to_owned(),
+                    partition: it.partition_index,
+                    leader: Some(it.leader_id.0).filter(|id| *id >= 0),
+                    replicas: ids(ongoing.map_or(&it.replica_nodes, |it| &it.replicas)),
+                    isr: ids(&it.isr_nodes),
+                    adding: ids(ongoing.map_or(&[], |it| &it.adding_replicas)),
+                    removing: ids(ongoing.map_or(&[], |it| &it.removing_replicas)),
+                }
+            }));
+        }
+        all.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+        all
+    }
+
+    /// Returns the replicas after any reassignment in progress.
+    pub fn target(&self) -> Vec<i32> {
+        let kept = self
+            .replicas
+            .iter()
+            .filter(|id| !self.removing.contains(id));
+        kept.copied().collect()
+    }
+
+    /// Returns what the partition's reassignment waits for, or `None` if it has none.
+    pub fn waits_for(&self, is_up: impl Fn(i32) -> bool) -> Option<Wait> {
+        if self.adding.is_empty() && self.removing.is_empty() {
+            return None;
+        }
+        let mut behind = self.target();
+        behind.retain(|id| !self.isr.contains(id));
+        behind.sort_unstable();
+        let down: Vec<i32> = behind.iter().copied().filter(|id| !is_up(*id)).collect();
+        Some(match self.leader {
+            None => Wait::Leader,
+            Some(_) if !down.is_empty() => Wait::Nodes(down),
+            Some(_) if !behind.is_empty() => Wait::CatchUp(behind),
+            Some(leader) if self.removing.contains(&leader) => Wait::Handover,
+            Some(_) => Wait::Confirmation,
+        })
+    }
+
+    pub fn reassigned_to(&self, replicas: Vec<i32>) -> Reassignment {
+        Reassignment {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            replicas,
+        }
+    }
+}
+
+impl Wait {
+    /// Completes the sentence "it waits for".
+    pub fn shown(&self, numbers: NodeNumbers) -> impl fmt::Display {
+        let nodes = |ids: &[i32]| numbers.join(ids.iter().copied(), " and ");
+        match self {
+            Self::Leader => "a leader".to_owned(),
+            Self::Nodes(ids) => format!("node {} to return", nodes(ids)),
+            Self::CatchUp(ids) => format!("node {} to catch up", nodes(ids)),
+            Self::Handover => "the handover of the leadership".to_owned(),
+            Self::Confirmation => "the leader to confirm or repair its log".to_owned(),
+        }
+    }
+}
+
+impl Admin {
+    /// Starts the reassignments. Those of one topic must be adjacent.
+    pub fn reassign(&self, reassignments: &[Reassignment]) -> Result<(), Failure> {
+        let request = request_of(reassignments);
+        let reply = self.call_controller(&request, NEWEST, |reply| Some(reply.error_code))?;
+        let message = reply.error_message.as_deref();
+        self.check(reply.error_code, message, "the reassignment")?;
+        for topic in &reply.responses {
+            for it in &topic.partitions {
+                let what = format!("partition {} of {}", it.partition_index, shown(&topic.name));
+                self.check(it.error_code, it.error_message.as_deref(), &what)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn request_of(reassignments: &[Reassignment]) -> AlterPartitionReassignmentsRequest {
+    let partition = |it: &Reassignment| {
+        ReassignablePartition::default()
+            .with_partition_index(it.partition)
+            .with_replicas(Some(it.replicas.iter().copied().map(BrokerId).collect()))
+    };
+    let topics = reassignments.chunk_by(|one, next| one.topic == next.topic);
+    let topics = topics.map(|all| {
+        ReassignableTopic::default()
+            .with_name(TopicName(text(&all[0].topic)))
+            .with_partitions(all.iter().map(partition).collect())
+    });
+    AlterPartitionReassignmentsRequest::default()
+        .with_topics(topics.collect())
+        .with_timeout_ms(ADMIN_TIMEOUT_MS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_waits_for_a_leader_then_for_its_target_then_for_the_handover() {
+        let waits_for = |leader, isr: &[i32]| {
+            let assignment = Assignment {
+                leader,
+                replicas: vec![3, 4, 1],
+                isr: isr.to_vec(),
+                adding: vec![3, 4],
+                removing: vec![1],
+                ..Assignment::default()
+            };
+            assignment.waits_for(|id| id != 4)
+        };
+
+        assert_eq!(waits_for(None, &[]), Some(Wait::Leader));
+        assert_eq!(waits_for(Some(1), &[1]), Some(Wait::Nodes(vec![4])));
+        assert_eq!(waits_for(Some(1), &[1, 4]), Some(Wait::CatchUp(vec![3])));
+        assert_eq!(waits_for(Some(1), &[1, 3, 4]), Some(Wait::Handover));
+        assert_eq!(waits_for(Some(3), &[3, 4]), Some(Wait::Confirmation));
+        assert_eq!(Assignment::default().waits_for(|_| true), None);
+    }
+}

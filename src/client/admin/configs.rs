@@ -1,0 +1,234 @@
+//! Describes and alters the configs of topics and brokers.
+
+use std::time::Duration;
+
+use super::Admin;
+use crate::{Client, Failure, RetryPolicy, shown, text};
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
+use thalweg_wire::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use thalweg_wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+/// Kafka's ConfigSource values: topic, per-broker, cluster-wide and default.
+pub const TOPIC_SOURCE: i8 = 1;
+pub const BROKER_SOURCE: i8 = 2;
+pub const ALL_BROKERS_SOURCE: i8 = 3;
+pub const DEFAULT_SOURCE: i8 = 5;
+/// How long to wait for a config change to be visible. Kafka responds before brokers apply it.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub enum ConfigResource<'a> {
+    Topic(&'a str),
+    /// One broker, by broker id or node id.
+    Broker(i32),
+    AllBrokers,
+}
+
+/// Config changes for one topic or broker.
+#[derive(Clone, Copy)]
+pub struct Changes<'a> {
+    pub set: &'a [(String, String)],
+    /// Keys to reset to their defaults.
+    pub unset: &'a [String],
+}
+
+impl ConfigResource<'_> {
+    pub fn label(self) -> String {
+        match self {
+            Self::Topic(topic) => format!("topic {}", shown(topic)),
+            Self::Broker(id) => format!("broker {id}"),
+            Self::AllBrokers => "all brokers".to_owned(),
+        }
+    }
+
+    fn kind(self) -> i8 {
+        match self {
+            Self::Topic(_) => TOPIC,
+            Self::Broker(_) | Self::AllBrokers => BROKER,
+        }
+    }
+
+    /// Returns the ConfigSource of values set on this resource.
+    fn source(self) -> i8 {
+        match self {
+            Self::Topic(_) => TOPIC_SOURCE,
+            Self::Broker(_) => BROKER_SOURCE,
+            Self::AllBrokers => ALL_BROKERS_SOURCE,
+        }
+    }
+
+    /// Returns the resource name, which is empty for all brokers (KIP-226).
+    fn name(self) -> String {
+        match self {
+            Self::Topic(topic) => topic.to_owned(),
+            Self::Broker(id) => id.to_string(),
+            Self::AllBrokers => String::new(),
+        }
+    }
+}
+
+impl Admin {
+    /// Validates `changes` without applying them. Also fails if a key to unset is not set.
+    pub fn validate_configs(
+        &self,
+        resource: ConfigResource<'_>,
+        changes: Changes<'_>,
+    ) -> Result<(), Failure> {
+        if !changes.unset.is_empty() {
+            self.check_set(resource, changes.unset)?;
+        }
+        self.send_changes(resource, changes, true)
+    }
+
+    /// Applies all changes atomically.
+    pub fn alter_configs(
+        &self,
+        resource: ConfigResource<'_>,
+        changes: Changes<'_>,
+    ) -> Result<(), Failure> {
+        self.send_changes(resource, changes, false)
+    }
+
+    /// Returns all configs of `resource`, including defaults, sorted by name.
+    pub fn describe_configs(
+        &self,
+        resource: ConfigResource<'_>,
+    ) -> Result<Vec<DescribeConfigsResourceResult>, Failure> {
+        let requested = DescribeConfigsResource::default()
+            .with_resource_type(resource.kind())
+            .with_resource_name(text(&resource.name()))
+            .with_configuration_keys(None);
+        let request = DescribeConfigsRequest::default().with_resources(vec![requested]);
+        let (_, reply) = self.connect_for(resource)?.call(&request)?;
+        let mut configs = Vec::new();
+        let label = resource.label();
+        for one in reply.results {
+            self.check(one.error_code, one.error_message.as_deref(), &label)?;
+            configs.extend(one.configs);
+        }
+        configs.sort_by(|left, right| left.name.cmp(&right.name));
+        Ok(configs)
+    }
+
+    fn check_set(&self, resource: ConfigResource<'_>, keys: &[String]) -> Result<(), Failure> {
+        let mut retry = RetryPolicy::new(PROPAGATION_TIMEOUT);
+        loop {
+            let mut configs = self.describe_configs(resource)?;
+            configs.retain(|config| config.config_source == resource.source());
+            let set: Vec<&str> = configs.iter().map(|config| config.name.as_str()).collect();
+            let Some(refusal) = unset_error(keys, &set) else {
+                return Ok(());
+            };
+            let what = resource.label();
+            retry.wait(Failure::failed(format!("{what}: {refusal}")))?;
+        }
+    }
+
+    fn send_changes(
+        &self,
+        resource: ConfigResource<'_>,
+        changes: Changes<'_>,
+        validate_only: bool,
+    ) -> Result<(), Failure> {
+        let set = changes.set.iter().map(|(key, value)| {
+            AlterableConfig::default()
+                .with_name(text(key))
+                .with_config_operation(SET)
+                .with_value(Some(text(value)))
+        });
+        let unset = changes.unset.iter().map(|key| {
+            AlterableConfig::default()
+                .with_name(text(key))
+                .with_config_operation(DELETE)
+                .with_value(None)
+        });
+        let changed = AlterConfigsResource::default()
+            .with_resource_type(resource.kind())
+            .with_resource_name(text(&resource.name()))
+            .with_configs(set.chain(unset).collect());
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![changed])
+            .with_validate_only(validate_only);
+        let (_, reply) = self.connect_for(resource)?.call(&request)?;
+        let label = resource.label();
+        for one in &reply.responses {
+            self.check(one.error_code, one.error_message.as_deref(), &label)?;
+        }
+        Ok(())
+    }
+
+    /// Connects to a broker that can serve `resource`. A broker serves only its own configs.
+    fn connect_for(&self, resource: ConfigResource<'_>) -> Result<Client, Failure> {
+        match resource {
+            ConfigResource::Broker(id) => self.connect()?.connect_other(|_| id),
+            ConfigResource::Topic(_) | ConfigResource::AllBrokers => self.connect(),
+        }
+    }
+}
+
+impl Client {
+    /// Describes some `keys` of many topics. Each result has its own error code.
+    pub fn topic_configs<'a>(
+        &mut self,
+        topics: impl Iterator<Item = &'a str>,
+        keys: &[&str],
+    ) -> Result<Vec<DescribeConfigsResult>, Failure> {
+        let resources = topics.map(|name| {
+            DescribeConfigsResource::default()
+                .with_resource_type(TOPIC)
+                .with_resource_name(text(name))
+                .with_configuration_keys(Some(keys.iter().copied().map(text).collect()))
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        Ok(self.call(&request)?.1.results)
+    }
+}
+
+/// Returns an error message if any of `keys` is not among the configs that are `set`.
+fn unset_error(keys: &[String], set: &[&str]) -> Option<String> {
+    let absent = keys.iter().filter(|key| !set.contains(&key.as_str()));
+    let absent: Vec<&str> = absent.map(String::as_str).collect();
+    if absent.is_empty() {
+        return None;
+    }
+    let current = match set {
+        [] => "no configs are set".to_owned(),
+        _ => format!("currently set: {}", set.join(", ")),
+    };
+    let absent = absent.join(", ");
+    Some(format!(
+        "{absent}: not set there, so nothing was changed; {current}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsetting_an_unset_key_fails_and_lists_the_keys_that_are_set() {
+        let keys = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let set = ["retention.ms", "segment.ms"];
+
+        let wrong = unset_error(&keys(&["segment.ms", "retention.mss"]), &set);
+        let none = unset_error(&keys(&["segment.ms"]), &[]);
+
+        let start = "not set there, so nothing was changed;";
+        let there = "currently set: retention.ms, segment.ms";
+        assert_eq!(wrong, Some(format!("retention.mss: {start} {there}")));
+        assert_eq!(
+            none,
+            Some(format!("segment.ms: {start} no configs are set"))
+        );
+        assert_eq!(unset_error(&keys(&["segment.ms"]), &set), None);
+    }
+}

@@ -1,0 +1,153 @@
+//! Lists every group with its lag, from a few requests to each broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use crate::admin::partition_stats::{Figures, LeaderClients, try_call};
+use crate::admin::{Admin, Partition};
+use crate::{Client, Failure, NEWEST, metadata_request};
+use thalweg_wire::messages::list_groups_response::ListedGroup;
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use thalweg_wire::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use thalweg_wire::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
+use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupOffsets, GroupToDescribe};
+
+/// The first OffsetFetch version with several groups (KIP-709).
+const BATCHED_SINCE: i16 = 8;
+/// The last OffsetFetch version with topic names; later versions use ids.
+const FETCH_BY_NAME: i16 = 9;
+const GROUPS_PER_REQUEST: usize = 500;
+
+/// The committed offsets of each group whose coordinator has returned all of them.
+type Commits = BTreeMap<GroupId, Vec<(Partition, i64)>>;
+/// The lag in records of each group for which it is known.
+type Lags = BTreeMap<GroupId, i64>;
+
+impl Admin {
+    /// Returns all groups by name, each with its lag in records if that is known.
+    pub fn list_groups(&self) -> Result<Vec<(ListedGroup, Option<i64>)>, Failure> {
+        let started = Instant::now();
+        let request = ListGroupsRequest::default();
+        let mut groups = BTreeMap::new();
+        let (mut clients, mut commits, mut lags) = (Vec::new(), Commits::new(), Lags::new());
+        let connector = self.connector.clone();
+        for result in connector.call_each(&self.servers, &request, |reply| reply.error_code)? {
+            let (mut client, reply) = result?;
+            let is_share = |group: &&ListedGroup| group.protocol_type.as_str() == "share";
+            let (share, other): (Vec<_>, Vec<_>) = reply.groups.iter().partition(is_share);
+            for batch in share.chunks(GROUPS_PER_REQUEST) {
+                lags.extend(fetch_share_lags(&mut client, batch));
+            }
+            for batch in other.chunks(GROUPS_PER_REQUEST) {
+                commits.extend(fetch_commits(&mut client, batch));
+            }
+            groups.extend(reply.groups.into_iter().map(|it| (it.group_id.clone(), it)));
+            clients.push(client);
+        }
+        // The ends are read after the commits, so that a running group is not ahead of them.
+        let ends = fetch_ends(&commits, clients, started).unwrap_or_default();
+        let commits = commits.into_iter();
+        lags.extend(commits.filter_map(|(id, offsets)| Some((id, lag_of(&offsets, &ends)?))));
+        let with_lag = |(id, group)| (group, lags.get(&id).copied());
+        Ok(groups.into_iter().map(with_lag).collect())
+    }
+}
+
+/// Fetches the groups' committed offsets. Returns none if that would take a request per group.
+fn fetch_commits(client: &mut Client, groups: &[&ListedGroup]) -> Commits {
+    if client.version_for::<OffsetFetchRequest>().unwrap_or(0) < BATCHED_SINCE {
+        return Commits::new();
+    }
+    let groups = groups.iter().map(|group| {
+        OffsetFetchRequestGroup::default()
+            .with_group_id(group.group_id.clone())
+            .with_topics(None)
+    });
+    let request = OffsetFetchRequest::default().with_groups(groups.collect());
+    let response = try_call(client, &request, FETCH_BY_NAME).unwrap_or_default();
+    let groups = response.groups.iter();
+    (groups.filter_map(|it| Some((it.group_id.clone(), commits_of(it)?)))).collect()
+}
+
+fn commits_of(group: &OffsetFetchResponseGroup) -> Option<Vec<(Partition, i64)>> {
+    let mut offsets = Vec::new();
+    for topic in &group.topics {
+        for it in &topic.partitions {
+            if it.error_code != 0 {
+                return None;
+            }
+            if it.committed_offset >= 0 {
+                let partition = (topic.name.clone(), it.partition_index);
+                offsets.push((partition, it.committed_offset));
+            }
+        }
+    }
+    (group.error_code == 0).then_some(offsets)
+}
+
+/// Fetches the end offsets of all topics in `commits`.
+fn fetch_ends(commits: &Commits, mut clients: Vec<Client>, started: Instant) -> Option<Figures> {
+    let names = commits.values().flatten().map(|((topic, _), _)| topic);
+    let names: BTreeSet<_> = names.collect();
+    if names.is_empty() {
+        return None;
+    }
+    let request = metadata_request(names.iter().map(|it| it.as_str()));
+    let metadata = (clients.iter_mut()).find_map(|it| try_call(it, &request, NEWEST))?;
+    let connector = clients.first()?.connector().clone();
+    Some(LeaderClients::connect(&connector, &metadata, clients, started).end_offsets())
+}
+
+/// Sums the lag over the partitions with a committed offset. A commit beyond the end counts as 0.
+fn lag_of(commits: &[(Partition, i64)], ends: &Figures) -> Option<i64> {
+    let lag = |(at, offset): &(Partition, i64)| Some((ends.get(at)? - offset).max(0));
+    total(commits.iter().map(lag))
+}
+
+/// Fetches the lag of share groups, which only their coordinator can compute (KIP-1226).
+fn fetch_share_lags(client: &mut Client, groups: &[&ListedGroup]) -> Lags {
+    let groups = groups.iter().map(|group| GroupToDescribe {
+        group_id: group.group_id.0.clone(),
+        ..Default::default()
+    });
+    let request = DescribeShareGroupOffsetsRequest {
+        groups: groups.collect(),
+        ..Default::default()
+    };
+    let response = try_call(client, &request, NEWEST).unwrap_or_default();
+    let groups = response.groups.iter().filter(|it| it.error_code == 0);
+    (groups.filter_map(|it| Some((GroupId(it.group_id.clone()), share_lag_of(it)?)))).collect()
+}
+
+/// Sums the lag over the partitions with a start offset.
+fn share_lag_of(group: &GroupOffsets) -> Option<i64> {
+    let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    let counted = partitions.filter(|it| it.error_code != 0 || it.start_offset >= 0);
+    total(counted.map(|it| (it.error_code == 0 && it.lag.0 >= 0).then_some(it.lag.0)))
+}
+
+/// Returns the sum, or `None` if there is no lag to add or one is unknown: a partial sum would make
+/// a group look better than it is.
+fn total(lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
+    lags.reduce(|sum, lag| Some(sum?.saturating_add(lag?)))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text;
+    use thalweg_wire::messages::TopicName;
+
+    #[test]
+    fn lag_is_known_only_if_the_end_of_every_committed_partition_is() {
+        let at = |(index, offset): &(i32, i64)| ((TopicName(text("t")), *index), *offset);
+        let ends = [(0, 10), (1, 20)].iter().map(at).collect();
+        let lag = |commits: &[(i32, i64)]| lag_of(&Vec::from_iter(commits.iter().map(at)), &ends);
+
+        assert_eq!(lag(&[(0, 7), (1, 15)]), Some(8));
+        assert_eq!(lag(&[(0, 10)]), Some(0));
+        assert_eq!(lag(&[(0, 99), (1, 15)]), Some(5));
+        assert_eq!(lag(&[(0, 7), (2, 0)]), None);
+        assert_eq!(lag(&[]), None);
+    }
+}

@@ -1,0 +1,96 @@
+//! The admin client, which the commands and the console share.
+//!
+//! Each module adds the methods of one subject to `Admin`. A request that belongs to a sequence on
+//! one connection is a method of `Client` instead.
+
+pub mod configs;
+pub mod partition_stats;
+mod topics;
+
+pub mod groups;
+pub mod transactions;
+
+mod acls;
+pub mod users;
+
+pub mod assignments;
+pub mod elections;
+pub mod status;
+
+use crate::coordinator::KeyType;
+use crate::{Client, Cluster, Connector, Coordinator, Failure};
+use thalweg_wire::ErrorCode;
+use thalweg_wire::client::Message as Request;
+use thalweg_wire::messages::TopicName;
+
+pub use topics::{TopicCounts, name_of};
+
+/// How long a broker may take for a change of the metadata.
+pub const ADMIN_TIMEOUT_MS: i32 = 30_000;
+
+/// A topic name and partition index.
+pub type Partition = (TopicName, i32);
+
+/// One identity on one cluster. It holds no connection: each operation opens those that it needs.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    connector: Connector,
+    /// The comma-separated bootstrap servers.
+    servers: String,
+}
+
+impl Admin {
+    pub fn new(connector: &Connector, bootstrap_servers: &str) -> Self {
+        Self {
+            connector: connector.clone(),
+            servers: bootstrap_servers.to_owned(),
+        }
+    }
+
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// Connects to the first bootstrap server that responds.
+    pub fn connect(&self) -> Result<Client, Failure> {
+        self.connector.connect(&self.servers)
+    }
+
+    /// Finds the leaders of an existing topic.
+    pub fn leaders_of(&self, topic: &str) -> Result<Cluster, Failure> {
+        Cluster::open(&self.connector, &self.servers, topic, false)
+    }
+
+    fn coordinator(&self, kind: KeyType, key: &str) -> Result<Coordinator, Failure> {
+        Coordinator::open(&self.connector, &self.servers, kind, key)
+    }
+
+    fn check(&self, code: i16, message: Option<&str>, what: &str) -> Result<(), Failure> {
+        self.connector.check(code, message, what)
+    }
+
+    /// Sends `request` to the bootstrap server at `max_version` or lower. Resends it to the controller
+    /// if `code_of` returns `NOT_CONTROLLER`, as in ZooKeeper-based clusters.
+    fn call_controller<R: Request>(
+        &self,
+
+        request: &R,
+        max_version: i16,
+        code_of: impl Fn(&R::Response) -> Option<i16>,
+    ) -> Result<R::Response, Failure> {
+        let mut client = self.connect()?;
+        let (_, reply) = client.call_at_most(request, max_version)?;
+        if code_of(&reply) != Some(ErrorCode::NotController.code()) {
+            return Ok(reply);
+        }
+        let mut controller = client.connect_other(|metadata| metadata.controller_id.0)?;
+        let (_, reply) = controller.call_at_most(request, max_version)?;
+        Ok(reply)
+    }
+}
+
+/// Groups partitions for a request. Those of a topic must be adjacent.
+fn by_topic(partitions: &[Partition]) -> impl Iterator<Item = (TopicName, Vec<i32>)> {
+    let topics = partitions.chunk_by(|left, right| left.0 == right.0);
+    topics.map(|topic| (topic[0].0.clone(), topic.iter().map(|it| it.1).collect()))
+}

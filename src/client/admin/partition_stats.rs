@@ -1,0 +1,216 @@
+//! The offsets and sizes of many partitions, with a few requests to each leader.
+//!
+//! These figures only add to a command's output. Nothing is retried and no error is returned: a
+//! figure that a leader does not give promptly is unknown.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::{Partition, by_topic};
+use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, address_of};
+use thalweg_wire::client::Message as Request;
+use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
+use thalweg_wire::messages::{
+    BrokerId, DescribeLogDirsRequest, ListOffsetsRequest, MetadataResponse,
+};
+
+/// A frozen node accepts connections and stays in the metadata until it is fenced, so a new
+/// connection gets only this long, plus twice the time that the command has taken so far.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Keeps a request below the broker's limits on elements and bytes, whatever the topics' names.
+const PARTITIONS_PER_REQUEST: usize = 20_000;
+
+/// One figure for each partition where it is known.
+pub(super) type Figures = BTreeMap<Partition, i64>;
+
+/// What the leaders report about their partitions' logs.
+pub struct Logs {
+    starts: Figures,
+    ends: Figures,
+    sizes: Figures,
+}
+
+impl Logs {
+    /// Queries the leaders of all partitions in `metadata`; see `LeaderClients::connect`.
+    pub fn fetch(metadata: &MetadataResponse, client: Client, started: Instant) -> Self {
+        let connector = client.connector().clone();
+        let mut leaders = LeaderClients::connect(&connector, metadata, vec![client], started);
+        Self {
+            starts: leaders.query(|client, partitions| list_offsets(client, partitions, EARLIEST)),
+            ends: leaders.end_offsets(),
+            sizes: leaders.query(replica_sizes),
+        }
+    }
+
+    /// Returns a partition's start offset, end offset and size in bytes, where known.
+    pub fn of(&self, topic: &MetadataResponseTopic, index: i32) -> [Option<i64>; 3] {
+        let partition = (topic.name.clone().unwrap_or_default(), index);
+        [&self.starts, &self.ends, &self.sizes].map(|figures| figures.get(&partition).copied())
+    }
+}
+
+/// Connections to the leaders that respond, each with the partitions that it leads.
+pub(super) struct LeaderClients(Vec<(Client, Vec<Partition>)>);
+
+impl LeaderClients {
+    /// Connects to the leaders of all partitions in `metadata`, reusing the `open` connections.
+    /// `started` is the start of the command, which shows how slow the network and logins are.
+    pub fn connect(
+        connector: &Connector,
+        metadata: &MetadataResponse,
+        open: Vec<Client>,
+        started: Instant,
+    ) -> Self {
+        let timeout = CONNECT_TIMEOUT + 2 * started.elapsed();
+        let mut led = by_leader(metadata);
+        let mut leaders = Vec::new();
+        for client in open.into_iter().filter(Client::is_open) {
+            if let Some(partitions) = led.remove(client.address()) {
+                leaders.push((client, partitions));
+            }
+        }
+        let opened = connector.query_each(led, timeout, Some).into_iter();
+        leaders.extend(opened.map(|(partitions, client)| (client, partitions)));
+        Self(leaders)
+    }
+
+    /// Returns the high watermarks.
+    pub fn end_offsets(&mut self) -> Figures {
+        self.query(|client, partitions| list_offsets(client, partitions, LATEST))
+    }
+
+    /// Queries all leaders concurrently.
+    fn query(&mut self, send: fn(&mut Client, &[Partition]) -> Figures) -> Figures {
+        thread::scope(|scope| {
+            let threads = self.0.iter_mut().map(|(client, partitions)| {
+                scope.spawn(move || {
+                    let batches = partitions.chunks(PARTITIONS_PER_REQUEST);
+                    Vec::from_iter(batches.flat_map(|batch| send(client, batch)))
+                })
+            });
+            let threads: Vec<_> = threads.collect();
+            let joined = threads.into_iter().map(|thread| thread.join());
+            joined.flat_map(|it| it.expect("no query panics")).collect()
+        })
+    }
+}
+
+/// Sends a request whose response the command can do without. A timeout closes the connection, so
+/// that further requests fail at once.
+pub(super) fn try_call<R: Request>(
+    client: &mut Client,
+    request: &R,
+    max_version: i16,
+) -> Option<R::Response> {
+    let result = client.call_within(request, max_version, RESPONSE_TIMEOUT);
+    result.ok().map(|(_, response)| response)
+}
+
+/// Groups the partitions that have a leader by its address. Those of a topic stay adjacent.
+pub(super) fn by_leader(metadata: &MetadataResponse) -> BTreeMap<String, Vec<Partition>> {
+    let brokers = metadata.brokers.iter();
+    let addresses = brokers.map(|it| (it.node_id, address_of(it.host.as_str(), it.port)));
+    let addresses: BTreeMap<BrokerId, String> = addresses.collect();
+    let mut led: BTreeMap<String, Vec<Partition>> = BTreeMap::new();
+    for topic in &metadata.topics {
+        let Some(name) = &topic.name else { continue };
+        for partition in &topic.partitions {
+            if let Some(address) = addresses.get(&partition.leader_id) {
+                let partitions = led.entry(address.clone()).or_default();
+                partitions.push((name.clone(), partition.partition_index));
+            }
+        }
+    }
+    led
+}
+
+/// Builds a ListOffsets request for `timestamp`. The partitions of a topic must be adjacent.
+pub fn list_offsets_request(partitions: &[Partition], timestamp: i64) -> ListOffsetsRequest {
+    let partition = |index| {
+        ListOffsetsPartition::default()
+            .with_partition_index(index)
+            .with_current_leader_epoch(-1)
+            .with_timestamp(timestamp)
+    };
+    let topics = by_topic(partitions).map(|(name, indexes)| {
+        ListOffsetsTopic::default()
+            .with_name(name)
+            .with_partitions(indexes.into_iter().map(partition).collect())
+    });
+    ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(topics.collect())
+}
+
+fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -> Figures {
+    let request = list_offsets_request(partitions, timestamp);
+    let mut offsets = Figures::new();
+    let response = try_call(client, &request, NEWEST).unwrap_or_default();
+    for topic in response.topics {
+        let partitions = topic.partitions.iter();
+        for it in partitions.filter(|it| it.error_code == 0 && it.offset >= 0) {
+            offsets.insert((topic.name.clone(), it.partition_index), it.offset);
+        }
+    }
+    offsets
+}
+
+pub(super) fn log_dirs_request(partitions: &[Partition]) -> DescribeLogDirsRequest {
+    let topics = by_topic(partitions).map(|(name, indexes)| {
+        DescribableLogDirTopic::default()
+            .with_topic(name)
+            .with_partitions(indexes)
+    });
+    DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
+}
+
+/// Returns the bytes in the broker's replicas. This needs Describe on the cluster.
+fn replica_sizes(client: &mut Client, partitions: &[Partition]) -> Figures {
+    let request = log_dirs_request(partitions);
+    let response = try_call(client, &request, NEWEST).unwrap_or_default();
+    let directories = response.results.into_iter().filter(|it| it.error_code == 0);
+    let mut sizes = Figures::new();
+    for topic in directories.flat_map(|directory| directory.topics) {
+        // A future replica is the incomplete copy of a move between directories (KIP-113).
+        for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
+            sizes.insert((topic.name.clone(), it.partition_index), it.partition_size);
+        }
+    }
+    sizes
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::text;
+    use thalweg_wire::messages::TopicName;
+    use thalweg_wire::messages::metadata_response::{
+        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
+
+    #[test]
+    fn a_frozen_leader_is_left_out_long_before_a_request_would_time_out() {
+        let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+        let broker = MetadataResponseBroker::default()
+            .with_node_id(BrokerId(1))
+            .with_host(text("127.0.0.1"))
+            .with_port(frozen.local_addr().unwrap().port().into());
+        let partition = MetadataResponsePartition::default().with_leader_id(BrokerId(1));
+        let topic = MetadataResponseTopic::default().with_name(Some(TopicName(text("t"))));
+        let metadata = MetadataResponse::default()
+            .with_brokers(vec![broker])
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
+        let (connector, started) = (Connector::plaintext(), Instant::now());
+
+        let ends = LeaderClients::connect(&connector, &metadata, Vec::new(), started).end_offsets();
+
+        assert_eq!(ends, Figures::new());
+        assert!((CONNECT_TIMEOUT..Duration::from_secs(30)).contains(&started.elapsed()));
+    }
+}

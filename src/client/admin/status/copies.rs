@@ -1,0 +1,87 @@
+//! The copies of records that the nodes have set aside. Only each node knows its own.
+//!
+//! A copy is no health problem: it stays until the operator decides, and a rolling restart must not
+//! wait for that.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::{Node, Status};
+use crate::{Client, Connector, NodeNumbers};
+use thalweg_base::roles::Role;
+
+/// The status is needed most while a node hangs, so it waits no longer than this for the others.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the number of copies on the client's node, if it answers. The caller supplies it, since
+/// the format of the listing belongs to the broker.
+pub type CountCopies = fn(&mut Client) -> Option<usize>;
+
+impl Status {
+    /// Returns the running brokers whose copies are not counted.
+    fn uncounted(&self) -> impl Iterator<Item = &Node> {
+        let nodes = self.nodes.values();
+        let nodes = nodes.filter(|_| self.numbers == NodeNumbers::OfThalweg);
+        nodes.filter(|it| it.is_up && it.role != Role::Controller && it.copies.is_none())
+    }
+
+    /// Queries those brokers, all at once.
+    pub fn count_copies(mut self, connector: &Connector, count: CountCopies) -> Self {
+        let nodes = self.uncounted().map(|it| (it.address.clone(), it.id));
+        for (id, count) in connector.query_each(nodes, TIMEOUT, move |mut it| count(&mut it)) {
+            (self.nodes.entry(id)).and_modify(|it| it.copies = Some(count));
+        }
+        self
+    }
+
+    pub(super) fn write_copies(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keeping = self.nodes.values().filter(|it| it.copies > Some(0));
+        let keeping = self.numbers.join(keeping.map(|it| it.id), ", ");
+        if !keeping.is_empty() {
+            writeln!(
+                f,
+                "These nodes have records that are set aside: {keeping}. 'thalweg cluster \
+                 set-aside list' shows them."
+            )?;
+        }
+        let unknown = self.numbers.join(self.uncounted().map(|it| it.id), ", ");
+        if !unknown.is_empty() {
+            writeln!(
+                f,
+                "These nodes did not answer whether they have records set aside: {unknown}."
+            )?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text_of(copies: [Option<usize>; 2]) -> String {
+        let node = |(id, copies)| Node {
+            id,
+            is_up: true,
+            copies,
+            ..Node::default()
+        };
+        let nodes = [1000, 2000].into_iter().zip(copies).map(node);
+        let status = Status {
+            nodes: nodes.map(|it| (it.id, it)).collect(),
+            numbers: NodeNumbers::OfThalweg,
+            ..Status::default()
+        };
+        assert!(status.problems().is_empty());
+        status.to_string()
+    }
+
+    #[test]
+    fn nodes_with_copies_and_nodes_that_did_not_answer_are_named() {
+        let (none, some) = (text_of([Some(0); 2]), text_of([None, Some(3)]));
+
+        assert!(!none.contains("aside"), "{none}");
+        assert!(some.contains("that are set aside: 2."), "{some}");
+        assert!(some.contains("have records set aside: 1."), "{some}");
+    }
+}

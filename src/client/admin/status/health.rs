@@ -1,0 +1,137 @@
+//! Whether a cluster is healthy, and if not, why.
+
+use super::{Node, Status};
+use crate::{Connector, Failure};
+use thalweg_base::roles::{Role, voters_max};
+
+/// A health problem of the cluster.
+pub(super) struct Finding {
+    pub message: String,
+    /// Whether some requests fail because of it.
+    pub is_outage: bool,
+    pub remedy: Option<String>,
+}
+
+impl Status {
+    /// Confirms a healthy status with every other node, and returns the first view that has a
+    /// problem. A single node may not know of a restart yet, and a node registers shortly before it
+    /// serves clients.
+    pub fn most_critical_view(mut self, connector: &Connector) -> Self {
+        if !self.problems().is_empty() {
+            return self;
+        }
+        let reported_by = self.reported_by;
+        let nodes = self.nodes.values_mut();
+        for node in nodes.filter(|node| node.id != reported_by && node.role != Role::Controller) {
+            let client = connector.connect_advertised(&node.address);
+            match client.and_then(|mut it| Self::gather(&mut it)) {
+                Ok(other) if other.problems().is_empty() => {}
+                Ok(other) => return other,
+                Err(_) => node.is_unreachable = true,
+            }
+        }
+        self
+    }
+
+    /// Returns the cluster's health problems; empty if it is healthy.
+    pub fn problems(&self) -> Vec<String> {
+        self.findings().into_iter().map(|it| it.message).collect()
+    }
+
+    /// Like `problems`, with what the operator can do.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if self.has_no_controller {
+            let remedy = || Some("Start a majority of the nodes.".to_owned());
+            findings.push(Finding {
+                message: "there is no controller".to_owned(),
+                is_outage: true,
+                remedy: self.recovery_remedy().or_else(remedy),
+            });
+        } else if self.is_stalled {
+            findings.push(Finding {
+                message: "the controller cannot commit metadata changes".to_owned(),
+                is_outage: true,
+                remedy: Some("Check whether the voters' disks hang or are full.".to_owned()),
+            });
+        }
+        findings.extend(self.nodes.values().filter_map(|it| self.finding_of(it)));
+        if self.under_min_isr > 0 {
+            let count = self.under_min_isr;
+            findings.push(Finding {
+                message: format!("partitions that cannot be written with acks=all: {count}"),
+                is_outage: true,
+                remedy: self.election_remedy(),
+            });
+        }
+        if self.under_replicated > 0 {
+            let count = self.under_replicated;
+            findings.push(Finding {
+                message: format!("partitions that lack a replica in sync: {count}"),
+                is_outage: false,
+                remedy: self.sync_remedy(),
+            });
+        }
+        if self.moves.removing() > 0 {
+            let lines = self.moves.to_string();
+            let lines: Vec<&str> = lines.lines().map(str::trim).collect();
+            findings.push(Finding {
+                message: format!("partitions that are moving: {}", self.moves.removing()),
+                is_outage: false,
+                remedy: Some(format!("They are {}.", lines.join("; "))),
+            });
+        }
+        findings
+    }
+
+    fn finding_of(&self, node: &Node) -> Option<Finding> {
+        if node.is_disk_full {
+            let remedy = "Producers and offset commits are refused until there is space. Delete \
+                          topics, shorten their retention or delete other files.";
+            return Some(Finding {
+                message: format!("node {} has a full disk", self.numbers.of(node.id)),
+                is_outage: true,
+                remedy: Some(remedy.to_owned()),
+            });
+        }
+        // Voters are added two at a time, so with an even number of nodes one stays an observer.
+        let may_vote = |node: &Node| node.is_observer && !node.is_vote_removed;
+        let candidates = self.nodes.values().filter(|node| may_vote(node)).count();
+        let voters = self.voters.len();
+        let could_vote = self.nodes.values().filter(|it| !it.is_vote_removed);
+        let limit = voters_max(could_vote.map(|it| it.rack.as_deref()));
+        let are_votes_due = voters < limit && (candidates > 1 || voters.is_multiple_of(2));
+        let start = "Start the node. If it is running, 'thalweg doctor --peers LIST' shows why it \
+                     cannot connect.";
+        let disk = "See the node's log: its disk is full, has failed or hangs.";
+        let shards = self.shards_remedy(node);
+        let faults = [
+            (node.is_empty, "has an empty disk", None),
+            (!node.is_up, "is missing", Some(start)),
+            (node.is_unreachable, "does not answer clients", None),
+            (
+                node.is_storage_offline,
+                "has a disk that takes no records",
+                Some(disk),
+            ),
+            (shards.is_some(), "has too few shards", shards.as_deref()),
+            (may_vote(node) && are_votes_due, "has no vote yet", None),
+        ];
+        let (_, fault, remedy) = faults.into_iter().find(|(applies, ..)| *applies)?;
+        Some(Finding {
+            message: format!("node {} {fault}", self.numbers.of(node.id)),
+            is_outage: false,
+            remedy: remedy.map(str::to_owned),
+        })
+    }
+
+    /// Fails unless the cluster is healthy.
+    pub fn verdict(&self) -> Result<(), Failure> {
+        match self.problems().join("; ") {
+            problems if problems.is_empty() => Ok(()),
+            problems => Err(Failure::failed(format!(
+                "the cluster is not healthy: {problems}"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,517 @@
+//! A cluster's status: live and missing nodes, the controller, under-replicated partitions, and
+//! which nodes are safe to stop.
+
+mod copies;
+mod health;
+mod moves;
+mod racks;
+mod remedies;
+mod report;
+mod unhealthy;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde_json::json;
+
+use thalweg_base::NodeId;
+use thalweg_base::roles::{Role, STEADY};
+use thalweg_base::table::Table;
+use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
+use thalweg_wire::codes::{
+    BROKER_ONLY, CONTROLLER_ONLY, CORDONED, METADATA_STALLED, WITH_CONTROLLERS,
+};
+use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
+use thalweg_wire::messages::describe_cluster_response::DescribeClusterBroker;
+use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use thalweg_wire::messages::describe_quorum_response::PartitionData as Quorum;
+use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use thalweg_wire::messages::{
+    DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsResponse, TopicName,
+};
+
+use super::assignments::{self, Assignment};
+use super::{Admin, name_of};
+use crate::{Client, Failure, NodeNumbers, text};
+use copies::CountCopies;
+use moves::Moves;
+use racks::Racks;
+use unhealthy::UnhealthyPartitions;
+
+pub use report::report;
+pub use unhealthy::Partitions;
+
+/// `endpoint_type` of DescribeCluster.
+const BROKERS: i8 = 1;
+
+impl Admin {
+    /// Returns one broker's view of the cluster, with the number of its own set-aside copies.
+    pub fn status(&self, count: CountCopies) -> Result<Status, Failure> {
+        let mut client = self.connect()?;
+        let mut status = Status::gather(&mut client)?;
+        // The node's advertised address may not be reachable from here.
+        if let Some(node) = status.nodes.get_mut(&status.reported_by)
+            && status.numbers == NodeNumbers::OfThalweg
+        {
+            node.copies = count(&mut client);
+        }
+        Ok(status)
+    }
+}
+
+/// Returns `min.insync.replicas` of each topic.
+fn minimums(
+    client: &mut Client,
+    topics: &[MetadataResponseTopic],
+) -> Result<BTreeMap<String, usize>, Failure> {
+    let names = topics.iter().filter_map(name_of);
+    let results = client.topic_configs(names, &["min.insync.replicas"])?;
+    for result in &results {
+        // Without the minimum, a node could wrongly be reported as safe to stop.
+        (client.connector).check_allowed(result.error_code, &result.resource_name)?;
+    }
+    let minimums = results.iter().filter_map(|result| {
+        let value = result.configs.first()?.value.as_ref()?;
+        Some((result.resource_name.to_string(), value.parse().ok()?))
+    });
+    Ok(minimums.collect())
+}
+
+/// Returns the previous replica count of each partition that is gaining replicas, by topic. That
+/// count caps the min ISR until the reassignment completes.
+fn growing(listed: &ListPartitionReassignmentsResponse) -> BTreeMap<String, BTreeMap<i32, usize>> {
+    let topics = listed.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|one| {
+            let before = one.replicas.len().saturating_sub(one.adding_replicas.len());
+            (one.partition_index, before.max(1))
+        });
+        (topic.name.to_string(), partitions.collect())
+    });
+    topics.collect()
+}
+
+/// Returns the metadata quorum's leader and each node's last contact, from DescribeQuorum. Returns
+/// `None` on error, as with a ZooKeeper-based broker or an unreachable controller.
+pub fn quorum(client: &mut Client) -> Option<Quorum> {
+    let topic = TopicData::default()
+        .with_topic_name(TopicName(text("__cluster_metadata")))
+        .with_partitions(vec![PartitionData::default()]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+    let (_, mut reply) = client.call(&request).ok()?;
+    let quorum = reply.topics.pop()?.partitions.pop()?;
+    (reply.error_code == 0 && quorum.error_code == 0).then_some(quorum)
+}
+
+fn role_of(broker: &DescribeClusterBroker) -> Role {
+    let has_tag = |tag| broker.unknown_tagged_fields.contains_key(&tag);
+    match (has_tag(CONTROLLER_ONLY), has_tag(BROKER_ONLY)) {
+        (true, _) => Role::Controller,
+        (_, true) => Role::Broker,
+        _ => Role::Combined,
+    }
+}
+
+/// The state and replica counts of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Node {
+    id: i32,
+    address: String,
+    rack: Option<String>,
+    role: Role,
+    is_up: bool,
+    /// Whether the node is unfenced but did not respond to this command at `address`.
+    is_unreachable: bool,
+    /// Whether the node's disk is full, failed or hung, so that its leaderships were moved away.
+    is_storage_offline: bool,
+    /// Whether the cause is known to be a full disk, which only a standalone node reports.
+    is_disk_full: bool,
+    /// Whether the node is an observer of the metadata quorum, not a voter.
+    is_observer: bool,
+    /// Whether an operator has removed the node's vote, so that it is not promoted.
+    is_vote_removed: bool,
+    /// Whether `cluster remove-node` has made the node give up its replicas.
+    is_cordoned: bool,
+    /// Whether the node has a new data directory and is waiting to be admitted.
+    is_empty: bool,
+    /// The shard count that the node needs to host its replicas, if it has too few.
+    shards_needed: Option<i16>,
+    /// When the node went missing, in milliseconds since the Unix epoch, if known.
+    missing_since: Option<i64>,
+    /// The number of copies that the node has set aside, if it has answered.
+    copies: Option<usize>,
+    leads: usize,
+    replicas: usize,
+    in_sync: usize,
+    /// The number of partitions that would be under min ISR or offline without this node.
+    needed_by: usize,
+}
+
+impl Node {
+    fn to_json(&self) -> serde_json::Value {
+        json!({
+            "id": self.id,
+            "address": self.address,
+            "rack": self.rack,
+            "roles": self.role.name(),
+            "is_there": self.is_up,
+            "has_disk_trouble": self.is_storage_offline,
+            "has_vote": !self.is_observer,
+            "is_empty": self.is_empty,
+            "is_cordoned": self.is_cordoned,
+            "shards_needed": self.shards_needed,
+            "missing_since_ms": self.missing_since,
+            "leads": self.leads,
+            "replicas": self.replicas,
+            "in_sync": self.in_sync,
+            "needed_by": self.needed_by,
+            "set_aside_copies": self.copies,
+        })
+    }
+
+    fn state(&self) -> String {
+        let since = self.missing_since.map(Timestamp::from_millisecond);
+        match (self.is_up, since) {
+            _ if self.is_disk_full => "up, its disk is full".to_owned(),
+            _ if self.is_empty => "back with an empty disk".to_owned(),
+            (true, _) if self.is_storage_offline => "up, its storage is offline".to_owned(),
+            (true, _) if self.is_cordoned => "up, cordoned".to_owned(),
+            (true, _) if self.role == Role::Broker => "up".to_owned(),
+            (true, _) if self.is_observer && self.is_vote_removed => "up, vote removed".to_owned(),
+            (true, _) if self.is_observer => "up, without a vote".to_owned(),
+            (true, _) => "up".to_owned(),
+            // Second precision is enough to find the event in a log.
+            (false, Some(Ok(since))) => format!("missing since {since:.0}"),
+            (false, _) => "missing".to_owned(),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Status {
+    cluster_id: String,
+    numbers: NodeNumbers,
+    /// The nodes by broker id. All ids in this struct are broker ids.
+    nodes: BTreeMap<i32, Node>,
+    metadata_leader: Option<i32>,
+    /// The voters of the metadata quorum; empty if unknown.
+    voters: Vec<i32>,
+    /// Whether the queried broker knows of no active controller.
+    has_no_controller: bool,
+    /// Whether metadata changes have long waited for their commit.
+    is_stalled: bool,
+    /// The broker that was queried.
+    reported_by: i32,
+    partitions: usize,
+    /// The number of under-replicated partitions.
+    under_replicated: usize,
+    /// The number of partitions that are under min ISR or have no leader.
+    under_min_isr: usize,
+    /// The names of the unhealthy and the unreplicated partitions.
+    named: UnhealthyPartitions,
+    moves: Moves,
+}
+
+impl Status {
+    /// Queries one broker for its view of the cluster.
+    pub fn gather(client: &mut Client) -> Result<Self, Failure> {
+        let request = DescribeClusterRequest::default()
+            .with_endpoint_type(BROKERS)
+            .with_include_fenced_brokers(true)
+            .with_unknown_tagged_field(WITH_CONTROLLERS, Default::default());
+        let (_, cluster) = client.call(&request)?;
+        let message = cluster.error_message.as_deref();
+        client.check(cluster.error_code, message, "the cluster")?;
+        // A user who may not list them may see no topics either, and so a healthy cluster.
+        let listed = assignments::list(client)?;
+        let reply = client.metadata(None)?;
+        let minimums = minimums(client, &reply.topics)?;
+        let growing = growing(&listed);
+        let partitions = reply.topics.iter().flat_map(|topic| {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            let minimum = minimums.get(name).copied().unwrap_or(1);
+            let before = growing.get(name);
+            topic.partitions.iter().map(move |one| {
+                let before = before.and_then(|before| before.get(&one.partition_index));
+                (name, before.map_or(minimum, |it| minimum.min(*it)), one)
+            })
+        });
+        let partitions: Vec<_> = partitions.collect();
+        let each = partitions.iter().map(|(_, minimum, one)| (*minimum, *one));
+        let mut status = Self::of(&cluster.brokers, each);
+        status.cluster_id = cluster.cluster_id.to_string();
+        status.numbers = client.node_numbers();
+        status.named.numbers = status.numbers;
+        let racks = Racks::of(&cluster.brokers);
+        for (name, minimum, partition) in partitions {
+            status.named.add(name, minimum, partition);
+            if racks.could_spread(&partition.replica_nodes) {
+                status.named.add_sharing_a_rack(name, partition);
+            }
+        }
+        if let Some(tag) = cluster.unknown_tagged_fields.get(&AWAITED_TAG) {
+            status.add_unregistered(&Awaited::decode(tag).unwrap_or_default());
+        }
+        if !listed.topics.is_empty() {
+            let is_up = |id| status.nodes.get(&id).is_some_and(|node| node.is_up);
+            status.moves = Moves::of(Assignment::all(&listed, &reply), status.numbers, is_up);
+        }
+        status.is_stalled = (cluster.unknown_tagged_fields).contains_key(&METADATA_STALLED);
+        status.reported_by = cluster.controller_id.0;
+        if let Some(quorum) = quorum(client) {
+            status.apply_quorum(&quorum);
+        }
+        Ok(status)
+    }
+
+    fn of<'a>(
+        brokers: &[DescribeClusterBroker],
+        partitions: impl Iterator<Item = (usize, &'a MetadataResponsePartition)>,
+    ) -> Self {
+        let mut status = Self::default();
+        for broker in brokers {
+            let tags = &broker.unknown_tagged_fields;
+            let needed = tags.get(&SHARDS_NEEDED).and_then(|it| it.first_chunk());
+            let node = Node {
+                id: broker.broker_id.0,
+                address: format!("{}:{}", broker.host, broker.port),
+                rack: broker.rack.as_ref().map(ToString::to_string),
+                role: role_of(broker),
+                is_up: !broker.is_fenced,
+                is_storage_offline: tags.contains_key(&DISK_IN_TROUBLE),
+                is_disk_full: tags.contains_key(&thalweg_wire::codes::DISK_FULL),
+                is_observer: tags.contains_key(&WITHOUT_VOTE),
+                is_vote_removed: tags.contains_key(&VOTE_REMOVED),
+                is_cordoned: tags.contains_key(&CORDONED),
+                is_empty: tags.contains_key(&EMPTY),
+                shards_needed: needed.copied().map(i16::from_be_bytes),
+                ..Node::default()
+            };
+            status.nodes.insert(node.id, node);
+        }
+        for (minimum, partition) in partitions {
+            let (all, in_sync) = (partition.replica_nodes.len(), partition.isr_nodes.len());
+            // As in Kafka, the effective min ISR is capped at the replica count.
+            let minimum = minimum.min(all);
+            status.partitions += 1;
+            status.under_replicated += usize::from(in_sync < all);
+            let is_below = in_sync < minimum || partition.leader_id.0 < 0;
+            status.under_min_isr += usize::from(is_below);
+            for id in &partition.replica_nodes {
+                let Some(node) = status.nodes.get_mut(&id.0) else {
+                    continue;
+                };
+                let is_in_sync = partition.isr_nodes.contains(id);
+                node.replicas += 1;
+                node.in_sync += usize::from(is_in_sync);
+                node.leads += usize::from(partition.leader_id == *id);
+                // The leader has just failed, and another ISR member is about to be elected.
+                let is_changing = partition.leader_id.0 < 0;
+                let is_needed = is_changing || in_sync <= minimum;
+                node.needed_by += usize::from(is_in_sync && is_needed);
+            }
+        }
+        status
+    }
+
+    pub fn to_json(&self) -> serde_json::Value {
+        json!({
+            "cluster_id": self.cluster_id,
+            "metadata_leader": self.metadata_leader,
+            "nodes": self.nodes.values().map(Node::to_json).collect::<Vec<_>>(),
+            "partitions": self.partitions,
+            "lack_replicas": self.under_replicated,
+            "below_minimum": self.under_min_isr,
+            "partitions_by_trouble": self.named.to_json(),
+            "moves": self.moves.to_json(),
+            "has_lost_majority": self.has_lost_majority(),
+            "may_stop": self.may_stop(),
+            "problems": self.problems(),
+        })
+    }
+
+    /// Adds configured nodes that have never registered, as missing.
+    fn add_unregistered(&mut self, never_seen: &[Awaited]) {
+        for one in never_seen {
+            let node = Node {
+                id: NodeId(one.node).broker_id(),
+                address: one.address.clone(),
+                missing_since: Some(one.since_ms),
+                ..Node::default()
+            };
+            self.nodes.entry(node.id).or_insert(node);
+        }
+    }
+
+    fn apply_quorum(&mut self, quorum: &Quorum) {
+        self.metadata_leader = Some(quorum.leader_id.0).filter(|id| *id >= 0);
+        self.has_no_controller = self.metadata_leader.is_none();
+        let voters = quorum.current_voters.iter();
+        self.voters = voters.map(|voter| voter.replica_id.0).collect();
+        for state in quorum.current_voters.iter().chain(&quorum.observers) {
+            let node = self.nodes.get_mut(&state.replica_id.0);
+            if let Some(node) = node.filter(|node| !node.is_up) {
+                node.missing_since = Some(state.last_fetch_timestamp).filter(|at| *at > 0);
+            }
+        }
+    }
+
+    /// Returns true if the queried broker has no controller and cannot reach a majority of voters.
+    fn has_lost_majority(&self) -> bool {
+        let is_up = |id: &&i32| self.nodes.get(id).is_some_and(|node| node.is_up);
+        let up = self.voters.iter().filter(is_up).count();
+        self.has_no_controller && !self.voters.is_empty() && up * 2 <= self.voters.len()
+    }
+
+    /// Describes which other nodes the queried broker can reach.
+    fn links(&self) -> String {
+        let others = self.nodes.values().filter(|it| it.id != self.reported_by);
+        let up = others.filter(|node| node.is_up);
+        let up = self.numbers.join(up.map(|node| node.id), " and ");
+        if up.is_empty() {
+            "reaches no other node".to_owned()
+        } else {
+            format!("reaches only {up}")
+        }
+    }
+
+    /// Returns the nodes of which any one can stop without loss of availability.
+    fn may_stop(&self) -> Vec<i32> {
+        if self.has_no_controller || self.is_stalled {
+            return Vec::new();
+        }
+        let voters = if self.voters.is_empty() {
+            self.nodes.keys().copied().collect()
+        } else {
+            self.voters.clone()
+        };
+        // The offline shard may be the one that stores the metadata.
+        let can_commit = |id: &&i32| {
+            let node = self.nodes.get(id);
+            node.is_some_and(|node| node.is_up && !node.is_storage_offline)
+        };
+        let is_majority = |without: i32| {
+            let rest = voters.iter().filter(can_commit);
+            rest.filter(|voter| **voter != without).count() * 2 > voters.len()
+        };
+        let free = self.nodes.values();
+        let free = free.filter(|node| node.is_up && node.needed_by == 0);
+        let free = free.filter(|node| is_majority(node.id));
+        free.map(|node| node.id).collect()
+    }
+
+    /// Writes which node is the controller, or why there is none.
+    fn write_quorum(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let Some(leader) = self.metadata_leader {
+            writeln!(f, "Node {} is the controller.", self.numbers.of(leader))?;
+        }
+        if let [only] = self.voters[..]
+            && self
+                .nodes
+                .values()
+                .any(|it| it.is_observer && it.role != Role::Broker)
+        {
+            writeln!(
+                f,
+                "Only node {} votes on the metadata, so it must stay. Other nodes become voters \
+                 two at a time, once both have been up for {} s.",
+                self.numbers.of(only),
+                STEADY.0 / 1_000_000_000
+            )?;
+        }
+        if let [one, other] = self.voters[..] {
+            writeln!(
+                f,
+                "Only nodes {} vote on the metadata, so both must stay, and keep their disks. Add \
+                 a node, or take one vote with 'kafka-metadata-quorum.sh remove-controller'.",
+                self.numbers.join([one.min(other), one.max(other)], " and ")
+            )?;
+        }
+        if self.has_no_controller {
+            writeln!(
+                f,
+                "There is no controller: until a majority of nodes is up, nothing can be created \
+                 or changed, and no partition gets another leader."
+            )?;
+        }
+        if self.is_stalled && !self.has_no_controller {
+            writeln!(
+                f,
+                "Metadata changes are not committed: the disks of too many voters hang or are full."
+            )?;
+        }
+        if self.has_lost_majority() {
+            writeln!(
+                f,
+                "Node {}, which reports this, has lost the majority: it {}. It accepts records \
+                 only for its unreplicated partitions, and its view may be stale.",
+                self.numbers.of(self.reported_by),
+                self.links()
+            )?;
+        } else if self.has_no_controller && self.nodes.values().any(|node| !node.is_up) {
+            writeln!(
+                f,
+                "Node {}, which reports this, {}: the others may have a controller, and this \
+                 view may be stale.",
+                self.numbers.of(self.reported_by),
+                self.links()
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Display for Status {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut columns = vec![
+            "node",
+            "address",
+            "state",
+            "leads",
+            "replicas",
+            "in sync",
+            "broker id",
+        ];
+        let has_racks = self.nodes.values().any(|node| node.rack.is_some());
+        let has_roles = self.nodes.values().any(|node| node.role != Role::Combined);
+        columns.extend(has_racks.then_some("rack"));
+        columns.extend(has_roles.then_some("roles"));
+        let mut table = Table::new(&columns);
+        for node in self.nodes.values() {
+            let counts = [node.leads, node.replicas, node.in_sync].map(|count| count.to_string());
+            let number = self.numbers.of(node.id).to_string();
+            let mut cells = vec![number, node.address.clone(), node.state()];
+            cells.extend(counts);
+            cells.push(node.id.to_string());
+            cells.extend(has_racks.then(|| node.rack.as_deref().unwrap_or("-").to_owned()));
+            cells.extend(has_roles.then(|| node.role.name().to_owned()));
+            table.row(cells);
+        }
+        writeln!(f, "{table}")?;
+        self.write_quorum(f)?;
+        let (partitions, lacking, below) =
+            (self.partitions, self.under_replicated, self.under_min_isr);
+        match (lacking, below) {
+            (0, 0) if partitions == 0 => writeln!(f, "There are no partitions yet.")?,
+            (0, 0) => writeln!(f, "All replicas of {partitions} partitions are in sync.")?,
+            _ => writeln!(
+                f,
+                "Of {partitions} partitions {lacking} lack a replica, and {below} cannot be \
+                 written with acks=all."
+            )?,
+        }
+        if self.nodes.len() > 1 {
+            write!(f, "{}{}", self.named, self.moves)?;
+        }
+        self.write_copies(f)?;
+        self.write_remedies(f)?;
+        let may_stop = self.numbers.join(self.may_stop(), ", ");
+        if may_stop.is_empty() {
+            write!(f, "No node can stop without a loss of service.")
+        } else {
+            write!(f, "Any one of these may stop now: {may_stop}.")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

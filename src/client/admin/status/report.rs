@@ -1,0 +1,51 @@
+//! The cluster's status for the console, with node ids as the text of `cluster status` has them.
+
+use serde_json::{Value, json};
+
+use super::{Node, Status};
+use crate::{Client, Failure};
+
+/// Returns the status, and the number of partitions that it covers.
+pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
+    let status = Status::gather(&mut client)?;
+    let (may_stop, findings) = (status.may_stop(), status.findings());
+    let nodes = status.nodes.values().map(|node| {
+        json!({
+            "node": status.numbers.of(node.id),
+            "address": node.address,
+            "roles": node.role.name(),
+            "state": state(node),
+            "description": node.state(),
+            "is_voter": status.voters.contains(&node.id),
+            "may_stop": may_stop.contains(&node.id),
+            "leads": node.leads,
+            "replicas": node.replicas,
+            "in_sync": node.in_sync,
+        })
+    });
+    let rows = findings.iter().map(|it| {
+        json!({
+            "severity": if it.is_outage { "error" } else { "warning" },
+            "message": it.message,
+            "remedy": it.remedy,
+        })
+    });
+    let report = json!({
+        "cluster_id": status.cluster_id,
+        "controller": status.metadata_leader.map(|id| status.numbers.of(id)),
+        "is_healthy": findings.is_empty(),
+        "nodes": nodes.collect::<Value>(),
+        "moves": status.moves.to_report(),
+        "findings": rows.collect::<Value>(),
+    });
+    Ok((report, status.partitions))
+}
+
+fn state(node: &Node) -> &'static str {
+    match node {
+        Node { is_empty: true, .. } => "empty",
+        Node { is_up: false, .. } => "down",
+        _ if node.is_storage_offline => "storage_offline",
+        _ => "up",
+    }
+}

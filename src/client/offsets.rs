@@ -1,0 +1,118 @@
+//! Offset lookups with ListOffsets, which follow the leaders.
+
+use std::collections::BTreeMap;
+
+use crate::{Admin, Cluster, Failure, LATEST, Round, text};
+use thalweg_wire::membership::PartitionOf;
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::{BrokerId, ListOffsetsRequest, TopicName};
+
+/// Kafka's isolation levels, with their wire values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum IsolationLevel {
+    #[default]
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
+/// A ListOffsets lookup for partitions of one topic, which may take several rounds.
+#[derive(Debug, Default)]
+pub struct OffsetLookup {
+    /// The timestamp (or `LATEST`, `EARLIEST`) of each partition that is not resolved yet.
+    pub wanted: BTreeMap<i32, i64>,
+    pub found: BTreeMap<i32, i64>,
+    /// The isolation level. With `read_committed`, the latest offset is the last stable offset.
+    pub isolation: IsolationLevel,
+}
+
+impl OffsetLookup {
+    pub fn at(timestamp: i64, partitions: Vec<i32>) -> Self {
+        let wanted = partitions.into_iter().map(|number| (number, timestamp));
+        Self {
+            wanted: wanted.collect(),
+            ..Self::default()
+        }
+    }
+
+    fn named(self, topic: &str) -> BTreeMap<PartitionOf, i64> {
+        let found = self.found.into_iter();
+        let named = found.map(|(number, offset)| ((topic.to_owned(), number), offset));
+        named.collect()
+    }
+
+    /// Polls until every offset is resolved, retrying unavailable leaders.
+    pub fn find_all(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
+        while !self.wanted.is_empty() {
+            let mut round = Round::default();
+            self.poll(cluster, &mut round)?;
+            cluster.after(round)?;
+        }
+        Ok(())
+    }
+
+    /// Sends one ListOffsets to each leader. A timestamp after the last record falls back to
+    /// `LATEST` in the next round.
+    pub fn poll(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<(), Failure> {
+        let partitions: Vec<i32> = self.wanted.keys().copied().collect();
+        for (leader, partitions) in cluster.by_leader(&partitions) {
+            let request = self.request(&cluster.topic, &partitions);
+            let result = cluster.client(leader).and_then(|it| it.call(&request));
+            let Some((_, reply)) = round.note(result)? else {
+                continue;
+            };
+            for listed in reply.topics.iter().flat_map(|topic| &topic.partitions) {
+                let number = listed.partition_index;
+                let what = format!("{} partition {number}", cluster.topic);
+                if !round.note_code(cluster.connector(), listed.error_code, &what)? {
+                    continue;
+                }
+                if listed.offset < 0 {
+                    self.wanted.insert(number, LATEST);
+                } else {
+                    self.wanted.remove(&number);
+                    self.found.insert(number, listed.offset);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn request(&self, topic: &str, partitions: &[i32]) -> ListOffsetsRequest {
+        let requested = partitions.iter().map(|partition| {
+            ListOffsetsPartition::default()
+                .with_partition_index(*partition)
+                .with_current_leader_epoch(-1)
+                .with_timestamp(self.wanted[partition])
+        });
+        let named = ListOffsetsTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partitions(requested.collect());
+        ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_isolation_level(self.isolation as i8)
+            .with_topics(vec![named])
+    }
+}
+
+impl Admin {
+    /// Returns each partition's offset at `timestamp` (or `LATEST`, `EARLIEST`), or its end offset
+    /// if no record is that recent.
+    pub fn offsets_at(
+        &self,
+        topic: &str,
+        timestamp: i64,
+    ) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
+        let mut cluster = self.leaders_of(topic)?;
+        let mut lookup = OffsetLookup::at(timestamp, cluster.partitions());
+        lookup.find_all(&mut cluster)?;
+        Ok(lookup.named(topic))
+    }
+
+    /// Returns the end offsets of those partitions of `topic` whose leaders respond.
+    pub fn end_offsets(&self, topic: &str) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
+        let mut cluster = self.leaders_of(topic)?;
+        let mut lookup = OffsetLookup::at(LATEST, cluster.partitions());
+        lookup.poll(&mut cluster, &mut Round::default())?;
+        Ok(lookup.named(topic))
+    }
+}
