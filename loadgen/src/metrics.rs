@@ -4,11 +4,11 @@ mod stages;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use ureq::http::StatusCode;
 
 use stages::{StageMeans, StageTotals};
 
@@ -96,35 +96,35 @@ impl MetricsUrl {
     /// # Errors
     /// The request fails, the status is not 200, or the metrics are not Thalweg's.
     pub fn read(&self) -> Result<MetricsSample, String> {
-        let fail = |why: String| format!("http://{}/{}: {why}", self.address, self.path);
-        let text = self.get().map_err(|error| fail(error.to_string()))?;
-        let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
-        let status = head.split(' ').nth(1).unwrap_or_default();
-        if status != "200" {
-            return Err(fail(format!("HTTP status {status:?}")));
+        let url = format!("http://{}/{}", self.address, self.path);
+        let fail = |why: String| format!("{url}: {why}");
+        let (status, body) = get(&url).map_err(|error| fail(error.into_io().to_string()))?;
+        if status != StatusCode::OK {
+            return Err(fail(format!("HTTP status {:?}", status.as_str())));
         }
-        let sample = MetricsSample::parse(body);
+        let sample = MetricsSample::parse(&body);
         if sample.shards.is_empty() {
             Err(fail("these are not the metrics of a Thalweg".to_owned()))
         } else {
             Ok(sample)
         }
     }
+}
 
-    fn get(&self) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.address, TIMEOUT)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
-        // With HTTP/1.0 the response is not chunked, and the connection closes after it.
-        let request = format!(
-            "GET /{} HTTP/1.0\r\nHost: {}\r\n\r\n",
-            self.path, self.address
-        );
-        stream.write_all(request.as_bytes())?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(text)
-    }
+/// Returns a page's status and body. The broker is local, so no proxy or redirect applies.
+fn get(url: &str) -> Result<(StatusCode, String), ureq::Error> {
+    let request = ureq::get(url)
+        .config()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_connect(Some(TIMEOUT))
+        .timeout_recv_response(Some(TIMEOUT))
+        .timeout_recv_body(Some(TIMEOUT));
+    let mut response = request.build().call()?;
+    // A reader has no size limit, and the page grows with the number of topics.
+    let body = std::io::read_to_string(response.body_mut().as_reader())?;
+    Ok((response.status(), body))
 }
 
 impl MetricsSample {
@@ -285,7 +285,7 @@ impl Stall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Write as _};
     use std::net::TcpListener;
 
     /// Returns the metrics of two shards after `load` seconds of load. Shard 0 stalled for 7 ms
@@ -328,7 +328,7 @@ mod tests {
             for response in responses {
                 let (mut stream, _) = listener.accept().unwrap();
                 let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                assert_eq!(lines.next().unwrap(), "GET /metrics HTTP/1.0");
+                assert_eq!(lines.next().unwrap(), "GET /metrics HTTP/1.1");
                 // Read the whole request, since unread bytes would reset the connection.
                 assert!(lines.any(|line| line.is_empty()));
                 stream.write_all(response.as_bytes()).unwrap();
