@@ -8,7 +8,8 @@ step go_lint      ci     30 idle go 'go vet accepts the newer Go programs'
 step js_lint      ci     20 idle eslint 'eslint accepts the newer JavaScript files'
 step js_types     ci     20 idle browser_tools "tsc accepts the console's pages"
 step lints        ci    420 idle - 'clippy has no warnings'
-step released_api ci    180 idle - "the loadgen of each release compiles against the library"
+step api_checker  ci     30 idle python 'the comparison of APIs catches each kind of break, and mypy accepts it'
+step released_api ci    240 idle python3 "the library's API is compatible, and the loadgen of each release compiles"
 
 # These checks have their own target directory, because cargo locks it while they run.
 CHECKED=(--locked -q --workspace --target-dir "$TARGET/lint"
@@ -19,7 +20,7 @@ step_format() {
 }
 
 step_python_lint() {
-    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/deploy \
+    "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
@@ -51,17 +52,28 @@ step_lints() {
         cargo clippy "${CHECKED[@]}" --bin thalweg -- -D warnings
 }
 
-step_released_api() {
-    cp -r Cargo.toml Cargo.lock src tests benches loadgen tuning "$SCRATCH" &&
-        check_released_loadgen && RELEASED=$RELEASED_BEFORE check_released_loadgen
+step_api_checker() {
+    "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null tests/api &&
+        python3 -B tests/api/test_compare.py
 }
 
-# Checks a copy of this tree in which loadgen has its released source.
+step_released_api() {
+    local commit
+    cp -r Cargo.toml Cargo.lock src tests benches loadgen tuning "$SCRATCH" || return 1
+    for commit in "$RELEASED" "$RELEASED_BEFORE" "$RELEASED_FIRST"; do
+        RELEASED=$commit check_released_loadgen || return
+    done
+    mkdir "$SCRATCH/released" && git archive "$RELEASED" | tar -x -C "$SCRATCH/released" || return 1
+    # shellcheck disable=SC2086 # several words
+    python3 -B tests/api/compare.py "$SCRATCH/released" . "$SCRATCH/checked.json" $API_MODULES
+}
+
+# Checks a copy of this tree in which loadgen has its released source. Deprecated names only warn.
 check_released_loadgen() {
     released_commit >/dev/null || return
     rm -r "$SCRATCH/loadgen/src" &&
-        git archive "$RELEASED" loadgen/src | tar -xm -C "$SCRATCH" &&
-        sed -i '1i #![allow(deprecated)]' "$SCRATCH/loadgen/src/main.rs" || return 1
+        git archive "$RELEASED" loadgen/src | tar -xm -C "$SCRATCH" || return 1
     # With a test among the targets, the dependencies are those that clippy has already checked.
-    cargo check "${CHECKED[@]}" --manifest-path "$SCRATCH/Cargo.toml" --bin loadgen --test tidy
+    cargo check "${CHECKED[@]}" --manifest-path "$SCRATCH/Cargo.toml" --bin loadgen --test tidy \
+        --message-format json-render-diagnostics >"$SCRATCH/checked.json"
 }

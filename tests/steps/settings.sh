@@ -39,6 +39,8 @@ size() { # by default, with --long
 
 : "${RELEASED:=32f8b9c7}"        # the commit of the last release
 : "${RELEASED_BEFORE:=6786e400}" # and of the one before it
+: "${RELEASED_FIRST:=255ef760}"  # and of the first, which had no clusters
+: "${API_MODULES:=base wire load}" # whose API is compared with that of the last release
 : "${UPGRADED_CLIENTS:=both}"    # or `plain`, without transactions
 
 : "${JOBS:=3}"

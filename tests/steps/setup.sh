@@ -84,7 +84,8 @@ install_python() {
         twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[avro,schemaregistry]>=2.6' \
             'kafka-python>=3.0' 'aiokafka>=0.12' || return 1
     fi
-    [ -x "$CACHE/venv/bin/ruff" ] || twice "$CACHE/venv/bin/pip" install -q 'ruff==0.17.*'
+    [ -x "$CACHE/venv/bin/mypy" ] ||
+        twice "$CACHE/venv/bin/pip" install -q 'ruff==0.17.*' 'mypy==2.5.*'
 }
 
 install_java() {
@@ -230,7 +231,16 @@ step_build_tests() {
 step_build_release() {
     mkdir -p "$TARGET/tests" &&
         PROTOC=/bin/false cargo build "${TRIED[@]}" --bin thalweg --bin loadgen &&
-        cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET/tests/"
+        cp "$TARGET"/trial/{thalweg,loadgen} "$TARGET/tests/" &&
+        has_no_simulator "$TARGET/trial/thalweg"
+}
+
+# The library exports `runtime::sim`, so it is compiled, but the linker must drop all of it. The
+# symbols of `runtime::real` show that the search would find it.
+has_no_simulator() { # a program
+    nm --demangle "$1" >"$SCRATCH/symbols" || return 1
+    grep -q 'thalweg_runtime::real::' "$SCRATCH/symbols" || { echo "$1 has no symbols"; return 1; }
+    ! grep 'thalweg_runtime::sim::' "$SCRATCH/symbols" || { echo "$1 has the simulator"; return 1; }
 }
 
 build_clients() {
