@@ -12,9 +12,10 @@ pub struct Block {
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 18] = [
     "README.md",
     "src/docs/install.md",
+    "src/docs/upgrading.md",
     "src/docs/compatibility.md",
     "src/docs/guarantees.md",
     "src/docs/cluster.md",

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::source::{files, root};
 use super::{check, vocabulary};
 
-fn read(path: impl AsRef<Path>) -> String {
+pub fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_default()
 }
 
@@ -23,6 +23,13 @@ fn check_pages(what: &str, find: impl Fn(&str, &str) -> Vec<String>) {
 /// Returns the text outside fenced code blocks.
 fn prose(text: &str) -> String {
     text.split("```").step_by(2).collect()
+}
+
+/// Returns the code spans outside fenced code blocks.
+pub fn code_spans(text: &str) -> Vec<String> {
+    let text = prose(text);
+    let spans = text.split('`').skip(1).step_by(2);
+    spans.map(str::to_owned).collect()
 }
 
 /// Returns the anchor that GitHub gives to a line, if it is a heading.
@@ -67,13 +74,63 @@ fn no_page_has_a_retired_word() {
     check_pages("a retired word", |_, text| vocabulary::violations(text, ""));
 }
 
+/// Names of earlier releases, and phrases that introduce a remark on one.
+const EARLIER_RELEASES: &[&str] = &[
+    "0.1.0",
+    "0.2.0",
+    "255ef76",
+    "6786e40",
+    "32f8b9c",
+    "earlier release",
+    "earlier version",
+    "older release",
+    "older version",
+    "previous release",
+    "releases before",
+    "below metadata version",
+    "upgraded",
+    "after an upgrade",
+];
+
+fn remarks_on_releases(text: &str) -> Vec<String> {
+    let text = Vec::from_iter(text.split_whitespace())
+        .join(" ")
+        .to_lowercase();
+    // An address such as 192.0.2.0 is no version.
+    let starts_word = |(at, _)| !text[..at].ends_with(|c: char| c == '.' || c.is_alphanumeric());
+    let is_found = |it: &&&str| text.match_indices(**it).any(starts_word);
+    EARLIER_RELEASES
+        .iter()
+        .filter(is_found)
+        .map(|it| it.to_string())
+        .collect()
+}
+
+#[test]
+fn only_the_page_on_upgrading_describes_earlier_releases() {
+    check_pages(
+        "a remark that belongs in upgrading.md",
+        |page, text| match page {
+            "src/docs/upgrading.md" | "tests/fixtures/README.md" => Vec::new(),
+            _ => remarks_on_releases(text),
+        },
+    );
+}
+
+#[test]
+fn a_remark_on_a_release_is_found_across_lines_and_not_in_an_address() {
+    let text = "Earlier\n  releases, such as 0.1.0, listen on 192.0.2.0.";
+
+    assert_eq!(remarks_on_releases(text), ["0.1.0", "earlier release"]);
+}
+
 /// Checks code spans that are a path in this tree, or a function or test written as `name()`.
 #[test]
 fn cited_files_and_functions_exist() {
     let sources = ["src", "tests/simulator"].into_iter().flat_map(files);
     let sources = sources.filter(|it| it.ends_with(".rs"));
     let code: String = sources.map(read).collect();
-    let is_stale = |span: &&str| {
+    let is_stale = |span: &String| {
         if let Some(path) = span.strip_suffix("()") {
             let name = path.rsplit("::").next().unwrap_or(path);
             return !["(", "<"]
@@ -86,8 +143,6 @@ fn cited_files_and_functions_exist() {
     };
 
     check_pages("no such file or function", |_, text| {
-        let text = prose(text);
-        let spans = text.split('`').skip(1).step_by(2);
-        spans.filter(is_stale).map(str::to_owned).collect()
+        code_spans(text).into_iter().filter(is_stale).collect()
     });
 }

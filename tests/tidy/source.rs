@@ -51,8 +51,7 @@ pub fn rust_files(below: &str) -> Vec<Source> {
         .filter(|path| path.ends_with(".rs"));
     rust.map(|path| {
         let text = fs::read_to_string(root().join(&path)).expect("a source file is text");
-        let code = blank_literals(&text);
-        Source { path, text, code }
+        Source::new(path, text)
     })
     .collect()
 }
@@ -73,6 +72,21 @@ pub struct Source {
 }
 
 impl Source {
+    pub fn new(path: String, text: String) -> Self {
+        let code = blank_literals(&text);
+        Self { path, text, code }
+    }
+
+    /// Returns the code before the inline tests. A file of tests or of their support has none.
+    pub fn product_code(&self) -> &str {
+        let support = ["/testing", "/test_world", "/fixtures", "/conformance"];
+        let is_test = is_test_file(&self.path) || support.iter().any(|it| self.path.contains(it));
+        if is_test || !self.path.starts_with("src/") {
+            return "";
+        }
+        self.code.split("mod tests {").next().unwrap_or_default()
+    }
+
     /// Returns the file's top-level module under `src`, or `None` for `lib.rs` and `main.rs`.
     pub fn module(&self) -> Option<String> {
         let (module, rest) = self.path.strip_prefix("src/")?.split_once('/')?;
