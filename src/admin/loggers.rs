@@ -45,6 +45,13 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.journal.write.buffer",
     "thalweg.journal.write.device",
     "thalweg.journal.write.footer",
+    "thalweg.peers",
+    "thalweg.peers.dial",
+    "thalweg.peers.discovery",
+    "thalweg.peers.duplicates",
+    "thalweg.peers.encryption",
+    "thalweg.peers.handshake",
+    "thalweg.peers.membership_log",
     "thalweg.replication",
     "thalweg.replication.follower",
     "thalweg.runtime",
@@ -102,12 +109,6 @@ pub const LOGGERS: &[&str] = &[
     "thalweg.shard.partitions.compaction",
     "thalweg.shard.partitions.damage",
     "thalweg.shard.partitions.produce",
-    "thalweg.shard.peers",
-    "thalweg.shard.peers.claim",
-    "thalweg.shard.peers.discovery",
-    "thalweg.shard.peers.encryption",
-    "thalweg.shard.peers.events",
-    "thalweg.shard.peers.greeting",
     "thalweg.shard.quorum",
     "thalweg.shard.shard_moves",
     "thalweg.shard.shard_moves.scheduler",
@@ -183,7 +184,13 @@ const RENAMED: &[(&str, &str)] = &[
         "thalweg.shard.owner.produce",
         "thalweg.shard.partitions.produce",
     ),
-    ("thalweg.shard.peers.comings", "thalweg.shard.peers.events"),
+    ("thalweg.shard.peers.claim", "thalweg.peers.duplicates"),
+    (
+        "thalweg.shard.peers.comings",
+        "thalweg.peers.membership_log",
+    ),
+    ("thalweg.shard.peers.events", "thalweg.peers.membership_log"),
+    ("thalweg.shard.peers.greeting", "thalweg.peers.handshake"),
     ("thalweg.shard.tidings", "thalweg.shard.membership"),
     (
         "thalweg.shard.topic_configs",
@@ -197,7 +204,10 @@ const RENAMED: &[(&str, &str)] = &[
 
 /// Module trees that have moved to another crate: the former prefix of their loggers, and the
 /// current one. A former name or ancestor still sets the level. `RENAMED` has precedence.
-const MOVED: &[(&str, &str)] = &[("thalweg.cli", "thalweg.server")];
+const MOVED: &[(&str, &str)] = &[
+    ("thalweg.cli", "thalweg.server"),
+    ("thalweg.shard.peers", "thalweg.peers"),
+];
 
 /// The logger names of all releases, one per line.
 const RELEASED: &str = include_str!("loggers_released.txt");

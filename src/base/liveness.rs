@@ -10,7 +10,7 @@
 //! | 2 s | loses its link; may be replaced by a new process | |
 //!
 //! Clients are not sent to a suspected node, and a fenced node leads no partition. `Contact`, in
-//! `shard::peers`, applies these timeouts to one peer. Partition leaders shrink their own ISRs.
+//! `peers`, applies these timeouts to one peer. Partition leaders shrink their own ISRs.
 
 use super::time::Span;
 

@@ -18,6 +18,7 @@ use thalweg_cluster::roles::Role;
 use thalweg_cluster::voting::Voting;
 use thalweg_cluster::{Command, Metadata, NodeShard, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
 use thalweg_journal::Journal;
+use thalweg_peers::{Downgrades, FencedLeaders, LinkEvent, MembershipLog, Peers, StartupWaitLog};
 use thalweg_replication::{
     ChangedSets, FOLLOWER_RATE, IsrChange, LEADER_RATE, RepairContext, Repairer, Replicator,
 };
@@ -34,11 +35,6 @@ use super::partitions::ReplicaManager;
 use super::partitions::damage::report_repairs;
 use super::peer_protocol::codec::{MalformedFrame, PeerMessage};
 use super::peer_protocol::pending::{PendingRequests, Requester};
-use super::peers::awaited::StartupWaitLog;
-use super::peers::downgrades::Downgrades;
-use super::peers::events::MembershipLog;
-use super::peers::majority::FencedLeaders;
-use super::peers::{LinkEvent, Peers};
 use super::relayed_links::RelayedLinks;
 use super::stop::ControlledShutdown;
 use super::timers::Timer;
@@ -141,10 +137,7 @@ impl ClusterState {
             let process = self.peers.contact(node).map_or(0, |it| it.process);
             self.relayed.relay.on_connected(node, process);
         }
-        if self.peers.has_quorum {
-            // This node may have received the metadata after it sent its hello.
-            self.peers.send_to(node, PeerMessage::Joined, now.ticks);
-        }
+        self.peers.announce_joined(node, now.ticks);
     }
 
     /// Handles a closed link. `has_left` is true if the peer was in a controlled shutdown.
@@ -173,12 +166,12 @@ impl ClusterState {
         }
         for (node, frame) in self.replicator.frames() {
             let message = PeerMessage::Replication(frame);
-            self.peers.send_to(node, message, now.ticks);
+            self.peers.send_to(node, message.encode(), now.ticks);
         }
         if let Some(quorum) = quorum {
             for (node, message) in quorum.take_messages() {
                 let message = PeerMessage::Raft(message.into());
-                self.peers.send_to(node, message, now.ticks);
+                self.peers.send_to(node, message.encode(), now.ticks);
             }
         }
         for (set, error) in self.replicator.errors() {
@@ -219,7 +212,7 @@ impl ClusterState {
         for (peer, pieces) in self.repairer.take_frames() {
             let message = PeerMessage::Repair(pieces);
             if peer.shard == self.peers.shard() {
-                self.peers.send_to(peer.node, message, now.ticks);
+                self.peers.send_to(peer.node, message.encode(), now.ticks);
             } else {
                 self.relayed_repairs.push((peer, message));
             }
@@ -238,9 +231,9 @@ impl ClusterState {
         });
         let mut nodes: Vec<NodeId> = registered.map(|(node, _)| node).collect();
         nodes.retain(|node| !self.peers.is_congested(*node, now));
-        let message = PeerMessage::Summary(Bytes::from_owner(summary));
+        let frame = PeerMessage::Summary(Bytes::from_owner(summary)).encode();
         for node in nodes {
-            self.peers.send_to(node, message.clone(), now);
+            self.peers.send_to(node, frame.clone(), now);
         }
     }
 
@@ -422,7 +415,7 @@ impl Shard {
         let Some(nodes) = &mut self.cluster else {
             return;
         };
-        let events = std::mem::take(&mut nodes.peers.events);
+        let events = nodes.peers.take_events();
         if events.is_empty() {
             return;
         }
@@ -494,7 +487,7 @@ impl Shard {
                 from: sender,
                 to,
                 mut pieces,
-            } => self.on_relayed_frame(from, (sender, to), pieces.remove(0)),
+            } => self.on_relayed_frame(from, sender, to, pieces.remove(0)),
             PeerMessage::Raft(message) => {
                 let Some(controller) = &mut self.controller else {
                     return;
@@ -524,7 +517,7 @@ impl Shard {
                 }
             }
             PeerMessage::ForwardedBatch(id) => {
-                peers.send_to(from, PeerMessage::BatchRejected(id), now.ticks)
+                peers.send_to(from, PeerMessage::BatchRejected(id).encode(), now.ticks)
             }
             // This version forwards no batches.
             PeerMessage::BatchRejected(_) => peers.disconnect(from),

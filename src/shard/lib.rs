@@ -9,8 +9,8 @@
 //! `clients` receives frames, `api` handles requests, `partitions` appends and reads, `coordinator`
 //! runs groups, `share_partitions` tracks acquired records, and `metadata` tracks partition
 //! ownership. Each submodule owns its state and is passed what else it needs, mainly the `turn`;
-//! only `api`, `changes`, `metrics`, `relayed_links`, `shard_moves` and `workarounds` know `Shard`.
-//! The files in this directory route messages and hold the logic that spans submodules.
+//! only `api`, `changes`, `metrics`, `shard_moves` and `workarounds` know `Shard`. The files
+//! in this directory route messages and hold the logic that spans submodules.
 //!
 //! A request passes through:
 //!
@@ -41,7 +41,6 @@ mod connection;
 mod clients;
 
 mod peer_protocol;
-mod peers;
 
 mod partitions;
 
@@ -81,18 +80,18 @@ pub use boot::{ShardError, run};
 pub use clients::early_clients::OWN_SOFTWARE;
 pub use config::ShardConfig;
 pub use config::address::{Addresses, Endpoint, Listener};
-pub use config::awaited::{AWAITED_TAG, Awaited};
-pub use config::cluster::{ClusterConfig, Peer};
 pub use config::layout::Layout;
 pub use config::manifest::{Manifest, ShardPlace};
 pub use config::memory::MemoryLimits;
-pub use config::security::{ListenerSecurity, PeerTls, SecurityConfig};
+pub use config::security::{ListenerSecurity, SecurityConfig};
 pub use config::set_aside;
 pub use machine::Shard;
 pub use message::Message;
 pub use partitions::high_watermarks::{Committed, read_committed};
-pub use peers::discovery::join::{JoinClient, JoinProgress};
-pub use peers::probe::{HandshakeProbe, ProbeResult};
+pub use thalweg_peers::{
+    ClusterConfig, HandshakeProbe, JoinClient, JoinProgress, Peer, PeerTls, ProbeResult,
+};
+pub use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 
 /// The Thalweg tagged field in DescribeTransactions that identifies a transaction's client.
 pub use thalweg_txn::CLIENT_TAG as TRANSACTION_CLIENT_TAG;

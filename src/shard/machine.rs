@@ -17,11 +17,12 @@ use crate::share_partitions::SharePartitionManager;
 use thalweg_base::activity::Activity;
 use thalweg_base::liveness::{CORE_STALL_MAX, PAUSE_MAX};
 use thalweg_base::{Now, Reading, ShardId, Span, Ticks};
+use thalweg_peers::MigratingPeer;
 use thalweg_runtime::{Actions, Block, CloseReason, ConnectionId, Event, Machine};
 
 use super::cluster::ClusterState;
 use super::listener_updates::ListenerUpdates;
-use super::message::{Message, MigratingPeer};
+use super::message::Message;
 use super::stop::Lifecycle;
 use super::timers::Timer;
 use super::turn::Turn;
@@ -244,24 +245,31 @@ impl Shard {
                 connection, peer, ..
             } => cluster.peers.accepted(connection, peer, now),
             Event::Dialled { ticket, outcome } => {
-                cluster.peers.dialled(ticket, outcome, &mut self.turn);
+                let context = &mut self.turn.for_peers();
+                if let Some(redial_at) = cluster.peers.dialled(ticket, outcome, context) {
+                    self.turn.timers.set(redial_at, Timer::Peers);
+                }
             }
             Event::Received {
                 connection,
                 block,
                 count,
             } => {
-                let turn = &mut self.turn;
-                cluster.peers.received(connection, block, count, turn);
+                let context = &mut self.turn.for_peers();
+                cluster.peers.received(connection, block, count, context);
             }
             Event::Sent { connection } => cluster.peers.sent(connection, now),
             Event::Secured {
                 connection,
                 outcome,
-            } => cluster.peers.secured(connection, outcome, &mut self.turn),
+            } => cluster.peers.secured(connection, outcome, now),
             Event::Detached {
                 connection, socket, ..
-            } => cluster.peers.detached(connection, socket, &mut self.turn),
+            } => {
+                if let Some((to, peer)) = cluster.peers.detached(connection, socket) {
+                    self.turn.send(to, Message::MigratePeer(Box::new(peer)));
+                }
+            }
             Event::Closed { connection, .. } => cluster.peers.closed(connection),
             _ => {}
         }
@@ -290,7 +298,7 @@ impl Shard {
     /// Handles a peer or client connection that has migrated to this shard.
     fn attached(&mut self, id: ConnectionId) {
         let cluster = self.cluster.as_mut();
-        if !cluster.is_some_and(|cluster| cluster.peers.attached(id, &mut self.turn)) {
+        if !cluster.is_some_and(|cluster| cluster.peers.attached(id, &mut self.turn.for_peers())) {
             self.clients.attached(id, &mut self.turn);
             // Its user may have been removed, or its throttle time may have ended, on the way.
             self.close_if_user_removed(id);

@@ -10,19 +10,16 @@ use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, RosterCommand};
 use thalweg_cluster::voting::has_surplus_voter;
 use thalweg_cluster::{Change, Command, Membership, Metadata, QuorumLog};
+use thalweg_peers::{
+    Contact, LeaderChanges, MembershipEvent, PeerUpdate, Peers, PendingJoin, fence_reason,
+};
+use thalweg_wire::awaited::Awaited;
 
 use super::api::calls::Call;
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
-use super::config::awaited::Awaited;
-use super::config::cluster::PeerUpdate;
 use super::machine::Shard;
 use super::metadata::controller::Controller;
-use super::peers::Peers;
-use super::peers::claim::DuplicateRejection;
-use super::peers::contact::Contact;
-use super::peers::discovery::PendingJoin;
-use super::peers::events::{LeaderChanges, MembershipEvent, fence_reason};
 use super::stop::EXIT_STORAGE;
 
 /// The exit code of a removed node (EX_CONFIG of sysexits.h), after which systemd restarts nothing.
@@ -57,7 +54,7 @@ impl Shard {
             nodes.membership_log.on_event(node, event);
             let contact = nodes.peers.contact(node);
             if leads {
-                event.log(node, contact, (known, membership), now);
+                log_event(event, node, contact, known, membership, now);
             }
             if is_lost && contact.is_some_and(Contact::failed_silently) {
                 self.schedule_disconnects(node);
@@ -157,11 +154,11 @@ impl Shard {
     /// Exits if peers keep rejecting this process because another one runs with the same node id.
     pub(super) fn exit_if_duplicate(&mut self) {
         if let Some(nodes) = &self.cluster
-            && let Some(refused) = nodes.peers.refused.filter(DuplicateRejection::is_final)
+            && let Some(by) = nodes.peers.rejected_by()
             && nodes.local_state(self.metadata.image()).is_none()
         {
             thalweg_base::error!(
-                by = refused.by.0,
+                by = by.0,
                 "another process runs as node {}, and the cluster keeps that one: this one \
                  exits. Either one data directory is a copy of the other, or two machines have \
                  the same node id. Keep this directory until you know which: it may have the only \
@@ -261,29 +258,30 @@ impl ClusterState {
     }
 }
 
-impl MembershipEvent {
-    /// Logs the event for `change`, which has not yet been applied to `known`.
-    fn log(
-        self,
-        node: NodeId,
-        contact: Option<&Contact>,
-        (known, change): (&Metadata, &Membership),
-        now: Ticks,
-    ) {
-        let (number, moved) = (node.0, LeaderChanges::of(known, change));
-        match self {
-            Self::Fenced if known.is_leaving(node) => {
-                thalweg_base::info!("node {number} has stopped: {moved}");
-            }
-            Self::Fenced => {
-                let why = fence_reason(contact, change, now);
-                thalweg_base::warn!("node {number} is gone: {why}; {moved}");
-            }
-            Self::ShuttingDown => thalweg_base::info!("node {number} is about to stop: {moved}"),
-            Self::Rejoined => {
-                thalweg_base::info!("node {number} is back: its replicas are catching up");
-            }
-            Self::Joined => thalweg_base::info!("node {number} is new in the cluster"),
+/// Logs the event for `change`, which has not yet been applied to `metadata`.
+fn log_event(
+    event: MembershipEvent,
+    node: NodeId,
+    contact: Option<&Contact>,
+    metadata: &Metadata,
+    change: &Membership,
+    now: Ticks,
+) {
+    let (number, moved) = (node.0, LeaderChanges::of(metadata, change));
+    match event {
+        MembershipEvent::Fenced if metadata.is_leaving(node) => {
+            thalweg_base::info!("node {number} has stopped: {moved}");
         }
+        MembershipEvent::Fenced => {
+            let why = fence_reason(contact, change, now);
+            thalweg_base::warn!("node {number} is gone: {why}; {moved}");
+        }
+        MembershipEvent::ShuttingDown => {
+            thalweg_base::info!("node {number} is about to stop: {moved}")
+        }
+        MembershipEvent::Rejoined => {
+            thalweg_base::info!("node {number} is back: its replicas are catching up");
+        }
+        MembershipEvent::Joined => thalweg_base::info!("node {number} is new in the cluster"),
     }
 }

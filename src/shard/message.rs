@@ -5,7 +5,6 @@
 //! batches of one connection are appended to a partition in the order in which they were received.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +15,7 @@ pub use crate::connection::context::RequestContext;
 use crate::connection::slots::Slot;
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
-pub use crate::peer_protocol::relayed::{LinkMessage, RelayMessage, Session};
+pub use crate::peer_protocol::request::RelayMessage;
 pub use crate::shard_moves::protocol::ShardMoveMessage;
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
@@ -28,6 +27,7 @@ use thalweg_log::{
     Aborted, Appended, Conversion, FetchParams, Isolation, LeaderEpoch, LogError, Offset,
     OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts, ReadPlan, Worked,
 };
+use thalweg_peers::{LinkMessage, MigratingPeer};
 use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
 use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
@@ -549,14 +549,6 @@ pub enum QuotaMessage {
 pub struct MigratingConnection {
     pub connection: Connection,
     pub socket: DetachedSocket,
-}
-
-/// A peer connection in transit to the shard named in its hello.
-#[derive(Debug)]
-pub struct MigratingPeer {
-    pub socket: DetachedSocket,
-    pub from: Option<SocketAddr>,
-    pub greeting: Bytes,
 }
 
 #[derive(Debug)]

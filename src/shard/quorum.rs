@@ -24,6 +24,7 @@ use thalweg_cluster::{
     Topic,
 };
 use thalweg_log::Overrides;
+use thalweg_peers::{Liveness, Peers};
 
 use super::cluster::ClusterState;
 use super::config::ShardConfig;
@@ -32,8 +33,6 @@ use super::membership::finish_roster_changes;
 use super::message::Message;
 use super::metadata::controller::Controller;
 use super::metadata::quorum_status::QuorumStatus;
-use super::peers::Peers;
-use super::peers::contact::Liveness;
 
 /// With more learners the controller checks the voters once per change and tick, and not after each
 /// message: a check visits every node, and every node sends messages.

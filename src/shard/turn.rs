@@ -102,6 +102,16 @@ impl Turn {
         actions.logins.append(&mut self.logins);
     }
 
+    /// Returns the parts of this context that peer links use.
+    pub(crate) fn for_peers(&mut self) -> thalweg_peers::Context<'_> {
+        thalweg_peers::Context {
+            now: self.now.ticks,
+            other_shards: &self.others,
+            random: &mut self.random,
+            secrets: &mut self.secrets,
+        }
+    }
+
     /// Returns a new unique token.
     pub fn next_token(&mut self) -> Token {
         self.last_token += 1;

@@ -55,15 +55,13 @@ const LAYERED: &[Layered] = &[
         module: "shard",
         facade: (
             "Shard",
-            "api changes metrics relayed_links shard_moves testing workarounds",
+            "api changes metrics shard_moves testing workarounds",
         ),
         shared: "timers",
         submodules: &[
             ("config", ""),
             ("connection", "config"),
             ("peer_protocol", "message"),
-            ("peers", "config connection peer_protocol message turn"),
-            ("relayed_links", "peer_protocol message machine"),
             ("view", "config clients metadata cluster"),
             ("workarounds", "config connection message view machine"),
             (
@@ -94,7 +92,7 @@ const LAYERED: &[Layered] = &[
             ),
             (
                 "testing",
-                "config connection peer_protocol peers clients partitions metadata shard_moves \
+                "config connection clients partitions metadata shard_moves \
                  metrics api cluster membership stop machine",
             ),
         ],

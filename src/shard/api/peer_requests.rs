@@ -45,9 +45,8 @@ impl Shard {
             return self.complete_request(id, refusal);
         };
         cluster.pending.on_sent(id, to, refusal);
-        cluster
-            .peers
-            .send_to(to, PeerMessage::Request(id, request), now);
+        let message = PeerMessage::Request(id, request);
+        cluster.peers.send_to(to, message.encode(), now);
     }
 
     /// Relays another shard's request on shard 0, answers its lag queries, or takes its response.
@@ -132,7 +131,9 @@ impl Shard {
             return match requester {
                 Requester::Peer(node, token) => {
                     let message = PeerMessage::Response((token, part), response);
-                    cluster.peers.send_to(node, message, turn.now.ticks)
+                    cluster
+                        .peers
+                        .send_to(node, message.encode(), turn.now.ticks)
                 }
                 Requester::Relayed(shard, token) => {
                     let message = Box::new(RelayMessage::Response(response));

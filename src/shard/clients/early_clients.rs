@@ -8,12 +8,12 @@ use bytes::Bytes;
 use thalweg_base::{ByteCount, Span, Ticks};
 use thalweg_runtime::event::Receive;
 use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Send};
+use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::messages::ApiVersionsResponse;
 use thalweg_wire::{ErrorCode, Request, RequestHeader, reply, request};
 
-use crate::config::awaited::{AWAITED_TAG, Awaited};
-use crate::connection::inbound::{Inbound, NextFrame};
 use crate::message::Message;
+use thalweg_framing::{Inbound, NextFrame};
 
 /// The maximum number of early clients, each of which stays for at most `REQUEST_TIMEOUT`.
 const CLIENTS_MAX: usize = 64;

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use crate::connection::Connection;
-use crate::connection::inbound::{NextFrame, ReceiveBuffer};
 use crate::message::Message;
 use crate::timers::Timer;
 use crate::turn::Turn;
@@ -12,6 +11,7 @@ use thalweg_base::limits::{
     SHORT_MEMORY_SILENCE,
 };
 use thalweg_base::{ByteCount, Ticks};
+use thalweg_framing::{NextFrame, ReceiveBuffer};
 use thalweg_runtime::event::Receive;
 use thalweg_runtime::{Actions, Block, ConnectionId};
 

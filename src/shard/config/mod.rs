@@ -6,13 +6,9 @@
 //! May use: nothing else of `shard`.
 
 pub mod address;
-pub use thalweg_wire::awaited;
-pub mod cluster;
 pub mod groups;
 pub mod layout;
 pub mod memory;
-#[cfg(feature = "testing")]
-pub mod overrides;
 pub mod security;
 pub mod set_aside;
 
@@ -30,12 +26,12 @@ use thalweg_cluster::history::HistoryPosition;
 use thalweg_groups::{ConsumerConfig, GroupConfig, Migration, StreamsConfig};
 use thalweg_journal::Settings;
 use thalweg_log::PartitionsSettings;
+use thalweg_peers::ClusterConfig;
 use thalweg_runtime::Watched;
 use thalweg_shares::ShareConfig;
 use thalweg_txn::TxnConfig;
 
 use address::Addresses;
-use cluster::ClusterConfig;
 use layout::Layout;
 use memory::MemoryLimits;
 use security::SecurityConfig;

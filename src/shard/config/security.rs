@@ -8,6 +8,7 @@ use thalweg_access::acl::AuthorizerConfig;
 use thalweg_access::audit::AuditSink;
 use thalweg_access::mapping::MappingRules;
 use thalweg_access::sasl::{SaslConfig, Users};
+use thalweg_peers::PeerTls;
 use thalweg_runtime::TlsProfile;
 
 /// The security settings of a broker. The default has no security at all.
@@ -45,13 +46,6 @@ pub struct ListenerSecurity {
     pub sasl: Option<SaslConfig>,
     /// `ssl.principal.mapping.rules`
     pub mapping_rules: MappingRules,
-}
-
-/// The two ends of an encrypted peer link.
-#[derive(Clone, Debug)]
-pub struct PeerTls {
-    pub accept: TlsProfile,
-    pub dial: TlsProfile,
 }
 
 impl ListenerSecurity {

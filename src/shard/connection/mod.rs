@@ -5,21 +5,19 @@
 //! Must not know: what a frame means, messages between shards.
 //! May use: `config`, `timers`.
 //!
-//! Start reading at `Connection`, then `inbound`.
+//! Start reading at `Connection`, then `slots`.
 
 pub mod access;
 pub mod client_identity;
 pub mod client_library;
 pub mod client_row;
 pub mod context;
-pub mod inbound;
 pub mod request_memory;
 pub mod share_sessions;
 pub mod slots;
 pub mod timings;
 pub mod view;
 
-pub mod outbound;
 mod steering;
 
 use std::net::{IpAddr, SocketAddr};
@@ -29,11 +27,10 @@ use crate::config::layout::Layout;
 use crate::timers::Token;
 use thalweg_base::limits::{HANDSHAKE_WAIT, LINGER_WAIT, STALLED_SEND_WAIT, UNSENT_BYTES_MAX};
 use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_framing::{Inbound, Outbound};
 use thalweg_runtime::ListenerId;
 
 use access::ConnectionAccess;
-use inbound::Inbound;
-use outbound::Outbound;
 use request_memory::PartialFrameId;
 use share_sessions::ShareSessions;
 use slots::Slots;

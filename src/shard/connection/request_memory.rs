@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use thalweg_base::ByteCount;
+use thalweg_framing::FrameSize;
 use thalweg_runtime::ConnectionId;
 
 /// The accounting for `request.memory.bytes`. When memory is exhausted, only the oldest partial
@@ -23,13 +24,6 @@ pub struct RequestMemory {
     waiting: [VecDeque<ConnectionId>; 2],
     /// The connections of both queues.
     is_waiting: BTreeSet<ConnectionId>,
-}
-
-/// Whether a partial frame needs more than `SMALL_FRAME_BYTES`, as far as is known.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameSize {
-    Small,
-    Large,
 }
 
 /// The id of a partial frame. Older frames have smaller ids.

@@ -1,8 +1,8 @@
 //! The status of the metadata quorum, as available on every shard.
 
-use crate::config::cluster::PeerUpdate;
 use thalweg_base::{NodeId, is_planted};
 use thalweg_cluster::QuorumLog;
+use thalweg_peers::PeerUpdate;
 
 /// Shard 0's view of the quorum, which it broadcasts to the other shards on each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

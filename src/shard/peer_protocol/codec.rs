@@ -11,7 +11,6 @@ use bytes::{Buf, BufMut, Bytes, TryGetError};
 use super::backlogs::{
     put_backlogs, put_changes, put_queries, take_backlogs, take_changes, take_queries,
 };
-use super::kind::*;
 use super::request::{PeerRequest, PeerResponse};
 use crate::message::PartIndex;
 use crate::timers::Token;
@@ -19,6 +18,7 @@ use thalweg_base::ShardId;
 use thalweg_base::limits::SUMMARY_BYTES_MAX;
 use thalweg_cluster::Uuid;
 use thalweg_journal::{Generation, StreamId};
+use thalweg_peers::kind::*;
 use thalweg_replication::Frame;
 use thalweg_txn::{Producer, TxnRequest};
 use thalweg_wire::batch::Marker;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use thalweg_base::ShardId;
+use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::Uuid;
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
 use thalweg_journal::{ChangedStreams, Generation, StreamId};
@@ -61,4 +61,14 @@ pub enum PeerResponse {
     Backlogs(Vec<Option<Backlog>>),
     /// The response to `Changes`, or `None` if the shard was not reached.
     Changes(Option<ChangedStreams>),
+}
+
+/// A request that one shard passes to another of its node, or the response.
+#[derive(Debug)]
+pub enum RelayMessage {
+    Request(NodeId, PeerRequest),
+    Response(PeerResponse),
+    /// `Backlogs` or `Changes`, about the receiver's own partitions. `Response` follows.
+    Lag(PeerRequest),
+    Balance(BalanceRequest),
 }

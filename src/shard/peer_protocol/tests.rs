@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::codec::{MalformedFrame, PeerMessage, RequestId};
-use super::kind;
 use super::pending::{PendingRequests, Requester};
 use super::request::{PeerRequest, PeerResponse};
 use crate::message::PartIndex;
@@ -13,6 +12,7 @@ use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_cluster::{SetId, Uuid};
 use thalweg_journal::{ChangedStreams, Generation, Sequence, StreamId};
 use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset};
+use thalweg_peers::kind;
 use thalweg_replication::Frame;
 use thalweg_shares::{ShareRequest, ShareResponse};
 use thalweg_txn::{Producer, TxnRequest};

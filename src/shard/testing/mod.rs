@@ -22,14 +22,13 @@ pub use crate::clients::listeners::ListenState;
 pub use crate::clients::login::UNAUTHENTICATED_MAX;
 pub use crate::clients::migration::RoutingCounts;
 pub use crate::config::RACK_AWARE_SELECTOR;
-pub use crate::config::overrides::{OlderRelease, Overrides};
 pub use crate::connection::client_library::Library;
 pub use crate::membership::EXIT_REMOVED;
 pub use crate::metadata::controller::Controller;
-pub use crate::peer_protocol::kind::{FRAGMENT, HEARTBEAT, RAFT};
-pub use crate::peers::handshake::{Hello, Purpose, Transcript, is_proven, prove};
 pub use crate::shard_moves::ShardMoves;
 pub use crate::stop::EXIT_STORAGE;
+pub use thalweg_peers::kind::{FRAGMENT, HEARTBEAT, RAFT};
+pub use thalweg_peers::testing::*;
 
 /// The state of a shard, for inspection. The fields are those of `Shard`.
 #[derive(Clone, Copy)]

@@ -15,7 +15,6 @@ use crate::clients::Clients;
 use crate::cluster::ClusterState;
 use crate::config::ShardConfig;
 use crate::config::address::Endpoint;
-use crate::config::awaited::Awaited;
 use crate::config::layout::Ids;
 use crate::metadata::MetadataCopy;
 use thalweg_admin::replicas::PlacementContext;
@@ -24,6 +23,7 @@ use thalweg_cluster::{Command, Metadata, Placement, Uuid};
 use thalweg_log::Overrides;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::StrBytes;
+use thalweg_wire::awaited::Awaited;
 
 /// What a shard knows of the cluster and its clients.
 pub struct BrokerView<'a> {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::config::cluster::{ClusterConfig, Peer};
 use crate::view::BrokerView;
 use thalweg_admin::InForce;
 use thalweg_cluster::cleanup_defaults::cleanup_overrides;
 use thalweg_cluster::{
     Command, Findings, LAST_COPY_VERSION, ListenerAddress, NodeState, Registration,
 };
+use thalweg_peers::{ClusterConfig, Peer};
 
 impl BrokerView<'_> {
     /// Returns the command that registers this incarnation, or `None` on a standalone node.

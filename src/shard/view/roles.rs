@@ -1,7 +1,6 @@
 //! What depends on this node's role: see `thalweg_cluster::roles`.
 
 use crate::config::address::Endpoint;
-use crate::config::cluster::Peer;
 use crate::view::BrokerView;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::replicas::{configured_defaults, with_defaults};
@@ -9,6 +8,7 @@ use thalweg_base::is_planted;
 use thalweg_cluster::Command;
 use thalweg_cluster::roles::{BrokerDefaults, Role, RoleRequest};
 use thalweg_cluster::roster::RosterCommand;
+use thalweg_peers::Peer;
 
 impl BrokerView<'_> {
     /// Returns the configured role of this node.

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::api::fields::CLUSTER_OPERATIONS;
-use crate::config::awaited::{AWAITED_TAG, Awaited};
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
+use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
 use thalweg_wire::codes::{BROKER_ONLY, CONTROLLER_ONLY, WITH_CONTROLLERS};
 use thalweg_wire::codes::{CORDONED, DISK_FULL, METADATA_STALLED, SHARD_COUNT};
 use thalweg_wire::codes::{DISK_IN_TROUBLE, EMPTY, SHARDS_NEEDED, VOTE_REMOVED, WITHOUT_VOTE};
