@@ -7,7 +7,7 @@
 use super::command::BrokerScope;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_log::{CleanupPolicy, ConfigKey, Overrides, TopicConfig};
 
 const KEYS: [&str; 5] = [
@@ -59,9 +59,6 @@ impl CleanupDefaults {
 
     /// Returns the defaults of the brokers other than `local`, also of those that are fenced.
     pub fn of_others(known: &Metadata, local: NodeId) -> Vec<(NodeId, Self)> {
-        if is_planted("a leader applies only its defaults") {
-            return Vec::new();
-        }
         let others = known.brokers().filter(|node| *node != local);
         Vec::from_iter(others.filter_map(|node| Some((node, Self::of(known, node)?))))
     }

@@ -3,7 +3,7 @@
 //! All times are those of the monotonic clock of the node that received the request. `quorum_log`
 //! enforces the deadline on the controller, without comparing the clocks of two nodes.
 
-use thalweg_base::{Span, Ticks, is_planted};
+use thalweg_base::{Span, Ticks};
 
 /// The longest time from a request to its decision. It outlasts the election of a controller, and
 /// the restart of a single one.
@@ -84,12 +84,12 @@ impl Pauses {
     pub fn backdated(&self, deadline: Deadline) -> Deadline {
         let has_just_ended = |it: &Pause| deadline.received.since(it.ended) < BACKLOG_READ_MAX;
         match self.last_pause.filter(has_just_ended) {
-            Some(pause) if !is_planted("a request survives a pause") => Deadline {
+            Some(pause) => Deadline {
                 received: deadline.received.min(pause.began),
                 known_version: deadline.known_version.min(pause.known_version),
                 timeout: deadline.timeout,
             },
-            _ => deadline,
+            None => deadline,
         }
     }
 }

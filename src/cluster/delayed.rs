@@ -14,7 +14,6 @@ use super::decide::Refusal;
 use super::metadata::Metadata;
 use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION};
 use super::topic::PartitionLocation;
-use thalweg_base::is_planted;
 use thalweg_log::LeaderEpoch;
 use uuid::Uuid;
 
@@ -24,7 +23,7 @@ impl Metadata {
         reassigned(command)?;
         // No replica can be removed until all nodes are upgraded.
         let is_needed = (ELASTIC_VERSION..LAST_COPY_VERSION).contains(&self.metadata_version());
-        (is_needed && !is_planted("an old reassignment is resent")).then(|| Command::Delayed {
+        is_needed.then(|| Command::Delayed {
             epoch: self.highest_epoch,
             command: Box::new(command.clone()),
         })

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::metadata::Metadata;
 use super::quorum::{Change, Voters};
-use thalweg_base::{NodeId, Span, Ticks, is_planted};
+use thalweg_base::{NodeId, Span, Ticks};
 
 pub use thalweg_base::roles::STEADY;
 
@@ -89,7 +89,7 @@ impl Growth {
             }
         }
         self.since = since;
-        if voters.voters.len().is_multiple_of(2) || is_planted("learner promoted alone") {
+        if voters.voters.len().is_multiple_of(2) {
             // With an even number of voters, one more voter tolerates one more failure.
             return ready.first().map(|(node, _)| Change::Voter(*node));
         }

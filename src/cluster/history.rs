@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use super::lineage::stable_hash;
 use super::metadata::Metadata;
-use thalweg_base::is_planted;
 use thalweg_journal::{Index, Journal, JournalError, StreamId};
 use thalweg_log::LeaderEpoch;
 
@@ -95,10 +94,7 @@ impl History {
         };
         let last_range = next.saturating_add(i64::from(count) - 1) >> PRODUCER_RANGE_BITS;
         let skipped = (i64::from(id) - last_range).rem_euclid(PRODUCER_RANGES);
-        match is_planted("a backup allocates producer ids again") {
-            true => next,
-            false => next.max((last_range + skipped).saturating_mul(1 << PRODUCER_RANGE_BITS)),
-        }
+        next.max((last_range + skipped).saturating_mul(1 << PRODUCER_RANGE_BITS))
     }
 
     fn position_at(&self, version: u64) -> Option<HistoryPosition> {

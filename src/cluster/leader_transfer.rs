@@ -14,7 +14,7 @@ use super::members::membership;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::LAST_COPY_VERSION;
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 
 impl Metadata {
     /// Returns true if the leader of the set must request a `Command::TransferLeadership`.
@@ -24,9 +24,7 @@ impl Metadata {
 
     /// Returns true if a planned leader change of the set needs its leader's request.
     pub(super) fn waits_for_leader(&self, set: &ReplicaSet) -> bool {
-        self.set_load(set.id) > 0
-            && self.metadata_version() >= LAST_COPY_VERSION
-            && !is_planted("a planned leader change does not wait")
+        self.set_load(set.id) > 0 && self.metadata_version() >= LAST_COPY_VERSION
     }
 
     /// Returns the in-sync replica that should take over from the set's leader, if there is one.

@@ -17,7 +17,7 @@ use super::metadata::Metadata;
 use super::replicas::ReplicaSet;
 use super::replicate::LAST_COPY_VERSION;
 use super::topic::{PartitionLocation, Run, Topic};
-use thalweg_base::{NodeId, ShardId, WallMs, is_planted};
+use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::StreamId;
 use thalweg_log::{LeaderEpoch, Overrides};
 
@@ -110,9 +110,7 @@ impl Metadata {
         let mut changes = vec![ChangeKind::ControllerEpoch { term }];
         changes.extend(memberships);
         changes.push(self.skipped_producer_ids());
-        if !is_planted("a recovery gives streams again") {
-            changes.extend(self.skipped_streams());
-        }
+        changes.extend(self.skipped_streams());
         changes.push(ChangeKind::ClusterNamed {
             cluster_id: recovery.to.as_str().into(),
         });

@@ -11,7 +11,7 @@ use super::election::Candidates;
 use super::election_by_partition::Comparison;
 use super::mixed_shards::NodeShard;
 use super::moves::Move;
-use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_base::{NodeId, ShardId};
 use thalweg_log::LeaderEpoch;
 pub use thalweg_log::SetId;
 
@@ -254,8 +254,7 @@ impl ReplicaSet {
         let restarted = &self.candidates.restarted;
         let leader = first(&|node| self.in_sync.contains(node))
             .or_else(|| first(&|node| self.eligible.contains(node) && !restarted.contains(node)))
-            .or_else(|| self.compared_leader(&is_live))
-            .or_else(|| first(&|_| is_planted("stale ISR elected")));
+            .or_else(|| self.compared_leader(&is_live));
         match leader {
             Some(leader) => self.install_leader(leader, epoch),
             None => self.leader = None,

@@ -21,7 +21,7 @@ use super::replicas::{ReplicaSet, SetKind};
 use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION};
 use super::roles::{BrokerDefaults, Role, RoleRequest};
 use super::topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 
 /// The most partitions that a refusal names.
 const PARTITIONS_NAMED_MAX: usize = 10;
@@ -371,8 +371,7 @@ impl Metadata {
     pub fn join_of_listed(&self, node: NodeId, address: String) -> Option<Command> {
         let mut topics = INTERNAL_TOPICS.iter().filter_map(|name| self.topic(name));
         let is_needed = !self.nodes.contains_key(&node)
-            && topics.any(|topic| topic.partitions().any(|place| place.set.is_some()))
-            && !is_planted("a listed node widens nothing");
+            && topics.any(|topic| topic.partitions().any(|place| place.set.is_some()));
         is_needed.then_some(Command::Roster(node, RosterCommand::Reserve { address }))
     }
 

@@ -10,7 +10,7 @@ use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::LAST_COPY_VERSION;
 use super::topic::{PartitionLocation, Topic};
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_journal::StreamId;
 use thalweg_log::OtherReplicas;
 
@@ -38,8 +38,7 @@ impl Metadata {
             true => (self, other),
             false => (other, self),
         };
-        let lacks_earlier = (earlier.history_position()).is_some_and(|it| later.lacks(it))
-            && !is_planted("only the streams of a snapshot are compared");
+        let lacks_earlier = (earlier.history_position()).is_some_and(|it| later.lacks(it));
         self.cluster_name() != other.cluster_name()
             || lacks_earlier
             || self.has_conflicting_streams(other)

@@ -52,8 +52,7 @@ impl Timeouts {
         let mut overdue = Vec::new();
         for set in metadata.sets().filter(|set| set.leader.is_none()) {
             // In a relaxed set the missing replica may be the only one with all committed records.
-            let must_wait = set.is_relaxed && !thalweg_base::is_planted("relaxed sets do not wait");
-            if must_wait || set.reported_eligible().is_empty() {
+            if set.is_relaxed || set.reported_eligible().is_empty() {
                 continue;
             }
             let since = before.get(&set.id).copied().unwrap_or(now);

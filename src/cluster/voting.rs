@@ -63,10 +63,7 @@ pub struct Voting {
 /// first.
 pub fn has_surplus_voter(voters: &Voters, roster: &Roster) -> bool {
     let has_candidate = || voters.learners.iter().any(|node| roster.may_vote(*node));
-    !roster.removing.is_empty()
-        && voters.all().count() == 2
-        && !has_candidate()
-        && !is_planted("a removal leaves two voters")
+    !roster.removing.is_empty() && voters.all().count() == 2 && !has_candidate()
 }
 
 impl Voting {
@@ -145,8 +142,7 @@ impl Voting {
             && view.known.metadata_version() >= ELASTIC_VERSION;
         let is_steady = view.roster.promoting.is_empty()
             && voters.iter().all(|(node, _)| view.is_current(*node));
-        voter_racks::next_change(view.leader, &voters, &learners)
-            .filter(|_| are_known && is_steady && !is_planted("votes ignore racks"))
+        voter_racks::next_change(view.leader, &voters, &learners).filter(|_| are_known && is_steady)
     }
 
     /// Chooses the next leader, if possible another than in the last attempt.
@@ -181,7 +177,7 @@ impl QuorumView<'_> {
     fn can_spare(&self, node: NodeId) -> bool {
         let rest = || self.voters.all().filter(|other| *other != node);
         let current = rest().filter(|other| self.is_current(*other)).count();
-        current * 2 > rest().count() || is_planted("a demotion needs no majority")
+        current * 2 > rest().count()
     }
 }
 

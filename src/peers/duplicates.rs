@@ -12,7 +12,6 @@ use crate::hello::Hello;
 use crate::kind::DUPLICATE_NODE;
 use crate::{LinkEvent, Peers};
 use thalweg_base::liveness::{LINK_SILENCE_MAX, REJECTED_MAX, REJECTION_GAP};
-use thalweg_base::plant::is_planted;
 use thalweg_base::{NodeId, Ticks};
 use thalweg_runtime::ConnectionId;
 
@@ -56,9 +55,6 @@ impl Claim {
 
     /// Returns whether `process` must be rejected because another incarnation is alive.
     pub fn conflicts_with(&self, process: u64, now: Ticks) -> bool {
-        if is_planted("any process is the node") {
-            return false;
-        }
         let is_trusted = [self.process, self.registered].contains(&process);
         self.process != 0 && !is_trusted && now.since(self.alive_at) < LINK_SILENCE_MAX
     }

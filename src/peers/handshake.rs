@@ -12,7 +12,7 @@ use crate::hello::{Greetings, HandshakeError};
 use crate::hello::{Hello, Purpose, invalid_hello_reason, is_proven, prove, split_response};
 use crate::probe::{encode_peers, request_for_peers};
 use crate::{Context, LinkEvent, Peers, WARNING_INTERVAL};
-use thalweg_base::{NodeId, ShardId, Ticks, is_planted};
+use thalweg_base::{NodeId, ShardId, Ticks};
 use thalweg_runtime::ConnectionId;
 
 impl Peers {
@@ -278,8 +278,7 @@ impl Peers {
             return;
         };
         connection.stage = Stage::Up(node);
-        let is_split = self.shard == ShardId::ZERO && purpose != Purpose::Legacy;
-        if is_split && !is_planted("control frames wait behind records") {
+        if self.shard == ShardId::ZERO && purpose != Purpose::Legacy {
             connection.role = Role::Control {
                 number: greetings.dialler().number,
                 records: None,

@@ -192,5 +192,4 @@ fn may_be_rolled_back(
 fn may_have_last_copy(follower: &History, storage: &ShardStorage<'_>) -> bool {
     let offsets = (follower.start, follower.end);
     storage.partitions.has_damage_in(follower.stream, offsets)
-        && !is_planted("a refill ignores gaps")
 }

@@ -7,7 +7,7 @@ use super::frame::Frame;
 use super::leader::{LeaderState, Phase};
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use thalweg_base::liveness::{ISOLATION_MAX, LINK_LOST_MAX};
-use thalweg_base::{NodeId, Now, Ticks, is_planted};
+use thalweg_base::{NodeId, Now, Ticks};
 use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::{CopyNumber, Sequence};
 
@@ -228,8 +228,7 @@ pub(super) fn has_caught_up(
     node: NodeId,
 ) -> bool {
     let (reached, peer) = (state.reached.get(&node), state.set.replica(node));
-    let has_copies = buffered(links, peer, state.set.id) >= state.committed_copy
-        || is_planted("an entrant lacks copies");
+    let has_copies = buffered(links, peer, state.set.id) >= state.committed_copy;
     reached.is_some_and(|it| *it >= state.high_watermark)
         && has_copies
         && is_live(links, peer, state.set.id)
@@ -250,7 +249,6 @@ mod tests {
     use super::*;
     use crate::leader::Sending;
     use thalweg_base::ShardId;
-    use thalweg_base::plant::plant;
     use thalweg_cluster::{ReplicaSet, SetKind};
     use thalweg_log::LeaderEpoch;
 
@@ -288,8 +286,5 @@ mod tests {
     #[test]
     fn a_follower_joins_a_relaxed_isr_only_with_all_unflushed_committed_entries() {
         assert_eq!([0, 1, 2].map(joins_after), [false, false, true]);
-
-        let _planted = plant("an entrant lacks copies");
-        assert!(joins_after(1), "the planted bug has no effect");
     }
 }

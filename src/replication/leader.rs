@@ -129,7 +129,7 @@ impl LeaderState {
     pub fn on_follower_failed(&mut self, node: NodeId, sending: &Sending, now: Ticks) {
         let phase = sending.sets.get(&self.set.id);
         let was_sent = matches!(phase, Some(Phase::Filling(_) | Phase::Live(_)));
-        if !was_sent || is_planted("failed catch-ups are forgotten") {
+        if !was_sent {
             return;
         }
         let had_caught_up = sending.flushed(self.set.id).is_some();
@@ -187,9 +187,7 @@ impl LeaderState {
 
     /// Returns the priority of a follower's catch-up on this set.
     pub fn priority_of(&self, node: NodeId) -> CatchUpPriority {
-        if is_planted("catch-up has no priority") {
-            CatchUpPriority::Move
-        } else if self.is_in_maximal_isr(node) {
+        if self.is_in_maximal_isr(node) {
             CatchUpPriority::Awaited
         } else if !self.set.has_min_isr() {
             CatchUpPriority::BelowMinIsr

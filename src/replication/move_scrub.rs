@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use super::leader::LeaderState;
 use super::replicator::{Replicator, Role, ShardStorage};
 use super::throttle::Quota;
-use thalweg_base::{ByteCount, Ticks, is_planted};
+use thalweg_base::{ByteCount, Ticks};
 use thalweg_cluster::{Metadata, ReplicaSet, SetId};
 use thalweg_journal::{Sequence, StreamId};
 use thalweg_log::Offset;
@@ -64,7 +64,7 @@ impl Pass {
         let partitions = &*storage.partitions;
         // Copying a log to an added replica reads all of it, and both sides note its damage. Unless
         // the leader has restarted since, another replica then has what its own disk has lost.
-        let is_single = set.target().len() == 1 && !is_planted("a single copy is not scrubbed");
+        let is_single = set.target().len() == 1;
         let has_second_copy = !set.adding().is_empty() && !is_single;
         let is_needed = |stream| !has_second_copy || partitions.may_have_forgotten_damage(stream);
         let ends = partitions.unscrubbed_ends(set.id);
@@ -90,7 +90,7 @@ impl MoveScrub {
         while pass.ends.pop_front_if(is_read).is_some() {}
         if pass.ends.is_empty() && pass.group <= storage.journal.flushed() {
             let second = self.bytes_per_second.saturating_mul(pass.speed);
-            if pass.read.0 <= second || is_planted("a move scrubs only once") {
+            if pass.read.0 <= second {
                 return true;
             }
             let is_slow = pass.read_before.is_some_and(|it| pass.read.0 > it.0 / 2);
@@ -134,7 +134,6 @@ impl Replicator {
         if std::mem::replace(&mut scrub.version, self.version) != self.version {
             storage.partitions.keep_scrubbed_in(|set| {
                 matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.moving.is_some())
-                    && !is_planted("a scrub starts again")
             });
         }
     }

@@ -8,7 +8,7 @@
 use super::isr::has_caught_up;
 use super::leader::LeaderState;
 use super::replicator::{Replicator, Role, ShardStorage};
-use thalweg_base::{NodeId, Span, Ticks, is_planted};
+use thalweg_base::{NodeId, Span, Ticks};
 use thalweg_cluster::{Command, ELASTIC_VERSION, Metadata, SetId};
 use thalweg_log::Partitions;
 
@@ -41,7 +41,7 @@ impl Replicator {
         }
         let partitions = &mut *storage.partitions;
         for stream in partitions.damaged_streams() {
-            if partitions.has_repairable_damage(stream) && !is_planted("a move ignores damage") {
+            if partitions.has_repairable_damage(stream) {
                 let set = partitions.set_of(stream);
                 ready.retain(|ready| Some(*ready) != set);
                 // The next pass includes the repaired records.
@@ -53,7 +53,7 @@ impl Replicator {
         let mut commands = Vec::new();
         for set in &ready {
             if let Some(Role::Leads(state)) = self.roles.get_mut(set)
-                && (is_planted("a move does not scrub") || self.move_scrub.poll(state, storage))
+                && self.move_scrub.poll(state, storage)
                 && are_gaps_confirmed(state, storage)
             {
                 state.completion_requested = Some(now);

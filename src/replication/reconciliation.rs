@@ -387,7 +387,7 @@ impl Replicator {
             self.refuse(from, (set, epoch));
             return Ok(());
         }
-        if !has_all_epochs && !is_planted("an older leader is trusted") {
+        if !has_all_epochs {
             let streams = unproven_under_older_leader(ends, storage);
             storage.partitions.note_unproven(set, &streams);
         }
@@ -420,8 +420,7 @@ fn check_truncation(
     let (mut is_committed, mut is_recovered) = (false, false);
     // A partition that has left the set may have grown since, under another leader.
     let is_in_set = |stream| storage.partitions.set_of(stream) == Some(set);
-    let is_checked = |stream| is_in_set(stream) || is_planted("a moved partition is compared");
-    for (stream, start, end) in ends.iter().filter(|it| is_checked(it.0)) {
+    for (stream, start, end) in ends.iter().filter(|it| is_in_set(it.0)) {
         let is_shown = storage.partitions.has_shown(*stream, *start.max(end));
         // Such a leader truncates the whole log if it has forgotten all its epochs. That does not
         // show that it has lost records.

@@ -11,7 +11,7 @@ use super::move_scrub::MoveScrub;
 use super::offline::OfflineReplicas;
 use super::set_index::SetIndex;
 use super::throttle::Throttle;
-use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
+use thalweg_base::{NodeId, Now, ShardId, Ticks};
 use thalweg_cluster::{
     LAST_COPY_VERSION, MIXED_SHARDS_VERSION, Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION,
     ReplicaSet, SetId, Uuid,
@@ -35,9 +35,6 @@ impl ShardStorage<'_> {
         // A follower's high watermark does not advance before log reconciliation.
         let newest = self.journal.newest_staged();
         let group = if leads { newest } else { Sequence(u64::MAX) };
-        if !leads && is_planted("truncation by HW") {
-            self.partitions.cut_unshown(self.journal, set.id);
-        }
         self.partitions.lead_set(set.id, leads);
         self.partitions.begin_set_epoch(set.id, set.epoch, group)
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_cluster::{Metadata, ReplicaSet, SetId, Topic};
 use thalweg_journal::StreamId;
 
@@ -68,9 +68,6 @@ impl ThrottledReplicas {
         stream: StreamId,
         follower: NodeId,
     ) -> bool {
-        if is_planted("a throttle ignores its lists") {
-            return true;
-        }
         let range = self.topics.range(..=stream).next_back();
         let Some((_, (_, lists_all))) = range.filter(|(_, (end, _))| stream < *end) else {
             return is_added(set, follower);

@@ -142,12 +142,10 @@ impl Shard {
         status.linked = linked.map(|(node, it)| (node, it.process)).collect();
         let nodes = self.cluster.as_mut();
         let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&status.voters, now));
-        // This check would mask the second planted bug.
-        let bugs = ["an unsure leader judges", "old producer state judges"];
-        status.is_unsure = !is_current && !bugs.into_iter().any(is_planted);
+        // This check would mask the planted bug.
+        status.is_unsure = !is_current && !is_planted("old producer state judges");
         // The second of two nodes does not vote, so the first alone can depose it.
-        let has_other_voter = status.voters.iter().any(|it| *it != self.config.node)
-            && (status.voters.len() > 1 || !is_planted("a single voter deposes nobody"));
+        let has_other_voter = status.voters.iter().any(|it| *it != self.config.node);
         status.was_current = self.metadata.quorum.was_current || is_current && has_other_voter;
         if status == self.metadata.quorum {
             return;

@@ -31,9 +31,9 @@ use self::storage::RaftStorage;
 use self::vote_guard::VoteGuard;
 use self::voters::removal;
 pub use self::voters::{Change, Voters};
+use thalweg_base::NodeId;
 use thalweg_base::liveness::{ELECTION_TICKS, HEARTBEAT_TICKS};
 use thalweg_base::scale::Limit;
-use thalweg_base::{NodeId, is_planted};
 
 /// After the leader is known to have exited, a node runs this many pre-vote rounds with each tick
 /// counting as `FAST_TICK`. The real vote has the usual timeout, because each vote needs a flush.
@@ -362,8 +362,7 @@ impl Quorum {
             messages: encoded(&ready.take_messages()),
             ..Step::default()
         };
-        let mut later = ready.take_persisted_messages();
-        step.messages.extend(planted_early_votes(&mut later));
+        let later = ready.take_persisted_messages();
         let entries = ready.take_entries();
         let must_sync = ready.must_sync();
         let store = self.node.mut_store();
@@ -389,9 +388,6 @@ impl Quorum {
             None => must_sync.then(|| store.step_record(&entries)),
         };
         self.node.advance_append_async(ready);
-        if is_planted("commit without own flush") && self.leads() {
-            self.node.on_persist_ready(step.number);
-        }
         step.committed = self.take_committed();
         self.note_applied();
         self.held_responses
@@ -407,12 +403,7 @@ impl Quorum {
     /// Returns newly committed entries, even if they are not yet durable locally, which the crate
     /// would wait for. A node with a hung disk must still learn the new leaders of its partitions.
     fn take_committed(&mut self) -> Vec<CommittedEntry> {
-        let log = &self.node.raft.raft_log;
-        let committed = if self.leads() && is_planted("speculative state shown") {
-            log.last_index()
-        } else {
-            log.committed
-        };
+        let committed = self.node.raft.raft_log.committed;
         let entries = self.node.store().between(self.applied, committed);
         entries.iter().map(|entry| self.apply(entry)).collect()
     }
@@ -498,14 +489,6 @@ impl Quorum {
         snapshot.data = data.into();
         store.snapshot = Some(snapshot);
     }
-}
-
-/// Removes and returns the votes that a planted bug sends before their flush.
-fn planted_early_votes(held: &mut Vec<Message>) -> Messages {
-    let is_early = |it: &mut Message| {
-        is_planted("vote not flushed") && it.msg_type == MessageType::MsgRequestVoteResponse
-    };
-    encoded(&Vec::from_iter(held.extract_if(.., is_early)))
 }
 
 fn to_committed(entry: &Entry) -> CommittedEntry {

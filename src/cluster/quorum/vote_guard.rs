@@ -99,7 +99,7 @@ impl Quorum {
         let is_pre_vote = kind == MessageType::MsgRequestPreVote;
         let term = message.term - u64::from(is_pre_vote);
         self.vote_guard.on_peer_term(from, term);
-        if self.leader().is_some() || is_planted("voters skip no random term") {
+        if self.leader().is_some() {
             self.vote_guard.skipped = 0;
         }
         let last = self.vote_guard.last_unsafe_term(self.voters());

@@ -4,7 +4,6 @@ use super::{Change, Command, In, NodeId, OF_CLIENT, Origin, Out, QuorumLog, Verd
 use crate::balance::BalanceCommand;
 use crate::encode::encode_change_after;
 use crate::metadata::Metadata;
-use thalweg_base::is_planted;
 
 impl QuorumLog {
     /// Returns the metadata as it will be once all of this controller's proposals are committed.
@@ -95,7 +94,6 @@ impl QuorumLog {
         let (command, known_version) = (client.command, client.known_version);
         let mut recent = [&self.recently_applied, &self.recently_proposed].into_iter();
         let has_conflict = recent.any(|it| it.conflicts_with(change, command, known_version));
-        (has_conflict || known_version < self.seen_since)
-            && !is_planted("an old reassignment is resent")
+        has_conflict || known_version < self.seen_since
     }
 }

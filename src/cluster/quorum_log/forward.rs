@@ -8,7 +8,7 @@ use super::{PROBE_RESPONSE, PROPOSE, PROPOSE_FOR_CLIENT};
 use crate::deadline::Deadline;
 use crate::decide::Refusal;
 use crate::replicate::LAST_COPY_VERSION;
-use thalweg_base::{Span, Ticks, is_planted};
+use thalweg_base::{Span, Ticks};
 
 /// A local command that has no result yet.
 pub(super) struct PendingCommand {
@@ -77,7 +77,7 @@ impl QuorumLog {
             sent_in_term: None,
             sent_as: Vec::new(),
             if_delayed: self.metadata().delayed(command),
-            deadline: deadline.filter(|_| !is_planted("commands have no deadline")),
+            deadline,
             confirmed_in_term: None,
         };
         if self.active_controller().is_none() {
@@ -140,7 +140,7 @@ impl QuorumLog {
     /// Marks all pending commands as unsent.
     pub(super) fn resend_commands(&mut self) {
         for pending in self.pending.values_mut() {
-            pending.sent_in_term.take_if(|_| !is_planted("no resend"));
+            pending.sent_in_term = None;
         }
     }
 

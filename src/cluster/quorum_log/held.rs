@@ -13,7 +13,7 @@ use super::recent::CommandId;
 use super::{ClientOrigin, Command, In, NodeId, Origin, Out, PROBE, QuorumLog, Refused, Verdict};
 use crate::deadline::DECISION_WAIT_MAX;
 use crate::replicate::LAST_COPY_VERSION;
-use thalweg_base::{Span, Ticks, is_planted};
+use thalweg_base::{Span, Ticks};
 
 /// A command that is decided this soon after its request was concurrent with all that overtook it.
 /// Two clients that change one resource at the same time both succeed.
@@ -187,9 +187,6 @@ impl QuorumLog {
 
     /// Returns the number of the last probe that enough voters for a commit have answered.
     fn probe_of_majority(&self) -> u64 {
-        if is_planted("a cut-off controller decides") {
-            return u64::MAX;
-        }
         let of_majority = |voters: Vec<NodeId>| {
             let answered = |node| self.held.answered.get(&node).copied().unwrap_or(0);
             let mut numbers: Vec<u64> = voters.into_iter().map(answered).collect();
@@ -204,10 +201,10 @@ impl QuorumLog {
     /// answered the probe `reached`.
     fn try_decide(&mut self, held: &HeldCommand, reached: u64) -> bool {
         let (mut origin, is_local) = (held.origin, held.origin.node == self.local_node);
-        let timing = match held.confirmed {
-            _ if is_local => self.local_timing(origin.id),
-            Some((timing, _)) if is_planted("a confirmation never expires") => Some(timing),
-            confirmed => confirmed.map(|(timing, at)| timing.after(self.now.since(at))),
+        let timing = if is_local {
+            self.local_timing(origin.id)
+        } else {
+            (held.confirmed).map(|(timing, at)| timing.after(self.now.since(at)))
         };
         let is_expired = timing.map_or(is_local, |it| it.left == Span(0));
         if is_expired || timing.is_none() && self.now.since(held.arrived) >= DECISION_WAIT_MAX {

@@ -3,7 +3,6 @@
 use super::{Command, In, Origin, Out, QuorumLog, Refused, Settlement, Verdict};
 use crate::decide::Refusal;
 use crate::placement::SETS_MISSING;
-use thalweg_base::is_planted;
 
 impl QuorumLog {
     /// Rejects a command on the controller, unless it only lacks replica sets. Its proposer creates
@@ -13,7 +12,7 @@ impl QuorumLog {
             return;
         };
         let version = known.version();
-        let lacks_sets = *refusal == SETS_MISSING && !is_planted("deleted sets stay missing");
+        let lacks_sets = *refusal == SETS_MISSING;
         let Some(sets) = lacks_sets.then(|| known.missing_sets(command)).flatten() else {
             return self.reject(origin, Verdict::Invalid);
         };

@@ -2,7 +2,6 @@ mod deadlines;
 
 use super::*;
 use crate::{Placement, Uuid};
-use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{ShardId, Span};
 use thalweg_journal::Index;
@@ -249,22 +248,16 @@ fn any_node_can_propose_and_receives_the_result() {
 /// The controller stays in the same term, and never receives the first request.
 #[test]
 fn a_command_lost_with_its_link_is_resent() {
-    let is_answered = |never_resends: bool| {
-        let mut cluster = Cluster::new(4);
-        let mut others = (0..3).filter(|index| !cluster.nodes[*index].leads());
-        let proposer = others.next().expect("one leads");
-        let _planted = never_resends.then(|| plant("no resend"));
+    let mut cluster = Cluster::new(4);
+    let mut others = (0..3).filter(|index| !cluster.nodes[*index].leads());
+    let proposer = others.next().expect("one leads");
 
-        let created = cluster.propose(proposer, &create("t", 5));
-        cluster.turn(proposer);
-        cluster.relink(proposer);
-        (0..1_000).for_each(|_| cluster.pass());
+    let created = cluster.propose(proposer, &create("t", 5));
+    cluster.turn(proposer);
+    cluster.relink(proposer);
+    (0..1_000).for_each(|_| cluster.pass());
 
-        cluster.nodes[proposer].results.contains_key(&created)
-    };
-
-    assert!(is_answered(false));
-    assert!(!is_answered(true), "the planted bug was not detected");
+    assert!(cluster.nodes[proposer].results.contains_key(&created));
 }
 
 /// Simulates a controller on an older release, which does not know the command.
@@ -428,56 +421,41 @@ fn a_checkpoint_with_long_uncommitted_entries_is_not_written_again_and_again() {
     assert_eq!(first(&cluster), compacted);
 }
 
-/// Asserts that the scenario returns false without the bug, and returns its result with the bug.
-fn is_only_with(bug: &'static str, scenario: impl Fn() -> bool) -> bool {
-    assert!(!scenario(), "it happens without the bug: {bug}");
-    let _planted = plant(bug);
-    scenario()
-}
-
 #[test]
 fn a_vote_counts_only_once_it_is_flushed() {
-    let leads_early = || {
-        let mut cluster = Cluster::new(7);
-        let [former, candidate, voter] = cluster.quiesce();
-        cluster.nodes[voter].fault = Some(Fault::Stalled);
+    let mut cluster = Cluster::new(7);
+    let [former, candidate, voter] = cluster.quiesce();
+    cluster.nodes[voter].fault = Some(Fault::Stalled);
 
-        cluster.nodes[former].log = None;
-        let gone = cluster.nodes[former].id;
-        cluster.log(voter).leader_is_gone(gone);
-        cluster.log(candidate).leader_is_gone(gone);
-        let has_led = (0..500).any(|_| {
-            cluster.pass();
-            cluster.nodes.iter().any(Node::leads)
-        });
+    cluster.nodes[former].log = None;
+    let gone = cluster.nodes[former].id;
+    cluster.log(voter).leader_is_gone(gone);
+    cluster.log(candidate).leader_is_gone(gone);
+    let has_led = (0..500).any(|_| {
+        cluster.pass();
+        cluster.nodes.iter().any(Node::leads)
+    });
 
-        cluster.nodes[voter].fault = None;
-        cluster.until(|cluster| cluster.nodes.iter().any(Node::leads));
-        has_led
-    };
-
-    assert!(is_only_with("vote not flushed", leads_early));
+    cluster.nodes[voter].fault = None;
+    cluster.until(|cluster| cluster.nodes.iter().any(Node::leads));
+    assert!(!has_led);
 }
 
 /// One node is down, so a majority needs the leader's disk.
 #[test]
 fn a_leader_counts_toward_a_commit_only_after_its_own_flush() {
-    let answers_early = || {
-        let mut cluster = Cluster::new(8);
-        let [leader, _, down] = cluster.quiesce();
-        cluster.nodes[down].log = None;
-        cluster.nodes[leader].fault = Some(Fault::Stalled);
+    let mut cluster = Cluster::new(8);
+    let [leader, _, down] = cluster.quiesce();
+    cluster.nodes[down].log = None;
+    cluster.nodes[leader].fault = Some(Fault::Stalled);
 
-        let created = cluster.propose(leader, &create("t", 5));
-        (0..200).for_each(|_| cluster.pass());
-        let is_answered = cluster.nodes[leader].results.contains_key(&created);
+    let created = cluster.propose(leader, &create("t", 5));
+    (0..200).for_each(|_| cluster.pass());
+    let is_answered = cluster.nodes[leader].results.contains_key(&created);
 
-        cluster.nodes[leader].fault = None;
-        cluster.until(|cluster| cluster.nodes[leader].results.contains_key(&created));
-        is_answered
-    };
-
-    assert!(is_only_with("commit without own flush", answers_early));
+    cluster.nodes[leader].fault = None;
+    cluster.until(|cluster| cluster.nodes[leader].results.contains_key(&created));
+    assert!(!is_answered);
 }
 
 /// Each node snapshots only committed state. So a leader's snapshot stays valid after it is

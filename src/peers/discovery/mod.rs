@@ -20,7 +20,7 @@ use crate::failure_detector::Contact;
 use crate::hello::{HandshakeError, Hello, Proof, Purpose};
 use crate::{Context, LinkEvent, Peers};
 use thalweg_base::liveness::QUERY_INTERVAL;
-use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
+use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::roster::{Admission, JoinRequest};
@@ -101,7 +101,7 @@ impl Peers {
     pub(crate) fn is_former_node(&self, hello: &Hello) -> bool {
         let generation = self.discovery.addresses.removals().generation(hello.from);
         let is_older = hello.has_quorum && hello.generation < generation;
-        self.is_removed(hello.from) || is_older && !is_planted("a removed disk returns")
+        self.is_removed(hello.from) || is_older
     }
 
     /// Records that this node, as the controller, completes the removal of a node.
@@ -114,8 +114,7 @@ impl Peers {
     /// knows this, and a later one admits the node.
     fn may_take_id(&self, it: &Announcement, now: Ticks) -> bool {
         let removed_at = self.discovery.removed_at.get(&it.from);
-        let ran_before = removed_at.is_some_and(|at| it.uptime > Some(now.since(*at).0))
-            && !is_planted("an empty node undoes its removal");
+        let ran_before = removed_at.is_some_and(|at| it.uptime > Some(now.since(*at).0));
         it.cluster.is_empty() && self.discovery.may_reuse_ids && !ran_before
     }
 
@@ -180,7 +179,7 @@ impl Peers {
         }
         // The list that a joining node gets also has the ids that are only reserved.
         let is_registered = metadata.is_some_and(|it| it.member(self.local_node).is_some());
-        let is_outdated = self.config.joins && is_registered && !is_planted("reserved ids count");
+        let is_outdated = self.config.joins && is_registered;
         let are_expected = self.config.role == Role::Combined && !is_outdated;
         (self.discovery.addresses).update(&self.config.peers, are_expected)
     }

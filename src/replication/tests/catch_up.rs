@@ -47,7 +47,7 @@ fn a_returning_node_catches_up_on_internal_topics_first() {
 
         cluster.assert_overtakes(roles, internal);
     }
-    run_scenario(scenario, &["catch-up has no priority"]);
+    run_scenario(scenario, &[]);
 }
 
 /// Producers wait for the follower in that set, and after 1.5 s it would leave that ISR too.
@@ -77,5 +77,5 @@ fn a_follower_catches_up_first_where_it_is_in_the_isr() {
 
         cluster.assert_overtakes(roles, awaited);
     }
-    run_scenario(scenario, &["catch-up has no priority"]);
+    run_scenario(scenario, &[]);
 }

@@ -168,7 +168,7 @@ fn a_throttled_move_delays_no_repair_of_another_set() {
         cluster.configure_brokers(&[]);
         cluster.delete(&["idle", "busy"]);
     }
-    run_scenario(scenario, &["a throttle ignores its lists"]);
+    run_scenario(scenario, &[]);
 }
 
 #[test]
@@ -200,5 +200,5 @@ fn repairs_go_before_moves_and_sets_below_their_minimum_first() {
         }
         cluster.delete(&["short", "blocked"]);
     }
-    run_scenario(scenario, &["catch-up has no priority"]);
+    run_scenario(scenario, &[]);
 }

@@ -101,77 +101,58 @@ impl Cluster {
 
 #[test]
 fn a_node_without_a_controller_refuses_a_command_and_never_sends_it() {
-    let runs_later = || {
-        let mut cluster = cluster();
-        cluster.run_without(Span::seconds(2), 2);
+    let mut cluster = cluster();
+    cluster.run_without(Span::seconds(2), 2);
 
-        let token = cluster.request(2, &set("late"));
-        cluster.run_without(Span::millis(5_100), 2);
-        let result = cluster.nodes[2].results.get(&token).cloned();
-        cluster.relink(2);
+    let token = cluster.request(2, &set("late"));
+    cluster.run_without(Span::millis(5_100), 2);
+    let result = cluster.nodes[2].results.get(&token).cloned();
+    cluster.relink(2);
 
-        let has_run = cluster.value().is_some();
-        assert_eq!(result, (!has_run).then_some(Err(Refusal::NoController)));
-        has_run
-    };
-
-    assert!(is_only_with("commands have no deadline", runs_later));
+    assert_eq!(cluster.value(), None);
+    assert_eq!(result, Some(Err(Refusal::NoController)));
 }
 
 #[test]
 fn a_command_that_is_stuck_in_a_connection_until_its_deadline_never_runs() {
-    let runs_later = || {
-        let mut cluster = cluster();
+    let mut cluster = cluster();
 
-        cluster.request_within(Span::seconds(1), 2, &set("late"));
-        let stuck = cluster.run_holding(Span::seconds(1), |from, _, _| from == 2);
-        assert!(stuck.iter().any(|(_, _, message)| message[0] != RAFT));
-        cluster.messages = stuck;
+    cluster.request_within(Span::seconds(1), 2, &set("late"));
+    let stuck = cluster.run_holding(Span::seconds(1), |from, _, _| from == 2);
+    assert!(stuck.iter().any(|(_, _, message)| message[0] != RAFT));
+    cluster.messages = stuck;
 
-        cluster.value().is_some()
-    };
-
-    assert!(is_only_with("commands have no deadline", runs_later));
+    assert_eq!(cluster.value(), None);
 }
 
 #[test]
 fn a_confirmation_that_arrives_after_the_deadline_does_not_count() {
-    let runs_later = || {
-        let mut cluster = cluster();
-        let is_confirmation = |from, _, kind| from == 2 && kind == PROBE_RESPONSE;
+    let mut cluster = cluster();
+    let is_confirmation = |from, _, kind| from == 2 && kind == PROBE_RESPONSE;
 
-        let token = cluster.request_within(Span::seconds(1), 2, &set("late"));
-        let mut stuck = cluster.run_holding(Span::millis(1_100), is_confirmation);
-        assert_eq!(cluster.result(2, token), Err(Refusal::TimedOut));
-        let (from, _, first) = stuck.remove(0);
-        assert_eq!(cluster.log(0).on_message(from, &first), Ok(()));
-        cluster.run_holding(Span::millis(100), is_confirmation);
+    let token = cluster.request_within(Span::seconds(1), 2, &set("late"));
+    let mut stuck = cluster.run_holding(Span::millis(1_100), is_confirmation);
+    assert_eq!(cluster.result(2, token), Err(Refusal::TimedOut));
+    let (from, _, first) = stuck.remove(0);
+    assert_eq!(cluster.log(0).on_message(from, &first), Ok(()));
+    cluster.run_holding(Span::millis(100), is_confirmation);
 
-        cluster.value().is_some()
-    };
-
-    assert!(is_only_with("a confirmation never expires", runs_later));
+    assert_eq!(cluster.value(), None);
 }
 
 /// The controller would have the longest log, and so be elected again.
 #[test]
 fn a_controller_that_is_cut_off_appends_nothing_that_could_be_committed_later() {
-    let runs_later = || {
-        let mut cluster = cluster();
+    let mut cluster = cluster();
 
-        let token = cluster.request(0, &set("late"));
-        cluster.run_holding(Span::seconds(30), |_, _, _| true);
-        let result = cluster.result(0, token);
-        cluster.run_without(Span::seconds(5), 2);
-        cluster.relink(2);
+    let token = cluster.request(0, &set("late"));
+    cluster.run_holding(Span::seconds(30), |_, _, _| true);
+    let result = cluster.result(0, token);
+    cluster.run_without(Span::seconds(5), 2);
+    cluster.relink(2);
 
-        let has_run = cluster.value().is_some();
-        let expected = [Refusal::NoController, Refusal::TimedOut];
-        assert_eq!(result.as_ref(), Err(&expected[usize::from(has_run)]));
-        has_run
-    };
-
-    assert!(is_only_with("a cut-off controller decides", runs_later));
+    assert_eq!(cluster.value(), None);
+    assert_eq!(result, Err(Refusal::NoController));
 }
 
 /// The command has reached the next controller or has not, depending on the moment of the failure.
@@ -197,30 +178,24 @@ fn a_command_survives_a_change_of_the_controller_at_any_moment_and_runs_once() {
 #[test]
 fn a_delayed_command_does_not_undo_a_later_one_and_runs_if_that_changed_something_else() {
     for (is_resent, has_election) in [(false, false), (true, false), (true, true)] {
-        let is_undone = || {
-            let mut cluster = cluster();
-            let old = cluster.request(2, &set("old"));
-            let other = cluster.request(2, &create("t", 5));
-            let is_command = |from, _, kind| from == 2 && kind != RAFT;
-            let mut stuck = cluster.run_holding(Span::millis(300), is_command);
-            let new = cluster.request(1, &set("new"));
-            stuck.extend(cluster.run_holding(Span::millis(300), is_command));
-            assert_eq!(cluster.result(1, new), Ok(()));
+        let mut cluster = cluster();
+        let old = cluster.request(2, &set("old"));
+        let other = cluster.request(2, &create("t", 5));
+        let is_command = |from, _, kind| from == 2 && kind != RAFT;
+        let mut stuck = cluster.run_holding(Span::millis(300), is_command);
+        let new = cluster.request(1, &set("new"));
+        stuck.extend(cluster.run_holding(Span::millis(300), is_command));
+        assert_eq!(cluster.result(1, new), Ok(()));
 
-            match (is_resent, has_election) {
-                (_, true) => drop(cluster.run_without(Span::seconds(3), 0)),
-                (true, _) => cluster.relink(2),
-                _ => cluster.messages.extend(stuck),
-            }
+        match (is_resent, has_election) {
+            (_, true) => drop(cluster.run_without(Span::seconds(3), 0)),
+            (true, _) => cluster.relink(2),
+            _ => cluster.messages.extend(stuck),
+        }
 
-            let is_undone = cluster.value().as_deref() == Some("old");
-            let refusal = (!is_undone).then_some(Refusal::Superseded);
-            assert_eq!(cluster.result(2, old).err(), refusal);
-            assert_eq!(cluster.result(2, other), Ok(()));
-            is_undone
-        };
-
-        assert!(is_only_with("an old reassignment is resent", is_undone));
+        assert_ne!(cluster.value().as_deref(), Some("old"));
+        assert_eq!(cluster.result(2, old), Err(Refusal::Superseded));
+        assert_eq!(cluster.result(2, other), Ok(()));
     }
 }
 

@@ -49,11 +49,7 @@ fn kept(cluster: &mut Cluster) -> usize {
 
 #[test]
 fn a_broker_with_a_shorter_default_retention_deletes_nothing_that_the_others_keep() {
-    let outcomes = [NODES, NODES - 1];
-
-    check("a leader applies only its defaults", outcomes, || {
-        kept(&mut with_one_short_retention())
-    });
+    assert_eq!(kept(&mut with_one_short_retention()), NODES);
 }
 
 #[test]

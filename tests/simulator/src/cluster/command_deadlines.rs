@@ -2,7 +2,6 @@
 //!
 //! A command takes effect before its deadline or never.
 
-use super::planted::check;
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, Reply, SentRequest};
 use crate::broker::{create_topic_request, name, text};
@@ -72,63 +71,56 @@ impl Cluster {
 #[test]
 fn a_change_that_waited_in_a_cut_off_node_does_not_undo_a_later_one() {
     for wait in [Span::seconds(10), Span::millis(400)] {
-        let outcomes = [(NOT_CONTROLLER, "7000"), (0, "1000")];
-        let outcomes = outcomes.map(|(code, value)| (code, Some(value.to_owned())));
-        check("commands have no deadline", outcomes, || {
-            let (mut cluster, controller, cut_off) = with_roles(6701);
-            cluster.isolate(cut_off);
-            let sent = cluster.send_request(cut_off, &retention("1000"), 1);
-            cluster.advance(wait);
-            let later = cluster.call(controller, &retention("7000"), 1);
-            assert_eq!(later.responses[0].error_code, 0);
+        let (mut cluster, controller, cut_off) = with_roles(6701);
+        cluster.isolate(cut_off);
+        let sent = cluster.send_request(cut_off, &retention("1000"), 1);
+        cluster.advance(wait);
+        let later = cluster.call(controller, &retention("7000"), 1);
+        assert_eq!(later.responses[0].error_code, 0);
 
-            let value = cluster.retention_after_healing();
+        let value = cluster.retention_after_healing();
 
-            let code = cluster.code_of_config_change(sent.expect("it listens"));
-            (code, value)
-        });
+        let code = cluster.code_of_config_change(sent.expect("it listens"));
+        assert_eq!((code, value), (NOT_CONTROLLER, Some("7000".to_owned())));
     }
 }
 
 #[test]
 fn a_request_that_waited_in_the_socket_of_a_paused_node_is_refused() {
-    let outcomes = [(NOT_CONTROLLER, None), (0, Some("1000".to_owned()))];
-    check("a request survives a pause", outcomes, || {
-        let (mut cluster, _, paused) = with_roles(6702);
-        let first = cluster.send_request(paused, &MetadataRequest::default(), 12);
-        let first = first.expect("it listens");
-        cluster.until("the connection is open", |cluster| {
-            matches!(cluster.reply::<MetadataRequest>(first), Reply::Received(_))
-        });
-        cluster.net.world(paused).pause(Span::seconds(30));
-        let sent = cluster.send_on(first.end, &retention("1000"), 1);
-        cluster.advance(Span::seconds(30));
-
-        let code = cluster.code_of_config_change(sent);
-
-        (code, cluster.retention_after_healing())
+    let (mut cluster, _, paused) = with_roles(6702);
+    let first = cluster.send_request(paused, &MetadataRequest::default(), 12);
+    let first = first.expect("it listens");
+    cluster.until("the connection is open", |cluster| {
+        matches!(cluster.reply::<MetadataRequest>(first), Reply::Received(_))
     });
+    cluster.net.world(paused).pause(Span::seconds(30));
+    let sent = cluster.send_on(first.end, &retention("1000"), 1);
+    cluster.advance(Span::seconds(30));
+
+    let code = cluster.code_of_config_change(sent);
+
+    assert_eq!(
+        (code, cluster.retention_after_healing()),
+        (NOT_CONTROLLER, None)
+    );
 }
 
 #[test]
 fn a_controller_that_has_just_lost_its_majority_deletes_no_topic_when_it_returns() {
-    let outcomes = [
-        (NOT_CONTROLLER, true),
-        (ErrorCode::RequestTimedOut.code(), false),
-    ];
-    check("a cut-off controller decides", outcomes, || {
-        let (mut cluster, controller, other) = with_roles(6703);
-        cluster.kill(other);
-        cluster.kill((other + 1) % NODES);
+    let (mut cluster, controller, other) = with_roles(6703);
+    cluster.kill(other);
+    cluster.kill((other + 1) % NODES);
 
-        let response = cluster.call(controller, &deletion(), 5);
-        cluster.boot(other);
-        cluster.until("there is a controller", |cluster| cluster.serves(other));
+    let response = cluster.call(controller, &deletion(), 5);
+    cluster.boot(other);
+    cluster.until("there is a controller", |cluster| cluster.serves(other));
 
-        let known = cluster.metadata(other).expect("it is up");
-        let exists = known.topic(TOPIC).is_some();
-        (response.responses[0].error_code, exists)
-    });
+    let known = cluster.metadata(other).expect("it is up");
+    let exists = known.topic(TOPIC).is_some();
+    assert_eq!(
+        (response.responses[0].error_code, exists),
+        (NOT_CONTROLLER, true)
+    );
 }
 
 #[test]

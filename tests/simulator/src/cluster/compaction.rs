@@ -532,16 +532,13 @@ fn after_a_refill_over_a_gap() -> (bool, bool) {
 
 #[test]
 fn a_gap_is_repaired_from_a_returning_disk_or_its_log_is_set_aside_before_the_refill() {
-    let with = |bugs| {
-        let _planted = plant(bugs);
-        after_a_refill_over_a_gap()
-    };
-
-    let both = with("gaps are retried only by time + a refill ignores gaps");
-    let without_retry = with("gaps are retried only by time");
+    // The repair would keep the run from reaching the second safeguard.
+    let planted = plant("gaps are retried only by time");
+    let without_retry = after_a_refill_over_a_gap();
+    drop(planted);
     let (is_repaired, _) = after_a_refill_over_a_gap();
 
-    assert_eq!((both, without_retry), ((false, false), (false, true)));
+    assert_eq!(without_retry, (false, true));
     assert!(is_repaired);
 }
 

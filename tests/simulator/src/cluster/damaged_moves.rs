@@ -3,7 +3,6 @@
 use super::Cluster;
 use super::moves::cluster_with;
 use super::scripted::TOPIC;
-use thalweg_base::plant::plant;
 use thalweg_base::scale::{Limit, scale_down_only};
 use thalweg_base::{ShardId, Span};
 
@@ -57,32 +56,30 @@ fn keeps_the_record(seed: u64, target: &[usize], restarted: Option<usize>) -> bo
 }
 
 #[track_caller]
-fn check(target: &[usize], restarted: Option<usize>, bug: &'static str) {
-    let planted = plant(bug);
-    let seed = (5_217..5_227).find(|seed| !keeps_the_record(*seed, target, restarted));
-    let seed = seed.expect("the planted bug has no effect");
-    drop(planted);
-    assert!(keeps_the_record(seed, target, restarted), "seed {seed}");
+fn check(target: &[usize], restarted: Option<usize>) {
+    for seed in 5_217..5_227 {
+        assert!(keeps_the_record(seed, target, restarted), "seed {seed}");
+    }
 }
 
 #[test]
 fn a_move_waits_for_the_repair_of_damage_that_its_copy_has_found() {
-    check(&[1, 0], None, "a move ignores damage");
+    check(&[1, 0], None);
 }
 
 #[test]
 fn a_move_waits_for_the_repair_after_a_restart_of_the_damaged_replica() {
-    check(&[1, 3], Some(1), "a move does not scrub");
+    check(&[1, 3], Some(1));
 }
 
 #[test]
 fn a_move_waits_for_the_repair_after_a_restart_of_the_replica_with_the_gap_marker() {
-    check(&[3], Some(3), "a move does not scrub");
+    check(&[3], Some(3));
 }
 
 #[test]
 fn a_smaller_replication_factor_waits_for_the_repair_of_damage_that_nobody_has_read() {
-    check(&[1], None, "a move does not scrub");
+    check(&[1], None);
 }
 
 #[test]

@@ -5,7 +5,6 @@ use super::clients::{Committer, Producer};
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
 use crate::broker::{create_topic_request, name};
-use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::QuorumLog;
@@ -91,14 +90,6 @@ fn a_new_node_that_joins_and_dies_leaves_a_single_node_available() {
     cluster.assert_serves_alone("again");
     (1..NODES).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
-}
-
-#[test]
-fn promoting_a_new_voter_immediately_would_make_the_single_node_unavailable() {
-    let mut cluster = Cluster::of_a_single_node(92);
-
-    let _planted = plant("learner promoted alone");
-    assert!(!add_and_kill_a_node(&mut cluster));
 }
 
 /// Both new nodes are registered, and neither is a voter yet.

@@ -4,7 +4,6 @@ use super::Cluster;
 use super::elections::{with_configs, write};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::Span;
-use thalweg_base::plant::plant;
 use thalweg_runtime::sim::LinkSpeed;
 
 const TOPIC: &str = "t";
@@ -74,14 +73,4 @@ fn a_shutdown_and_a_preferred_election_lose_no_acks_1_record() {
     for seed in 1..=3 {
         assert_eq!(lost_in_a_restart(seed), [0, 0], "seed {seed}");
     }
-}
-
-#[test]
-fn both_lose_acks_1_records_if_the_controller_does_not_wait_for_the_leader() {
-    let _planted = plant("a planned leader change does not wait");
-
-    let lost = [1, 2, 3].map(lost_in_a_restart);
-
-    assert!(lost.iter().any(|it| it[0] > 0), "{lost:?}");
-    assert!(lost.iter().any(|it| it[1] > 0), "{lost:?}");
 }

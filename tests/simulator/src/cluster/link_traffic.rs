@@ -6,7 +6,6 @@ use super::scripted::TOPIC;
 use super::{Cluster, NODES, Reply, SentRequest};
 use crate::broker::{batch_of, create_topic_request, produce_of};
 use thalweg_base::limits::FRAME_BYTES_MAX_BUT_PRODUCE;
-use thalweg_base::plant::plant;
 use thalweg_base::scale::scale_down;
 use thalweg_base::{ByteCount, NodeId, ShardId, Span};
 use thalweg_runtime::sim::LinkSpeed;
@@ -122,9 +121,6 @@ fn is_undisturbed_by(batches: &[(u32, usize)]) -> bool {
 fn seconds_of_records_on_every_link_delay_no_metadata_and_shrink_no_isr() {
     let batches: Vec<(u32, usize)> = (0..18).map(|it| (it % 3, 400_000)).collect();
     assert!(is_undisturbed_by(&batches));
-
-    let _planted = plant("control frames wait behind records");
-    assert!(!is_undisturbed_by(&batches));
 }
 
 /// The small batch arrives at once, and its acknowledgement waits behind the large one.

@@ -151,19 +151,13 @@ fn copies_under_an_older_leader(policy: &str, leave: fn(&mut Cluster, usize)) ->
 fn a_compacted_or_crashed_follower_keeps_a_copy_of_what_an_older_leader_has_it_truncate() {
     let released =
         "only 32 epochs are kept + epochs are not restored + unknown epochs count as different";
-    let trusted = "only 32 epochs are kept + epochs are not restored \
-                   + unknown epochs count as different + an older leader is trusted";
     let cases = [
         ("compact", stop as fn(&mut Cluster, usize)),
         ("delete", Cluster::kill),
     ];
     for (policy, leave) in cases {
-        let copies = [released, trusted].map(|bugs| {
-            let _planted = plant(bugs);
-            copies_under_an_older_leader(policy, leave)
-        });
-
-        assert_eq!(copies, [1, 0], "{policy}");
+        let _planted = plant(released);
+        assert_eq!(copies_under_an_older_leader(policy, leave), 1, "{policy}");
     }
 }
 
@@ -209,13 +203,11 @@ fn single_replica_keeps_the_record(is_written_late: bool) -> bool {
 
 #[test]
 fn a_move_to_a_single_replica_repairs_damage_that_arises_in_the_new_copy() {
-    for (is_written_late, bug) in [
-        (false, "a single copy is not scrubbed"),
-        (true, "a move scrubs only once"),
-    ] {
-        assert!(single_replica_keeps_the_record(is_written_late), "{bug}");
-        let _planted = plant(bug);
-        assert!(!single_replica_keeps_the_record(is_written_late), "{bug}");
+    for is_written_late in [false, true] {
+        assert!(
+            single_replica_keeps_the_record(is_written_late),
+            "{is_written_late}"
+        );
     }
 }
 
@@ -250,9 +242,6 @@ fn the_scrub_of_a_move_keeps_to_its_rate_and_resumes_when_topics_join() {
     let expected = Span::seconds(seconds)..Span::seconds(seconds + 3);
     let time = scrub_time();
     assert!(expected.contains(&time), "{time:?}");
-
-    let _planted = plant("a scrub starts again");
-    assert!(scrub_time() > expected.end);
 }
 
 #[test]

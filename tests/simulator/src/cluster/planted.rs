@@ -94,17 +94,14 @@ impl Cluster {
 
 #[test]
 fn a_topic_creation_is_not_acknowledged_before_a_majority_has_it() {
-    let bugs = "speculative state shown + a cut-off controller decides";
-    check(bugs, [false, true], || {
-        let mut cluster = Cluster::formed(401);
-        let leader = cluster.controller_node();
+    let mut cluster = Cluster::formed(401);
+    let leader = cluster.controller_node();
 
-        cluster.isolate(leader);
-        let request = create_topic_request("known-to-one", 1, &[]);
-        let response = cluster.call_within(Span::seconds(8), leader, &request, 7);
+    cluster.isolate(leader);
+    let request = create_topic_request("known-to-one", 1, &[]);
+    let response = cluster.call_within(Span::seconds(8), leader, &request, 7);
 
-        response.is_some_and(|response| response.topics[0].error_code == 0)
-    });
+    assert!(!response.is_some_and(|response| response.topics[0].error_code == 0));
 }
 
 /// Two disks are rolled back, and the third loses only its metadata.
@@ -139,50 +136,47 @@ fn a_disk_keeps_records_that_the_metadata_does_not_know_yet() {
 /// the metadata on its shard 0.
 #[test]
 fn a_cluster_recovers_from_a_node_whose_records_are_ahead_of_its_metadata() {
-    check("a recovery gives streams again", [true, false], || {
-        let mut cluster = Cluster::start_with(432, 2);
-        cluster.until_healthy();
-        cluster.create_topic(0, TOPIC, 1);
-        cluster.produce("one");
-        cluster.advance(Span::seconds(1));
-        let behind = cluster.snapshot_disk(0);
-        let forgotten = topic_with_records(&mut cluster, "forgotten");
-        let metadata = cluster.metadata(0).expect("it is up");
-        let (from, to) = (metadata.cluster_id().to_owned(), "another".to_owned());
+    let mut cluster = Cluster::start_with(432, 2);
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, 1);
+    cluster.produce("one");
+    cluster.advance(Span::seconds(1));
+    let behind = cluster.snapshot_disk(0);
+    let forgotten = topic_with_records(&mut cluster, "forgotten");
+    let metadata = cluster.metadata(0).expect("it is up");
+    let (from, to) = (metadata.cluster_id().to_owned(), "another".to_owned());
 
-        (0..NODES).for_each(|node| cluster.kill(node));
-        *cluster.net.world(0).disk(ShardId::ZERO) = behind;
-        for node in 1..NODES {
-            cluster.wipe(node);
-            *cluster.net.world(node).disk(ShardId(1)) = SimDisk::new(1, DiskFaults::NONE);
-        }
-        cluster.recovery = Some((
-            0,
-            Recovery {
-                from,
-                to,
-                ..Recovery::default()
-            },
-        ));
-        cluster.may_exit.push(0);
-        (0..NODES).for_each(|node| cluster.boot(node));
-        cluster.until("the cluster is healthy or node 0 exits", |cluster| {
-            cluster.is_healthy() || !cluster.is_up(0)
-        });
-        if !cluster.is_up(0) {
-            return false;
-        }
-
-        let newest = topic_with_records(&mut cluster, "newest");
-        assert!(newest.iter().min() > forgotten.iter().max(), "{newest:?}");
-        // Restart, to read back what the recovery wrote.
-        cluster.kill(0);
-        cluster.boot(0);
-        cluster.until_healthy();
-        let leader = cluster.leader(0, TOPIC, 0).expect("it is led");
-        let read = cluster.call(leader, &fetch_of(&[(TOPIC, 0, 0)], 1_000, 1), 11);
-        values_in(read.responses[0].partitions[0].records.as_ref()) == [b"one"]
+    (0..NODES).for_each(|node| cluster.kill(node));
+    *cluster.net.world(0).disk(ShardId::ZERO) = behind;
+    for node in 1..NODES {
+        cluster.wipe(node);
+        *cluster.net.world(node).disk(ShardId(1)) = SimDisk::new(1, DiskFaults::NONE);
+    }
+    cluster.recovery = Some((
+        0,
+        Recovery {
+            from,
+            to,
+            ..Recovery::default()
+        },
+    ));
+    cluster.may_exit.push(0);
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until("the cluster is healthy or node 0 exits", |cluster| {
+        cluster.is_healthy() || !cluster.is_up(0)
     });
+    assert!(cluster.is_up(0));
+
+    let newest = topic_with_records(&mut cluster, "newest");
+    assert!(newest.iter().min() > forgotten.iter().max(), "{newest:?}");
+    // Restart, to read back what the recovery wrote.
+    cluster.kill(0);
+    cluster.boot(0);
+    cluster.until_healthy();
+    let leader = cluster.leader(0, TOPIC, 0).expect("it is led");
+    let read = cluster.call(leader, &fetch_of(&[(TOPIC, 0, 0)], 1_000, 1), 11);
+    let values = values_in(read.responses[0].partitions[0].records.as_ref());
+    assert_eq!(values, [b"one"]);
 }
 
 /// Creates a topic on all shards with one record per partition, and returns its streams.
@@ -202,54 +196,48 @@ fn topic_with_records(cluster: &mut Cluster, topic: &str) -> Vec<StreamId> {
 /// A follower learns the high watermark only after the records are committed.
 #[test]
 fn a_follower_does_not_truncate_to_its_high_watermark_on_a_leader_change() {
-    let outcomes = [texts(&["one", "two", "three"]), texts(&["one", "three"])];
-    check("truncation by HW", outcomes, || {
-        let (mut cluster, first) = with_topic(402);
-        let stream = cluster.place(TOPIC, 0).stream;
-        cluster.produce("one");
-        cluster.advance(Span::seconds(1));
-        cluster.produce("two");
+    let (mut cluster, first) = with_topic(402);
+    let stream = cluster.place(TOPIC, 0).stream;
+    cluster.produce("one");
+    cluster.advance(Span::seconds(1));
+    cluster.produce("two");
 
-        cluster.kill(first);
-        let others = [(first + 1) % NODES, (first + 2) % NODES];
-        let mut next = first;
-        cluster.poll_until("the last one knows who leads next", |cluster| {
-            let leaders = others.map(|node| cluster.leader(node, TOPIC, 0));
-            next = leaders[0].unwrap_or(first);
-            next != first && leaders[0] == leaders[1]
-        });
-        cluster.kill(next);
-        cluster.boot(first);
-        cluster.produce("three");
-        cluster.boot(next);
-        cluster.until_healthy();
-
-        // The retry after the preferred replica's return may repeat the last record.
-        let mut stored = cluster.texts_on_disk(next, stream);
-        stored.dedup();
-        stored
+    cluster.kill(first);
+    let others = [(first + 1) % NODES, (first + 2) % NODES];
+    let mut next = first;
+    cluster.poll_until("the last one knows who leads next", |cluster| {
+        let leaders = others.map(|node| cluster.leader(node, TOPIC, 0));
+        next = leaders[0].unwrap_or(first);
+        next != first && leaders[0] == leaders[1]
     });
+    cluster.kill(next);
+    cluster.boot(first);
+    cluster.produce("three");
+    cluster.boot(next);
+    cluster.until_healthy();
+
+    // The retry after the preferred replica's return may repeat the last record.
+    let mut stored = cluster.texts_on_disk(next, stream);
+    stored.dedup();
+    assert_eq!(stored, texts(&["one", "two", "three"]));
 }
 
 #[test]
 fn an_out_of_sync_replica_is_not_elected_even_if_it_is_the_only_one_running() {
-    let outcomes = [texts(&["one", "two"]), texts(&["one"])];
-    check("stale ISR elected", outcomes, || {
-        let mut cluster = Cluster::formed(403);
-        cluster.create_on("t", &[0, 1], "1");
-        let stream = cluster.place("t", 0).stream;
-        assert_eq!(cluster.append(0, "t", "one"), 0);
-        cluster.kill(1);
-        assert_eq!(cluster.append(0, "t", "two"), 0);
+    let mut cluster = Cluster::formed(403);
+    cluster.create_on("t", &[0, 1], "1");
+    let stream = cluster.place("t", 0).stream;
+    assert_eq!(cluster.append(0, "t", "one"), 0);
+    cluster.kill(1);
+    assert_eq!(cluster.append(0, "t", "two"), 0);
 
-        cluster.kill(0);
-        cluster.boot(1);
-        cluster.advance(Span::seconds(4));
-        cluster.boot(0);
-        cluster.until_healthy();
+    cluster.kill(0);
+    cluster.boot(1);
+    cluster.advance(Span::seconds(4));
+    cluster.boot(0);
+    cluster.until_healthy();
 
-        cluster.texts_on_disk(0, stream)
-    });
+    assert_eq!(cluster.texts_on_disk(0, stream), texts(&["one", "two"]));
 }
 
 #[test]

@@ -32,28 +32,28 @@ fn delayed_by(millis: u64) -> LinkSpeed {
 /// Only the first of two nodes votes, so it alone can depose the second.
 #[test]
 fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
-    let outcomes = [ErrorCode::NotLeaderOrFollower.code(), 0];
-    check("a single voter deposes nobody", outcomes, || {
-        let mut cluster = cluster_with(1_001, 2, &[1, 0], &[("min.insync.replicas", "1")]);
-        cluster.advance(Span::seconds(1));
-        assert_eq!(cluster.leader(0, TOPIC, 0), Some(1));
-        let resumed = cluster.net.now() + Span::seconds(4);
-        cluster.net.world(1).pause(Span::seconds(4));
-        cluster.isolate(1);
-        cluster.until("the first leads", |it| it.leader(0, TOPIC, 0) == Some(0));
-        assert_eq!(cluster.produce_within(Span::seconds(1), 0, "new"), Some(0));
-        // For 200 ms after a pause, a node refuses such requests in any case.
-        cluster.advance((resumed + Span::millis(300)).since(cluster.net.now()));
+    let mut cluster = cluster_with(1_001, 2, &[1, 0], &[("min.insync.replicas", "1")]);
+    cluster.advance(Span::seconds(1));
+    assert_eq!(cluster.leader(0, TOPIC, 0), Some(1));
+    let resumed = cluster.net.now() + Span::seconds(4);
+    cluster.net.world(1).pause(Span::seconds(4));
+    cluster.isolate(1);
+    cluster.until("the first leads", |it| it.leader(0, TOPIC, 0) == Some(0));
+    assert_eq!(cluster.produce_within(Span::seconds(1), 0, "new"), Some(0));
+    // For 200 ms after a pause, a node refuses such requests in any case.
+    cluster.advance((resumed + Span::millis(300)).since(cluster.net.now()));
 
-        let latest = ListOffsetsPartition::default().with_timestamp(-1);
-        let topic = ListOffsetsTopic::default()
-            .with_name(name(TOPIC))
-            .with_partitions(vec![latest]);
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_topics(vec![topic]);
-        cluster.call(1, &request, 3).topics[0].partitions[0].error_code
-    });
+    let latest = ListOffsetsPartition::default().with_timestamp(-1);
+    let topic = ListOffsetsTopic::default()
+        .with_name(name(TOPIC))
+        .with_partitions(vec![latest]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic]);
+    assert_eq!(
+        cluster.call(1, &request, 3).topics[0].partitions[0].error_code,
+        ErrorCode::NotLeaderOrFollower.code()
+    );
 }
 
 /// The member may have left at an earlier coordinator, whose record can still be committed. Another
@@ -84,25 +84,22 @@ fn a_member_that_joins_again_gets_no_assignment_while_nothing_can_be_committed()
 /// deletes them before the request reaches it.
 #[test]
 fn a_topic_is_created_although_its_replica_sets_were_deleted_meanwhile() {
-    let outcomes = [0, ErrorCode::InvalidReplicaAssignment.code()];
-    check("deleted sets stay missing", outcomes, || {
-        let mut cluster = Cluster::formed(1_003);
-        let controller = cluster.controller_node();
-        let node = (controller + 1) % cluster.nodes;
-        let mut creation = create_topic_request(TOPIC, 1, &[]);
-        creation.topics[0].replication_factor = 2;
-        assert_eq!(cluster.call(node, &creation, 7).topics[0].error_code, 0);
-        let deletion = DeleteTopicsRequest::default()
-            .with_topic_names(vec![name(TOPIC)])
-            .with_timeout_ms(10_000);
-        assert_eq!(cluster.call(node, &deletion, 5).responses[0].error_code, 0);
+    let mut cluster = Cluster::formed(1_003);
+    let controller = cluster.controller_node();
+    let node = (controller + 1) % cluster.nodes;
+    let mut creation = create_topic_request(TOPIC, 1, &[]);
+    creation.topics[0].replication_factor = 2;
+    assert_eq!(cluster.call(node, &creation, 7).topics[0].error_code, 0);
+    let deletion = DeleteTopicsRequest::default()
+        .with_topic_names(vec![name(TOPIC)])
+        .with_timeout_ms(10_000);
+    assert_eq!(cluster.call(node, &deletion, 5).responses[0].error_code, 0);
 
-        set_sweep_interval(Some(Span::millis(100)));
-        cluster.net.set_link(node, controller, delayed_by(600));
-        let response = cluster.call(node, &creation, 7);
-        set_sweep_interval(None);
-        response.topics[0].error_code
-    });
+    set_sweep_interval(Some(Span::millis(100)));
+    cluster.net.set_link(node, controller, delayed_by(600));
+    let response = cluster.call(node, &creation, 7);
+    set_sweep_interval(None);
+    assert_eq!(response.topics[0].error_code, 0);
 }
 
 /// Returns true if a follower logs an error about a leader whose messages are late. The link is
@@ -138,10 +135,8 @@ fn distrusts_former_leader(wait: Span) -> bool {
 
 #[test]
 fn a_follower_does_not_distrust_a_former_leader_for_a_partition_that_has_moved_on() {
-    check("a moved partition is compared", [false, true], || {
-        let mut waits = (0..12).map(|step| Span::millis(200 * step));
-        waits.any(distrusts_former_leader)
-    });
+    let mut waits = (0..12).map(|step| Span::millis(200 * step));
+    assert!(!waits.any(distrusts_former_leader));
 }
 
 /// The journal is busy at a start if its open segment is full, until it has prepared the next one.

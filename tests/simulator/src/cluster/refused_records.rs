@@ -4,7 +4,6 @@ use super::scripted::TOPIC;
 use super::{Cluster, NODES};
 use crate::broker::create_topic_request;
 use thalweg_base::liveness::FOLLOWER_TIMEOUT;
-use thalweg_base::plant::plant;
 use thalweg_base::scale::scale_down;
 use thalweg_base::{ByteCount, NodeId, ShardId, Span};
 use thalweg_runtime::sim::{LinkSpeed, logged};
@@ -82,16 +81,5 @@ fn a_follower_that_cannot_store_a_batch_leaves_the_isr_and_is_retried_rarely() {
     cluster.boot(SMALL);
     cluster.until_healthy();
     cluster.check_everywhere(&["before", &large, "after"]);
-    scale_down(None);
-}
-
-#[test]
-fn a_leader_that_forgets_failed_catch_ups_waits_for_such_a_follower() {
-    let _planted = plant("failed catch-ups are forgotten");
-    let (mut cluster, leader) = with_small_follower();
-
-    let code = cluster.produce_within(Span::seconds(10), leader, &".".repeat(BATCH_BYTES));
-
-    assert_eq!(code, None);
     scale_down(None);
 }

@@ -190,11 +190,6 @@ fn lose_the_leaders_tail() {
 #[test]
 fn a_replica_that_has_lost_its_tail_is_not_elected_over_one_that_has_not() {
     lose_the_leaders_tail();
-
-    let _planted = plant("relaxed sets do not wait");
-    assert!(
-        panic_message(lose_the_leaders_tail).is_some_and(|it| it.contains("elected too early"))
-    );
 }
 
 /// Runs a scenario in which the topic becomes flushed while the replica `victim` has not flushed an

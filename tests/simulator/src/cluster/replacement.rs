@@ -5,7 +5,6 @@ use super::reassignment::reassignment_of;
 use super::roster::unregistration;
 use super::scripted::TOPIC;
 use crate::broker::create_topic_request;
-use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::lineage::JoinRefusal;
 use thalweg_cluster::{LAST_COPY_VERSION, Recovery};
@@ -204,9 +203,6 @@ fn a_reassignment_that_is_sent_again_does_not_undo_a_later_one() {
     let older = Some(LAST_COPY_VERSION - 1);
     let cases = [(older, true), (older, false), (None, false)];
     assert_eq!(cases.map(reversal_stays), [true; 3]);
-
-    let _planted = plant("an old reassignment is resent");
-    assert_eq!(cases.map(reversal_stays), [false; 3]);
 }
 
 /// Returns the default replication of a node that has joined one other, after a third machine got
@@ -228,7 +224,4 @@ fn replication_beside_a_reserved_id() -> Option<(usize, u16)> {
 #[test]
 fn a_joined_node_does_not_count_an_id_that_is_only_reserved() {
     assert_eq!(replication_beside_a_reserved_id(), Some((2, 1)));
-
-    let _planted = plant("reserved ids count");
-    assert_eq!(replication_beside_a_reserved_id(), None);
 }

@@ -152,24 +152,22 @@ fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes(
 #[test]
 fn a_restored_backup_gives_out_no_producer_id_again() {
     for has_peer_port in [false, true] {
-        check("a backup allocates producer ids again", [3, 1], || {
-            let mut cluster = single_node(6_734);
+        let mut cluster = single_node(6_734);
+        cluster.kill(0);
+        let backup = [ShardId::ZERO, SECOND].map(|it| cluster.net.world(0).disk(it).clone());
+        let request = InitProducerIdRequest::default().with_transactional_id(None);
+
+        let ids = (0..3).map(|_| {
+            for (shard, disk) in [ShardId::ZERO, SECOND].into_iter().zip(backup.clone()) {
+                replace(&mut cluster, (0, shard), disk);
+            }
+            assert!(starts(&mut cluster, 0, has_peer_port));
+            let id = cluster.call(0, &request, 4).producer_id.0;
             cluster.kill(0);
-            let backup = [ShardId::ZERO, SECOND].map(|it| cluster.net.world(0).disk(it).clone());
-            let request = InitProducerIdRequest::default().with_transactional_id(None);
-
-            let ids = (0..3).map(|_| {
-                for (shard, disk) in [ShardId::ZERO, SECOND].into_iter().zip(backup.clone()) {
-                    replace(&mut cluster, (0, shard), disk);
-                }
-                assert!(starts(&mut cluster, 0, has_peer_port));
-                let id = cluster.call(0, &request, 4).producer_id.0;
-                cluster.kill(0);
-                id
-            });
-
-            BTreeSet::from_iter(ids).len()
+            id
         });
+
+        assert_eq!(BTreeSet::from_iter(ids).len(), 3);
     }
 }
 

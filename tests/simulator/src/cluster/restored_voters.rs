@@ -59,15 +59,12 @@ fn joins(mut cluster: Cluster) -> bool {
 #[test]
 fn a_node_takes_no_snapshot_in_which_the_topic_that_reused_its_stream_is_deleted() {
     thalweg_base::scale::scale_down(Some(true));
-    let bug = "only the streams of a snapshot are compared + records are not tied to a history";
-    check(bug, [false, true], || {
-        let mut cluster = restore_voters(2, 60);
-        let names = vec![TopicName(StrBytes::from_static_str(TOPIC))];
-        let request = DeleteTopicsRequest::default().with_topic_names(names);
-        let deleted = cluster.call(0, &request.with_timeout_ms(5_000), 5);
-        assert_eq!(deleted.responses[0].error_code, 0);
-        joins(cluster)
-    });
+    let mut cluster = restore_voters(2, 60);
+    let names = vec![TopicName(StrBytes::from_static_str(TOPIC))];
+    let request = DeleteTopicsRequest::default().with_topic_names(names);
+    let deleted = cluster.call(0, &request.with_timeout_ms(5_000), 5);
+    assert_eq!(deleted.responses[0].error_code, 0);
+    assert!(!joins(cluster));
 }
 
 #[test]
@@ -132,9 +129,7 @@ fn a_node_takes_no_snapshot_that_gives_its_streams_to_other_topics() {
 
 #[test]
 fn two_restored_voters_do_not_repeat_the_term_in_which_the_third_has_other_changes() {
-    check("voters skip no random term", [false, true], || {
-        joins(restore_voters(3, 60))
-    });
+    assert!(!joins(restore_voters(3, 60)));
 }
 
 #[test]

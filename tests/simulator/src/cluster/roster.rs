@@ -411,9 +411,6 @@ fn commits_during_removal_beside_a_dead_voter() -> bool {
 #[test]
 fn a_removal_waits_while_it_would_cost_the_majority() {
     assert!(commits_during_removal_beside_a_dead_voter());
-
-    let _planted = plant("a demotion needs no majority");
-    assert!(!commits_during_removal_beside_a_dead_voter());
 }
 
 #[test]

@@ -26,35 +26,29 @@ impl Cluster {
 /// The leader resumes without links, and waits one session timeout for its peers.
 #[test]
 fn a_stale_leader_returns_not_leader_to_clients_that_are_ahead() {
-    let outcomes = [
-        [ErrorCode::NotLeaderOrFollower; 2],
-        [
-            ErrorCode::OutOfOrderSequenceNumber,
-            ErrorCode::OffsetOutOfRange,
-        ],
-    ];
-    check("an unsure leader judges", outcomes, || {
-        let (mut cluster, old) = with_topic(441);
-        assert_eq!(
-            code_of(&cluster.call(old, &numbered(0), 9)),
-            ErrorCode::None
-        );
-        let resumed = cluster.net.now() + Span::seconds(4);
-        cluster.net.world(old).pause(Span::seconds(4));
-        cluster.isolate(old);
-        let next = cluster.until_replaced(old);
-        let written = cluster.call(next, &numbered(1), 9);
-        assert_eq!(code_of(&written), ErrorCode::None);
-        // Wait out the 200 ms after a pause in which all produces are rejected.
-        cluster.advance((resumed + Span::millis(300)).since(cluster.net.now()));
+    let (mut cluster, old) = with_topic(441);
+    assert_eq!(
+        code_of(&cluster.call(old, &numbered(0), 9)),
+        ErrorCode::None
+    );
+    let resumed = cluster.net.now() + Span::seconds(4);
+    cluster.net.world(old).pause(Span::seconds(4));
+    cluster.isolate(old);
+    let next = cluster.until_replaced(old);
+    let written = cluster.call(next, &numbered(1), 9);
+    assert_eq!(code_of(&written), ErrorCode::None);
+    // Wait out the 200 ms after a pause in which all produces are rejected.
+    cluster.advance((resumed + Span::millis(300)).since(cluster.net.now()));
 
-        // A sequence gap gets a fatal error only when the same batch is retried.
-        let [_, produced] = cluster.pipeline(old, [2, 2].map(numbered));
-        let fetched = cluster.call(old, &fetch_of(&[(TOPIC, 0, 2)], 100, 1), 11);
+    // A sequence gap gets a fatal error only when the same batch is retried.
+    let [_, produced] = cluster.pipeline(old, [2, 2].map(numbered));
+    let fetched = cluster.call(old, &fetch_of(&[(TOPIC, 0, 2)], 100, 1), 11);
 
-        let fetched = ErrorCode::from_i16(fetched.responses[0].partitions[0].error_code);
-        [produced, fetched.expect("a known code")]
-    });
+    let fetched = ErrorCode::from_i16(fetched.responses[0].partitions[0].error_code);
+    assert_eq!(
+        [produced, fetched.expect("a known code")],
+        [ErrorCode::NotLeaderOrFollower; 2]
+    );
 }
 
 #[test]

@@ -41,90 +41,75 @@ fn separate(seed: u64, controllers: usize) -> Cluster {
 
 #[test]
 fn a_disk_can_be_replaced_after_three_nodes_have_shrunk_to_two() {
-    check(
-        "a removal leaves two voters",
-        [(1, true), (2, false)],
-        || {
-            let mut cluster = formed(6710, 3);
-            cluster.create_assigned(&[0, 1]);
-            cluster.produce("one");
-            assert_eq!(cluster.unregister(0, 2).0, 0);
-            cluster.kill(2);
-            cluster.nodes = 2;
-            let (voters, other) = (cluster.voters(0).len(), 1 - cluster.controller_node());
+    let mut cluster = formed(6710, 3);
+    cluster.create_assigned(&[0, 1]);
+    cluster.produce("one");
+    assert_eq!(cluster.unregister(0, 2).0, 0);
+    cluster.kill(2);
+    cluster.nodes = 2;
+    let (voters, other) = (cluster.voters(0).len(), 1 - cluster.controller_node());
 
-            cluster.kill(other);
-            cluster.wipe(other);
-            cluster.boot(other);
-            cluster.advance(Span::seconds(8));
+    cluster.kill(other);
+    cluster.wipe(other);
+    cluster.boot(other);
+    cluster.advance(Span::seconds(8));
 
-            let stream = cluster.place(TOPIC, 0).stream;
-            let has_healed =
-                cluster.is_healthy() && cluster.values_on_disk(other, stream) == [b"one"];
-            (voters, has_healed)
-        },
-    );
+    let stream = cluster.place(TOPIC, 0).stream;
+    let has_healed = cluster.is_healthy() && cluster.values_on_disk(other, stream) == [b"one"];
+    assert_eq!((voters, has_healed), (1, true));
 }
 
 /// The node is in the list of the others, and sends no join request.
 #[test]
 fn an_empty_node_takes_a_removed_id_and_the_removed_disk_stays_refused() {
-    check("a removed disk returns", [Some(EXIT_REMOVED), None], || {
-        let mut cluster = formed(6711, 3);
-        cluster.kill(2);
-        let removed_disk = cluster.snapshot_disk(2);
-        assert_eq!(cluster.unregister(0, 2).0, 0);
+    let mut cluster = formed(6711, 3);
+    cluster.kill(2);
+    let removed_disk = cluster.snapshot_disk(2);
+    assert_eq!(cluster.unregister(0, 2).0, 0);
 
-        cluster.wipe(2);
-        cluster.boot(2);
-        cluster.until_healthy();
-        cluster.create_topic(2, TOPIC, 1);
-        cluster.produce("one");
-        cluster.check_everywhere(&["one"]);
-        cluster.kill(2);
-        cluster.boot(2);
-        cluster.until_healthy();
-        assert_eq!(cluster.exit_codes.get(&2), None);
+    cluster.wipe(2);
+    cluster.boot(2);
+    cluster.until_healthy();
+    cluster.create_topic(2, TOPIC, 1);
+    cluster.produce("one");
+    cluster.check_everywhere(&["one"]);
+    cluster.kill(2);
+    cluster.boot(2);
+    cluster.until_healthy();
+    assert_eq!(cluster.exit_codes.get(&2), None);
 
-        cluster.kill(2);
-        *cluster.net.world(2).disk(ShardId::ZERO) = removed_disk;
-        // The manifest of that disk names its own journal.
-        cluster.wiped[2] = 0;
-        cluster.boot(2);
-        cluster.until("the removed node exits", |cluster| !cluster.is_up(2));
-        assert_eq!(cluster.exit_codes.remove(&2), Some(EXIT_REMOVED));
-        // With a link it would have got the new generation, and so pass for the new node now.
-        cluster.boot(2);
-        cluster.advance(Span::seconds(5));
-        cluster.exit_codes.get(&2).copied()
-    });
+    cluster.kill(2);
+    *cluster.net.world(2).disk(ShardId::ZERO) = removed_disk;
+    // The manifest of that disk names its own journal.
+    cluster.wiped[2] = 0;
+    cluster.boot(2);
+    cluster.until("the removed node exits", |cluster| !cluster.is_up(2));
+    assert_eq!(cluster.exit_codes.remove(&2), Some(EXIT_REMOVED));
+    // With a link it would have got the new generation, and so pass for the new node now.
+    cluster.boot(2);
+    cluster.advance(Span::seconds(5));
+    assert_eq!(cluster.exit_codes.get(&2).copied(), Some(EXIT_REMOVED));
 }
 
 /// The node has no metadata by which it could be told from a new one.
 #[test]
 fn an_empty_node_that_runs_during_its_removal_exits_and_joins_only_after_a_new_start() {
-    let bug = "an empty node undoes its removal";
-    check(bug, [Some(EXIT_REMOVED), None], || {
-        let mut cluster = formed(6719, 3);
-        cluster.kill(2);
-        cluster.wipe(2);
-        cluster.isolate(2);
-        cluster.boot(2);
-        cluster.advance(Span::seconds(1));
-        assert_eq!(cluster.unregister(0, 2).0, 0);
+    let mut cluster = formed(6719, 3);
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.isolate(2);
+    cluster.boot(2);
+    cluster.advance(Span::seconds(1));
+    assert_eq!(cluster.unregister(0, 2).0, 0);
 
-        cluster.net.heal();
-        cluster.until("it exits or joins", |it| !it.is_up(2) || it.serves(2));
+    cluster.net.heal();
+    cluster.until("it exits or joins", |it| !it.is_up(2) || it.serves(2));
 
-        let exit_code = cluster.exit_codes.remove(&2);
-        if exit_code.is_some() {
-            let roster = cluster.metadata(0).expect("it is up").roster();
-            assert!(roster.removed.contains(&NodeId(2)));
-            cluster.boot(2);
-        }
-        cluster.until_healthy();
-        exit_code
-    });
+    assert_eq!(cluster.exit_codes.remove(&2), Some(EXIT_REMOVED));
+    let roster = cluster.metadata(0).expect("it is up").roster();
+    assert!(roster.removed.contains(&NodeId(2)));
+    cluster.boot(2);
+    cluster.until_healthy();
 }
 
 #[test]
@@ -289,23 +274,21 @@ fn a_quorum_that_cannot_commit_because_of_hung_disks_is_reported() {
 
 #[test]
 fn committed_offsets_get_more_replicas_when_a_node_with_a_peer_port_grows_by_a_list() {
-    check("a listed node widens nothing", [3, 1], || {
-        let mut cluster = Cluster::elastic(6717, &[1; 3], 1);
-        cluster.boot(0);
-        cluster.until_healthy();
-        cluster.create_topic(0, TOPIC, 1);
-        Committer::new(TOPIC, GROUP, Random::with_seed(1)).commit_up_to(&mut cluster, 1);
-        cluster.kill(0);
+    let mut cluster = Cluster::elastic(6717, &[1; 3], 1);
+    cluster.boot(0);
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, 1);
+    Committer::new(TOPIC, GROUP, Random::with_seed(1)).commit_up_to(&mut cluster, 1);
+    cluster.kill(0);
 
-        (cluster.nodes, cluster.listed) = (3, 3);
-        (0..3).for_each(|node| cluster.boot(node));
-        cluster.until_healthy();
-        cluster.advance(Span::seconds(3));
+    (cluster.nodes, cluster.listed) = (3, 3);
+    (0..3).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.advance(Span::seconds(3));
 
-        assert!(cluster.metadata(0).is_some_and(|it| it.roster().is_empty()));
-        let replication = cluster.replication_of(0, OFFSETS_TOPIC);
-        replication.expect("the topic exists").0
-    });
+    assert!(cluster.metadata(0).is_some_and(|it| it.roster().is_empty()));
+    let replication = cluster.replication_of(0, OFFSETS_TOPIC);
+    assert_eq!(replication.expect("the topic exists").0, 3);
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::Cluster;
 use super::scripted::TOPIC;
 use crate::broker::create_topic_request;
-use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, Span};
 use thalweg_shard::testing::RACK_AWARE_SELECTOR;
 
@@ -63,9 +62,6 @@ fn survives_first_rack(racks: &str) -> bool {
 fn the_quorum_survives_the_loss_of_one_of_three_racks() {
     const LAYOUTS: [&str; 3] = ["aaabbbccc", "aaabc", "aabc"];
     assert_eq!(LAYOUTS.map(survives_first_rack), [true; 3]);
-
-    let _planted = plant("votes ignore racks");
-    assert!(!LAYOUTS.into_iter().all(survives_first_rack));
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //!     THALWEG_SIM_SEED=17 cargo test ...                             one seed, with its events
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=1 cargo test ...           also the brokers' logs
 //!     THALWEG_SIM_SEED=17 THALWEG_SIM_LOG=trace cargo test ...       also the clients' requests
-//!     THALWEG_SIM_PLANT='stale ISR elected' cargo test ...           seeds that catch a bug
+//!     THALWEG_SIM_PLANT='ack before flush' cargo test ...            seeds that catch a bug
 //!     THALWEG_SIM_WITH=Racks,Moves THALWEG_SIM_SEEDS=50 ...          only those with both features
 //!
 //! A seed draws an `outline` with its `features`, and `scenario` adds the details. `stored` has
