@@ -81,6 +81,14 @@ pub enum ChangeKind {
     Access(Arc<AccessChange>),
 }
 
+impl Topic {
+    /// Returns the change that results in this state of the topic.
+    pub(super) fn changed(self, what: TopicChange) -> ChangeKind {
+        let topic = Arc::new(self);
+        ChangeKind::Topic { topic, what }
+    }
+}
+
 /// The kind of change to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicChange {

@@ -145,7 +145,7 @@ mod associated_items {
         ) -> Result<Self, MetadataError> {
             let directory = None;
             let mut to = BootJournal { journal, directory };
-            Self::recover_at_boot(node, log, recovery, (&mut to, at), seed)
+            Self::recover_at_boot(node, log, recovery, &mut to, at, seed)
         }
     }
 

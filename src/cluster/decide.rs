@@ -9,6 +9,7 @@ use super::command::{BrokerScope, Command, Placement};
 use super::edit::edited;
 use super::metadata::Metadata;
 use super::name::{BadTopicName, check_topic_name};
+use super::reassignment::moved;
 use super::replicas::MIN_ISR_KEY;
 use super::replicate::{ACCESS_VERSION, GROUP_CONFIG_VERSION};
 use super::topic::{Run, Topic};
@@ -83,6 +84,12 @@ impl From<BadTopicName<'_>> for Refusal {
     }
 }
 
+impl From<ConfigError> for Refusal {
+    fn from(error: ConfigError) -> Self {
+        Self::InvalidConfig(error)
+    }
+}
+
 impl Metadata {
     /// Validates `command` and returns the resulting change, without applying it.
     pub fn decide(&self, command: &Command) -> Result<Change, Refusal> {
@@ -92,7 +99,7 @@ impl Metadata {
         Ok(Change { version, kind })
     }
 
-    fn decide_kind(&self, command: &Command) -> Result<ChangeKind, Refusal> {
+    pub(super) fn decide_kind(&self, command: &Command) -> Result<ChangeKind, Refusal> {
         match command {
             Command::FirstStart { cluster_id } => self.first_start(cluster_id),
             Command::RegisterNode { node, shards } => self.register(*node, shards),
@@ -105,67 +112,68 @@ impl Metadata {
                 partitions,
                 placement,
                 configs,
-            } => self.create_topic((name, *id), *partitions, placement, configs),
+            } => self.create_topic(name, *id, *partitions, placement, configs),
             Command::DeleteTopic { id } => self.delete_topic(*id),
             Command::CreatePartitions {
                 id,
                 total,
                 placement,
             } => self.create_partitions(*id, *total, placement),
-            Command::AlterConfig { .. }
-            | Command::EditConfig { .. }
-            | Command::AlterBrokerConfig { .. }
-            | Command::EditBrokerConfig { .. }
-            | Command::AlterGroupConfig { .. }
-            | Command::EditGroupConfig { .. } => self.decide_config(command),
+            Command::AlterConfig {
+                id,
+                configs,
+                minimum,
+            } => self.alter_config(*id, configs, *minimum),
+            Command::EditConfig { id, edits, minimum } => {
+                let configs = edited(&self.require_topic(*id)?.overrides, edits)?;
+                self.alter_config(*id, &configs, *minimum)
+            }
+            Command::AlterBrokerConfig { scope, configs } => {
+                self.alter_broker(*scope, configs.clone())
+            }
+            Command::EditBrokerConfig { scope, edits } => {
+                self.alter_broker(*scope, edited(self.broker_overrides(*scope), edits)?)
+            }
+            Command::AlterGroupConfig { group, configs } => {
+                self.alter_group(group, configs.clone())
+            }
+            Command::EditGroupConfig { group, edits } => {
+                self.alter_group(group, edited(self.group_overrides(group), edits)?)
+            }
             Command::NextProducerIdBlock => Ok(self.producer_ids(PRODUCER_IDS_PER_BLOCK)),
             Command::SkipProducerIds => Ok(self.skipped_producer_ids()),
             Command::NoteRetentionClock { at } => Ok(ChangeKind::RetentionClock { at: *at }),
-            Command::EnrollNode { .. }
-            | Command::FenceNode { .. }
-            | Command::DrainNode { .. }
-            | Command::PrepareSets { .. }
-            | Command::PrepareRelaxedSets { .. }
-            | Command::EnterInSync { .. }
-            | Command::DistrustLeader { .. }
-            | Command::LeaveInSync { .. }
-            | Command::ReplicateTopic { .. }
-            | Command::TransferLeadership { .. }
-            | Command::ReportLostRecords { .. }
-            | Command::PreferLeaders { .. } => self.decide_membership(command),
-            Command::ReportLogs { .. }
-            | Command::ReportLogDetails { .. }
-            | Command::ElectReported { .. }
-            | Command::ElectByPartition { .. }
-            | Command::ElectUnclean { .. } => self.decide_election(command),
-            Command::ApplyMinimum { id, configured } => self.apply_min_isr(*id, *configured),
-            Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
-            Command::DeleteSets { sets } => self.delete_sets(sets),
-            Command::Access(command) => self.decide_access(command),
-            Command::SwitchShard(switch) => self.switch_shard(switch),
-            Command::Balance(command) => self.decide_balance(*command),
-            Command::AddReplicas { .. }
-            | Command::Reassign { .. }
-            | Command::ReassignListed { .. }
-            | Command::ReplaceMissingShards { .. }
-            | Command::Delayed { .. }
-            | Command::CompleteMove { .. } => self.decide_reassignment(command),
-        }
-    }
-
-    /// Handles the commands that change users, ACLs or client quotas.
-    fn decide_access(&self, command: &AccessCommand) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(ACCESS_VERSION)?;
-        match self.access.decide(command) {
-            Ok(change) => Ok(ChangeKind::Access(Arc::new(change))),
-            Err(AccessRefusal::Unchanged) => Err(Refusal::Unchanged),
-            Err(AccessRefusal::TooLarge(why)) => Err(Refusal::NotPossible { why: why.into() }),
-        }
-    }
-
-    /// Handles the commands for leader elections with an empty ISR.
-    fn decide_election(&self, command: &Command) -> Result<ChangeKind, Refusal> {
-        match command {
+            Command::EnrollNode { node, facts, found } => {
+                self.register_incarnation(*node, facts, found)
+            }
+            Command::FenceNode {
+                node,
+                process,
+                at,
+                also,
+            } => self.fence(*node, *process, *at, also),
+            Command::DrainNode { node, process } => self.drain(*node, *process),
+            Command::PrepareSets { replicas, kind } => self.prepare(replicas, kind, false),
+            Command::PrepareRelaxedSets { replicas, kind } => self.prepare(replicas, kind, true),
+            Command::EnterInSync {
+                set,
+                version,
+                node,
+                process,
+            } => self.expand_isr(*set, *version, *node, *process),
+            Command::DistrustLeader { set, epoch, by } => self.depose_leader(*set, *epoch, *by),
+            Command::LeaveInSync {
+                set,
+                version,
+                node,
+                has_lost,
+            } => self.shrink_isr(*set, *version, *node, *has_lost),
+            Command::ReplicateTopic { id, factor, kind } => self.replicate(*id, *factor, kind),
+            Command::PreferLeaders { of } => self.elect_preferred(of.as_deref()),
+            Command::TransferLeadership { set, version } => {
+                self.transfer_leadership(*set, *version)
+            }
+            Command::ReportLostRecords { set } => self.note_lost_records(*set),
             Command::ReportLogs {
                 mark,
                 started,
@@ -184,79 +192,42 @@ impl Metadata {
                 is_overdue,
             } => self.elect_by_partition(*id, *set, *is_overdue),
             Command::ElectUnclean { id, partitions } => self.elect_unclean(*id, partitions),
-            // `decide` handles all other commands.
-            _ => Err(Refusal::Unchanged),
-        }
-    }
-
-    /// Handles the commands that alter topic, broker or group configs.
-    fn decide_config(&self, command: &Command) -> Result<ChangeKind, Refusal> {
-        match command {
-            Command::AlterConfig {
+            Command::ApplyMinimum { id, configured } => self.apply_min_isr(*id, *configured),
+            Command::ApplyDurability { id, flushed } => self.apply_durability(*id, *flushed),
+            Command::DeleteSets { sets } => self.delete_sets(sets),
+            Command::Access(command) => self.decide_access(command),
+            Command::SwitchShard(switch) => self.switch_shard(switch),
+            Command::Balance(command) => self.decide_balance(*command),
+            Command::AddReplicas {
                 id,
-                configs,
-                minimum,
-            } => self.alter_config(*id, configs, *minimum),
-            Command::EditConfig { id, edits, minimum } => {
-                let configs = edited(&self.require_topic(*id)?.overrides, edits);
-                let configs = configs.map_err(Refusal::InvalidConfig)?;
-                self.alter_config(*id, &configs, *minimum)
-            }
-            Command::AlterBrokerConfig { scope, configs } => {
-                self.alter_broker(*scope, configs.clone())
-            }
-            Command::EditBrokerConfig { scope, edits } => {
-                let configs = edited(self.broker_overrides(*scope), edits);
-                self.alter_broker(*scope, configs.map_err(Refusal::InvalidConfig)?)
-            }
-            Command::AlterGroupConfig { group, configs } => {
-                self.alter_group(group, configs.clone())
-            }
-            Command::EditGroupConfig { group, edits } => {
-                let configs = edited(self.group_overrides(group), edits);
-                self.alter_group(group, configs.map_err(Refusal::InvalidConfig)?)
-            }
-            // `decide` handles all other commands.
-            _ => Err(Refusal::Unchanged),
+                first,
+                replicas,
+                kind,
+            } => self.reassign(*id, (*first..).zip(replicas.iter().map(Some)), kind),
+            Command::Reassign {
+                id,
+                first,
+                replicas,
+                kind,
+            } => self.reassign(
+                *id,
+                (*first..).zip(replicas.iter().map(Option::as_ref)),
+                kind,
+            ),
+            Command::ReassignListed { id, groups, kind } => self.reassign_listed(*id, groups, kind),
+            Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
+            Command::ReplaceMissingShards { id } => self.replace_missing_shards(*id),
+            Command::Delayed { epoch, command } => self.decide_delayed(command, *epoch),
         }
     }
 
-    /// Handles the commands that change nodes and replica sets.
-    fn decide_membership(&self, command: &Command) -> Result<ChangeKind, Refusal> {
-        match command {
-            Command::EnrollNode { node, facts, found } => {
-                self.register_incarnation(*node, facts, found)
-            }
-            Command::FenceNode {
-                node,
-                process,
-                at,
-                also,
-            } => self.fence((*node, *process), *at, also),
-            Command::DrainNode { node, process } => self.drain(*node, *process),
-            Command::PrepareSets { replicas, kind } => self.prepare(replicas, kind, false),
-            Command::PrepareRelaxedSets { replicas, kind } => self.prepare(replicas, kind, true),
-            Command::EnterInSync {
-                set,
-                version,
-                node,
-                process,
-            } => self.expand_isr(*set, *version, (*node, *process)),
-            Command::DistrustLeader { set, epoch, by } => self.depose_leader(*set, *epoch, *by),
-            Command::LeaveInSync {
-                set,
-                version,
-                node,
-                has_lost,
-            } => self.shrink_isr(*set, *version, (*node, *has_lost)),
-            Command::ReplicateTopic { id, factor, kind } => self.replicate(*id, *factor, kind),
-            Command::PreferLeaders { of } => self.elect_preferred(of.as_deref()),
-            Command::TransferLeadership { set, version } => {
-                self.transfer_leadership(*set, *version)
-            }
-            Command::ReportLostRecords { set } => self.note_lost_records(*set),
-            // `decide` handles all other commands.
-            _ => Err(Refusal::Unchanged),
+    /// Handles the commands that change users, ACLs or client quotas.
+    fn decide_access(&self, command: &AccessCommand) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(ACCESS_VERSION)?;
+        match self.access.decide(command) {
+            Ok(change) => Ok(ChangeKind::Access(Arc::new(change))),
+            Err(AccessRefusal::Unchanged) => Err(Refusal::Unchanged),
+            Err(AccessRefusal::TooLarge(why)) => Err(Refusal::NotPossible { why: why.into() }),
         }
     }
 
@@ -327,7 +298,8 @@ impl Metadata {
 
     fn create_topic(
         &self,
-        (name, id): (&str, Uuid),
+        name: &str,
+        id: Uuid,
         partitions: u32,
         placement: &Placement,
         configs: &Overrides,
@@ -336,7 +308,7 @@ impl Metadata {
         if is_reserved(id) || self.topic_by_id(id).is_some() {
             return Err(Refusal::IdTaken);
         }
-        let config = TopicConfig::from_overrides(configs).map_err(Refusal::InvalidConfig)?;
+        let config = TopicConfig::from_overrides(configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
         let topic = Topic {
             name: name.into(),
@@ -345,10 +317,7 @@ impl Metadata {
             runs: vec![self.new_run(0, partitions, placement, is_relaxed)?],
             config: Arc::new(config),
         };
-        Ok(ChangeKind::Topic {
-            topic: Arc::new(topic),
-            what: TopicChange::Created,
-        })
+        Ok(topic.changed(TopicChange::Created))
     }
 
     fn create_partitions(
@@ -366,10 +335,7 @@ impl Metadata {
             return Err(Refusal::Outdated);
         }
         topic.runs.push(run);
-        Ok(ChangeKind::Topic {
-            topic: Arc::new(topic),
-            what: TopicChange::Grown { from },
-        })
+        Ok(topic.changed(TopicChange::Grown { from }))
     }
 
     fn alter_config(
@@ -382,7 +348,7 @@ impl Metadata {
         if topic.overrides == *configs {
             return Err(Refusal::Unchanged);
         }
-        let config = TopicConfig::from_overrides(configs).map_err(Refusal::InvalidConfig)?;
+        let config = TopicConfig::from_overrides(configs)?;
         let configured = configs.get(MIN_ISR_KEY);
         let minimum = configured.and_then(|configured| configured.trim().parse().ok());
         let minimum = minimum.or(default_minimum);
@@ -393,18 +359,11 @@ impl Metadata {
             Some(minimum) => self.change_min_isr(&mut topic, |_| minimum)?,
             None => Vec::new(),
         };
-        let topic = Arc::new(topic);
-        Ok(if sets.is_empty() {
-            ChangeKind::Topic {
-                topic,
-                what: TopicChange::Configured,
-            }
+        if sets.is_empty() {
+            Ok(topic.changed(TopicChange::Configured))
         } else {
-            ChangeKind::Moved {
-                topic,
-                sets: sets.into(),
-            }
-        })
+            moved(topic, sets)
+        }
     }
 
     fn producer_ids(&self, count: u32) -> ChangeKind {

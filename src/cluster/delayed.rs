@@ -35,7 +35,7 @@ impl Metadata {
         epoch: LeaderEpoch,
     ) -> Result<ChangeKind, Refusal> {
         let (id, first, count) = reassigned(command).ok_or(Refusal::Unchanged)?;
-        let change = self.decide_reassignment(command)?;
+        let change = self.decide_kind(command)?;
         let has_changed = |place: PartitionLocation| {
             let set = place.set.and_then(|set| self.set(set));
             set.is_some_and(|set| set.epoch > epoch)

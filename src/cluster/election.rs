@@ -324,11 +324,9 @@ impl Metadata {
             return Err(Refusal::Unchanged);
         }
         Ok(ChangeKind::Membership(Arc::new(Membership {
-            node: None,
             sets,
-            gone_at: None,
-            lost: Vec::new(),
             flushed: vec![*mark],
+            ..Membership::default()
         })))
     }
 

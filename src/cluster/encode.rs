@@ -14,13 +14,13 @@ use super::change::{Change, ChangeKind, TopicChange};
 use super::command::BrokerScope;
 use super::members::Membership;
 use super::metadata::Metadata;
-use super::replicas::{ReplicaSet, SetId};
+use super::replicas::ReplicaSet;
 use super::roster::RosterChange;
+use super::snapshot::Part;
 use super::topic::{Run, Topic};
 use thalweg_access::AccessChange;
 use thalweg_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use thalweg_base::{NodeId, ShardId, WallMs};
-use thalweg_journal::StreamId;
 use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
 
 const KIND_CHANGE: u8 = 1;
@@ -35,8 +35,7 @@ pub(super) const FORMAT_LAST_COPY: u8 = 3;
 #[expect(clippy::large_enum_variant, reason = "one exists at a time")]
 pub(super) enum Logged<'a> {
     Change(ChangeRecord),
-    /// A snapshot part, without the kind and format bytes.
-    Part(&'a [u8]),
+    Part(Part<'a>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -102,7 +101,7 @@ pub(super) struct TopicRecord {
     id: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     configs: Overrides,
-    runs: Vec<RunRecord>,
+    runs: Vec<Run>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -117,17 +116,6 @@ pub(super) struct BrokerConfigRecord {
 pub(super) struct GroupConfigRecord {
     pub group: Arc<str>,
     pub configs: Arc<Overrides>,
-}
-
-/// The stored form of a `Run`. Older logs also have an `epoch` field, which was always 0.
-#[derive(Serialize, Deserialize)]
-struct RunRecord {
-    first: u32,
-    count: u32,
-    first_stream: StreamId,
-    shards: Vec<ShardId>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    sets: Vec<SetId>,
 }
 
 /// The reason why an entry cannot be decoded.
@@ -183,17 +171,13 @@ pub(super) fn decode(payload: &[u8]) -> Result<Logged<'_>, Unreadable> {
             let record = serde_json::from_slice(rest).map_err(|_| why_unreadable(rest))?;
             Ok(Logged::Change(record))
         }
-        (KIND_SNAPSHOT, FORMAT..=FORMAT_LAST_COPY) => Ok(Logged::Part(rest)),
+        (KIND_SNAPSHOT, FORMAT..=FORMAT_LAST_COPY) => Part::decode(rest).map(Logged::Part),
         _ => Err(NEWER),
     }
 }
 
 /// Converts a stored record to a change, given the preceding state.
 pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Change, Unreadable> {
-    let topic = |topic: TopicRecord, what: TopicChange| {
-        let topic = Arc::new(topic_of(topic)?);
-        Ok::<_, Unreadable>(ChangeKind::Topic { topic, what })
-    };
     let kind = match record.change {
         KindRecord::ClusterNamed { cluster_id } => ChangeKind::ClusterNamed {
             cluster_id: cluster_id.into(),
@@ -206,18 +190,14 @@ pub(super) fn change_of(record: ChangeRecord, before: &Metadata) -> Result<Chang
             let epoch = LeaderEpoch(epoch);
             ChangeKind::LeadersElected { epoch }
         }
-        KindRecord::TopicCreated { topic: record } => topic(record, TopicChange::Created)?,
-        KindRecord::TopicGrown {
-            topic: record,
-            from,
-        } => topic(record, TopicChange::Grown { from })?,
-        KindRecord::TopicConfigured { topic: record } => topic(record, TopicChange::Configured)?,
-        KindRecord::TopicReplicated { topic: record } => topic(record, TopicChange::Replicated)?,
-        KindRecord::TopicMoved {
-            topic: record,
-            sets,
-        } => ChangeKind::Moved {
-            topic: Arc::new(topic_of(record)?),
+        KindRecord::TopicCreated { topic } => topic_of(topic)?.changed(TopicChange::Created),
+        KindRecord::TopicGrown { topic, from } => {
+            topic_of(topic)?.changed(TopicChange::Grown { from })
+        }
+        KindRecord::TopicConfigured { topic } => topic_of(topic)?.changed(TopicChange::Configured),
+        KindRecord::TopicReplicated { topic } => topic_of(topic)?.changed(TopicChange::Replicated),
+        KindRecord::TopicMoved { topic, sets } => ChangeKind::Moved {
+            topic: Arc::new(topic_of(topic)?),
             sets: sets.into(),
         },
         KindRecord::TopicDeleted { id } => ChangeKind::Topic {
@@ -257,24 +237,16 @@ fn kind_record(kind: &ChangeKind) -> KindRecord {
             shards: shards.to_vec(),
         },
         ChangeKind::LeadersElected { epoch } => KindRecord::LeadersElected { epoch: epoch.0 },
-        ChangeKind::Topic { topic, what } => match what {
-            TopicChange::Created => KindRecord::TopicCreated {
-                topic: topic_record(topic),
-            },
-            TopicChange::Grown { from } => KindRecord::TopicGrown {
-                topic: topic_record(topic),
-                from: *from,
-            },
-            TopicChange::Configured => KindRecord::TopicConfigured {
-                topic: topic_record(topic),
-            },
-            TopicChange::Replicated => KindRecord::TopicReplicated {
-                topic: topic_record(topic),
-            },
-            TopicChange::Deleted => KindRecord::TopicDeleted {
-                id: topic.id.to_string(),
-            },
-        },
+        ChangeKind::Topic { topic, what } => {
+            let topic = topic_record(topic);
+            match *what {
+                TopicChange::Created => KindRecord::TopicCreated { topic },
+                TopicChange::Grown { from } => KindRecord::TopicGrown { topic, from },
+                TopicChange::Configured => KindRecord::TopicConfigured { topic },
+                TopicChange::Replicated => KindRecord::TopicReplicated { topic },
+                TopicChange::Deleted => KindRecord::TopicDeleted { id: topic.id },
+            }
+        }
         ChangeKind::Moved { topic, sets } => KindRecord::TopicMoved {
             topic: topic_record(topic),
             sets: sets.to_vec(),
@@ -315,30 +287,16 @@ impl BrokerConfigRecord {
 }
 
 pub(super) fn topic_record(topic: &Topic) -> TopicRecord {
-    let run = |run: &Run| RunRecord {
-        first: run.first,
-        count: run.count,
-        first_stream: run.first_stream,
-        shards: run.shards.clone(),
-        sets: run.sets.clone(),
-    };
     TopicRecord {
         name: topic.name.to_string(),
         id: topic.id.to_string(),
         configs: topic.overrides.clone(),
-        runs: topic.runs.iter().map(run).collect(),
+        runs: topic.runs.clone(),
     }
 }
 
 pub(super) fn topic_of(record: TopicRecord) -> Result<Topic, Unreadable> {
-    let run = |run: RunRecord| Run {
-        first: run.first,
-        count: run.count,
-        first_stream: run.first_stream,
-        shards: run.shards,
-        sets: run.sets,
-    };
-    let runs: Vec<Run> = record.runs.into_iter().map(run).collect();
+    let runs = record.runs;
     let mut end = 0;
     for run in &runs {
         if run.first != end || run.count == 0 || run.shards.is_empty() {

@@ -10,7 +10,7 @@
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
-use super::members::membership;
+use super::members::next_version;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::LAST_COPY_VERSION;
@@ -68,8 +68,7 @@ impl Metadata {
             set.drain(leader, |node| self.is_live(node));
         }
         set.install_leader(successor, self.next_epoch());
-        set.version += 1;
-        Ok(membership(None, vec![set]))
+        Ok(next_version(set))
     }
 }
 

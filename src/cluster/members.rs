@@ -70,7 +70,7 @@ pub struct Registration {
 }
 
 /// A metadata change with the new state of a node and of replica sets. Others are unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<(NodeId, Registration)>,
@@ -158,9 +158,8 @@ impl Metadata {
         Ok(ChangeKind::Membership(Arc::new(Membership {
             node: Some((node, Registration::clone(facts))),
             sets,
-            gone_at: None,
             lost: self.lost_shards(node, facts),
-            flushed: Vec::new(),
+            ..Membership::default()
         })))
     }
 
@@ -168,7 +167,8 @@ impl Metadata {
     /// leaders.
     pub(super) fn fence(
         &self,
-        (node, process): (NodeId, u64),
+        node: NodeId,
+        process: u64,
         at: WallMs,
         also: &[NodeId],
     ) -> Result<ChangeKind, Refusal> {
@@ -180,8 +180,7 @@ impl Metadata {
             node: Some((node, fenced)),
             sets,
             gone_at: Some(at),
-            lost: Vec::new(),
-            flushed: Vec::new(),
+            ..Membership::default()
         })))
     }
 
@@ -203,7 +202,8 @@ impl Metadata {
         &self,
         set: SetId,
         version: u32,
-        (node, process): (NodeId, u64),
+        node: NodeId,
+        process: u64,
     ) -> Result<ChangeKind, Refusal> {
         let mut changed = self.set_at(set, version)?;
         let member = self.member(node);
@@ -216,8 +216,7 @@ impl Metadata {
             return Err(Refusal::Unchanged);
         }
         changed.add_to_isr(node);
-        changed.version += 1;
-        Ok(membership(None, vec![changed]))
+        Ok(next_version(changed))
     }
 
     /// Replaces a leader that lacks records which the replica `by` considers committed.
@@ -244,8 +243,7 @@ impl Metadata {
             // An incomplete leader is better than none.
             return Err(Refusal::NotAReplica { node: by });
         }
-        changed.version += 1;
-        Ok(membership(None, vec![changed]))
+        Ok(next_version(changed))
     }
 
     /// Shrinks the ISR by `node` at the leader's request. A leader that names itself resigns.
@@ -253,7 +251,8 @@ impl Metadata {
         &self,
         set: SetId,
         version: u32,
-        (node, has_lost): (NodeId, bool),
+        node: NodeId,
+        has_lost: bool,
     ) -> Result<ChangeKind, Refusal> {
         let mut changed = self.set_at(set, version)?;
         if changed.leader == Some(node) {
@@ -264,16 +263,14 @@ impl Metadata {
             if !was_under_min_isr || !changed.elect(self.next_epoch(), is_other) {
                 return Err(Refusal::NotAReplica { node });
             }
-            changed.version += 1;
-            return Ok(membership(None, vec![changed]));
+            return Ok(next_version(changed));
         }
         match has_lost {
             true if changed.may_lead(node) => self.disqualify(&mut changed, node),
             false if changed.is_in_sync(node) => changed.remove_from_isr(node),
             _ => return Err(Refusal::Unchanged),
         }
-        changed.version += 1;
-        Ok(membership(None, vec![changed]))
+        Ok(next_version(changed))
     }
 
     /// Removes a replica that has lost records from the ISR and the ELR.
@@ -290,12 +287,7 @@ impl Metadata {
         &self,
         change: impl Fn(&mut ReplicaSet),
     ) -> Result<ChangeKind, Refusal> {
-        let sets = self.changed_sets(|node| self.is_live(node), change);
-        if sets.is_empty() {
-            Err(Refusal::Unchanged)
-        } else {
-            Ok(membership(None, sets))
-        }
+        change_of_sets(self.changed_sets(|node| self.is_live(node), change))
     }
 
     /// Applies `change` to every set, and elects where a leader is missing. Returns the sets that
@@ -366,6 +358,20 @@ impl Metadata {
     }
 }
 
+/// Returns the change to these new states of replica sets, unless there are none.
+pub(super) fn change_of_sets(sets: Vec<ReplicaSet>) -> Result<ChangeKind, Refusal> {
+    if sets.is_empty() {
+        return Err(Refusal::Unchanged);
+    }
+    Ok(membership(None, sets))
+}
+
+/// Returns the change that makes this state the next version of its set.
+pub(super) fn next_version(mut set: ReplicaSet) -> ChangeKind {
+    set.version += 1;
+    membership(None, vec![set])
+}
+
 pub(super) fn membership(
     node: Option<(NodeId, Registration)>,
     sets: Vec<ReplicaSet>,
@@ -373,9 +379,7 @@ pub(super) fn membership(
     ChangeKind::Membership(Arc::new(Membership {
         node,
         sets,
-        gone_at: None,
-        lost: Vec::new(),
-        flushed: Vec::new(),
+        ..Membership::default()
     }))
 }
 
@@ -403,20 +407,17 @@ impl Members {
         let mut all: Vec<Membership> = facts
             .map(|(node, facts)| Membership {
                 node: Some((*node, Registration::clone(facts))),
-                sets: Vec::new(),
                 gone_at: self.fenced_at.get(node).copied(),
-                lost: Vec::new(),
-                flushed: Vec::new(),
+                ..Membership::default()
             })
             .collect();
         if !self.sets.is_empty() || !self.lost.is_empty() || !self.flushed.is_empty() {
             let sets = self.sets.values();
             all.push(Membership {
-                node: None,
                 sets: sets.map(|set| ReplicaSet::clone(set)).collect(),
-                gone_at: None,
                 lost: self.lost.iter().copied().collect(),
                 flushed: self.flushed.values().copied().collect(),
+                ..Membership::default()
             });
         }
         all

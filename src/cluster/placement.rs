@@ -9,7 +9,7 @@ use super::change::ChangeKind;
 use super::command::{Command, Placement};
 use super::decide::Refusal;
 use super::layout::{Host, layout, rounds};
-use super::members::{Replicas, membership};
+use super::members::{Replicas, change_of_sets};
 use super::metadata::Metadata;
 use super::mixed_shards::NodeShard;
 use super::replicas::{ReplicaSet, SetId, SetKind};
@@ -82,11 +82,7 @@ impl Metadata {
             }
             sets.push(set);
         }
-        if sets.is_empty() {
-            Err(Refusal::Unchanged)
-        } else {
-            Ok(membership(None, sets))
-        }
+        change_of_sets(sets)
     }
 
     /// Returns the sets without partitions, except those in the full layout for one of the
@@ -115,12 +111,7 @@ impl Metadata {
         self.require_metadata_version(REPAIR_VERSION)?;
         let unused = BTreeSet::from_iter(ids.iter().filter(|id| self.set_load(**id) == 0));
         let sets = unused.into_iter().filter_map(|id| self.set(*id));
-        let tombstones: Vec<ReplicaSet> = sets.map(|set| set.tombstone()).collect();
-        if tombstones.is_empty() {
-            Err(Refusal::Unchanged)
-        } else {
-            Ok(membership(None, tombstones))
-        }
+        change_of_sets(sets.map(|set| set.tombstone()).collect())
     }
 
     /// Returns the id of the next new set. A lower id without a set belongs to a deleted set.

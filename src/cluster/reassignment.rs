@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::change::ChangeKind;
-use super::command::Command;
 use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
@@ -36,43 +35,22 @@ pub struct ReassignedPartitions {
 }
 
 impl Metadata {
-    /// Handles the commands that start, cancel and complete reassignments.
-    pub(super) fn decide_reassignment(&self, command: &Command) -> Result<ChangeKind, Refusal> {
-        match command {
-            Command::AddReplicas {
-                id,
-                first,
-                replicas,
-                kind,
-            } => self.reassign(*id, (*first..).zip(replicas.iter().map(Some)), kind),
-            Command::Reassign {
-                id,
-                first,
-                replicas,
-                kind,
-            } => self.reassign(
-                *id,
-                (*first..).zip(replicas.iter().map(Option::as_ref)),
-                kind,
-            ),
-            Command::ReassignListed { id, groups, kind } => {
-                self.require_metadata_version(LAST_COPY_VERSION)?;
-                let lists = groups.iter().flat_map(|group| {
-                    (group.partitions.iter()).map(|it| (*it, group.replicas.as_ref()))
-                });
-                self.reassign(*id, lists, kind)
-            }
-            Command::CompleteMove { id, set, version } => self.complete_move(*id, *set, *version),
-            Command::ReplaceMissingShards { id } => self.replace_missing_shards(*id),
-            Command::Delayed { epoch, command } => self.decide_delayed(command, *epoch),
-            // `decide` handles all other commands.
-            _ => Err(Refusal::Unchanged),
-        }
+    pub(super) fn reassign_listed(
+        &self,
+        id: Uuid,
+        groups: &[ReassignedPartitions],
+        kind: &SetKind,
+    ) -> Result<ChangeKind, Refusal> {
+        self.require_metadata_version(LAST_COPY_VERSION)?;
+        let lists = groups
+            .iter()
+            .flat_map(|group| (group.partitions.iter()).map(|it| (*it, group.replicas.as_ref())));
+        self.reassign(id, lists, kind)
     }
 
     /// Assigns the replica lists, preferred leader first, to their partitions.
     /// `None` cancels a partition's reassignment, if it still has one.
-    fn reassign<'a>(
+    pub(super) fn reassign<'a>(
         &self,
         id: Uuid,
         lists: impl Iterator<Item = (u32, Option<&'a Vec<NodeId>>)>,

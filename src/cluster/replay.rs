@@ -1,9 +1,8 @@
 //! Replays the metadata log at startup.
 
-use super::encode::{Logged, Unreadable, change_of, decode};
+use super::encode::{ChangeRecord, Logged, Unreadable, change_of, decode};
 use super::metadata::Metadata;
 use super::metadata_log::MetadataError;
-use super::snapshot::Part;
 use thalweg_journal::Slice;
 
 /// The replayed metadata, and the byte counts that determine when the next snapshot is due.
@@ -18,12 +17,12 @@ pub(super) struct Replayed {
 pub(super) fn replay(slices: &[Slice]) -> Result<Replayed, MetadataError> {
     let mut logged = Vec::with_capacity(slices.len());
     for slice in slices {
-        logged.push(entry(slice).map_err(|why| unreadable(slice, why))?);
+        logged.push(decode(&slice.payload).map_err(|why| unreadable(slice, why))?);
     }
     let (first, parts) = newest_snapshot(&logged);
     let mut replayed = Replayed::default();
     for index in parts {
-        if let Entry::Part(part) = &logged[index] {
+        if let Logged::Part(part) = &logged[index] {
             let restored = part.restore(&mut replayed.metadata);
             restored.map_err(|why| unreadable(&slices[index], why))?;
             replayed.snapshot_bytes += slices[index].payload.len() as u64;
@@ -32,7 +31,7 @@ pub(super) fn replay(slices: &[Slice]) -> Result<Replayed, MetadataError> {
     // If the journal was busy, changes newer than the snapshot may precede its first part.
     let snapshot = replayed.metadata.version();
     for (index, (entry, slice)) in logged.into_iter().zip(slices).enumerate() {
-        if let Entry::Change(record) = entry {
+        if let Logged::Change(record) = entry {
             if index < first && record.version <= snapshot {
                 continue;
             }
@@ -43,19 +42,6 @@ pub(super) fn replay(slices: &[Slice]) -> Result<Replayed, MetadataError> {
     Ok(replayed)
 }
 
-#[expect(clippy::large_enum_variant, reason = "one exists at a time")]
-enum Entry<'a> {
-    Change(super::encode::ChangeRecord),
-    Part(Part<'a>),
-}
-
-fn entry(slice: &Slice) -> Result<Entry<'_>, Unreadable> {
-    match decode(&slice.payload)? {
-        Logged::Change(record) => Ok(Entry::Change(record)),
-        Logged::Part(bytes) => Ok(Entry::Part(Part::decode(bytes)?)),
-    }
-}
-
 fn unreadable(slice: &Slice, why: Unreadable) -> MetadataError {
     let at = slice.head.first;
     MetadataError::Unreadable { at, why }
@@ -63,11 +49,11 @@ fn unreadable(slice: &Slice, why: Unreadable) -> MetadataError {
 
 /// Returns the position of the newest complete snapshot, and the positions of all its parts.
 /// Incomplete snapshots are ignored.
-fn newest_snapshot(logged: &[Entry<'_>]) -> (usize, Vec<usize>) {
+fn newest_snapshot(logged: &[Logged<'_>]) -> (usize, Vec<usize>) {
     let mut complete = Vec::new();
     let mut parts: Vec<usize> = Vec::new();
     for (index, entry) in logged.iter().enumerate() {
-        let Entry::Part(part) = entry else { continue };
+        let Logged::Part(part) = entry else { continue };
         if part.number == 0 {
             parts.clear();
         }
@@ -83,10 +69,7 @@ fn newest_snapshot(logged: &[Entry<'_>]) -> (usize, Vec<usize>) {
     (complete.first().copied().unwrap_or(0), complete)
 }
 
-fn apply_record(
-    metadata: &mut Metadata,
-    record: super::encode::ChangeRecord,
-) -> Result<(), Unreadable> {
+fn apply_record(metadata: &mut Metadata, record: ChangeRecord) -> Result<(), Unreadable> {
     if record.version <= metadata.version() {
         return Err("a change is older than the snapshot before it");
     }

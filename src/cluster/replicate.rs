@@ -99,10 +99,7 @@ impl Metadata {
             let sets = sets.map(|shard| self.set_of_founder(*shard, factor, kind));
             run.sets = sets.collect::<Option<_>>().ok_or(Refusal::Outdated)?;
         }
-        Ok(ChangeKind::Topic {
-            topic: Arc::new(topic),
-            what: TopicChange::Replicated,
-        })
+        Ok(topic.changed(TopicChange::Replicated))
     }
 
     /// Returns a matching replica set that the founding node leads on this shard.

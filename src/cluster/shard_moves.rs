@@ -66,6 +66,7 @@ pub struct ShardPlanLimits<'a> {
 type Class = (Uuid, NodeId);
 
 /// The replicas on each shard of a node.
+#[derive(Default)]
 struct Census {
     totals: Vec<u32>,
     topics: BTreeMap<Uuid, Vec<u32>>,
@@ -121,9 +122,7 @@ impl Metadata {
         let shards = self.shard_count(node);
         let mut census = Census {
             totals: vec![0; shards],
-            topics: BTreeMap::new(),
-            classes: BTreeMap::new(),
-            movable: BTreeMap::new(),
+            ..Census::default()
         };
         let topics = self.topics();
         for topic in topics.filter(|it| !it.is_internal() && !(limits.is_excluded)(it)) {

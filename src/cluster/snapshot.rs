@@ -214,7 +214,6 @@ pub(super) fn from_bytes(mut bytes: &[u8]) -> Result<Metadata, Unreadable> {
         let Logged::Part(part) = decode(part)? else {
             return Err("an entry of the metadata snapshot is not a part");
         };
-        let part = Part::decode(part)?;
         part.restore(&mut metadata)?;
         is_complete = part.last;
         bytes = rest;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
-use super::members::membership;
+use super::members::next_version;
 use super::metadata::Metadata;
 use super::replicas::{ReplicaSet, SetId};
 use super::replicate::LAST_COPY_VERSION;
@@ -94,8 +94,7 @@ impl Metadata {
         if set.unclean_epoch.replace(set.epoch) == Some(set.epoch) {
             return Err(Refusal::Unchanged);
         }
-        set.version += 1;
-        Ok(membership(None, vec![set]))
+        Ok(next_version(set))
     }
 }
 

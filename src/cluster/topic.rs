@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::replicas::SetId;
@@ -47,8 +48,8 @@ pub struct PartitionLocation {
 }
 
 /// A range of partitions that were created together, with consecutive stream ids. Its size does not
-/// depend on the partition count.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// depend on the partition count. The log stores it, formerly with an `epoch` that was always 0.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Run {
     pub first: u32,
     pub count: u32,
@@ -56,6 +57,7 @@ pub(super) struct Run {
     /// The shards to which the partitions are assigned round-robin. Never empty.
     pub shards: Vec<ShardId>,
     /// The replica set for each entry of `shards`. Empty if the partitions are unreplicated.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sets: Vec<SetId>,
 }
 
@@ -288,8 +290,7 @@ impl Topic {
 
     /// Returns one more than the topic's highest stream id.
     pub(super) fn streams_end(&self) -> u64 {
-        let end = |run: &Run| run.first_stream.0 + u64::from(run.count);
-        self.runs.iter().map(end).max().unwrap_or(0)
+        self.stream_ranges().map(|it| it.end.0).max().unwrap_or(0)
     }
 
     /// Returns true for Kafka's internal topics. Pattern subscriptions skip them, so leading

@@ -99,7 +99,8 @@ impl Replicator {
     pub(super) fn on_committed(
         &self,
         from: NodeShard,
-        (set, epoch): SetEpoch,
+        set: SetId,
+        epoch: LeaderEpoch,
         group: Sequence,
         storage: &mut ShardStorage<'_>,
     ) {
@@ -158,16 +159,13 @@ impl Replicator {
             let (payload, behind) = rest.split_at_checked(length).ok_or(FrameError::Malformed)?;
             rest = behind;
             let entry = Entry::received(row, payload).ok_or(FrameError::Malformed)?;
-            let subject = (entry.stream, named.next());
-            self.store(from, subject, storage, &mut refused, |storage| {
+            let set = named.next();
+            self.store(from, entry.stream, set, storage, &mut refused, |storage| {
                 let followed =
                     storage
                         .partitions
                         .follow(storage.journal, &entry, entries.group, now)?;
-                if subject
-                    .1
-                    .is_some_and(|(set, _)| storage.partitions.is_relaxed(set))
-                {
+                if set.is_some_and(|(set, _)| storage.partitions.is_relaxed(set)) {
                     let is_taken = followed == Followed::Taken;
                     copy = copy.and(storage.journal.last_copy()).filter(|_| is_taken);
                 }
@@ -175,18 +173,13 @@ impl Replicator {
             })?;
         }
         for (stream, start) in &entries.starts {
-            self.store(
-                from,
-                (*stream, named.next()),
-                storage,
-                &mut refused,
-                |storage| {
-                    storage
-                        .partitions
-                        .follow_start(storage.journal, *stream, *start)?;
-                    Ok(Followed::Taken)
-                },
-            )?;
+            let set = named.next();
+            self.store(from, *stream, set, storage, &mut refused, |storage| {
+                storage
+                    .partitions
+                    .follow_start(storage.journal, *stream, *start)?;
+                Ok(Followed::Taken)
+            })?;
         }
         if !rest.is_empty() {
             return Err(FrameError::Malformed);
@@ -199,7 +192,8 @@ impl Replicator {
     fn store(
         &mut self,
         from: NodeShard,
-        (stream, named): (StreamId, Option<SetEpoch>),
+        stream: StreamId,
+        named: Option<SetEpoch>,
         storage: &mut ShardStorage<'_>,
         refused: &mut BTreeSet<SetEpoch>,
         write: impl FnOnce(&mut ShardStorage<'_>) -> Result<Followed, LogError>,
@@ -216,7 +210,7 @@ impl Replicator {
                 Err(error) => self.on_log_error(local.0, error).map(|()| false)?,
             };
             if !is_stored && refused.insert(local) {
-                self.refuse(from, local);
+                self.refuse(from, local.0, local.1);
             }
             return Ok(());
         }
@@ -227,9 +221,9 @@ impl Replicator {
             (None, Some(set)) => self.unnamed_sets(from, set),
             (None, None) => Vec::new(),
         };
-        for skipped in skipped {
-            if refused.insert(skipped) {
-                self.refuse(from, skipped);
+        for (set, epoch) in skipped {
+            if refused.insert((set, epoch)) {
+                self.refuse(from, set, epoch);
             }
         }
         Ok(())
@@ -250,13 +244,13 @@ impl Replicator {
 
     /// Notifies the leader that later acknowledgements do not count for this set, and ignores the
     /// set's entries until the next log reconciliation.
-    pub(super) fn refuse(&mut self, leader: NodeShard, (set, epoch): SetEpoch) {
+    pub(super) fn refuse(&mut self, leader: NodeShard, set: SetId, epoch: LeaderEpoch) {
         if self.follows(leader, set) == Some(epoch)
             && let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set)
         {
             *is_aligned = false;
         }
-        self.out.push((leader, Frame::Refused { set, epoch }));
+        self.out.push(leader, Frame::Refused { set, epoch });
     }
 
     /// Handles an error of the local log. Only a busy journal blocks the link. After any other

@@ -43,20 +43,10 @@ pub enum Frame {
     },
     /// From the leader, which has none of the epochs that the follower has listed for these
     /// partitions: a request for those below the given offsets (KIP-279).
-    Earlier {
-        set: SetId,
-        epoch: LeaderEpoch,
-        round: u64,
-        ends: Vec<(StreamId, Offset)>,
-    },
+    Earlier(Round, Vec<(StreamId, Offset)>),
     /// From a follower, before its response to `Begin`: the compacted partitions whose records have
     /// all come from this leader, each with the `version` and `group` of the `Align` that began it.
-    Refills {
-        set: SetId,
-        epoch: LeaderEpoch,
-        round: u64,
-        starts: Vec<(StreamId, RefillStart)>,
-    },
+    Refills(Round, Vec<(StreamId, RefillStart)>),
     /// From the leader, before `Align`: the partitions whose records the follower must set aside
     /// before it truncates them.
     Unproven(SetId, LeaderEpoch, Vec<StreamId>),
@@ -98,6 +88,28 @@ pub enum Frame {
         epoch: LeaderEpoch,
         group: Sequence,
     },
+}
+
+/// Identifies one log reconciliation of a replica set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Round {
+    pub set: SetId,
+    pub epoch: LeaderEpoch,
+    pub number: u64,
+}
+
+impl Round {
+    pub(crate) fn new(set: SetId, epoch: LeaderEpoch, number: u64) -> Self {
+        Self { set, epoch, number }
+    }
+
+    fn write(self, out: &mut Out, kinds: [u8; 2], version: Option<u64>) {
+        let kind = kinds[usize::from(version.is_some())];
+        head(out, kind, self.set, self.epoch);
+        out.u64(self.number);
+        version.into_iter().for_each(|version| out.u64(version));
+    }
 }
 
 /// Journal entries for a follower. The payloads share the journal's buffers.
@@ -191,8 +203,8 @@ impl Frame {
         let mut out = Out::default();
         match self {
             Self::Begin { .. }
-            | Self::Earlier { .. }
-            | Self::Refills { .. }
+            | Self::Earlier(..)
+            | Self::Refills(..)
             | Self::Holds { .. }
             | Self::Align { .. } => self.encode_reconciliation(&mut out),
             Self::Unproven(set, epoch, streams) => {
@@ -222,28 +234,20 @@ impl Frame {
                 epoch,
                 round,
                 version,
-            } => {
-                round_head(out, BEGIN, (*set, *epoch, *round), *version);
-            }
-            Self::Earlier {
-                set,
-                epoch,
-                round,
-                ends,
-            } => {
-                round_head(out, [EARLIER; 2], (*set, *epoch, *round), None);
+            } => Round::new(*set, *epoch, *round).write(out, BEGIN, *version),
+            Self::Earlier(round, ends) => {
+                round.write(out, [EARLIER; 2], None);
                 write_list(ends, out, |(stream, end), out| {
                     write_offset(*stream, *end, out)
                 });
             }
-            Self::Refills {
-                set,
-                epoch,
-                round,
-                starts,
-            } => {
-                round_head(out, [REFILLS; 2], (*set, *epoch, *round), None);
-                write_list(starts, out, write_refill);
+            Self::Refills(round, starts) => {
+                round.write(out, [REFILLS; 2], None);
+                write_list(starts, out, |(stream, start), out| {
+                    out.u64(stream.0);
+                    out.u64(start.version);
+                    out.u64(start.group.0);
+                });
             }
             Self::Holds {
                 set,
@@ -253,7 +257,7 @@ impl Frame {
                 histories,
                 is_last,
             } => {
-                round_head(out, HOLDS, (*set, *epoch, *round), *version);
+                Round::new(*set, *epoch, *round).write(out, HOLDS, *version);
                 out.u8(u8::from(*is_last));
                 write_list(histories, out, write_history);
             }
@@ -291,22 +295,15 @@ impl Frame {
             CONFIRMED => Self::Confirmed {
                 frames: bytes.u64()?,
             },
-            _ => {
-                let set = SetId(bytes.u32()?);
-                let epoch = LeaderEpoch(bytes.u32()? as i32);
-                decode_set_frame(kind, (set, epoch), &mut bytes)?
-            }
+            _ => decode_set_frame(kind, &mut bytes)?,
         };
         bytes.end()?;
         Some(frame)
     }
 }
 
-fn decode_set_frame(
-    kind: u8,
-    (set, epoch): (SetId, LeaderEpoch),
-    bytes: &mut In<'_>,
-) -> Option<Frame> {
+fn decode_set_frame(kind: u8, bytes: &mut In<'_>) -> Option<Frame> {
+    let (set, epoch) = (SetId(bytes.u32()?), LeaderEpoch(bytes.u32()? as i32));
     Some(match kind {
         _ if BEGIN.contains(&kind) => Frame::Begin {
             set,
@@ -314,39 +311,31 @@ fn decode_set_frame(
             round: bytes.u64()?,
             version: read_version(kind == BEGIN[1], bytes)?,
         },
-        _ if HOLDS.contains(&kind) => {
-            let round = bytes.u64()?;
-            let version = read_version(kind == HOLDS[1], bytes)?;
-            let is_last = bytes.u8()? != 0;
-            let histories = read_list(bytes, read_history)?;
-            Frame::Holds {
-                set,
-                epoch,
-                round,
-                version,
-                histories,
-                is_last,
-            }
-        }
-        EARLIER => Frame::Earlier {
+        _ if HOLDS.contains(&kind) => Frame::Holds {
             set,
             epoch,
             round: bytes.u64()?,
-            ends: read_list(bytes, |it| Some((StreamId(it.u64()?), offset(it)?)))?,
+            version: read_version(kind == HOLDS[1], bytes)?,
+            is_last: bytes.u8()? != 0,
+            histories: read_list(bytes, read_history)?,
         },
-        REFILLS => Frame::Refills {
-            set,
-            epoch,
-            round: bytes.u64()?,
-            starts: read_list(bytes, read_refill)?,
-        },
+        EARLIER => Frame::Earlier(
+            Round::new(set, epoch, bytes.u64()?),
+            read_list(bytes, |it| Some((StreamId(it.u64()?), offset(it)?)))?,
+        ),
+        REFILLS => Frame::Refills(
+            Round::new(set, epoch, bytes.u64()?),
+            read_list(bytes, read_refill)?,
+        ),
         UNPROVEN => Frame::Unproven(set, epoch, read_list(bytes, |it| it.u64().map(StreamId))?),
         TRUNCATE => Frame::Align {
             set,
             epoch,
             version: bytes.u64()?,
             group: Sequence(bytes.u64()?),
-            ends: read_list(bytes, read_range)?,
+            ends: read_list(bytes, |it| {
+                Some((StreamId(it.u64()?), offset(it)?, offset(it)?))
+            })?,
         },
         REFUSED => Frame::Refused { set, epoch },
         COMMITTED => Frame::Committed {
@@ -375,16 +364,6 @@ fn read_list<T>(bytes: &mut In<'_>, read: impl Fn(&mut In<'_>) -> Option<T>) -> 
     (0..bytes.u32()?).map(|_| read(bytes)).collect()
 }
 
-fn read_range(bytes: &mut In<'_>) -> Option<(StreamId, Offset, Offset)> {
-    Some((StreamId(bytes.u64()?), offset(bytes)?, offset(bytes)?))
-}
-
-fn write_refill((stream, start): &(StreamId, RefillStart), out: &mut Out) {
-    out.u64(stream.0);
-    out.u64(start.version);
-    out.u64(start.group.0);
-}
-
 fn read_refill(bytes: &mut In<'_>) -> Option<(StreamId, RefillStart)> {
     let (stream, version) = (StreamId(bytes.u64()?), bytes.u64()?);
     let group = Sequence(bytes.u64()?);
@@ -400,17 +379,6 @@ fn head(out: &mut Out, kind: u8, set: SetId, epoch: LeaderEpoch) {
     out.u8(kind);
     out.u32(set.0);
     out.u32(epoch.0 as u32);
-}
-
-fn round_head(
-    out: &mut Out,
-    kinds: [u8; 2],
-    (set, epoch, round): (SetId, LeaderEpoch, u64),
-    version: Option<u64>,
-) {
-    head(out, kinds[usize::from(version.is_some())], set, epoch);
-    out.u64(round);
-    version.into_iter().for_each(|version| out.u64(version));
 }
 
 fn write_offset(stream: StreamId, offset: Offset, out: &mut Out) {
@@ -524,18 +492,8 @@ mod tests {
         let streams = vec![StreamId(20)];
         vec![
             Frame::Unproven(set, epoch, streams),
-            Frame::Earlier {
-                set,
-                epoch,
-                round,
-                ends,
-            },
-            Frame::Refills {
-                set,
-                epoch,
-                round,
-                starts,
-            },
+            Frame::Earlier(Round::new(set, epoch, round), ends),
+            Frame::Refills(Round::new(set, epoch, round), starts),
         ]
     }
 

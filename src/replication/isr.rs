@@ -156,8 +156,7 @@ impl Replicator {
         if is_live {
             state.unready.remove(&node);
             if state.sent_watermarks.insert(node, group) != Some(group) {
-                self.out
-                    .push((peer, Frame::Committed { set, epoch, group }));
+                self.out.push(peer, Frame::Committed { set, epoch, group });
             }
         } else {
             state.unready.entry(node).or_insert(now);

@@ -264,7 +264,7 @@ pub enum Phase {
 }
 
 /// The send state of a link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Sending {
     /// The last sealed write group that was scanned for entries to send.
     pub sent: Sequence,
@@ -291,15 +291,7 @@ impl Sending {
         Self {
             sent: sealed,
             sent_open: (sealed, 0),
-            copies: SentCopies::default(),
-            confirmed: 0,
-            unacknowledged: VecDeque::new(),
-            unacknowledged_bytes: 0,
-            link_delay: Span(0),
-            progressed: Ticks(0),
-            catch_up: Window::default(),
-            needs_catch_up: false,
-            sets: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

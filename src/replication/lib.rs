@@ -34,7 +34,6 @@ mod health;
 mod isr;
 mod leader;
 mod leader_transfer;
-mod link_delay;
 mod links;
 mod move_scrub;
 mod offline;

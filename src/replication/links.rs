@@ -10,7 +10,7 @@ use super::follower::Receiving;
 use super::frame::Frame;
 use super::leader::Sending;
 use super::replicator::{Link, Replicator, Role, ShardStorage};
-use thalweg_base::{NodeId, Now, ShardId};
+use thalweg_base::{NodeId, Now, ShardId, Span};
 use thalweg_cluster::{NodeShard, SetId};
 use thalweg_journal::Journal;
 
@@ -35,7 +35,7 @@ impl Outgoing {
     }
 
     #[inline]
-    pub fn push(&mut self, (to, frame): (NodeShard, Frame)) {
+    pub fn push(&mut self, to: NodeShard, frame: Frame) {
         if to.shard == self.shard {
             self.direct.push((to.node, frame));
         } else {
@@ -67,6 +67,14 @@ impl Replicator {
     pub fn peer_in(&self, set: SetId, node: NodeId) -> NodeShard {
         let set = self.mixed_sets.get(&set);
         set.map_or(self.direct(node), |set| set.replica(node))
+    }
+
+    /// Sets how long records and their acknowledgement currently spend on each link.
+    /// The follower's timeout is longer by that much.
+    pub fn set_link_delays(&mut self, delay_to: impl Fn(NodeShard) -> Span) {
+        for (peer, link) in &mut self.links {
+            link.sending.link_delay = delay_to(*peer);
+        }
     }
 
     pub(super) fn is_linked(&self, peer: NodeShard) -> bool {

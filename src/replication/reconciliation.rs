@@ -3,17 +3,14 @@
 
 use super::divergence::{Divergence, Reported};
 use super::follower::FrameError;
-use super::frame::{Frame, HISTORIES_MAX};
+use super::frame::{Frame, HISTORIES_MAX, Round};
 use super::leader::Phase;
 use super::replicator::{IsrChange, Link, Replicator, Role, ShardStorage};
 use thalweg_base::scale::Limit;
 use thalweg_base::{NodeId, Now, is_planted};
 use thalweg_cluster::{Metadata, NodeShard, SetId};
-use thalweg_journal::{Sequence, StreamId};
+use thalweg_journal::StreamId;
 use thalweg_log::{History, LeaderEpoch, LogError, Offset, RELEASED_EPOCHS_MAX, RefillStart};
-
-/// A replica set, its leader epoch, and the number of a log reconciliation.
-type Request = (SetId, LeaderEpoch, u64);
 
 impl Replicator {
     /// Returns true if the set's leader is connected, but has not yet reconciled this follower's
@@ -71,15 +68,13 @@ impl Replicator {
             let round = self.rounds;
             let phase = Phase::Asked(round, Reported::default());
             link.sending.sets.insert(set, phase);
-            self.out.push((
-                peer,
-                Frame::Begin {
-                    set,
-                    epoch,
-                    round,
-                    version,
-                },
-            ));
+            let request = Frame::Begin {
+                set,
+                epoch,
+                round,
+                version,
+            };
+            self.out.push(peer, request);
         }
     }
 
@@ -116,9 +111,10 @@ impl Replicator {
     pub(super) fn on_epochs_request(
         &mut self,
         from: NodeShard,
-        (set, epoch, round): Request,
+        round: Round,
         storage: &mut ShardStorage<'_>,
     ) -> Result<(), FrameError> {
+        let Round { set, epoch, .. } = round;
         let known = self.epoch_of(set);
         if known.is_none() && set < self.next_set {
             // The set is deleted, and the leader does not know that yet.
@@ -148,17 +144,9 @@ impl Replicator {
             .filter(|it| self.has_long_histories && it.start < it.end);
         let refills = Vec::from_iter(copied.filter_map(|it| refill(it.stream)));
         for starts in refills.chunks(HISTORIES_MAX).map(<[_]>::to_vec) {
-            self.out.push((
-                from,
-                Frame::Refills {
-                    set,
-                    epoch,
-                    round,
-                    starts,
-                },
-            ));
+            self.out.push(from, Frame::Refills(round, starts));
         }
-        self.send_histories(from, (set, epoch, round), &all);
+        self.send_histories(from, round, &all);
         Ok(())
     }
 
@@ -167,18 +155,18 @@ impl Replicator {
     pub(super) fn on_earlier_request(
         &mut self,
         from: NodeShard,
-        (set, epoch, round): Request,
+        round: Round,
         ends: &[(StreamId, Offset)],
         storage: &ShardStorage<'_>,
     ) {
-        if self.epoch_of(set) == Some(epoch) {
+        if self.epoch_of(round.set) == Some(round.epoch) {
             let history = |(stream, end): &(_, _)| storage.partitions.history_below(*stream, *end);
             let histories = Vec::from_iter(ends.iter().filter_map(history));
-            self.send_histories(from, (set, epoch, round), &histories);
+            self.send_histories(from, round, &histories);
         }
     }
 
-    fn send_histories(&mut self, to: NodeShard, (set, epoch, round): Request, all: &[History]) {
+    fn send_histories(&mut self, to: NodeShard, round: Round, all: &[History]) {
         let mut parts: Vec<Vec<History>> = all
             .chunks(Limit::ReportedPartitions.scaled(HISTORIES_MAX, 2))
             .map(<[_]>::to_vec)
@@ -187,22 +175,23 @@ impl Replicator {
         let parts = parts.into_iter().map(|part| (part, false));
         for (histories, is_last) in parts.chain([(last, true)]) {
             let frame = Frame::Holds {
-                set,
-                epoch,
-                round,
+                set: round.set,
+                epoch: round.epoch,
+                round: round.number,
                 version: self.frame_version(),
                 histories,
                 is_last,
             };
-            self.out.push((to, frame));
+            self.out.push(to, frame);
         }
     }
 
     /// Returns what a follower has reported in this round, unless a newer one has begun.
-    fn reported(&mut self, from: NodeShard, (set, epoch, round): Request) -> Option<&mut Reported> {
+    fn reported(&mut self, from: NodeShard, round: Round) -> Option<&mut Reported> {
+        let Round { set, epoch, number } = round;
         let leads = matches!(self.roles.get(&set), Some(Role::Leads(it)) if it.set.epoch == epoch);
         match self.links.get_mut(&from)?.sending.sets.get_mut(&set)? {
-            Phase::Asked(expected, reported) if leads && *expected == round => Some(reported),
+            Phase::Asked(expected, reported) if leads && *expected == number => Some(reported),
             Phase::Asked(..) | Phase::Filling(_) | Phase::Live(_) => None,
         }
     }
@@ -210,10 +199,10 @@ impl Replicator {
     pub(super) fn on_refills(
         &mut self,
         from: NodeShard,
-        request: Request,
+        round: Round,
         starts: &[(StreamId, RefillStart)],
     ) {
-        if let Some(reported) = self.reported(from, request) {
+        if let Some(reported) = self.reported(from, round) {
             reported.refills.extend(starts.iter().copied());
         }
     }
@@ -224,16 +213,18 @@ impl Replicator {
     pub(super) fn on_epochs_response(
         &mut self,
         from: NodeShard,
-        (set, epoch, round): Request,
-        (histories, is_last): (&[History], bool),
+        round: Round,
+        histories: &[History],
+        is_last: bool,
         version: Option<u64>,
         storage: &mut ShardStorage<'_>,
     ) {
+        let set = round.set;
         self.retry_gaps_on_new_link(from, storage);
         let (may_lead, may_request) = (self.may_lead(set, from.node), self.has_long_histories);
         let is_newer = version > Some(self.version);
         let followed_since = self.followed_since.get(&set).copied();
-        let Some(reported) = self.reported(from, (set, epoch, round)) else {
+        let Some(reported) = self.reported(from, round) else {
             return;
         };
         reported.add(histories);
@@ -253,16 +244,10 @@ impl Replicator {
         }
         let ends = reported.earlier_epochs_to_request(storage.partitions);
         if may_request && !ends.is_empty() {
-            let request = Frame::Earlier {
-                set,
-                epoch,
-                round,
-                ends,
-            };
-            return self.out.push((from, request));
+            return self.out.push(from, Frame::Earlier(round, ends));
         }
         let differences = reported.find_divergence(&local, may_lead, followed_since, storage);
-        self.start_catch_up(from, (set, epoch), differences, storage);
+        self.start_catch_up(from, round, differences, storage);
     }
 
     /// Retries the repair of gaps once for each link, because the follower may have another disk.
@@ -291,7 +276,7 @@ impl Replicator {
     fn start_catch_up(
         &mut self,
         from: NodeShard,
-        (set, epoch): (SetId, LeaderEpoch),
+        Round { set, epoch, .. }: Round,
         Divergence {
             ends,
             behind,
@@ -324,7 +309,7 @@ impl Replicator {
             (storage.partitions).offer_refill(stream, RefillStart { version, group });
         }
         if self.has_long_histories && !streams.is_empty() {
-            self.out.push((from, Frame::Unproven(set, epoch, streams)));
+            self.out.push(from, Frame::Unproven(set, epoch, streams));
         }
         let truncate = Frame::Align {
             set,
@@ -333,7 +318,7 @@ impl Replicator {
             group,
             ends,
         };
-        self.out.push((from, truncate));
+        self.out.push(from, truncate);
         if lacks && !is_planted("data loss ignored") {
             self.disqualify(set, from.node);
         }
@@ -355,12 +340,13 @@ impl Replicator {
     pub(super) fn truncate_to_leader(
         &mut self,
         from: NodeShard,
-        (set, epoch, version): (SetId, LeaderEpoch, u64),
-        group: Sequence,
+        set: SetId,
+        epoch: LeaderEpoch,
+        sent_at: RefillStart,
         ends: &[(StreamId, Offset, Offset)],
         storage: &mut ShardStorage<'_>,
     ) -> Result<(), FrameError> {
-        if version > self.version {
+        if sent_at.version > self.version {
             return Err(FrameError::RetryLater);
         }
         let is_electable = match self.roles.get(&set) {
@@ -374,17 +360,17 @@ impl Replicator {
         };
         if let Err(error) = storage.partitions.truncate_lost_tails(storage.journal, set) {
             self.on_log_error(set, error)?;
-            self.refuse(from, (set, epoch));
+            self.refuse(from, set, epoch);
             return Ok(());
         }
         let has_all_epochs = self.has_long_histories;
         if is_electable
-            && let Err(distrust) = check_truncation((set, epoch), has_all_epochs, ends, storage)
+            && let Err(distrust) = check_truncation(set, epoch, has_all_epochs, ends, storage)
         {
             // The leader retries until it is replaced, or until this node learns that it has left
             // the ISR.
             self.proposals.push(distrust);
-            self.refuse(from, (set, epoch));
+            self.refuse(from, set, epoch);
             return Ok(());
         }
         if !has_all_epochs {
@@ -393,7 +379,7 @@ impl Replicator {
         }
         if let Err(error) = truncate_logs(set, ends, storage) {
             self.on_log_error(set, error)?;
-            self.refuse(from, (set, epoch));
+            self.refuse(from, set, epoch);
             return Ok(());
         }
         if let Some(Role::Follows { is_aligned, .. }) = self.roles.get_mut(&set) {
@@ -401,8 +387,10 @@ impl Replicator {
         }
         self.followed_since.entry(set).or_insert(epoch);
         storage.partitions.note_reconciled(set, epoch);
-        (storage.partitions).start_refills(set, from.node, RefillStart { version, group });
-        let waited = storage.partitions.begin_set_epoch(set, epoch, group);
+        (storage.partitions).start_refills(set, from.node, sent_at);
+        let waited = storage
+            .partitions
+            .begin_set_epoch(set, epoch, sent_at.group);
         assert!(waited.is_empty(), "producers wait for a follower");
         Ok(())
     }
@@ -412,7 +400,8 @@ impl Replicator {
 /// and so may be committed. The error is the proposal to replace the leader, which lacks them.
 /// `has_all_epochs` is false if the leader may run a release that keeps only its newest epochs.
 fn check_truncation(
-    (set, epoch): (SetId, LeaderEpoch),
+    set: SetId,
+    epoch: LeaderEpoch,
     has_all_epochs: bool,
     ends: &[(StreamId, Offset, Offset)],
     storage: &ShardStorage<'_>,

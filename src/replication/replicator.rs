@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::follower::{FrameError, Receiving, log_malformed};
-use super::frame::Frame;
+use super::frame::{Frame, Round};
 use super::leader::{LeaderState, Sending};
 use super::links::Outgoing;
 use super::move_scrub::MoveScrub;
@@ -17,7 +17,7 @@ use thalweg_cluster::{
     ReplicaSet, SetId, Uuid,
 };
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
-use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions};
+use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions, RefillStart};
 
 /// The first token for this module's journal reads. Other modules count from 1.
 pub const FIRST_READ: u64 = 1 << 63;
@@ -367,7 +367,7 @@ impl Replicator {
             }) => {
                 // This must precede later acknowledgements, which no longer cover this set.
                 let (leader, set, epoch) = (set.replica(*leader), set.id, *epoch);
-                self.out.push((leader, Frame::Refused { set, epoch }));
+                self.out.push(leader, Frame::Refused { set, epoch });
             }
             _ => {}
         }
@@ -444,19 +444,9 @@ impl Replicator {
                 if version.is_some() && !self.roles.contains_key(set) => {}
             Frame::Begin {
                 set, epoch, round, ..
-            } => self.on_epochs_request(from, (*set, *epoch, *round), storage)?,
-            Frame::Earlier {
-                set,
-                epoch,
-                round,
-                ends,
-            } => self.on_earlier_request(from, (*set, *epoch, *round), ends, storage),
-            Frame::Refills {
-                set,
-                epoch,
-                round,
-                starts,
-            } => self.on_refills(from, (*set, *epoch, *round), starts),
+            } => self.on_epochs_request(from, Round::new(*set, *epoch, *round), storage)?,
+            Frame::Earlier(round, ends) => self.on_earlier_request(from, *round, ends, storage),
+            Frame::Refills(round, starts) => self.on_refills(from, *round, starts),
             Frame::Holds {
                 set,
                 epoch,
@@ -465,8 +455,8 @@ impl Replicator {
                 is_last,
                 version,
             } => {
-                let request = (*set, *epoch, *round);
-                self.on_epochs_response(from, request, (histories, *is_last), *version, storage);
+                let round = Round::new(*set, *epoch, *round);
+                self.on_epochs_response(from, round, histories, *is_last, *version, storage);
             }
             Frame::Align {
                 set,
@@ -474,7 +464,11 @@ impl Replicator {
                 version,
                 group,
                 ends,
-            } => self.truncate_to_leader(from, (*set, *epoch, *version), *group, ends, storage)?,
+            } => {
+                let (version, group) = (*version, *group);
+                let sent_at = RefillStart { version, group };
+                self.truncate_to_leader(from, *set, *epoch, sent_at, ends, storage)?;
+            }
             Frame::Unproven(set, _, streams) => storage.partitions.note_unproven(*set, streams),
             Frame::Entries(entries) => self.on_entries(from, entries, false, storage, now)?,
             Frame::RelaxedEntries(entries) => self.on_entries(from, entries, true, storage, now)?,
@@ -482,7 +476,7 @@ impl Replicator {
             Frame::Confirmed { frames } => self.on_ack(from, *frames, now)?,
             Frame::Refused { set, epoch } => self.on_refused(from, *set, *epoch, now),
             Frame::Committed { set, epoch, group } => {
-                self.on_committed(from, (*set, *epoch), *group, storage)
+                self.on_committed(from, *set, *epoch, *group, storage)
             }
         }
         Ok(())
@@ -549,7 +543,7 @@ impl Replicator {
                 let frames = confirmed
                     .into_iter()
                     .chain(receiving.buffered(storage.journal));
-                frames.for_each(|frame| self.out.push((peer, frame)));
+                frames.for_each(|frame| self.out.push(peer, frame));
             }
         }
         let progress = self.progress_in(storage.journal);

@@ -120,10 +120,10 @@ impl Replicator {
         if entries.has_relaxed_set(storage) {
             sending.copies.last_frame = sending.frames_sent();
             if !storage.partitions.awaits_flush_of(entries.group) {
-                return self.out.push((peer, Frame::RelaxedEntries(entries)));
+                return self.out.push(peer, Frame::RelaxedEntries(entries));
             }
         }
-        self.out.push((peer, Frame::Entries(entries)));
+        self.out.push(peer, Frame::Entries(entries));
     }
 
     /// Reads and sends catch-up data, the most urgent set first, until a read has to wait for the
@@ -164,7 +164,7 @@ impl Replicator {
             self.next_read += 1;
             let token = ReadToken(self.next_read);
             match read_for_catch_up(token, stream, from, storage) {
-                Some(done) => self.send_catch_up(peer, set, (stream, done), storage, now),
+                Some(done) => self.send_catch_up(peer, set, stream, done, storage, now),
                 None => {
                     self.reads.insert(token, (peer, set, stream));
                     return;
@@ -214,7 +214,8 @@ impl Replicator {
         &mut self,
         peer: NodeShard,
         set: SetId,
-        (stream, done): (StreamId, ReadDone),
+        stream: StreamId,
+        done: ReadDone,
         storage: &mut ShardStorage<'_>,
         now: Now,
     ) {
@@ -276,7 +277,7 @@ impl Replicator {
             // An empty disk read is retried, because only the in-memory state knows the log end.
             let is_empty = matches!(&done.result, Ok(slices) if slices.is_empty());
             if !is_empty {
-                self.send_catch_up(peer, set, (stream, done), storage, now);
+                self.send_catch_up(peer, set, stream, done, storage, now);
             }
             self.drive_catch_up(peer, storage, now);
         }
@@ -351,7 +352,7 @@ fn nonempty(piece: Bytes) -> Option<Bytes> {
 
 fn send(out: &mut Outgoing, peer: NodeShard, sending: &mut Sending, entries: Entries, now: Now) {
     count_frame(sending, &entries, now);
-    out.push((peer, Frame::Entries(entries)));
+    out.push(peer, Frame::Entries(entries));
 }
 
 fn count_frame(sending: &mut Sending, entries: &Entries, now: Now) {

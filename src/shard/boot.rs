@@ -321,7 +321,7 @@ fn apply_recovery(
         Ok(quorum) => quorum.into_archive_at_boot(&mut to)?,
         Err(archive) => archive,
     };
-    QuorumLog::recover_at_boot(node, archive, recovery, (&mut to, boot.now.wall), boot.seed).map(Ok)
+    QuorumLog::recover_at_boot(node, archive, recovery, &mut to, boot.now.wall, boot.seed).map(Ok)
 }
 
 /// Opens the journal and replays its streams into `partitions`.

@@ -95,7 +95,7 @@ impl Planner {
                     return Stage::Survey(topic.name.clone(), place.partition);
                 }
                 self.search.work += PARTITION_WORK;
-                (self.model).add(metadata, (topic, place), &self.sizes, &self.goal);
+                (self.model).add(metadata, topic, place, &self.sizes, &self.goal);
             }
         }
         self.plan.nodes = self.model.node_loads();
@@ -195,13 +195,13 @@ impl Planner {
             bytes: it.bytes,
             reason,
         };
-        self.enqueue(planned, (it.before[0], it.list[0]));
+        self.enqueue(planned, it.before[0], it.list[0]);
         true
     }
 
     /// Adds a move, in which the host `to` takes over the leadership from the host `from`. If that
     /// host leads enough partitions already, the move waits until others have relieved it.
-    fn enqueue(&mut self, planned: PlannedMove, (from, to): (usize, usize)) {
+    fn enqueue(&mut self, planned: PlannedMove, from: usize, to: usize) {
         let leaders_max = self.model.loads.load(to, Measure::Leaders) as u64;
         let overloads = from != to && self.leaders[to] >= leaders_max;
         self.leaders[to] += u64::from(from != to);

@@ -70,7 +70,7 @@ impl Search {
                     Measure::Replicas => Reason::Replicas,
                     Measure::Leaders | Measure::LedBytes => Reason::Leaders,
                 };
-                let single = self.evened(model, known, it, (measure, pass));
+                let single = self.evened(model, known, it, measure, pass);
                 let may_pair = single.is_none() && pass == Pass::Pairs;
                 match may_pair.then(|| self.paired(model, known, it, measure)) {
                     Some(Some((first, second))) => (Some(first), Some(second), reason),
@@ -100,7 +100,8 @@ impl Search {
     /// and gives a list that exists.
     fn replaced(
         &mut self,
-        (model, known): (&Model, &Metadata),
+        model: &Model,
+        known: &Metadata,
         it: &Partition,
         list: &[usize],
         position: usize,
@@ -124,7 +125,7 @@ impl Search {
         let is_leaving = |host: &usize| it.leaving.contains(host);
         let mut list = it.list.to_vec();
         while let Some(position) = list.iter().position(is_leaving) {
-            match self.replaced((model, known), it, &list, position) {
+            match self.replaced(model, known, it, &list, position) {
                 Some(replaced) => list = replaced,
                 None => break,
             }
@@ -145,7 +146,7 @@ impl Search {
             self.settled = Some(it.list.clone());
             return None;
         }
-        let list = self.replaced((model, known), it, &it.list, position)?;
+        let list = self.replaced(model, known, it, &it.list, position)?;
         is_better(list[position]).then_some(list)
     }
 
@@ -171,7 +172,8 @@ impl Search {
         model: &Model,
         known: &Metadata,
         it: &Partition,
-        (measure, pass): (Measure, Pass),
+        measure: Measure,
+        pass: Pass,
     ) -> Option<Vec<usize>> {
         if measure == Measure::Bytes && it.bytes == 0 {
             return None;
@@ -220,7 +222,7 @@ impl Search {
                 _ => other.place != it.place,
             });
             let seconds = partners.flat_map(|(key, other)| {
-                let lists = counterparts(loads, other, (from, to), measure).into_iter();
+                let lists = counterparts(loads, other, from, to, measure).into_iter();
                 lists.map(move |list| (*key, other, list))
             });
             self.work += model.partitions.len() + PARTNERS_MAX * RATING_WORK;
@@ -289,7 +291,8 @@ fn reorderings(loads: &Loads, list: &[usize]) -> Vec<Vec<usize>> {
 fn counterparts(
     loads: &Loads,
     other: &Partition,
-    (from, to): (usize, usize),
+    from: usize,
+    to: usize,
     measure: Measure,
 ) -> Vec<Vec<usize>> {
     let list = &other.list;

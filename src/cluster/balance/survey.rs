@@ -129,7 +129,8 @@ impl Model {
     pub fn add(
         &mut self,
         metadata: &Metadata,
-        (topic, place): (&Topic, PartitionLocation),
+        topic: &Topic,
+        place: PartitionLocation,
         sizes: &Sizes,
         goal: &Goal,
     ) {

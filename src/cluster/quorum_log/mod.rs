@@ -465,12 +465,8 @@ impl QuorumLog {
     }
 
     fn send_raft(&mut self, messages: Vec<QuorumMessage>) {
-        let framed = messages.into_iter().map(|(to, message)| {
-            let mut frame = vec![RAFT];
-            frame.extend_from_slice(&message);
-            (to, frame)
-        });
-        self.outbox.extend(framed);
+        let framed = |(to, message): QuorumMessage| (to, [&[RAFT], &message[..]].concat());
+        self.outbox.extend(messages.into_iter().map(framed));
     }
 
     /// Applies committed entries, and completes the local proposals among them.

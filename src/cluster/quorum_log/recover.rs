@@ -72,7 +72,8 @@ impl QuorumLog {
         local_node: NodeId,
         applied_log: MetadataLog,
         recovery: &Recovery,
-        (to, at): (&mut BootJournal<'_>, WallMs),
+        to: &mut BootJournal<'_>,
+        at: WallMs,
         seed: u64,
     ) -> Result<Self, MetadataError> {
         let metadata = applied_log.metadata();
@@ -126,7 +127,7 @@ mod tests {
                 directory: may_prepare.then_some(&mut directory),
             };
 
-            QuorumLog::recover_at_boot(NodeId(1), log, &recovery, (&mut to, WallMs(0)), 0).ok()?;
+            QuorumLog::recover_at_boot(NodeId(1), log, &recovery, &mut to, WallMs(0), 0).ok()?;
 
             shard.flush();
             shard.crash();

@@ -1,6 +1,6 @@
 use super::*;
 use crate::test_world::{World, kind};
-use crate::{Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
+use crate::{Command, Findings, MIN_ISR_KEY, Placement, Registration, Replicas};
 use thalweg_base::ShardId;
 use thalweg_log::Overrides;
 

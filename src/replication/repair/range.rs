@@ -43,7 +43,7 @@ impl Repairer {
             Some(until) => Some(until),
             None => lost_until.map(Offset::from),
         };
-        let wanted = until.map(|until| (from, until.min(range.end)));
+        let wanted = until.map(|until| from..until.min(range.end));
         let round = wanted.and_then(|wanted| self.request_from_peers(stream, wanted, context));
         if round.is_none() {
             postpone(stream, &range, context);
@@ -75,7 +75,7 @@ impl Repairer {
             let good = good.count();
             if good > 0 {
                 copies.truncate(good);
-                self.store((*source, offer), &copies, &range, context);
+                self.store(*source, offer, &copies, &range, context);
                 return JobState::Finished;
             }
             let first = copies.into_iter().next();
@@ -159,7 +159,8 @@ impl Repairer {
 
     fn store(
         &mut self,
-        (source, offer): (NodeId, &Offer),
+        source: NodeId,
+        offer: &Offer,
         copies: &[Slice],
         range: &DamagedRange,
         context: &mut Context<'_>,

@@ -1,6 +1,7 @@
 //! The repairs of one shard: which range comes next, and the steps from finding it to replacing it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -263,7 +264,7 @@ impl Repairer {
             } else {
                 let retry_at = self.tail_retries.get(&stream);
                 let is_due = retry_at.is_none_or(|at| *at <= context.now.ticks);
-                let wanted = is_due.then_some((from, Offset(i64::MAX)))?;
+                let wanted = is_due.then_some(from..Offset(i64::MAX))?;
                 return self
                     .request_from_peers(stream, wanted, context)
                     .map(Step::FetchTail);
@@ -289,7 +290,7 @@ impl Repairer {
     pub(super) fn request_from_peers(
         &mut self,
         stream: StreamId,
-        (from, until): (Offset, Offset),
+        offsets: Range<Offset>,
         context: &mut Context<'_>,
     ) -> Option<Round> {
         let (peers, now) = (context.peers_of(stream), context.now.ticks);
@@ -306,8 +307,8 @@ impl Repairer {
         let request = Request {
             id: self.requests_sent,
             stream,
-            from,
-            until,
+            from: offsets.start,
+            until: offsets.end,
         };
         let linked = peers.iter().filter(|it| context.replicator.is_linked(**it));
         self.out
