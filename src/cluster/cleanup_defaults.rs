@@ -58,16 +58,16 @@ impl CleanupDefaults {
     }
 
     /// Returns the defaults of the brokers other than `local`, also of those that are fenced.
-    pub fn of_others(known: &Metadata, local: NodeId) -> Vec<(NodeId, Self)> {
-        let others = known.brokers().filter(|node| *node != local);
-        Vec::from_iter(others.filter_map(|node| Some((node, Self::of(known, node)?))))
+    pub fn of_others(metadata: &Metadata, local: NodeId) -> Vec<(NodeId, Self)> {
+        let others = metadata.brokers().filter(|node| *node != local);
+        Vec::from_iter(others.filter_map(|node| Some((node, Self::of(metadata, node)?))))
     }
 
-    fn of(known: &Metadata, node: NodeId) -> Option<Self> {
-        let mut overrides = known.member(node)?.cleanup_defaults.clone()?;
+    fn of(metadata: &Metadata, node: NodeId) -> Option<Self> {
+        let mut overrides = metadata.member(node)?.cleanup_defaults.clone()?;
         for scope in [BrokerScope::Cluster, BrokerScope::Node(node)] {
             for key in KEYS.into_iter().filter_map(ConfigKey::find) {
-                if let Some(value) = known.broker_overrides(scope).get(key.broker_name) {
+                if let Some(value) = metadata.broker_overrides(scope).get(key.broker_name) {
                     overrides.insert(key.name.to_owned(), value.clone());
                 }
             }

@@ -188,7 +188,7 @@ pub enum Command {
         version: u32,
     },
     /// Reports that no reachable replica of the set has some of its records. Needs
-    /// `LAST_COPY_VERSION`.
+    /// `MetadataVersion::LastCopy`.
     ReportLostRecords {
         set: SetId,
     },
@@ -199,7 +199,7 @@ pub enum Command {
         started: u64,
         reports: Vec<LogReport>,
     },
-    /// Like `ReportLogs`, with a detail for each report. Needs `LAST_COPY_VERSION`.
+    /// Like `ReportLogs`, with a detail for each report. Needs `MetadataVersion::LastCopy`.
     ReportLogDetails {
         mark: FlushMark,
         started: u64,
@@ -254,7 +254,8 @@ pub enum Command {
         replicas: Vec<Option<Vec<NodeId>>>,
         kind: SetKind,
     },
-    /// Like `Reassign`, for partitions that need not be consecutive. Needs `LAST_COPY_VERSION`.
+    /// Like `Reassign`, for partitions that need not be consecutive. Needs
+    /// `MetadataVersion::LastCopy`.
     ReassignListed {
         id: Uuid,
         groups: Vec<ReassignedPartitions>,

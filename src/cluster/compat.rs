@@ -4,18 +4,37 @@
 #![allow(deprecated)]
 
 pub use crate::*;
+pub use levels::*;
 
 thalweg_base::renamed! {
     type Letter = crate::QuorumMessage;
     type NodeFacts = crate::Registration;
     type PartitionPlace = crate::PartitionLocation;
     use Belonging = crate::MetadataOwner;
-    use ENDS_LEVEL = crate::END_OFFSETS_VERSION;
-    use LEVEL = crate::METADATA_VERSION;
+    use ENDS_LEVEL = self::END_OFFSETS_VERSION;
+    use LEVEL = self::METADATA_VERSION;
     use MINIMUM = crate::MIN_ISR_KEY;
-    use MOVING_LEVEL = crate::REASSIGNMENT_VERSION;
-    use PASSING_LEVEL = crate::FORWARDING_VERSION;
-    use RENEWING_LEVEL = crate::EPOCH_BUMP_VERSION;
+    use MOVING_LEVEL = self::REASSIGNMENT_VERSION;
+    use PASSING_LEVEL = self::FORWARDING_VERSION;
+    use RENEWING_LEVEL = self::EPOCH_BUMP_VERSION;
+}
+
+#[deprecated(note = "use `MetadataVersion`")]
+mod levels {
+    use crate::MetadataVersion;
+
+    pub const EPOCH_BUMP_VERSION: u16 = MetadataVersion::EpochBump.level();
+    pub const FORWARDING_VERSION: u16 = MetadataVersion::Forwarding.level();
+    pub const END_OFFSETS_VERSION: u16 = MetadataVersion::EndOffsets.level();
+    pub const REASSIGNMENT_VERSION: u16 = MetadataVersion::Reassignment.level();
+    pub const REPAIR_VERSION: u16 = MetadataVersion::Repair.level();
+    pub const RELAXED_VERSION: u16 = MetadataVersion::Relaxed.level();
+    pub const ACCESS_VERSION: u16 = MetadataVersion::AccessAndMetrics.level();
+    pub const BACKLOG_VERSION: u16 = MetadataVersion::AccessAndMetrics.level();
+    pub const SUMMARY_VERSION: u16 = MetadataVersion::AccessAndMetrics.level();
+    pub const ELASTIC_VERSION: u16 = MetadataVersion::Elastic.level();
+    pub const MIXED_SHARDS_VERSION: u16 = MetadataVersion::MixedShards.level();
+    pub const METADATA_VERSION: u16 = MetadataVersion::LATEST.level();
 }
 
 pub mod members {

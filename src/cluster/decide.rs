@@ -8,10 +8,10 @@ use super::change::{Change, ChangeKind, TopicChange};
 use super::command::{BrokerScope, Command, Placement};
 use super::edit::edited;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::name::{BadTopicName, check_topic_name};
 use super::reassignment::moved;
 use super::replicas::MIN_ISR_KEY;
-use super::replicate::{ACCESS_VERSION, GROUP_CONFIG_VERSION};
 use super::topic::{Run, Topic};
 use thalweg_access::{AccessCommand, AccessRefusal};
 use thalweg_base::limits::{
@@ -223,7 +223,7 @@ impl Metadata {
 
     /// Handles the commands that change users, ACLs or client quotas.
     fn decide_access(&self, command: &AccessCommand) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(ACCESS_VERSION)?;
+        self.require_version(MetadataVersion::AccessAndMetrics)?;
         match self.access.decide(command) {
             Ok(change) => Ok(ChangeKind::Access(Arc::new(change))),
             Err(AccessRefusal::Unchanged) => Err(Refusal::Unchanged),
@@ -254,11 +254,7 @@ impl Metadata {
 
     fn register(&self, node: NodeId, shards: &[ShardId]) -> Result<ChangeKind, Refusal> {
         self.check_not_removed(node)?;
-        if self
-            .nodes
-            .get(&node)
-            .is_some_and(|known| **known == *shards)
-        {
+        if self.nodes.get(&node).is_some_and(|it| **it == *shards) {
             return Err(Refusal::Unchanged);
         }
         Ok(ChangeKind::NodeRegistered {
@@ -391,7 +387,7 @@ impl Metadata {
         if *before == configs {
             return Err(Refusal::Unchanged);
         }
-        self.require_metadata_version(GROUP_CONFIG_VERSION)?;
+        self.require_version(MetadataVersion::GroupConfigs)?;
         if before.is_empty() && self.group_configs.len() >= GROUPS_CONFIGURED_MAX {
             let why = format!("{GROUPS_CONFIGURED_MAX} groups have a configuration already");
             return Err(Refusal::NotPossible { why: why.into() });

@@ -5,14 +5,14 @@
 //! delayed reassignment is refused if one of its partitions has had a new leader epoch since it was
 //! requested, as every reassignment begins one. A client that still waits then repeats its request.
 //!
-//! This is needed only while a node runs a release before `LAST_COPY_VERSION`. From that version on
-//! the controller checks every delayed command of a client: see `quorum_log`.
+//! This is needed only while a node runs a release before `MetadataVersion::LastCopy`. From that
+//! version on the controller checks every delayed command of a client: see `quorum_log`.
 
 use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
-use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION};
+use super::metadata_version::MetadataVersion;
 use super::topic::PartitionLocation;
 use thalweg_log::LeaderEpoch;
 use uuid::Uuid;
@@ -22,7 +22,8 @@ impl Metadata {
     pub(super) fn delayed(&self, command: &Command) -> Option<Command> {
         reassigned(command)?;
         // No replica can be removed until all nodes are upgraded.
-        let is_needed = (ELASTIC_VERSION..LAST_COPY_VERSION).contains(&self.metadata_version());
+        let is_needed =
+            self.supports(MetadataVersion::Elastic) && !self.supports(MetadataVersion::LastCopy);
         is_needed.then(|| Command::Delayed {
             epoch: self.highest_epoch,
             command: Box::new(command.clone()),
@@ -36,12 +37,12 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let (id, first, count) = reassigned(command).ok_or(Refusal::Unchanged)?;
         let change = self.decide_kind(command)?;
-        let has_changed = |place: PartitionLocation| {
-            let set = place.set.and_then(|set| self.set(set));
+        let has_changed = |location: PartitionLocation| {
+            let set = location.set.and_then(|set| self.set(set));
             set.is_some_and(|set| set.epoch > epoch)
         };
-        let places = self.require_topic(id)?.partitions_from(first);
-        if places.take(count).any(has_changed) {
+        let locations = self.require_topic(id)?.partitions_from(first);
+        if locations.take(count).any(has_changed) {
             return Err(Refusal::Outdated);
         }
         Ok(change)

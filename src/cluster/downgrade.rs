@@ -1,8 +1,8 @@
-//! Keeps release 0.2.0 from running on metadata that it would misread.
+//! Keeps release 0.2.0 (commit 6786e400) from running on metadata that it would misread.
 //!
 //! That release ignores unknown fields, but refuses an unknown format. So changes and snapshots get
 //! `FORMAT_ELASTIC` once they rely on such a field, and not before: a cluster that has used no new
-//! feature can still be downgraded. `FORMAT_LAST_COPY` does the same for the next release.
+//! feature can still be downgraded. `FORMAT_LAST_COPY` does the same for commit 32f8b9c7.
 
 use super::change::ChangeKind;
 use super::encode::{FORMAT, FORMAT_ELASTIC, FORMAT_LAST_COPY};
@@ -32,7 +32,8 @@ impl Metadata {
     }
 
     /// Returns true if the change takes a replica from a shard, or starts a move that will. Release
-    /// 0.2.0 completes no move, and drops a stream that a returning replica needs again.
+    /// 0.2.0 (commit 6786e400) completes no move, and drops a stream that a returning replica needs
+    /// again.
     pub(super) fn removes_replica(&self, change: &ChangeKind) -> bool {
         let ChangeKind::Moved { topic, sets } = change else {
             return false;

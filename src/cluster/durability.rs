@@ -3,7 +3,7 @@
 //! topics.
 //!
 //! A new topic is placed on the right sets immediately. A topic whose configs have changed, or that
-//! predates `RELAXED_VERSION`, is moved. Until then its records are flushed: an early
+//! predates `MetadataVersion::Relaxed`, is moved. Until then its records are flushed: an early
 //! acknowledgement needs both the topic's configs and a relaxed set.
 //!
 //! The controller moves topics to relaxed sets by itself. A flushed set may elect any replica of
@@ -20,10 +20,10 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::RELAXED_VERSION;
 use super::topic::Topic;
 use thalweg_log::{Overrides, TopicConfig};
 
@@ -40,7 +40,7 @@ impl Metadata {
         (config.flush_within(0).is_some()
             || is_default && !overrides.contains_key("flush.messages"))
             && !INTERNAL_TOPICS.contains(&topic)
-            && self.metadata_version() >= RELAXED_VERSION
+            && self.supports(MetadataVersion::Relaxed)
     }
 
     pub(super) fn is_topic_relaxed(&self, topic: &Topic) -> bool {
@@ -62,7 +62,7 @@ impl Metadata {
     /// Returns commands for the topics that the controller moves without a leader's request.
     pub fn durability_changes(&self) -> Vec<Command> {
         let is_downgraded =
-            self.metadata_version() < RELAXED_VERSION && self.sets().any(|set| set.is_relaxed);
+            !self.supports(MetadataVersion::Relaxed) && self.sets().any(|set| set.is_relaxed);
         let must_move = |topic: &&Arc<Topic>| {
             let is_relaxed = self.is_topic_relaxed(topic);
             (is_relaxed || is_downgraded)
@@ -80,7 +80,7 @@ impl Metadata {
     /// request next.
     pub fn flushed_topics_in_relaxed_sets(&self) -> BTreeMap<SetId, Uuid> {
         let mut found = BTreeMap::new();
-        if self.metadata_version() < RELAXED_VERSION {
+        if !self.supports(MetadataVersion::Relaxed) {
             return found;
         }
         for topic in self.topics().filter(|it| !self.is_topic_relaxed(it)) {
@@ -130,7 +130,7 @@ impl Metadata {
     /// Returns true after a downgrade, as an older leader requests no move. The ELR must be empty,
     /// because its members may have lost their tails.
     fn may_leave_without_request(&self, set: &ReplicaSet) -> bool {
-        self.metadata_version() < RELAXED_VERSION && set.eligible.is_empty()
+        !self.supports(MetadataVersion::Relaxed) && set.eligible.is_empty()
     }
 }
 

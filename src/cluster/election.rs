@@ -29,13 +29,13 @@ use super::decide::Refusal;
 use super::election_by_partition::LogDetail;
 use super::members::{Membership, NodeState};
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::REPAIR_VERSION;
 use super::topic::PartitionLocation;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_log::{History, LeaderEpoch};
 
-/// The election state of replicas outside the ISR. Empty below `REPAIR_VERSION`.
+/// The election state of replicas outside the ISR. Empty below `MetadataVersion::Repair`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidates {
     /// ELR members whose process has restarted since they left the ISR.
@@ -298,7 +298,7 @@ impl Metadata {
         reports: &[LogReport],
         details: &[LogDetail],
     ) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(REPAIR_VERSION)?;
+        self.require_version(MetadataVersion::Repair)?;
         let node = mark.node;
         let member = self.member(node).filter(|it| it.process == mark.process);
         if member.is_none_or(|member| member.state != NodeState::Live) {
@@ -348,12 +348,12 @@ impl Metadata {
     ///
     /// # Errors
     /// Why there is none.
-    pub fn unclean_candidate(&self, place: PartitionLocation) -> Result<NodeId, NoCandidate> {
+    pub fn unclean_candidate(&self, location: PartitionLocation) -> Result<NodeId, NoCandidate> {
         let founders;
-        let set = match place.set {
+        let set = match location.set {
             Some(id) => self.set(id).map(Arc::as_ref),
             None => {
-                founders = self.effective_set(place);
+                founders = self.effective_set(location);
                 founders.as_ref()
             }
         };
@@ -369,7 +369,7 @@ impl Metadata {
                 .filter(|_| self.may_mix_shards())
                 .ok_or(NoCandidate::AllOffline);
         }
-        (set.longest_of(&pool, place.stream)).ok_or(NoCandidate::ReportMissing)
+        (set.longest_of(&pool, location.stream)).ok_or(NoCandidate::ReportMissing)
     }
 
     /// Returns the replicas among which an unclean election chooses.
@@ -392,11 +392,11 @@ impl Metadata {
     /// records are lost. They move to sets of their own, because other partitions of their sets
     /// must go on waiting for a complete replica.
     pub(super) fn elect_unclean(&self, id: Uuid, chosen: &[u32]) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(REPAIR_VERSION)?;
+        self.require_version(MetadataVersion::Repair)?;
         let topic = self.require_topic(id)?;
-        let places: Option<Vec<_>> = chosen.iter().map(|it| topic.partition(*it)).collect();
-        let places = places.ok_or(Refusal::UnknownTopic)?.into_iter();
-        let leaders = places.filter_map(|it| Some((it, self.unclean_candidate(it).ok()?)));
+        let locations: Option<Vec<_>> = chosen.iter().map(|it| topic.partition(*it)).collect();
+        let locations = locations.ok_or(Refusal::UnknownTopic)?.into_iter();
+        let leaders = locations.filter_map(|it| Some((it, self.unclean_candidate(it).ok()?)));
         self.move_to_leaders(topic, leaders, |set, leader| {
             if !set.may_lead(leader) {
                 // The leader's log defines what is committed now. A replica that stayed eligible

@@ -8,7 +8,7 @@
 //! - If one replica has the longest log of every partition, it leads the set.
 //! - Otherwise the partitions move to sets of their own, each led by its best replica.
 //!
-//! Replicas send a digest only from `LAST_COPY_VERSION` on. Without it the sums decide.
+//! Replicas send a digest only from `MetadataVersion::LastCopy` on. Without it the sums decide.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ pub struct Comparison {
     pub are_survivors: bool,
 }
 
-/// What a replica reports besides its `LogEnd`, from `LAST_COPY_VERSION` on.
+/// What a replica reports besides its `LogEnd`, from `MetadataVersion::LastCopy` on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDetail {
     /// `LogPositions::digest`.
@@ -240,9 +240,10 @@ impl Metadata {
         let topic = self.require_topic(id)?;
         let set = self.set(set).ok_or(Refusal::Outdated)?;
         let pool = set.divided_pool(is_overdue).ok_or(Refusal::Outdated)?;
-        let places = topic.partitions_in(|it| it == set.id);
-        let leader = |place: PartitionLocation| Some((place, set.longest_of(&pool, place.stream)?));
-        self.move_to_leaders(topic, places.filter_map(leader), |_, _| {})
+        let locations = topic.partitions_in(|it| it == set.id);
+        let leader =
+            |location: PartitionLocation| Some((location, set.longest_of(&pool, location.stream)?));
+        self.move_to_leaders(topic, locations.filter_map(leader), |_, _| {})
     }
 
     /// Moves leaderless partitions to sets with these leaders. `prepare` changes the state that a
@@ -253,23 +254,23 @@ impl Metadata {
         leaders: impl Iterator<Item = (PartitionLocation, NodeId)>,
         prepare: impl Fn(&mut ReplicaSet, NodeId),
     ) -> Result<ChangeKind, Refusal> {
-        let (mut sets, mut places, mut targets) = (Vec::new(), Vec::new(), BTreeMap::new());
-        for (place, leader) in leaders {
-            let target = targets.entry((place.set, place.shard, leader));
+        let (mut sets, mut locations, mut targets) = (Vec::new(), Vec::new(), BTreeMap::new());
+        for (location, leader) in leaders {
+            let target = targets.entry((location.set, location.shard, leader));
             let target = *target.or_insert_with(|| {
-                let mut set = self.effective_set(place)?;
+                let mut set = self.effective_set(location)?;
                 prepare(&mut set, leader);
                 set.install_leader(leader, self.next_epoch());
                 Some((set.shard, Some(self.target_set(set, &mut sets))))
             });
-            places.extend(target.map(|(shard, set)| PartitionLocation {
+            locations.extend(target.map(|(shard, set)| PartitionLocation {
                 shard,
                 set,
-                ..place
+                ..location
             }));
         }
         let mut topic = topic.clone();
-        topic.reassign(&places);
+        topic.reassign(&locations);
         moved(topic, sets)
     }
 }

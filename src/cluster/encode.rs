@@ -26,9 +26,10 @@ use thalweg_log::{LeaderEpoch, Overrides, TopicConfig};
 const KIND_CHANGE: u8 = 1;
 pub(super) const KIND_SNAPSHOT: u8 = 2;
 pub(super) const FORMAT: u8 = 1;
-/// The same encoding as `FORMAT`, for entries that release 0.2.0 must refuse: see `downgrade`.
+/// The same encoding as `FORMAT`, for entries that release 0.2.0 (commit 6786e400) must refuse: see
+/// `downgrade`.
 pub(super) const FORMAT_ELASTIC: u8 = 2;
-/// The same again, for entries that every release before `LAST_COPY_VERSION` must refuse.
+/// The same again, for entries that every release before `MetadataVersion::LastCopy` must refuse.
 pub(super) const FORMAT_LAST_COPY: u8 = 3;
 
 /// A metadata log entry, decoded as far as possible without the preceding state.

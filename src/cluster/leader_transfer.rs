@@ -6,14 +6,14 @@
 //! which changes are due, so there is no state that could be left over.
 //!
 //! The controller still moves the leadership by itself in a set without partitions, and while a
-//! node runs a version before `LAST_COPY_VERSION`.
+//! node runs a version before `MetadataVersion::LastCopy`.
 
 use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::next_version;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::LAST_COPY_VERSION;
 use thalweg_base::NodeId;
 
 impl Metadata {
@@ -24,7 +24,7 @@ impl Metadata {
 
     /// Returns true if a planned leader change of the set needs its leader's request.
     pub(super) fn waits_for_leader(&self, set: &ReplicaSet) -> bool {
-        self.set_load(set.id) > 0 && self.metadata_version() >= LAST_COPY_VERSION
+        self.set_load(set.id) > 0 && self.supports(MetadataVersion::LastCopy)
     }
 
     /// Returns the in-sync replica that should take over from the set's leader, if there is one.
@@ -61,7 +61,7 @@ impl Metadata {
         id: SetId,
         version: u32,
     ) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(LAST_COPY_VERSION)?;
+        self.require_version(MetadataVersion::LastCopy)?;
         let mut set = self.set_at(id, version)?;
         let successor = self.successor(&set).ok_or(Refusal::Unchanged)?;
         if let Some(leader) = set.leader.filter(|leader| self.is_leaving(*leader)) {
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_preferred_replica_leads_again_only_at_the_leaders_request() {
         let mut world = world();
-        restart_preferred(&mut world, LAST_COPY_VERSION);
+        restart_preferred(&mut world, MetadataVersion::LastCopy.level());
         let waiting = world.set("t", 0);
         assert_eq!(waiting.leader, Some(B));
         assert!(world.metadata.is_transfer_due(&waiting));
@@ -140,7 +140,7 @@ mod tests {
     fn the_controller_moves_the_leadership_itself_while_a_node_runs_an_older_version() {
         let mut world = world();
 
-        restart_preferred(&mut world, LAST_COPY_VERSION - 1);
+        restart_preferred(&mut world, MetadataVersion::LastCopy.level() - 1);
 
         assert_eq!(world.set("t", 0).leader, Some(A));
     }
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn a_request_for_another_isr_is_refused() {
         let mut world = world();
-        restart_preferred(&mut world, LAST_COPY_VERSION);
+        restart_preferred(&mut world, MetadataVersion::LastCopy.level());
         let request = transfer(&world.set("t", 0));
         world.fence(&[NodeId(3)]);
 

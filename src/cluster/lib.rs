@@ -57,6 +57,7 @@ mod invariants;
 mod layout;
 mod leader_transfer;
 mod lost;
+mod metadata_version;
 mod min_isr;
 mod mixed_shards;
 mod moves;
@@ -85,6 +86,7 @@ pub use election_by_partition::{Comparison, LogDetail, LogPositions};
 pub use members::{Findings, ListenerAddress, Membership, NodeState, Registration, Replicas};
 pub use metadata::Metadata;
 pub use metadata_log::{MetadataError, MetadataLog, ProposalToken, Settlement};
+pub use metadata_version::MetadataVersion;
 pub use mixed_shards::NodeShard;
 pub use moves::Move;
 pub use name::{BadTopicName, check_topic_name};
@@ -93,13 +95,6 @@ pub use quorum_log::{QuorumLog, QuorumMessage};
 pub use reassignment::ReassignedPartitions;
 pub use recover::{Recovery, Remains};
 pub use replicas::{Joining, MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-pub use replicate::{
-    ACCESS_VERSION, BACKLOG_VERSION, ELASTIC_VERSION, RELAXED_VERSION, SUMMARY_VERSION,
-};
-pub use replicate::{
-    END_OFFSETS_VERSION, EPOCH_BUMP_VERSION, FORWARDING_VERSION, LAST_COPY_VERSION,
-    METADATA_VERSION, MIXED_SHARDS_VERSION, REASSIGNMENT_VERSION, REPAIR_VERSION,
-};
 pub use topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 pub use uuid::Uuid;
 

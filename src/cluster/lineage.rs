@@ -91,7 +91,7 @@ impl std::fmt::Display for MetadataEnd {
 
 /// Returns the lowest `width` digits of a number.
 fn encode(number: u64, width: u32) -> String {
-    let digit = |place| char::from(DIGITS[(number >> (6 * place)) as usize % 64]);
+    let digit = |index| char::from(DIGITS[(number >> (6 * index)) as usize % 64]);
     (0..width).rev().map(digit).collect()
 }
 

@@ -7,15 +7,15 @@
 
 use super::members::Registration;
 use super::metadata::Metadata;
-use super::replicate::LOST_DISK_VERSION;
+use super::metadata_version::MetadataVersion;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, ShardId};
 
 impl Metadata {
     /// Returns true if no replica has the partition's acknowledged records.
-    pub fn is_lost(&self, place: PartitionLocation) -> bool {
-        match place.set {
-            None => self.members.lost.contains(&place.shard),
+    pub fn is_lost(&self, location: PartitionLocation) -> bool {
+        match location.set {
+            None => self.members.lost.contains(&location.shard),
             Some(set) => self.set(set).is_some_and(|set| set.is_lost()),
         }
     }
@@ -38,18 +38,18 @@ impl Metadata {
     /// Returns the founding node's shards that had unreplicated partitions and now register with a
     /// new disk, or not at all.
     pub(super) fn lost_shards(&self, node: NodeId, facts: &Registration) -> Vec<ShardId> {
-        let known = self.member(node).filter(|_| self.founder == Some(node));
-        let Some(known) = known.filter(|known| known.journals != facts.journals) else {
+        let member = self.member(node).filter(|_| self.founder == Some(node));
+        let Some(member) = member.filter(|member| member.journals != facts.journals) else {
             return Vec::new();
         };
         // A node on an older release would ignore the loss and drop the record of it.
         let others = self.members.facts.iter().filter(|(id, _)| **id != node);
-        let mut levels = others.map(|(_, facts)| facts.level).chain([facts.level]);
-        if levels.any(|level| level < LOST_DISK_VERSION) {
+        let mut nodes = others.map(|(_, facts)| &**facts).chain([facts]);
+        if !nodes.all(|it| it.supports(MetadataVersion::LostDisks)) {
             return Vec::new();
         }
         // A smaller machine has no journal for the higher shards.
-        let new = (0..).map(ShardId).zip(&known.journals);
+        let new = (0..).map(ShardId).zip(&member.journals);
         let new =
             new.filter(|(shard, before)| facts.journals.get(usize::from(shard.0)) != Some(before));
         new.map(|(shard, _)| shard)
@@ -94,7 +94,7 @@ mod tests {
             cleanup_defaults: None,
             cleanup_resumes_at: None,
         });
-        let ended = metadata.member(node).map(|known| known.process);
+        let ended = metadata.member(node).map(|member| member.process);
         let found = Findings {
             ended,
             ..Findings::default()
@@ -123,22 +123,42 @@ mod tests {
         }
         enroll(&mut metadata, FIRST, [5, 6], level);
         enroll(&mut metadata, SECOND, [7, 8], level);
-        let places = [0, 1].map(|it| metadata.partition("old", it).expect("it is there"));
-        (metadata, places)
+        let locations = [0, 1].map(|it| metadata.partition("old", it).expect("it is there"));
+        (metadata, locations)
     }
 
     #[test]
     fn replacing_a_disk_loses_only_its_unreplicated_partitions() {
-        let (mut metadata, places) = grown(LOST_DISK_VERSION);
-        enroll(&mut metadata, FIRST, [5, 6], LOST_DISK_VERSION);
-        enroll(&mut metadata, SECOND, [9, 9], LOST_DISK_VERSION);
-        assert!(places.iter().all(|it| metadata.leader_of(*it).is_some()));
+        let (mut metadata, locations) = grown(MetadataVersion::LostDisks.level());
+        enroll(
+            &mut metadata,
+            FIRST,
+            [5, 6],
+            MetadataVersion::LostDisks.level(),
+        );
+        enroll(
+            &mut metadata,
+            SECOND,
+            [9, 9],
+            MetadataVersion::LostDisks.level(),
+        );
+        assert!(locations.iter().all(|it| metadata.leader_of(*it).is_some()));
 
-        enroll(&mut metadata, FIRST, [5, 9], LOST_DISK_VERSION);
-        enroll(&mut metadata, FIRST, [5, 9], LOST_DISK_VERSION);
+        enroll(
+            &mut metadata,
+            FIRST,
+            [5, 9],
+            MetadataVersion::LostDisks.level(),
+        );
+        enroll(
+            &mut metadata,
+            FIRST,
+            [5, 9],
+            MetadataVersion::LostDisks.level(),
+        );
 
-        assert_eq!(places.map(|it| metadata.is_lost(it)), [false, true]);
-        assert_eq!(metadata.leader_of(places[1]), None);
+        assert_eq!(locations.map(|it| metadata.is_lost(it)), [false, true]);
+        assert_eq!(metadata.leader_of(locations[1]), None);
         assert_eq!(metadata.leaderless_alone(), 1);
         let copy = snapshot::from_bytes(&snapshot::to_bytes(&metadata));
         assert_eq!(copy.as_ref(), Ok(&metadata));
@@ -153,17 +173,27 @@ mod tests {
 
     #[test]
     fn a_smaller_machine_loses_the_partitions_of_the_shard_that_it_lacks() {
-        let (mut metadata, places) = grown(LOST_DISK_VERSION);
+        let (mut metadata, locations) = grown(MetadataVersion::LostDisks.level());
 
-        enroll(&mut metadata, FIRST, [9], LOST_DISK_VERSION);
-        enroll(&mut metadata, FIRST, [9, 10], LOST_DISK_VERSION);
+        enroll(
+            &mut metadata,
+            FIRST,
+            [9],
+            MetadataVersion::LostDisks.level(),
+        );
+        enroll(
+            &mut metadata,
+            FIRST,
+            [9, 10],
+            MetadataVersion::LostDisks.level(),
+        );
 
-        assert_eq!(places.map(|it| metadata.leader_of(it)), [None, None]);
+        assert_eq!(locations.map(|it| metadata.leader_of(it)), [None, None]);
     }
 
     #[test]
     fn new_partitions_of_an_unreplicated_topic_go_to_shards_of_its_node() {
-        let (mut metadata, _) = grown(LOST_DISK_VERSION);
+        let (mut metadata, _) = grown(MetadataVersion::LostDisks.level());
         let register = Command::RegisterNode {
             node: SECOND,
             shards: (0..4).map(ShardId).collect(),
@@ -179,16 +209,21 @@ mod tests {
         }
 
         let topic = metadata.topic("old").expect("it is there");
-        let shards: Vec<u16> = topic.partitions().map(|place| place.shard.0).collect();
+        let shards: Vec<u16> = topic.partitions().map(|it| it.shard.0).collect();
         assert_eq!(shards, [0, 1, 0, 1]);
     }
 
     #[test]
     fn no_loss_is_recorded_below_the_required_metadata_version() {
-        let (mut metadata, places) = grown(LOST_DISK_VERSION - 1);
+        let (mut metadata, locations) = grown(MetadataVersion::LostDisks.level() - 1);
 
-        enroll(&mut metadata, FIRST, [9, 9], LOST_DISK_VERSION);
+        enroll(
+            &mut metadata,
+            FIRST,
+            [9, 9],
+            MetadataVersion::LostDisks.level(),
+        );
 
-        assert!(places.iter().all(|it| metadata.leader_of(*it).is_some()));
+        assert!(locations.iter().all(|it| metadata.leader_of(*it).is_some()));
     }
 }

@@ -9,8 +9,8 @@ use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::election::FlushMark;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::{LAST_COPY_VERSION, REPAIR_VERSION};
 use super::roster::Roster;
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_log::{LeaderEpoch, Overrides};
@@ -51,7 +51,7 @@ pub struct Registration {
     /// The free disk space on a log2 scale, reported only when it is low: see `offline_storage`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<u8>,
-    /// The node's highest supported `METADATA_VERSION`. The first release did not report it.
+    /// The level of the node's highest `MetadataVersion`. The first release did not report it.
     #[serde(default)]
     pub level: u16,
     /// `broker.rack`. An older version ignores it.
@@ -119,26 +119,27 @@ impl Metadata {
         found: &Findings,
     ) -> Result<ChangeKind, Refusal> {
         self.check_not_removed(node)?;
-        let known = self.member(node);
-        if known == Some(facts) {
+        let member = self.member(node);
+        if member == Some(facts) {
             return Err(Refusal::Unchanged);
         }
-        let is_duplicate = |known: &Arc<Registration>| {
-            let has_ended = known.state == NodeState::Gone || found.ended == Some(known.process);
-            known.process != facts.process && !has_ended
+        let is_duplicate = |member: &Arc<Registration>| {
+            let has_ended = member.state == NodeState::Gone || found.ended == Some(member.process);
+            member.process != facts.process && !has_ended
         };
-        if known.is_some_and(is_duplicate) {
+        if member.is_some_and(is_duplicate) {
             return Err(Refusal::NodeLives { node });
         }
-        let is_restart = known.is_some_and(|known| known.process != facts.process);
+        let is_restart = member.is_some_and(|member| member.process != facts.process);
         let incarnation = |facts: &Registration, shard: ShardId| {
             facts.journals.get(usize::from(shard.0)).copied()
         };
         let is_new = |shard: ShardId| {
-            let before = known.and_then(|known| incarnation(known, shard));
+            let before = member.and_then(|member| incarnation(member, shard));
             found.damaged.contains(&shard) || before != incarnation(facts, shard)
         };
-        let can_compare = self.metadata_version().min(facts.level) >= REPAIR_VERSION;
+        let can_compare =
+            self.supports(MetadataVersion::Repair) && facts.supports(MetadataVersion::Repair);
         let sets = self.changed_sets(
             |other| other == node || self.is_live(other),
             |set| {
@@ -275,7 +276,7 @@ impl Metadata {
 
     /// Removes a replica that has lost records from the ISR and the ELR.
     fn disqualify(&self, set: &mut ReplicaSet, node: NodeId) {
-        if self.metadata_version() >= REPAIR_VERSION {
+        if self.supports(MetadataVersion::Repair) {
             set.mark_suspect(node)
         } else {
             set.remove_from_isr_and_elr(node)
@@ -298,8 +299,8 @@ impl Metadata {
         change: impl Fn(&mut ReplicaSet),
     ) -> Vec<ReplicaSet> {
         let epoch = self.next_epoch();
-        let can_compare = self.metadata_version() >= REPAIR_VERSION;
-        let has_details = self.metadata_version() >= LAST_COPY_VERSION;
+        let can_compare = self.supports(MetadataVersion::Repair);
+        let has_details = self.supports(MetadataVersion::LastCopy);
         let mut sets = Vec::new();
         for before in self.sets() {
             let mut set = ReplicaSet::clone(before);
@@ -334,12 +335,12 @@ impl Metadata {
         process: u64,
         state: NodeState,
     ) -> Result<Registration, Refusal> {
-        let known = self.member(node).filter(|known| known.process == process);
-        let known = known.ok_or(Refusal::NotAReplica { node })?;
-        if known.state == state {
+        let member = self.member(node).filter(|member| member.process == process);
+        let member = member.ok_or(Refusal::NotAReplica { node })?;
+        if member.state == state {
             return Err(Refusal::Unchanged);
         }
-        let mut facts = Registration::clone(known);
+        let mut facts = Registration::clone(member);
         facts.state = state;
         Ok(facts)
     }
@@ -390,8 +391,9 @@ pub(super) struct Members {
     /// The time at which each fenced node was fenced. Older logs do not record it.
     pub fenced_at: BTreeMap<NodeId, WallMs>,
     pub roster: Arc<Roster>,
-    /// Whether a node has run a release before `ELASTIC_VERSION`, and the roster has not changed
-    /// since. The balancer then waits for an operator, because its moves prevent a downgrade.
+    /// Whether a node has run a release before `MetadataVersion::Elastic`, and the roster has not
+    /// changed since. The balancer then waits for an operator, because its moves prevent a
+    /// downgrade.
     pub may_downgrade: bool,
     pub sets: BTreeMap<SetId, Arc<ReplicaSet>>,
     /// Shards on which the founding node has lost its unreplicated partitions.

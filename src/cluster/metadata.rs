@@ -11,9 +11,9 @@ use super::config_memory::excess_bytes;
 use super::history::History;
 use super::lineage;
 use super::members::{Members, Membership, NodeState, Registration};
+use super::metadata_version::MetadataVersion;
 use super::name::collision_key;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::ELASTIC_VERSION;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_access::AccessState;
 use thalweg_base::{NodeId, ShardId, WallMs};
@@ -154,7 +154,7 @@ impl Metadata {
 
     pub(super) fn apply_membership(&mut self, membership: &Membership) {
         if let Some((node, facts)) = &membership.node {
-            self.members.may_downgrade |= facts.level < ELASTIC_VERSION;
+            self.members.may_downgrade |= !facts.supports(MetadataVersion::Elastic);
             let facts = Arc::new(facts.clone());
             self.members.facts.insert(*node, facts);
             match membership.gone_at {
@@ -323,13 +323,13 @@ impl Metadata {
     /// Returns true if the node is registered, and neither fenced nor shutting down.
     pub fn is_live(&self, node: NodeId) -> bool {
         self.member(node)
-            .is_some_and(|known| known.state == NodeState::Live)
+            .is_some_and(|member| member.state == NodeState::Live)
     }
 
     /// Returns true if the node is in controlled shutdown.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.member(node)
-            .is_some_and(|known| known.state == NodeState::Leaving)
+            .is_some_and(|member| member.state == NodeState::Leaving)
     }
 
     /// Returns when a fenced node was fenced, by the controller's clock, if that was recorded.
@@ -361,8 +361,8 @@ impl Metadata {
 
     /// Returns true if `node` has a replica of the partition.
     #[inline]
-    pub fn holds(&self, node: NodeId, place: PartitionLocation) -> bool {
-        match place.set {
+    pub fn holds(&self, node: NodeId, location: PartitionLocation) -> bool {
+        match location.set {
             None => self.founder == Some(node),
             Some(set) => self.set(set).is_some_and(|set| set.nodes.contains(&node)),
         }
@@ -370,9 +370,9 @@ impl Metadata {
 
     /// Returns the partition's leader and leader epoch.
     #[inline]
-    pub fn leader_of(&self, place: PartitionLocation) -> Option<(NodeId, LeaderEpoch)> {
-        match place.set {
-            None if self.is_lost(place) => None,
+    pub fn leader_of(&self, location: PartitionLocation) -> Option<(NodeId, LeaderEpoch)> {
+        match location.set {
+            None if self.is_lost(location) => None,
             None => self.founder.map(|node| (node, self.leader_epoch)),
             Some(set) => {
                 let set = self.set(set)?;
@@ -451,15 +451,15 @@ impl Metadata {
     ) -> impl Iterator<Item = (StreamId, LeaderEpoch, Arc<TopicConfig>)> + 'a {
         let is_alone = self.nodes.len() < 2;
         self.topics.values().flat_map(move |topic| {
-            let here = topic.partitions().filter(move |place| {
-                let is_held = is_alone && place.set.is_none() || self.holds(node, *place);
-                place.shard == shard && is_held
+            let here = topic.partitions().filter(move |location| {
+                let is_held = is_alone && location.set.is_none() || self.holds(node, *location);
+                location.shard == shard && is_held
             });
             let config = config(topic);
-            here.map(move |place| {
-                let leader = self.leader_of(place);
+            here.map(move |location| {
+                let leader = self.leader_of(location);
                 let epoch = leader.map_or(self.leader_epoch, |(_, epoch)| epoch);
-                (place.stream, epoch, config.clone())
+                (location.stream, epoch, config.clone())
             })
         })
     }

@@ -116,9 +116,9 @@ impl MetadataLog {
 
     /// Records the term of the last applied entry, if an earlier release has not recorded it.
     pub(super) fn begin_history(&mut self, term: u64) {
-        let known = &mut self.latest;
-        if known.history.is_empty() && term > 0 {
-            (known.history).begin_epoch(known.version, &known.cluster_id, term);
+        let metadata = &mut self.latest;
+        if metadata.history.is_empty() && term > 0 {
+            (metadata.history).begin_epoch(metadata.version, &metadata.cluster_id, term);
         }
     }
 

@@ -12,9 +12,9 @@ use super::change::ChangeKind;
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::reassignment::moved;
 use super::replicas::{MIN_ISR_KEY, ReplicaSet, SetId, SetKind};
-use super::replicate::REPAIR_VERSION;
 use super::topic::Topic;
 use thalweg_base::scale::Limit;
 
@@ -46,7 +46,7 @@ impl Metadata {
                 && set.kind.min_in_sync != set.clamped(self.broker_min_isr(set, configured))
         };
         let differing: BTreeSet<SetId> = self.sets().filter(differs).map(|set| set.id).collect();
-        if differing.is_empty() || self.metadata_version() < REPAIR_VERSION {
+        if differing.is_empty() || !self.supports(MetadataVersion::Repair) {
             return Vec::new();
         }
         let must_move = |topic: &&Arc<Topic>| {

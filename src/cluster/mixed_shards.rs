@@ -17,10 +17,10 @@ use super::change::{Change, ChangeKind};
 use super::command::{BrokerScope, Command};
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::MIXED_SHARDS_VERSION;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::{NodeId, ShardId, is_planted};
 
@@ -104,15 +104,15 @@ impl<'a> ShardChooser<'a> {
     /// Chooses the shard of a new replica: that of another replica on a node of the same size,
     /// unless it is much fuller than the emptiest. So cores that were added later fill up too.
     fn take_shard(&mut self, node: NodeId, others: &[NodeShard]) -> ShardId {
-        let known = self.metadata;
-        let loads = (self.loads.entry(node)).or_insert_with(|| known.shard_loads(node));
+        let metadata = self.metadata;
+        let loads = (self.loads.entry(node)).or_insert_with(|| metadata.shard_loads(node));
         let Some(emptiest) = (0..loads.len()).min_by_key(|shard| loads[*shard]) else {
             return ShardId::ZERO;
         };
         let load_max = loads[emptiest] * 3 / 2 + IMBALANCE_TOLERATED;
         let alike = others
             .iter()
-            .filter(|it| known.shard_count(it.node) == loads.len());
+            .filter(|it| metadata.shard_count(it.node) == loads.len());
         let mut alike = alike.map(|it| usize::from(it.shard.0));
         let shard = alike.find(|shard| loads.get(*shard).is_some_and(|load| *load < load_max));
         let shard = shard.unwrap_or(emptiest);
@@ -143,7 +143,7 @@ impl Metadata {
     pub fn may_mix_shards(&self) -> bool {
         let switch = self.broker_overrides(BrokerScope::Cluster).get(ENABLE_KEY);
         let is_wanted = !self.members.may_downgrade || switch.is_some_and(|it| it == "true");
-        is_wanted && self.metadata_version() >= MIXED_SHARDS_VERSION
+        is_wanted && self.supports(MetadataVersion::MixedShards)
     }
 
     /// Returns true if a node can get a new replica of a partition that is on `shard` elsewhere.
@@ -153,9 +153,9 @@ impl Metadata {
     }
 
     /// Returns the shard of a partition's replica on any node.
-    pub fn shard_on(&self, node: NodeId, place: PartitionLocation) -> ShardId {
-        let set = place.set.and_then(|set| self.set(set));
-        set.map_or(place.shard, |set| set.shard_on(node))
+    pub fn shard_on(&self, node: NodeId, location: PartitionLocation) -> ShardId {
+        let set = location.set.and_then(|set| self.set(set));
+        set.map_or(location.shard, |set| set.shard_on(node))
     }
 
     /// Returns commands for topics with a replica on a shard that its node no longer has, because a
@@ -184,7 +184,7 @@ impl Metadata {
 
     /// Moves a topic's partitions to sets in which no replica is on a missing shard.
     pub(super) fn replace_missing_shards(&self, id: Uuid) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(MIXED_SHARDS_VERSION)?;
+        self.require_version(MetadataVersion::MixedShards)?;
         let replaced = |before: &ReplicaSet| {
             let mut after = before.clone();
             self.replace_shards(&mut after, |replica| self.has_lost_shard(before, replica));

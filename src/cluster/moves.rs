@@ -22,10 +22,10 @@ use super::change::ChangeKind;
 use super::command::Command;
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::min_isr::topics_moved_max;
 use super::reassignment::moved;
 use super::replicas::{Joining, ReplicaSet, SetId, SetKind};
-use super::replicate::ELASTIC_VERSION;
 use super::topic::Topic;
 use thalweg_base::{NodeId, is_planted};
 
@@ -161,7 +161,7 @@ impl Metadata {
         set: SetId,
         version: u32,
     ) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(ELASTIC_VERSION)?;
+        self.require_version(MetadataVersion::Elastic)?;
         let source = self.set_at(set, version)?;
         if !source.is_target_ready() {
             return Err(Refusal::Outdated);

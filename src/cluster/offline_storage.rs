@@ -26,8 +26,8 @@ impl Registration {
 impl Metadata {
     /// Returns true if this shard of the node has reported that it cannot write.
     pub fn is_storage_offline(&self, node: NodeId, shard: ShardId) -> bool {
-        let known = self.member(node);
-        known.is_some_and(|known| known.troubled.contains(&shard))
+        let member = self.member(node);
+        member.is_some_and(|member| member.troubled.contains(&shard))
     }
 
     /// Extends a membership change with the ISR shrinks and elections that offline storage

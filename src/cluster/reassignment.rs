@@ -15,9 +15,9 @@ use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::mixed_shards::ShardChooser;
 use super::replicas::{ReplicaSet, SetId, SetKind};
-use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION, REASSIGNMENT_VERSION};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::NodeId;
 use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
@@ -41,7 +41,7 @@ impl Metadata {
         groups: &[ReassignedPartitions],
         kind: &SetKind,
     ) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(LAST_COPY_VERSION)?;
+        self.require_version(MetadataVersion::LastCopy)?;
         let lists = groups
             .iter()
             .flat_map(|group| (group.partitions.iter()).map(|it| (*it, group.replicas.as_ref())));
@@ -58,25 +58,25 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         let topic = self.require_topic(id)?;
         let mut sets: Vec<ReplicaSet> = Vec::new();
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         let kind = topic.with_min_isr(kind, usize::from(u16::MAX));
-        let may_move = self.metadata_version() >= ELASTIC_VERSION;
+        let may_move = self.supports(MetadataVersion::Elastic);
         let mut shards = ShardChooser::new(self);
         for (partition, nodes) in lists {
-            let mut place = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
-            let before = self.effective_set(place).ok_or(Refusal::Outdated)?;
+            let mut location = topic.partition(partition).ok_or(Refusal::UnknownTopic)?;
+            let before = self.effective_set(location).ok_or(Refusal::Outdated)?;
             let nodes = nodes.cloned().unwrap_or_else(|| before.former());
             if before.target() != nodes {
                 self.check_target(&before, &nodes)?;
                 let mut wanted = before.clone().reassigned(&nodes, &kind, may_move);
                 wanted.set_shards(&shards.choose(&before, &wanted.nodes));
-                place.shard = wanted.shard;
-                place.set = Some(self.target_set(wanted, &mut sets));
-                places.push(place);
+                location.shard = wanted.shard;
+                location.set = Some(self.target_set(wanted, &mut sets));
+                locations.push(location);
             }
         }
         let mut topic = Topic::clone(topic);
-        topic.reassign(&places);
+        topic.reassign(&locations);
         if topic.runs.len() > RUNS_MAX && !sets.is_empty() {
             self.give_sets_to_all(&mut topic, &mut sets);
         }
@@ -86,12 +86,12 @@ impl Metadata {
     /// Moves the partitions without a replica set to sets of the founding node alone.
     fn give_sets_to_all(&self, topic: &mut Topic, sets: &mut Vec<ReplicaSet>) {
         let mut targets = BTreeMap::new();
-        let mut places = Vec::from_iter(topic.partitions().filter(|it| it.set.is_none()));
-        for place in &mut places {
-            let target = || Some(self.target_set(self.effective_set(*place)?, sets));
-            place.set = *targets.entry(place.shard).or_insert_with(target);
+        let mut locations = Vec::from_iter(topic.partitions().filter(|it| it.set.is_none()));
+        for location in &mut locations {
+            let target = || Some(self.target_set(self.effective_set(*location)?, sets));
+            location.set = *targets.entry(location.shard).or_insert_with(target);
         }
-        topic.reassign(&places);
+        topic.reassign(&locations);
     }
 
     /// Moves the partitions of a topic to sets with another `min.insync.replicas`, which `minimum`
@@ -109,7 +109,7 @@ impl Metadata {
             (before.kind != kind).then(|| with_kind(before.clone(), kind))
         });
         if !sets.is_empty() {
-            self.require_metadata_version(REASSIGNMENT_VERSION)?;
+            self.require_version(MetadataVersion::Reassignment)?;
         }
         Ok(sets)
     }
@@ -131,21 +131,21 @@ impl Metadata {
                 targets.insert(id, (wanted.shard, self.target_set(wanted, &mut sets)));
             }
         }
-        let mut places = Vec::from_iter(topic.partitions_in(|set| targets.contains_key(&set)));
-        for place in &mut places {
-            if let Some((shard, set)) = place.set.and_then(|set| targets.get(&set)) {
-                (place.shard, place.set) = (*shard, Some(*set));
+        let mut locations = Vec::from_iter(topic.partitions_in(|set| targets.contains_key(&set)));
+        for location in &mut locations {
+            if let Some((shard, set)) = location.set.and_then(|set| targets.get(&set)) {
+                (location.shard, location.set) = (*shard, Some(*set));
             }
         }
-        if !places.is_empty() {
-            topic.reassign(&places);
+        if !locations.is_empty() {
+            topic.reassign(&locations);
         }
         sets
     }
 
     /// Returns a partition's replica set, or a synthetic set of the founding node if it has none.
-    pub(super) fn effective_set(&self, place: PartitionLocation) -> Option<ReplicaSet> {
-        if let Some(id) = place.set {
+    pub(super) fn effective_set(&self, location: PartitionLocation) -> Option<ReplicaSet> {
+        if let Some(id) = location.set {
             return self.set(id).map(|set| ReplicaSet::clone(set));
         }
         let founder = self.founder?;
@@ -154,14 +154,14 @@ impl Metadata {
             is_internal: false,
         };
         let nodes = vec![founder];
-        let mut set = ReplicaSet::new(SetId(0), place.shard, nodes, kind, self.leader_epoch);
+        let mut set = ReplicaSet::new(SetId(0), location.shard, nodes, kind, self.leader_epoch);
         // The founder leads after each of its starts, although its disk may have been rolled back.
         set.unclean_epoch = Some(self.leader_epoch);
         let member = self.member(founder);
         if member.is_none_or(|member| member.state == NodeState::Gone) {
             set.leader = None;
         }
-        if self.is_lost(place) {
+        if self.is_lost(location) {
             set.remove_from_isr_and_elr(founder);
         }
         Some(set)
@@ -173,10 +173,10 @@ impl Metadata {
     /// `InvalidReplicas`, or `NotPossible` if the metadata version is too low.
     pub fn check_replicas(
         &self,
-        place: PartitionLocation,
+        location: PartitionLocation,
         nodes: &[NodeId],
     ) -> Result<(), Refusal> {
-        let before = self.effective_set(place).ok_or(Refusal::Outdated)?;
+        let before = self.effective_set(location).ok_or(Refusal::Outdated)?;
         self.check_target(&before, nodes)
     }
 
@@ -204,13 +204,13 @@ impl Metadata {
             ));
         }
         let removed = before.nodes.iter().find(|node| !nodes.contains(node));
-        if let Some(node) = removed.filter(|_| self.metadata_version() < ELASTIC_VERSION) {
+        if let Some(node) = removed.filter(|_| !self.supports(MetadataVersion::Elastic)) {
             return refusal(format!(
                 "the replica on broker {} cannot be removed until all nodes are upgraded",
                 node.broker_id()
             ));
         }
-        self.require_metadata_version(REASSIGNMENT_VERSION)
+        self.require_version(MetadataVersion::Reassignment)
     }
 
     /// Returns a set in the state `wanted` for partitions to move to: a matching set, an unused

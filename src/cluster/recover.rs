@@ -14,8 +14,8 @@ use super::election::FlushMark;
 use super::history;
 use super::members::{Membership, NodeState, Registration};
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::ReplicaSet;
-use super::replicate::LAST_COPY_VERSION;
 use super::topic::{PartitionLocation, Run, Topic};
 use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_journal::StreamId;
@@ -54,9 +54,9 @@ pub enum Remains {
 
 impl Metadata {
     /// Returns how much of a partition survives on `node`.
-    pub fn remains(&self, node: NodeId, place: PartitionLocation) -> Remains {
-        let Some(set) = place.set.and_then(|set| self.set(set)) else {
-            return match self.leader_of(place) {
+    pub fn remains(&self, node: NodeId, location: PartitionLocation) -> Remains {
+        let Some(set) = location.set.and_then(|set| self.set(set)) else {
+            return match self.leader_of(location) {
                 Some((leader, _)) if leader == node => Remains::All,
                 _ => Remains::Nothing,
             };
@@ -83,7 +83,7 @@ impl Metadata {
             (*node, facts)
         });
         let epoch = LeaderEpoch(self.highest_epoch.0.saturating_add(EPOCHS_SKIPPED));
-        let compares_partitions = self.metadata_version() >= LAST_COPY_VERSION;
+        let compares_partitions = self.supports(MetadataVersion::LastCopy);
         let sets = self.sets().map(|set| {
             let mut set = (**set).clone();
             set.leader = None;
@@ -191,8 +191,8 @@ mod tests {
 
     /// Builds three nodes, and a topic with one partition per replica list.
     fn cluster(lists: &[&[u16]]) -> Metadata {
-        let mut known = Metadata::default();
-        let mut apply = |command: &Command| known.apply(command).expect("the command is valid");
+        let mut metadata = Metadata::default();
+        let mut apply = |command: &Command| metadata.apply(command).expect("the command is valid");
         for node in [SURVIVOR, OTHERS[0], OTHERS[1]] {
             let shards = vec![ShardId(0)];
             apply(&Command::RegisterNode { node, shards });
@@ -219,39 +219,39 @@ mod tests {
             placement: Placement::Replicated { replicas, kind },
             configs: Overrides::new(),
         });
-        known
+        metadata
     }
 
-    fn remains(known: &Metadata) -> Vec<Remains> {
-        let topic = known.topic("t").expect("it is there");
-        let places = topic.partitions();
-        places.map(|place| known.remains(SURVIVOR, place)).collect()
+    fn remains(metadata: &Metadata) -> Vec<Remains> {
+        let topic = metadata.topic("t").expect("it is there");
+        let locations = topic.partitions();
+        locations.map(|it| metadata.remains(SURVIVOR, it)).collect()
     }
 
     #[test]
     fn the_survivor_leads_its_replicas_and_other_partitions_stay_leaderless() {
-        let mut known = cluster(&[&[1, 2, 3], &[2, 3, 1], &[2, 3]]);
-        let behind = known.partition("t", 1).and_then(|place| place.set);
+        let mut metadata = cluster(&[&[1, 2, 3], &[2, 3, 1], &[2, 3]]);
+        let behind = metadata.partition("t", 1).and_then(|it| it.set);
         let behind = behind.expect("it is replicated");
         let leaves = Command::LeaveInSync {
             set: behind,
-            version: known.set(behind).expect("it is there").version,
+            version: metadata.set(behind).expect("it is there").version,
             node: SURVIVOR,
             has_lost: false,
         };
-        known.apply(&leaves).expect("it is in sync");
+        metadata.apply(&leaves).expect("it is in sync");
         let expected = [Remains::All, Remains::Older, Remains::Nothing];
-        assert_eq!(remains(&known), expected);
-        let before = (known.highest_epoch, known.next_producer_id);
-        let streams = known.next_stream;
+        assert_eq!(remains(&metadata), expected);
+        let before = (metadata.highest_epoch, metadata.next_producer_id);
+        let streams = metadata.next_stream;
 
         let order = Recovery {
             to: "new".to_owned(),
             ..Recovery::default()
         };
-        for kind in known.recovery_changes(SURVIVOR, &order, WallMs(5)) {
-            let version = known.version() + 1;
-            known.apply_change(&Change { version, kind });
+        for kind in metadata.recovery_changes(SURVIVOR, &order, WallMs(5)) {
+            let version = metadata.version() + 1;
+            metadata.apply_change(&Change { version, kind });
         }
         let mut back = Registration::clone(&facts(9));
         back.journals = vec![1];
@@ -259,20 +259,20 @@ mod tests {
         let facts = Arc::new(back);
         let node = SURVIVOR;
         let enrolls = Command::EnrollNode { node, facts, found };
-        known.apply(&enrolls).expect("nobody else is there");
+        metadata.apply(&enrolls).expect("nobody else is there");
 
-        assert_eq!(known.cluster_id(), "new");
-        assert!(OTHERS.iter().all(|node| !known.is_live(*node)));
-        let topic = known.topic("t").expect("it is there").clone();
-        let leaders = topic.partitions().map(|place| known.leader_of(place));
+        assert_eq!(metadata.cluster_id(), "new");
+        assert!(OTHERS.iter().all(|node| !metadata.is_live(*node)));
+        let topic = metadata.topic("t").expect("it is there").clone();
+        let leaders = topic.partitions().map(|it| metadata.leader_of(it));
         let leaders: Vec<_> = leaders.map(|it| it.map(|(node, _)| node)).collect();
         assert_eq!(leaders, [Some(SURVIVOR), Some(SURVIVOR), None]);
         // The lost nodes may have assigned epochs and ids that the survivor does not know.
-        assert!(known.highest_epoch.0 > before.0.0 + EPOCHS_SKIPPED);
+        assert!(metadata.highest_epoch.0 > before.0.0 + EPOCHS_SKIPPED);
         assert!(
-            known.next_producer_id >= before.1 + i64::from(crate::decide::PRODUCER_IDS_SKIPPED)
+            metadata.next_producer_id >= before.1 + i64::from(crate::decide::PRODUCER_IDS_SKIPPED)
         );
-        assert!(known.next_stream > streams + STREAMS_SKIPPED);
-        assert_eq!((known.topic_count(), known.partition_count()), (1, 3));
+        assert!(metadata.next_stream > streams + STREAMS_SKIPPED);
+        assert_eq!((metadata.topic_count(), metadata.partition_count()), (1, 3));
     }
 }

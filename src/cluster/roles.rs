@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::decide::Refusal;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::ReplicaSet;
-use super::replicate::ELASTIC_VERSION;
 use super::roster::Roster;
 use thalweg_base::NodeId;
 
@@ -91,7 +91,7 @@ impl Metadata {
         }
         let is_new = roster.role(node) != request.role;
         if is_new {
-            self.require_metadata_version(ELASTIC_VERSION)?;
+            self.require_version(MetadataVersion::Elastic)?;
         }
         roster.controllers.remove(&node);
         roster.brokers.remove(&node);
@@ -161,14 +161,14 @@ mod tests {
 
         world.create("t", 20, Replicas::Factor(2), 1);
 
-        let known = &world.metadata;
-        assert!(known.sets().all(|set| !set.nodes.contains(&NodeId(1))));
+        let metadata = &world.metadata;
+        assert!(metadata.sets().all(|set| !set.nodes.contains(&NodeId(1))));
         let too_few = Refusal::TooFewNodes { found: 3, live: 2 };
-        assert_eq!(known.decide(&prepare(Replicas::Factor(3))), Err(too_few));
+        assert_eq!(metadata.decide(&prepare(Replicas::Factor(3))), Err(too_few));
         let listed = Replicas::Listed(vec![with_controller.clone()]);
-        assert!(known.decide(&prepare(listed)).is_err());
-        let place = known.partition("t", 0).expect("it exists");
-        assert!(known.check_replicas(place, &with_controller).is_err());
+        assert!(metadata.decide(&prepare(listed)).is_err());
+        let location = metadata.partition("t", 0).expect("it exists");
+        assert!(metadata.check_replicas(location, &with_controller).is_err());
     }
 
     #[test]

@@ -17,8 +17,8 @@ use super::command::Command;
 use super::decide::Refusal;
 use super::members::NodeState;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetKind};
-use super::replicate::{ELASTIC_VERSION, LAST_COPY_VERSION};
 use super::roles::{BrokerDefaults, Role, RoleRequest};
 use super::topic::{INTERNAL_TOPICS, PartitionLocation, Topic};
 use thalweg_base::NodeId;
@@ -148,7 +148,7 @@ impl Metadata {
 
     /// Decides on a join. `listed` are the ids in this node's `--peers`, which may yet register.
     pub fn admission(&self, request: &JoinRequest, listed: &[NodeId]) -> Admission {
-        if self.metadata_version() < ELASTIC_VERSION {
+        if !self.supports(MetadataVersion::Elastic) {
             let why = "some nodes of the cluster run a version that does not support --join";
             return Admission::Refused(why.to_owned());
         }
@@ -214,7 +214,7 @@ impl Metadata {
         let (mut roster, mut sets) = (self.roster().clone(), Vec::new());
         match command {
             RosterCommand::Reserve { address } => {
-                self.require_metadata_version(ELASTIC_VERSION)?;
+                self.require_version(MetadataVersion::Elastic)?;
                 self.reuse_if_removed(node, &mut roster)?;
                 if !self.nodes.contains_key(&node) {
                     roster.reserved.entry(node).or_insert(address.clone());
@@ -229,7 +229,7 @@ impl Metadata {
             }
             RosterCommand::FinishPromotion => drop(roster.promoting.remove(&node)),
             RosterCommand::RemoveVoter => {
-                self.require_metadata_version(ELASTIC_VERSION)?;
+                self.require_version(MetadataVersion::Elastic)?;
                 self.check_not_removed(node)?;
                 self.check_other_may_vote(node)?;
                 roster.promoting.remove(&node);
@@ -259,7 +259,7 @@ impl Metadata {
     }
 
     fn check_promotion(&self, node: NodeId) -> Result<(), Refusal> {
-        self.require_metadata_version(ELASTIC_VERSION)?;
+        self.require_version(MetadataVersion::Elastic)?;
         let why = if self.roster().role(node) == Role::Broker {
             "has process.roles=broker"
         } else if !self.is_live(node) || self.roster().removing.contains(&node) {
@@ -281,7 +281,7 @@ impl Metadata {
             **id != node || it.state != NodeState::Gone
         };
         let mut members = self.members.facts.iter().filter(counts);
-        if let Some((old, _)) = members.find(|(_, it)| it.level < ELASTIC_VERSION) {
+        if let Some((old, _)) = members.find(|(_, it)| !it.supports(MetadataVersion::Elastic)) {
             let why = format!("node {} runs a version that cannot remove nodes", old.0);
             return Err(impossible(why));
         }
@@ -292,8 +292,10 @@ impl Metadata {
 
     pub(super) fn check_no_replicas(&self, node: NodeId) -> Result<(), Refusal> {
         let mut held = self.topics().flat_map(|topic| {
-            let places = topic.partitions().filter(|place| self.holds(node, *place));
-            places.map(|place| (&topic.name, place.partition))
+            let locations = topic
+                .partitions()
+                .filter(|location| self.holds(node, *location));
+            locations.map(|location| (&topic.name, location.partition))
         });
         let named = held.by_ref().take(PARTITIONS_NAMED_MAX);
         let named: Vec<String> = named.map(|(name, at)| format!("{name}-{at}")).collect();
@@ -321,7 +323,7 @@ impl Metadata {
 
     /// Returns true if an empty node may take the id of a removed one.
     pub fn may_reuse_ids(&self) -> bool {
-        self.metadata_version() >= LAST_COPY_VERSION
+        self.supports(MetadataVersion::LastCopy)
     }
 
     /// Begins the next generation of the id in `roster`, if it belongs to a former node.
@@ -371,7 +373,7 @@ impl Metadata {
     pub fn join_of_listed(&self, node: NodeId, address: String) -> Option<Command> {
         let mut topics = INTERNAL_TOPICS.iter().filter_map(|name| self.topic(name));
         let is_needed = !self.nodes.contains_key(&node)
-            && topics.any(|topic| topic.partitions().any(|place| place.set.is_some()));
+            && topics.any(|topic| topic.partitions().any(|location| location.set.is_some()));
         is_needed.then_some(Command::Roster(node, RosterCommand::Reserve { address }))
     }
 
@@ -387,7 +389,8 @@ impl Metadata {
         let topics = || INTERNAL_TOPICS.iter().filter_map(|name| self.topic(name));
         let widen = |topic: &Arc<Topic>| self.widening(topic, usize::from(factor), kind);
         let commands: Vec<Command> = topics().filter_map(widen).collect();
-        let is_unreplicated = topics().any(|it| it.partitions().any(|place| place.set.is_none()));
+        let is_unreplicated =
+            topics().any(|it| it.partitions().any(|location| location.set.is_none()));
         if !commands.is_empty() || is_unreplicated {
             return commands;
         }
@@ -398,15 +401,15 @@ impl Metadata {
     /// Returns the command that gives each partition `factor` replicas, if it adds any.
     fn widening(&self, topic: &Topic, factor: usize, kind: &SetKind) -> Option<Command> {
         let mut is_wider = false;
-        let list = |place: PartitionLocation| {
-            let mut nodes = self.set(place.set?)?.target().to_vec();
+        let list = |location: PartitionLocation| {
+            let mut nodes = self.set(location.set?)?.target().to_vec();
             let free = self.nodes().filter(|(node, _)| {
                 let is_fit = self.is_live(*node) && self.takes_replicas(*node);
-                is_fit && self.can_host(*node, place.shard) && !nodes.contains(node)
+                is_fit && self.can_host(*node, location.shard) && !nodes.contains(node)
             });
             let free: Vec<NodeId> = free.map(|(node, _)| node).collect();
             let count = factor.saturating_sub(nodes.len()).min(free.len());
-            let rotated = free.iter().cycle().skip(place.partition as usize);
+            let rotated = free.iter().cycle().skip(location.partition as usize);
             nodes.extend(rotated.take(count));
             is_wider |= count > 0;
             Some(nodes)

@@ -126,10 +126,10 @@ impl Metadata {
         };
         let topics = self.topics();
         for topic in topics.filter(|it| !it.is_internal() && !(limits.is_excluded)(it)) {
-            for place in topic.partitions().filter(|it| self.holds(node, *it)) {
-                let set = place.set.and_then(|set| self.set(set));
+            for location in topic.partitions().filter(|it| self.holds(node, *it)) {
+                let set = location.set.and_then(|set| self.set(set));
                 let class = (topic.id, set.map_or(node, |set| set.nodes[0]));
-                let shard = usize::from(self.shard_on(node, place).0);
+                let shard = usize::from(self.shard_on(node, location).0);
                 if shard >= shards {
                     continue;
                 }
@@ -138,9 +138,16 @@ impl Metadata {
                 census.topics.entry(topic.id).or_insert_with(empty)[shard] += 1;
                 census.classes.entry(class).or_insert_with(empty)[shard] += 1;
                 let is_whole = set.is_none_or(|set| set.has_full_isr());
-                if is_whole && self.is_settled(node, place) && !(limits.is_deferred)(place.stream) {
-                    let key = (class, shard, place.set);
-                    census.movable.entry(key).or_default().push(place.partition);
+                if is_whole
+                    && self.is_settled(node, location)
+                    && !(limits.is_deferred)(location.stream)
+                {
+                    let key = (class, shard, location.set);
+                    census
+                        .movable
+                        .entry(key)
+                        .or_default()
+                        .push(location.partition);
                 }
             }
         }
@@ -161,9 +168,9 @@ impl Metadata {
     }
 
     /// Returns true if the node's replica is in sync, and the partition is not being reassigned.
-    fn is_settled(&self, node: NodeId, place: PartitionLocation) -> bool {
-        match place.set {
-            None => self.holds(node, place) && !self.is_lost(place),
+    fn is_settled(&self, node: NodeId, location: PartitionLocation) -> bool {
+        match location.set {
+            None => self.holds(node, location) && !self.is_lost(location),
             Some(set) => self.set(set).is_some_and(|set| {
                 set.is_in_sync(node) && set.leader.is_some() && !set.is_reassigning()
             }),
@@ -181,10 +188,10 @@ impl Metadata {
         let topic = self.topic_by_id(what.topic)?;
         let set = topic.partition(*what.partitions.first()?)?.set;
         let is_in_place = |partition: &u32| {
-            topic.partition(*partition).is_some_and(|place| {
-                place.set == set
-                    && self.shard_on(what.node, place) == what.from
-                    && self.is_settled(what.node, place)
+            topic.partition(*partition).is_some_and(|location| {
+                location.set == set
+                    && self.shard_on(what.node, location) == what.from
+                    && self.is_settled(what.node, location)
             })
         };
         what.partitions
@@ -205,20 +212,20 @@ impl Metadata {
             return Err(Refusal::Outdated);
         }
         let mut topic = Topic::clone(self.require_topic(what.topic)?);
-        let mut places: Vec<PartitionLocation> = topic.partitions().collect();
+        let mut locations: Vec<PartitionLocation> = topic.partitions().collect();
         let mut sets = Vec::new();
         for partition in &what.partitions {
-            let place = &mut places[*partition as usize];
+            let location = &mut locations[*partition as usize];
             if switch.process.is_none() {
-                place.shard = what.to;
+                location.shard = what.to;
                 continue;
             }
-            let before = self.effective_set(*place).ok_or(Refusal::Outdated)?;
+            let before = self.effective_set(*location).ok_or(Refusal::Outdated)?;
             let after = with_shard(before, what.node, what.to);
-            place.shard = after.shard;
-            place.set = Some(self.target_set(after, &mut sets));
+            location.shard = after.shard;
+            location.set = Some(self.target_set(after, &mut sets));
         }
-        topic.reassign(&places);
+        topic.reassign(&locations);
         Ok(ChangeKind::Moved {
             topic: Arc::new(topic),
             sets: sets.into(),

@@ -7,8 +7,8 @@ use super::change::ChangeKind;
 use super::decide::Refusal;
 use super::members::next_version;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::replicas::{ReplicaSet, SetId};
-use super::replicate::LAST_COPY_VERSION;
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::NodeId;
 use thalweg_journal::StreamId;
@@ -71,14 +71,14 @@ impl Metadata {
     /// metadata names a leader until it is fenced, although that leader's disk may be gone.
     pub fn other_replicas(
         &self,
-        place: PartitionLocation,
+        location: PartitionLocation,
         is_running: impl Fn(NodeId, u64) -> bool,
     ) -> OtherReplicas {
         let runs = |node| (self.member(node)).is_some_and(|it| is_running(node, it.process));
-        if self.is_lost(place) {
+        if self.is_lost(location) {
             return OtherReplicas::Lost;
         }
-        match place.set.and_then(|set| self.set(set)) {
+        match location.set.and_then(|set| self.set(set)) {
             Some(set) if !set.leader.is_some_and(runs) => OtherReplicas::Offline,
             set => OtherReplicas::Led {
                 unclean_epoch: set.and_then(|set| set.unclean_epoch),
@@ -89,7 +89,7 @@ impl Metadata {
     /// Records that a replica of the set has lost records which no other one is known to have. A
     /// former replica may still have them, and then sets its log aside instead of deleting it.
     pub(super) fn note_lost_records(&self, id: SetId) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(LAST_COPY_VERSION)?;
+        self.require_version(MetadataVersion::LastCopy)?;
         let mut set = ReplicaSet::clone(self.set(id).ok_or(Refusal::Outdated)?);
         if set.unclean_epoch.replace(set.epoch) == Some(set.epoch) {
             return Err(Refusal::Unchanged);
@@ -117,8 +117,8 @@ mod tests {
             placement: Placement::Replicated { replicas, kind },
         });
         let wanted = [("a", 1), ("a", 4), ("b", 0)];
-        let place = |(name, index)| world.metadata.partition(name, index).expect("it exists");
-        let mut streams = BTreeSet::from(wanted.map(|it| place(it).stream));
+        let location = |(name, index)| world.metadata.partition(name, index).expect("it exists");
+        let mut streams = BTreeSet::from(wanted.map(|it| location(it).stream));
         streams.insert(world.metadata.next_stream());
 
         let found = world.metadata.locate(&streams);
@@ -156,13 +156,13 @@ mod tests {
         let (mut world, node) = (World::new(3, 1), NodeId(2));
         world.create("t", 1, Replicas::Listed(vec![vec![node]]), 1);
         let others = |world: &World| {
-            let place = world.metadata.partition("t", 0).expect("it exists");
-            world.metadata.other_replicas(place, |_, _| true)
+            let location = world.metadata.partition("t", 0).expect("it exists");
+            world.metadata.other_replicas(location, |_, _| true)
         };
         let led = |unclean_epoch| OtherReplicas::Led { unclean_epoch };
         assert_eq!(others(&world), led(None));
-        let place = world.metadata.partition("t", 0).expect("it exists");
-        let if_silent = world.metadata.other_replicas(place, |it, _| it != node);
+        let location = world.metadata.partition("t", 0).expect("it exists");
+        let if_silent = world.metadata.other_replicas(location, |it, _| it != node);
         assert_eq!(if_silent, OtherReplicas::Offline);
 
         world.fence(&[node]);

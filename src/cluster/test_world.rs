@@ -52,16 +52,16 @@ impl World {
     pub fn start_with(&mut self, node: NodeId, change: impl FnOnce(&mut Registration)) {
         self.processes += 1;
         let shards = self.metadata.shard_count(node);
-        let known = self.metadata.member(node);
+        let member = self.metadata.member(node);
         let mut facts = Registration {
             process: self.processes,
             state: NodeState::Live,
             listeners: Vec::new(),
             peer: String::new(),
-            journals: known.map_or(vec![1; shards], |known| known.journals.clone()),
+            journals: member.map_or(vec![1; shards], |member| member.journals.clone()),
             troubled: Vec::new(),
             room: None,
-            level: METADATA_VERSION,
+            level: MetadataVersion::LATEST.level(),
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,
@@ -120,8 +120,8 @@ impl World {
     }
 
     pub fn set(&self, topic: &str, partition: u32) -> Arc<ReplicaSet> {
-        let place = self.metadata.partition(topic, partition);
-        let set = place.and_then(|place| self.metadata.set(place.set?));
+        let location = self.metadata.partition(topic, partition);
+        let set = location.and_then(|it| self.metadata.set(it.set?));
         set.expect("it is replicated").clone()
     }
 

@@ -219,7 +219,7 @@ impl Topic {
     ) -> impl Iterator<Item = PartitionLocation> + 'a {
         let runs = self.runs.iter();
         let runs = runs.filter(move |run| run.sets.iter().copied().any(is_meant));
-        (runs.flat_map(Run::locations)).filter(move |place| place.set.is_some_and(is_meant))
+        (runs.flat_map(Run::locations)).filter(move |it| it.set.is_some_and(is_meant))
     }
 
     /// Returns the former and the present location of each partition that has moved since `before`.

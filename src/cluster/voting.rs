@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use super::growth::Follower;
 use super::metadata::Metadata;
+use super::metadata_version::MetadataVersion;
 use super::quorum::{Change, Voters};
-use super::replicate::ELASTIC_VERSION;
 use super::roster::Roster;
 use super::voter_racks::{self, InRack};
 use thalweg_base::scale::Limit;
@@ -139,7 +139,7 @@ impl Voting {
         self.by_racks = Some((now, voter_racks::voters_max(racks)));
         // An older release registers no rack.
         let are_known = voters.len() == view.voters.voters.len()
-            && view.known.metadata_version() >= ELASTIC_VERSION;
+            && view.known.supports(MetadataVersion::Elastic);
         let is_steady = view.roster.promoting.is_empty()
             && voters.iter().all(|(node, _)| view.is_current(*node));
         voter_racks::next_change(view.leader, &voters, &learners).filter(|_| are_known && is_steady)

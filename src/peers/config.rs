@@ -2,7 +2,7 @@
 
 use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
-use thalweg_cluster::{ListenerAddress, METADATA_VERSION, Recovery};
+use thalweg_cluster::{ListenerAddress, MetadataVersion, Recovery};
 use thalweg_runtime::TlsProfile;
 
 /// The nodes of the cluster, and this node's identity among them.
@@ -83,7 +83,7 @@ impl ClusterConfig {
         {
             return older.metadata_version;
         }
-        METADATA_VERSION
+        MetadataVersion::LATEST.level()
     }
 
     /// Returns the configured address of a node.

@@ -314,7 +314,8 @@ impl Peers {
         }
     }
 
-    /// Returns whether the link to a node is one with release 0.2.0.
+    /// Returns whether the link to a node is one with release 0.2.0 (commit 6786e400), which sends
+    /// no `Purpose`. Commit 32f8b9c7 has the same version, and sends one.
     pub fn has_legacy_link(&self, node: NodeId) -> bool {
         let link = self.contacts.get(&node).and_then(|it| it.link);
         let connection = link.and_then(|id| self.connections.get(&id));
@@ -359,5 +360,62 @@ impl Peers {
         for frame in frames {
             self.send_to(remote.from, frame, now);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{ClusterConfig, Peer};
+    use thalweg_access::SecureRandom;
+    use thalweg_base::random::Random;
+    use thalweg_runtime::BlockPool;
+
+    const SECRET: &[u8] = b"secret";
+    const DIALLER: NodeId = NodeId(1);
+    const ACCEPTOR: NodeId = NodeId(2);
+
+    fn peers_of(node: NodeId) -> Peers {
+        let peer = |node| Peer::at(node, "host:9192").expect("an address");
+        let config = Arc::new(ClusterConfig {
+            peers: vec![peer(DIALLER), peer(ACCEPTOR)],
+            joins: false,
+            role: Default::default(),
+            port: 9192,
+            process: node.0.into(),
+            listeners: Vec::new(),
+            journals: Vec::new(),
+            secret: SECRET.to_vec(),
+            other_secret: None,
+            recovery: None,
+        });
+        Peers::new(node, ShardId::ZERO, config, None, BlockPool::default())
+    }
+
+    /// Returns the acceptor after a handshake in which `purpose` follows the dialler's hello.
+    fn accept(purpose: &[u8]) -> Peers {
+        let context = &mut Context {
+            now: Ticks(1),
+            other_shards: &[],
+            random: &mut Random::with_seed(1),
+            secrets: &mut SecureRandom::new([0; 32]),
+        };
+        let hello = peers_of(DIALLER).hello(ACCEPTOR, context);
+        let (mut peers, id) = (peers_of(ACCEPTOR), ConnectionId(1));
+        peers.accepted(id, ([127, 0, 0, 1], 1).into(), context.now);
+        peers.on_frame(id, [&hello.encode()[..], purpose].concat().into(), context);
+        let (response, _) = Hello::decode(&peers.out[0].pieces[1]).expect("a hello");
+        let proof = prove(SECRET, &hello, &response);
+        peers.on_frame(id, proof.to_vec().into(), context);
+        assert!(peers.is_linked(DIALLER));
+        peers
+    }
+
+    #[test]
+    fn both_releases_named_0_2_0_are_told_apart_by_their_hellos() {
+        assert!(accept(&[]).has_legacy_link(DIALLER), "6786e400");
+        assert!(!accept(&[1]).has_legacy_link(DIALLER), "32f8b9c7");
     }
 }

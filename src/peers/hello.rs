@@ -124,8 +124,9 @@ impl Hello {
 /// node that understands it appends `Link` to the proof in its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// No bytes. The sender is a probe, or a release that has one connection for each link, knows
-    /// no fragments, and answers from whichever shard accepted the connection.
+    /// No bytes. The sender is a probe, or release 0.2.0 (commit 6786e400), which has one
+    /// connection for each link, knows no fragments, and answers from whichever shard accepted the
+    /// connection.
     Legacy,
     /// The first connection of a link.
     Link,

@@ -42,15 +42,15 @@ impl Reported {
     /// Adds a response to `Frame::Begin`, or the epochs of one to `Frame::Earlier`.
     pub fn add(&mut self, histories: &[History]) {
         for history in histories {
-            let Some(known) = self.histories.get_mut(&history.stream) else {
+            let Some(merged) = self.histories.get_mut(&history.stream) else {
                 self.histories.insert(history.stream, history.clone());
                 continue;
             };
-            let (first, count) = (known.epochs.first().map(|it| it.0), known.epochs.len());
+            let (first, count) = (merged.epochs.first().map(|it| it.0), merged.epochs.len());
             let earlier = history.epochs.iter().copied();
             let earlier = earlier.take_while(|it| first.is_none_or(|first| it.0 < first));
-            known.epochs.splice(..0, earlier);
-            if known.epochs.len() > count {
+            merged.epochs.splice(..0, earlier);
+            if merged.epochs.len() > count {
                 self.requested.remove(&history.stream);
             }
         }

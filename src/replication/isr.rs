@@ -28,8 +28,8 @@ impl LeaderState {
             .filter(|it| Some(it.node) != self.set.leader)
         {
             if let Some(reached) = links.get(&peer).and_then(|it| it.sending.flushed(set)) {
-                let known = self.reached.entry(peer.node).or_default();
-                *known = reached.max(*known);
+                let highest = self.reached.entry(peer.node).or_default();
+                *highest = reached.max(*highest);
             }
         }
         if self.maybe_advance_high_watermark(flushed) {

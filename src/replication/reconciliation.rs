@@ -115,12 +115,12 @@ impl Replicator {
         storage: &mut ShardStorage<'_>,
     ) -> Result<(), FrameError> {
         let Round { set, epoch, .. } = round;
-        let known = self.epoch_of(set);
-        if known.is_none() && set < self.next_set {
+        let local_epoch = self.epoch_of(set);
+        if local_epoch.is_none() && set < self.next_set {
             // The set is deleted, and the leader does not know that yet.
             return Ok(());
         }
-        if known.is_none_or(|known| known < epoch) {
+        if local_epoch.is_none_or(|local_epoch| local_epoch < epoch) {
             // Wait until the local metadata has this epoch.
             return Err(FrameError::RetryLater);
         }
@@ -133,7 +133,7 @@ impl Replicator {
         else {
             return Ok(());
         };
-        if known != Some(epoch) || *leader != Some(from.node) {
+        if local_epoch != Some(epoch) || *leader != Some(from.node) {
             return Ok(());
         }
         (*is_aligned, *is_compared) = (false, true);

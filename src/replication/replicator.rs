@@ -12,10 +12,7 @@ use super::offline::OfflineReplicas;
 use super::set_index::SetIndex;
 use super::throttle::Throttle;
 use thalweg_base::{NodeId, Now, ShardId, Ticks};
-use thalweg_cluster::{
-    LAST_COPY_VERSION, MIXED_SHARDS_VERSION, Metadata, NodeShard, RELAXED_VERSION, REPAIR_VERSION,
-    ReplicaSet, SetId, Uuid,
-};
+use thalweg_cluster::{Metadata, MetadataVersion, NodeShard, ReplicaSet, SetId, Uuid};
 use thalweg_journal::{CopyNumber, Journal, ReadToken, Sequence, StreamId};
 use thalweg_log::{AckToken, LeaderEpoch, LogError, Partitions, RefillStart};
 
@@ -294,10 +291,9 @@ impl Replicator {
     ) -> Vec<AckToken> {
         self.inputs += 1;
         self.version = metadata.version();
-        let metadata_version = metadata.metadata_version();
-        self.has_new_frames = metadata_version >= REPAIR_VERSION;
-        self.has_long_histories = metadata_version >= LAST_COPY_VERSION;
-        self.hides_set_changes = metadata_version >= MIXED_SHARDS_VERSION;
+        self.has_new_frames = metadata.supports(MetadataVersion::Repair);
+        self.has_long_histories = metadata.supports(MetadataVersion::LastCopy);
+        self.hides_set_changes = metadata.supports(MetadataVersion::MixedShards);
         let nodes = metadata.nodes().map(|(node, _)| node);
         self.live = nodes.filter(|node| metadata.is_live(*node)).collect();
         (self.throttle).on_metadata(metadata, &self.index, self.local_node);
@@ -306,7 +302,8 @@ impl Replicator {
         self.mixed_sets = mixed.map(|set| (set.id, Arc::clone(set))).collect();
         self.update_offline_replicas(metadata);
         self.drop_deleted_sets(metadata, storage);
-        let relaxed = (metadata_version >= RELAXED_VERSION).then(|| self.index.relaxed.clone());
+        let relaxed =
+            (metadata.supports(MetadataVersion::Relaxed)).then(|| self.index.relaxed.clone());
         (storage.partitions).set_relaxed_sets(relaxed.unwrap_or_default());
         let mut refused = Vec::new();
         self.active.clear();

@@ -168,7 +168,7 @@ impl Cluster {
             journals: vec![u64::from(node.0) + 10 * member.wiped],
             troubled: Vec::new(),
             room: None,
-            level: thalweg_cluster::METADATA_VERSION,
+            level: thalweg_cluster::MetadataVersion::LATEST.level(),
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,

@@ -52,9 +52,9 @@ impl ThrottledReplicas {
         }
         for (side, list) in [Side::Leader, Side::Follower].into_iter().zip(lists) {
             for (partition, node) in list.split(',').filter_map(parse_replica) {
-                if let Some(place) = topic.partition(partition) {
-                    self.listed.insert((side, place.stream, node));
-                    self.sets.extend(place.set);
+                if let Some(location) = topic.partition(partition) {
+                    self.listed.insert((side, location.stream, node));
+                    self.sets.extend(location.set);
                 }
             }
         }

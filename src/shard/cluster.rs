@@ -16,7 +16,7 @@ use thalweg_cluster::growth::Growth;
 use thalweg_cluster::quorum::MessageError;
 use thalweg_cluster::roles::Role;
 use thalweg_cluster::voting::Voting;
-use thalweg_cluster::{Command, Metadata, NodeShard, NodeState, QuorumLog, SUMMARY_VERSION, Topic};
+use thalweg_cluster::{Command, Metadata, MetadataVersion, NodeShard, NodeState, QuorumLog, Topic};
 use thalweg_journal::Journal;
 use thalweg_peers::{Downgrades, FencedLeaders, LinkEvent, MembershipLog, Peers, StartupWaitLog};
 use thalweg_replication::{
@@ -149,8 +149,8 @@ impl ClusterState {
     }
 
     /// Returns this incarnation's state in the metadata, or `None` if it is not registered.
-    pub(super) fn local_state(&self, known: Option<&Metadata>) -> Option<NodeState> {
-        let member = known?.member(self.peers.local_node())?;
+    pub(super) fn local_state(&self, metadata: Option<&Metadata>) -> Option<NodeState> {
+        let member = metadata?.member(self.peers.local_node())?;
         (member.process == self.peers.config().process).then_some(member.state)
     }
 
@@ -221,18 +221,18 @@ impl ClusterState {
     }
 
     /// Sends the console's summary to each node whose link has capacity for it.
-    pub(super) fn share_summary(&mut self, summary: Arc<[u8]>, known: &Metadata, now: Ticks) {
-        if known.metadata_version() < SUMMARY_VERSION {
+    pub(super) fn share_summary(&mut self, summary: Arc<[u8]>, metadata: &Metadata, now: Ticks) {
+        if !metadata.supports(MetadataVersion::AccessAndMetrics) {
             return;
         }
         // A process that has not registered yet may run an older release.
         let registered = self.peers.contacts().filter(|(node, contact)| {
-            (known.member(*node)).is_some_and(|it| it.process == contact.process)
+            (metadata.member(*node)).is_some_and(|it| it.process == contact.process)
         });
-        let mut nodes: Vec<NodeId> = registered.map(|(node, _)| node).collect();
-        nodes.retain(|node| !self.peers.is_congested(*node, now));
+        let mut ready: Vec<NodeId> = registered.map(|(node, _)| node).collect();
+        ready.retain(|node| !self.peers.is_congested(*node, now));
         let frame = PeerMessage::Summary(Bytes::from_owner(summary)).encode();
-        for node in nodes {
+        for node in ready {
             self.peers.send_to(node, frame.clone(), now);
         }
     }
@@ -326,12 +326,12 @@ impl Shard {
     /// Registers this node again if it was fenced while running, after a lost link or a long pause.
     fn rejoin_if_fenced(&mut self) {
         let now = self.turn.now.ticks;
-        if let Some(nodes) = &mut self.cluster
-            && nodes.local_state(self.metadata.image()) == Some(NodeState::Gone)
-            && nodes.leaving.is_none()
-            && now.since(nodes.rejoin_sent_at) >= REJOIN_INTERVAL
+        if let Some(cluster) = &mut self.cluster
+            && cluster.local_state(self.metadata.image()) == Some(NodeState::Gone)
+            && cluster.leaving.is_none()
+            && now.since(cluster.rejoin_sent_at) >= REJOIN_INTERVAL
         {
-            nodes.rejoin_sent_at = now;
+            cluster.rejoin_sent_at = now;
             self.propose_detached(self.view().registration());
         }
     }
@@ -343,14 +343,16 @@ impl Shard {
 
     /// Like `replicas_changed`, for a caller that knows what has changed.
     pub(super) fn sets_changed(&mut self, changed: &ChangedSets) {
-        let (Some(nodes), Some(known)) = (&mut self.cluster, &self.metadata.image) else {
+        let (Some(cluster), Some(metadata)) = (&mut self.cluster, &self.metadata.image) else {
             return;
         };
         let mut storage = self.replicas.storage();
-        let tokens = nodes.replicator.sets_changed(known, changed, &mut storage);
+        let tokens = cluster
+            .replicator
+            .sets_changed(metadata, changed, &mut storage);
         self.replicas.depose(tokens, &mut self.turn.outbox);
-        let is_led = |_: &Topic, place| self.metadata.is_led_here(place);
-        let has_unloaded = (self.coordinators).follow_leaders(known, is_led, &mut self.turn);
+        let is_led = |_: &Topic, location| self.metadata.is_led_here(location);
+        let has_unloaded = (self.coordinators).follow_leaders(metadata, is_led, &mut self.turn);
         if has_unloaded && let Some(lag) = &mut self.lag {
             lag.on_coordinator_moved(&mut self.turn);
         }
@@ -360,37 +362,37 @@ impl Shard {
 
     /// Runs the periodic cluster work: dialling, peer timeouts and controller duties.
     pub(super) fn peers_tick(&mut self) {
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
         let now = self.turn.now.ticks;
-        if now < nodes.tick_at {
+        if now < cluster.tick_at {
             // The timer fired early for a redial.
-            return nodes.peers.dial(now);
+            return cluster.peers.dial(now);
         }
         // Jitter prevents two nodes from repeatedly starting elections at the same time.
-        nodes.tick_at = now + Span(PEER_TICK.0 / 2 + self.turn.random.below(PEER_TICK.0));
-        self.turn.timers.set(nodes.tick_at, Timer::Peers);
-        let known = self.metadata.image();
-        let version = known.map_or(0, Metadata::version);
-        nodes.downgrades.follow(known, &mut nodes.peers);
-        nodes.peers.note_version(version, now);
-        let process_of = |node| Some(known?.member(node)?.process);
-        nodes.peers.set_registered(process_of);
-        nodes.peers.tick(now);
-        nodes.early_clients.tick(now);
+        cluster.tick_at = now + Span(PEER_TICK.0 / 2 + self.turn.random.below(PEER_TICK.0));
+        self.turn.timers.set(cluster.tick_at, Timer::Peers);
+        let metadata = self.metadata.image();
+        let version = metadata.map_or(0, Metadata::version);
+        cluster.downgrades.follow(metadata, &mut cluster.peers);
+        cluster.peers.note_version(version, now);
+        let process_of = |node| Some(metadata?.member(node)?.process);
+        cluster.peers.set_registered(process_of);
+        cluster.peers.tick(now);
+        cluster.early_clients.tick(now);
         self.replicas.expire_requests(now, &mut self.turn.outbox);
-        nodes.replicator.tick(self.turn.now);
+        cluster.replicator.tick(self.turn.now);
         let (journal, turn) = (&self.replicas.journal, &mut self.turn);
-        if let Some(known) = known {
-            nodes.replicator.start_topic_moves(known, journal);
+        if let Some(metadata) = metadata {
+            cluster.replicator.start_topic_moves(metadata, journal);
         }
         let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
-        let is_behind = nodes.replicator.is_behind(journal.written())
+        let is_behind = cluster.replicator.is_behind(journal.written())
             || quorum.is_some_and(QuorumLog::is_disk_behind);
-        nodes.storage.check(self.id, journal, is_behind, turn);
+        cluster.storage.check(self.id, journal, is_behind, turn);
 
-        if std::mem::take(&mut nodes.must_register) {
+        if std::mem::take(&mut cluster.must_register) {
             self.register_in_cluster();
         }
         self.advance_moves();
@@ -412,22 +414,22 @@ impl Shard {
     /// Handles the queued link events and peer frames.
     pub(super) fn on_link_events(&mut self) {
         let now = self.turn.now;
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
-        let events = nodes.peers.take_events();
+        let events = cluster.peers.take_events();
         if events.is_empty() {
             return;
         }
         // Requests and responses are handled last, once the state of all links is up to date.
         let (mut failed, mut deferred) = (Vec::new(), Vec::new());
         for event in events {
-            let Some(nodes) = &mut self.cluster else {
+            let Some(cluster) = &mut self.cluster else {
                 return;
             };
             match event {
                 LinkEvent::Connected(node) => {
-                    nodes.link_began(node, &self.replicas.journal, now);
+                    cluster.link_began(node, &self.replicas.journal, now);
                     if let Some(quorum) = self.controller.as_mut().and_then(|it| it.quorum()) {
                         quorum.link_began(node);
                     }
@@ -435,13 +437,13 @@ impl Shard {
                 }
                 LinkEvent::Disconnected(node) => {
                     let has_left = self.metadata.image().is_some_and(|it| it.is_leaving(node));
-                    nodes.link_ended(node, has_left, &self.replicas.journal, now);
-                    failed.extend(nodes.pending.on_link_lost(node));
+                    cluster.link_ended(node, has_left, &self.replicas.journal, now);
+                    failed.extend(cluster.pending.on_link_lost(node));
                     self.notify_link_ends();
                 }
                 LinkEvent::Join(join) => self.on_join_request(&join),
                 LinkEvent::RemovedIdRequested(node, address) => self.reuse_id(node, address),
-                LinkEvent::ProcessExited => nodes.peers_changed = true,
+                LinkEvent::ProcessExited => cluster.peers_changed = true,
                 LinkEvent::Frame(node, frame) => match PeerMessage::decode(&frame) {
                     Ok(message @ (PeerMessage::Request(..) | PeerMessage::Response(..))) => {
                         deferred.push((node, message))
@@ -449,7 +451,7 @@ impl Shard {
                     Ok(message) => self.on_peer_message(node, message),
                     Err(MalformedFrame) => {
                         thalweg_base::warn!(?node, "closing a link after a malformed frame");
-                        nodes.peers.disconnect(node);
+                        cluster.peers.disconnect(node);
                     }
                 },
             }
@@ -466,20 +468,20 @@ impl Shard {
     /// Dispatches a message from another node. Closes the link if the message is invalid.
     fn on_peer_message(&mut self, from: NodeId, message: PeerMessage) {
         let now = self.turn.now;
-        let Some(nodes) = self.cluster.as_deref_mut() else {
+        let Some(cluster) = self.cluster.as_deref_mut() else {
             return;
         };
-        let (peers, pending) = (&mut nodes.peers, &mut nodes.pending);
+        let (peers, pending) = (&mut cluster.peers, &mut cluster.pending);
         match message {
             PeerMessage::Replication(frame) => {
                 let mut storage = self.replicas.storage();
-                if !nodes.replicator.on_frame(from, frame, &mut storage, now) {
+                if !cluster.replicator.on_frame(from, frame, &mut storage, now) {
                     peers.disconnect(from);
                 }
             }
             PeerMessage::Repair(pieces) => {
                 let (node, shard) = (from, self.id);
-                if !(nodes.repairer).on_frame(NodeShard { node, shard }, &pieces[0]) {
+                if !(cluster.repairer).on_frame(NodeShard { node, shard }, &pieces[0]) {
                     peers.disconnect(from);
                 }
             }
@@ -505,7 +507,7 @@ impl Shard {
                 }
             }
             PeerMessage::Joined => peers.has_joined(from),
-            PeerMessage::Summary(summary) => nodes.on_summary(from, &summary),
+            PeerMessage::Summary(summary) => cluster.on_summary(from, &summary),
             PeerMessage::Request((token, part), request) => {
                 let local = self.turn.next_token();
                 pending.on_received(local, Requester::Peer(from, token));
@@ -526,16 +528,16 @@ impl Shard {
 
     /// Advances replication and Raft, and proposes the resulting ISR changes.
     pub(super) fn replicate(&mut self) {
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
         let quorum = self.controller.as_mut().and_then(|it| it.quorum());
-        nodes.replicate(&mut self.replicas, quorum, self.turn.now);
-        for change in nodes.replicator.take_isr_changes() {
-            let (commands, call) = (vec![nodes.isr_command(change)], Call::Replicas(change));
+        cluster.replicate(&mut self.replicas, quorum, self.turn.now);
+        for change in cluster.replicator.take_isr_changes() {
+            let (commands, call) = (vec![cluster.isr_command(change)], Call::Replicas(change));
             self.requests.calls.propose(commands, call, &mut self.turn);
         }
-        if nodes.replicator.has_relayed() || !nodes.relayed_repairs.is_empty() {
+        if cluster.replicator.has_relayed() || !cluster.relayed_repairs.is_empty() {
             self.send_relayed_frames();
         }
     }

@@ -28,11 +28,11 @@ pub const EXIT_REMOVED: u8 = 78;
 impl Shard {
     /// Logs the nodes that this one waits for. Runs on each peer tick of shard 0.
     pub(super) fn log_missing_nodes(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.cluster, &self.controller) else {
+        let (Some(cluster), Some(controller)) = (&mut self.cluster, &self.controller) else {
             return;
         };
         if self.clients.listeners.state == ListenState::Starting {
-            nodes.log_startup_wait(controller.is_undecided(), self.turn.now);
+            cluster.log_startup_wait(controller.is_undecided(), self.turn.now);
         }
     }
 
@@ -41,20 +41,22 @@ impl Shard {
     pub(super) fn apply_membership(&mut self, change: &Change, membership: &Membership) {
         let quorum = self.controller.as_ref().and_then(|it| it.quorum_ref());
         let (leads, now) = (quorum.is_some_and(|it| it.leads()), self.turn.now.ticks);
-        if let (Some(nodes), Some(known)) = (&mut self.cluster, self.metadata.image())
-            && let Some((node, event)) = MembershipEvent::of(known, membership)
+        if let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image())
+            && let Some((node, event)) = MembershipEvent::of(metadata, membership)
         {
             if event == MembershipEvent::Rejoined {
-                nodes.peers.on_rejoined(node, now);
+                cluster.peers.on_rejoined(node, now);
             }
-            let is_lost = event == MembershipEvent::Fenced && known.is_live(node);
+            let is_lost = event == MembershipEvent::Fenced && metadata.is_live(node);
             if is_lost {
-                nodes.fenced.on_fenced(node, known, &nodes.peers, now);
+                cluster
+                    .fenced
+                    .on_fenced(node, metadata, &cluster.peers, now);
             }
-            nodes.membership_log.on_event(node, event);
-            let contact = nodes.peers.contact(node);
+            cluster.membership_log.on_event(node, event);
+            let contact = cluster.peers.contact(node);
             if leads {
-                log_event(event, node, contact, known, membership, now);
+                log_event(event, node, contact, metadata, membership, now);
             }
             if is_lost && contact.is_some_and(Contact::failed_silently) {
                 self.schedule_disconnects(node);
@@ -68,8 +70,8 @@ impl Shard {
         if has_new_defaults {
             self.update_topic_defaults();
         }
-        if let (Some(nodes), Some(known)) = (&mut self.cluster, self.metadata.image()) {
-            for (NodeId(number), partitions) in nodes.membership_log.caught_up(known) {
+        if let (Some(cluster), Some(metadata)) = (&mut self.cluster, self.metadata.image()) {
+            for (NodeId(number), partitions) in cluster.membership_log.caught_up(metadata) {
                 if leads && partitions > 0 {
                     thalweg_base::info!(
                         "node {number} is in sync: it has all of its {partitions} partitions"
@@ -93,12 +95,12 @@ impl Shard {
 
     /// Updates the peers from the newest metadata and from queries. Runs on each tick of shard 0.
     pub(super) fn follow_members(&mut self) {
-        let (Some(nodes), now) = (&mut self.cluster, self.turn.now.ticks) else {
+        let (Some(cluster), now) = (&mut self.cluster, self.turn.now.ticks) else {
             return;
         };
         let quorum = self.controller.as_ref().and_then(Controller::quorum_ref);
-        let known = quorum.map(QuorumLog::metadata).or(self.metadata.image());
-        let update = nodes.peers.discover(known, now);
+        let metadata = quorum.map(QuorumLog::metadata).or(self.metadata.image());
+        let update = cluster.peers.discover(metadata, now);
         self.update_peers(&update);
     }
 
@@ -108,7 +110,7 @@ impl Shard {
         // Older releases know no roles, so a node with both says so only if it has had another.
         let recorded = view
             .cluster_metadata()
-            .map(|known| known.roster().role(node));
+            .map(|metadata| metadata.roster().role(node));
         if recorded.is_some_and(|role| role != view.role()) {
             let command = view.role_command();
             self.propose_detached([command]);
@@ -119,16 +121,16 @@ impl Shard {
     /// Applies a change of the members to the links, and to the defaults that depend on their
     /// number.
     pub(super) fn update_peers(&mut self, update: &PeerUpdate) {
-        let Some(nodes) = self
+        let Some(cluster) = self
             .cluster
             .as_mut()
             .filter(|it| it.peers.update() != update)
         else {
             return;
         };
-        let before = nodes.peers.node_count();
-        nodes.peers.apply_update(update, self.turn.now.ticks);
-        let count = nodes.peers.node_count();
+        let before = cluster.peers.node_count();
+        cluster.peers.apply_update(update, self.turn.now.ticks);
+        let count = cluster.peers.node_count();
         if count != before {
             replicate(Arc::make_mut(&mut self.config.broker), count);
             self.broker_configs_changed();
@@ -153,9 +155,9 @@ impl Shard {
 
     /// Exits if peers keep rejecting this process because another one runs with the same node id.
     pub(super) fn exit_if_duplicate(&mut self) {
-        if let Some(nodes) = &self.cluster
-            && let Some(by) = nodes.peers.rejected_by()
-            && nodes.local_state(self.metadata.image()).is_none()
+        if let Some(cluster) = &self.cluster
+            && let Some(by) = cluster.peers.rejected_by()
+            && cluster.local_state(self.metadata.image()).is_none()
         {
             thalweg_base::error!(
                 by = by.0,
@@ -178,19 +180,19 @@ impl Shard {
     /// Answers an empty node from the local metadata, and proposes the reservation of its id. The
     /// node repeats its request until that is committed.
     pub(super) fn on_join_request(&mut self, join: &PendingJoin) {
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
         let quorum = &self.metadata.quorum;
         let is_ready = self.metadata.is_current && quorum.leader.is_some() && !quorum.is_cut_off();
-        let listed: Vec<NodeId> = nodes.peers.contacts().map(|(node, _)| node).collect();
+        let listed: Vec<NodeId> = cluster.peers.contacts().map(|(node, _)| node).collect();
         let admission = match self.metadata.image().filter(|_| is_ready) {
-            Some(known) => known.admission(&join.request, &listed),
+            Some(metadata) => metadata.admission(&join.request, &listed),
             None => Admission::Deferred("it is starting, or has no controller".to_owned()),
         };
         let wanted = join.request.node;
         let wanted = wanted.filter(|_| admission == Admission::Reserving);
-        (nodes.peers).answer_join(join, admission, self.turn.now.ticks);
+        (cluster.peers).answer_join(join, admission, self.turn.now.ticks);
         if let Some(node) = wanted {
             let reserve = Command::Roster(node, join.request.reservation());
             self.propose_until(self.default_deadline(), vec![reserve], Call::Detached);

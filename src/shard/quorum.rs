@@ -43,24 +43,24 @@ impl Shard {
     /// metadata, or if all nodes are empty and it has the lowest id. Otherwise it waits to be
     /// admitted, as a node with `--join` always does.
     pub(super) fn find_quorum(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
+        let (Some(cluster), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         if controller.is_undecided() {
-            let mut contacts = nodes.peers.contacts();
+            let mut contacts = cluster.peers.contacts();
             let (node, seed) = (self.config.node, self.turn.random.next_u64());
             if contacts.any(|(_, it)| it.link.is_some() && it.has_quorum) {
                 controller.join_quorum(node, &self.replicas.journal, seed);
             } else {
-                let mut contacts = nodes.peers.contacts();
+                let mut contacts = cluster.peers.contacts();
                 let is_first = contacts.all(|(other, it)| it.link.is_some() && node < other);
                 // The listed nodes may all be wiped, while nodes that have joined run the cluster.
-                let is_first = is_first && !nodes.peers.awaits_discovery(self.turn.now.ticks);
+                let is_first = is_first && !cluster.peers.awaits_discovery(self.turn.now.ticks);
                 let may_found = is_first && !controller.has_lost() || controller.was_standalone();
-                if may_found && !nodes.peers.config().joins {
+                if may_found && !cluster.peers.config().joins {
                     let name = name_of_new_cluster(
                         &self.config,
-                        &nodes.peers,
+                        &cluster.peers,
                         controller.was_standalone(),
                     );
                     match controller.found(node, &name, &mut self.replicas.journal, seed) {
@@ -78,10 +78,10 @@ impl Shard {
             }
         }
         if let Some(quorum) = controller.quorum() {
-            let cluster = quorum.metadata().cluster_name();
+            let name = quorum.metadata().cluster_name();
             // Metadata without quorum entries comes from an interrupted snapshot transfer.
-            if !cluster.is_empty() && quorum.last() > 0 {
-                nodes.peers.join_cluster(cluster, self.turn.now.ticks);
+            if !name.is_empty() && quorum.last() > 0 {
+                cluster.peers.join_cluster(name, self.turn.now.ticks);
             }
             quorum.tick();
         }
@@ -90,15 +90,15 @@ impl Shard {
     /// Runs the controller immediately if a peer connected or died, or if this node just became the
     /// active controller. Called once per turn.
     pub(super) fn run_controller_if_needed(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.cluster, &self.controller) else {
+        let (Some(cluster), Some(controller)) = (&mut self.cluster, &self.controller) else {
             return;
         };
         let is_active = controller
             .quorum_ref()
             .is_some_and(QuorumLog::is_active_controller);
-        let became_active = is_active && !nodes.was_controller;
-        nodes.was_controller = is_active;
-        if std::mem::take(&mut nodes.peers_changed) || became_active {
+        let became_active = is_active && !cluster.was_controller;
+        cluster.was_controller = is_active;
+        if std::mem::take(&mut cluster.peers_changed) || became_active {
             self.run_controller();
             self.settle_metadata();
         }
@@ -107,14 +107,14 @@ impl Shard {
     /// Transfers quorum leadership to the most up-to-date voter during shutdown. Returns true while
     /// this node is still the leader and a successor exists.
     pub(super) fn transfer_quorum_leadership(&mut self) -> bool {
-        let (Some(nodes), Some(controller)) = (&self.cluster, &mut self.controller) else {
+        let (Some(cluster), Some(controller)) = (&self.cluster, &mut self.controller) else {
             return self.metadata.quorum.leader == Some(self.config.node);
         };
         let Some(quorum) = controller.quorum().filter(|quorum| quorum.leads()) else {
             return false;
         };
-        let known = quorum.metadata();
-        let can_lead = |node: &NodeId| known.is_live(*node) && nodes.peers.is_linked(*node);
+        let metadata = quorum.metadata();
+        let can_lead = |node: &NodeId| metadata.is_live(*node) && cluster.peers.is_linked(*node);
         let voters = quorum.voters().voters.iter().copied().filter(can_lead);
         let successor = voters.max_by_key(|node| (quorum.match_index(*node), Reverse(*node)));
         if let Some(successor) = successor {
@@ -130,7 +130,7 @@ impl Shard {
         let quorum = controller.and_then(Controller::quorum_ref);
         let mut status = quorum.map(QuorumStatus::of).unwrap_or_default();
         let now = self.turn.now.ticks;
-        let peers = self.cluster.as_ref().map(|nodes| &nodes.peers);
+        let peers = self.cluster.as_ref().map(|cluster| &cluster.peers);
         let missed = peers.and_then(|peers| peers.lost_quorum(&status.voters, status.leader, now));
         if let Some(missed) = missed {
             status = status.cut_off_from(missed);
@@ -140,8 +140,9 @@ impl Shard {
         let contacts = peers.into_iter().flat_map(Peers::contacts);
         let linked = contacts.filter(|(_, contact)| contact.link.is_some());
         status.linked = linked.map(|(node, it)| (node, it.process)).collect();
-        let nodes = self.cluster.as_mut();
-        let is_current = nodes.is_none_or(|nodes| nodes.peers.is_current(&status.voters, now));
+        let cluster = self.cluster.as_mut();
+        let is_current =
+            cluster.is_none_or(|cluster| cluster.peers.is_current(&status.voters, now));
         // This check would mask the planted bug.
         status.is_unsure = !is_current && !is_planted("old producer state judges");
         // The second of two nodes does not vote, so the first alone can depose it.
@@ -188,7 +189,7 @@ impl Shard {
     /// Does the controller's periodic work, if this node leads the quorum.
     pub(super) fn run_controller(&mut self) {
         let now = self.turn.now;
-        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
+        let (Some(cluster), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         let Some(quorum) = controller.quorum() else {
@@ -196,23 +197,23 @@ impl Shard {
         };
         if !quorum.leads() {
             if let Some(leader) = quorum.leader() {
-                let contact = nodes.peers.contact(leader);
+                let contact = cluster.peers.contact(leader);
                 if contact.is_some_and(|it| it.link.is_none() && it.has_ended) {
                     quorum.leader_is_gone(leader);
                 }
             }
-            nodes.leads_since = None;
-            nodes.growth.forget();
-            nodes.voting = Voting::default();
+            cluster.leads_since = None;
+            cluster.growth.forget();
+            cluster.voting = Voting::default();
             self.metadata.timeouts = Timeouts::default();
             return;
         }
         if !quorum.is_active_controller() {
             return;
         }
-        change_voters(nodes, quorum, now.ticks);
-        finish_roster_changes(quorum, &mut nodes.peers, now.ticks);
-        let Some(fences) = fences(nodes, &mut self.metadata.timeouts, quorum, now) else {
+        change_voters(cluster, quorum, now.ticks);
+        finish_roster_changes(quorum, &mut cluster.peers, now.ticks);
+        let Some(fences) = fences(cluster, &mut self.metadata.timeouts, quorum, now) else {
             // An election now could choose a node that is dead.
             return;
         };
@@ -240,27 +241,28 @@ impl Shard {
         let minimum = u16::try_from(minimum.unwrap_or(1)).unwrap_or(u16::MAX);
         let mut commands = prepare_default_sets(context, &defaults);
         commands.extend(self.replicate_internal_topics(context));
-        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
+        let (Some(cluster), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         let Some(quorum) = controller.quorum() else {
             return;
         };
-        let known = quorum.metadata();
-        let election = self.metadata.timeouts.overdue_election(known, now);
-        let deletion = self.metadata.timeouts.sweep(known, &defaults, now);
-        let is_new = std::mem::replace(&mut nodes.prepared, known.version()) != known.version();
+        let metadata = quorum.metadata();
+        let election = self.metadata.timeouts.overdue_election(metadata, now);
+        let deletion = self.metadata.timeouts.sweep(metadata, &defaults, now);
+        let is_new =
+            std::mem::replace(&mut cluster.prepared, metadata.version()) != metadata.version();
         if is_new {
-            commands.extend(known.min_isr_changes(minimum));
-            commands.extend(known.durability_changes());
-            commands.extend(known.shard_replacements());
-            commands.extend(known.deletion_of_unusable_sets());
+            commands.extend(metadata.min_isr_changes(minimum));
+            commands.extend(metadata.durability_changes());
+            commands.extend(metadata.shard_replacements());
+            commands.extend(metadata.deletion_of_unusable_sets());
             // This also elects a leader for any leaderless set whose election is no longer blocked.
             commands.push(Command::PreferLeaders { of: None });
         } else {
             commands.clear();
         }
-        commands.extend(known.partition_elections(election.as_ref()));
+        commands.extend(metadata.partition_elections(election.as_ref()));
         for command in election.iter().chain(&deletion).chain(&commands) {
             quorum.propose_as_controller(command);
         }
@@ -269,7 +271,7 @@ impl Shard {
     /// Advances voter changes without waiting for a tick. Until most nodes are voters, the cluster
     /// cannot survive the loss of this node.
     pub(super) fn admit_voters(&mut self) {
-        let (Some(nodes), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
+        let (Some(cluster), Some(controller)) = (&mut self.cluster, &mut self.controller) else {
             return;
         };
         let quorum = controller.quorum().filter(|quorum| quorum.leads());
@@ -278,12 +280,12 @@ impl Shard {
         };
         if quorum.voters().learners.len() > EAGERLY_CHECKED_LEARNERS_MAX {
             let version = quorum.metadata().version();
-            if quorum.is_changing_voters() || nodes.voters_checked == version {
+            if quorum.is_changing_voters() || cluster.voters_checked == version {
                 return;
             }
-            nodes.voters_checked = version;
+            cluster.voters_checked = version;
         }
-        change_voters(nodes, quorum, self.turn.now.ticks);
+        change_voters(cluster, quorum, self.turn.now.ticks);
     }
 
     /// Returns the commands that replicate the internal topics of a former single node, once all
@@ -308,8 +310,7 @@ impl Shard {
         }
         let topics = INTERNAL_TOPICS.iter();
         let topics = topics.filter_map(|name| context.known.topic(name));
-        let is_unreplicated =
-            |topic: &&Arc<Topic>| topic.partitions().any(|place| place.set.is_none());
+        let is_unreplicated = |topic: &&Arc<Topic>| topic.partitions().any(|it| it.set.is_none());
         let command = |topic: &Arc<Topic>| Command::ReplicateTopic {
             id: topic.id,
             factor,
@@ -328,9 +329,9 @@ impl Shard {
 
 /// Returns the name for a cluster that this process creates: see `with_incarnation`.
 ///
-/// Release 0.2.0 would show the whole name to clients. So a cluster that it could run, a former
-/// single node or a list of nodes with both roles, gets only its id if that is random. So does one
-/// in which a node runs that release.
+/// Release 0.2.0 (commit 6786e400) would show the whole name to clients. So a cluster that it could
+/// run, a former single node or a list of nodes with both roles, gets only its id if that is
+/// random. So does one in which a node runs that release.
 fn name_of_new_cluster(config: &ShardConfig, peers: &Peers, was_standalone: bool) -> String {
     let (id, cluster) = (&config.cluster_id, peers.config());
     let is_combined_list = cluster.role == Role::Combined && cluster.peers.len() > 1;
@@ -361,9 +362,9 @@ fn prepare_default_sets(
     context: PlacementContext<'_>,
     defaults: &[(u16, SetKind)],
 ) -> Vec<Command> {
-    let known = context.known;
-    let is_complete = known.brokers().count() >= context.listed;
-    if !is_complete || !known.brokers().all(|node| known.is_live(node)) {
+    let metadata = context.known;
+    let is_complete = metadata.brokers().count() >= context.listed;
+    if !is_complete || !metadata.brokers().all(|node| metadata.is_live(node)) {
         return Vec::new();
     }
     let command = |(factor, kind): &(u16, SetKind)| Command::PrepareSets {
@@ -375,27 +376,28 @@ fn prepare_default_sets(
 
 /// Adds connected nodes as learners and promotes them to voters. A node that has lost its disk
 /// cannot vote until it has caught up.
-fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
+fn change_voters(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
     let mut seen = Vec::new();
-    for (node, contact) in nodes.peers.contacts() {
+    for (node, contact) in cluster.peers.contacts() {
         if quorum.metadata().roster().removed.contains(&node) {
             continue;
         }
         let is_linked = contact.link.is_some();
         // The change that demoted the node may have been lost in a leader change.
         let has_vote = quorum.voters().voters.contains(&node);
-        let is_admitted = nodes.admitted.get(&node) == Some(&contact.process) && !has_vote;
+        let is_admitted = cluster.admitted.get(&node) == Some(&contact.process) && !has_vote;
         let is_empty = !contact.has_quorum && !is_admitted;
         if is_linked && (!quorum.voters().contains(node) || is_empty) {
-            // The node registers only once it is a learner. Release 0.2.0 cannot read a roster.
-            if let Some(peer) = nodes.peers.peer(node)
-                && !nodes.peers.has_legacy_link(node)
+            // The node registers only once it is a learner. Release 0.2.0 (commit 6786e400) cannot
+            // read a roster.
+            if let Some(peer) = cluster.peers.peer(node)
+                && !cluster.peers.has_legacy_link(node)
                 && let Some(join) = quorum.metadata().join_of_listed(node, peer.address())
             {
                 quorum.propose_as_controller(&join);
             }
             if quorum.change_voters(VoterChange::Learner(node)) {
-                nodes.admitted.insert(node, contact.process);
+                cluster.admitted.insert(node, contact.process);
             }
             continue;
         }
@@ -415,7 +417,7 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
         }
     };
     let view = QuorumView {
-        leader: nodes.peers.local_node(),
+        leader: cluster.peers.local_node(),
         voters: quorum.voters(),
         seen: &seen,
         roster: quorum.metadata().roster(),
@@ -423,11 +425,11 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
     };
     let mut candidates = seen.clone();
     candidates.retain(|it| view.roster.may_vote(it.node));
-    let growth = nodes.growth.next(view.voters, &candidates, now, wait);
+    let growth = cluster.growth.next(view.voters, &candidates, now, wait);
     let step = if quorum.is_changing_voters() {
         None
     } else {
-        nodes.voting.next(view, growth, now)
+        cluster.voting.next(view, growth, now)
     };
     match step {
         Some(Step::Change(change)) => drop(quorum.change_voters(change)),
@@ -439,14 +441,14 @@ fn change_voters(nodes: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks) {
 /// Returns the commands that fence dead or silent incarnations, or `None` if fencing must wait
 /// until it is known whether other nodes failed too.
 fn fences(
-    nodes: &mut ClusterState,
+    cluster: &mut ClusterState,
     timeouts: &mut Timeouts,
     quorum: &QuorumLog,
     now: Now,
 ) -> Option<Vec<Command>> {
     let (now, at) = (now.ticks, now.wall);
-    let leads_since = *nodes.leads_since.get_or_insert(now);
-    let local_node = nodes.peers.local_node();
+    let leads_since = *cluster.leads_since.get_or_insert(now);
+    let local_node = cluster.peers.local_node();
     let mut all = Vec::new();
     let mut is_undecided = false;
     // Fence a previous incarnation of this node.
@@ -455,10 +457,10 @@ fn fences(
         member.filter(|member| member.state != NodeState::Gone)
     };
     let member = unfenced(local_node);
-    if let Some(member) = member.filter(|it| it.process != nodes.peers.config().process) {
+    if let Some(member) = member.filter(|it| it.process != cluster.peers.config().process) {
         all.push((local_node, member.process));
     }
-    for (node, contact) in nodes.peers.contacts() {
+    for (node, contact) in cluster.peers.contacts() {
         let Some(member) = unfenced(node) else {
             continue;
         };

@@ -39,10 +39,10 @@ impl RelayedLinks {
 impl Shard {
     /// Opens the relayed links that new replica sets need.
     pub(crate) fn open_relayed_links(&mut self) {
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
-        for peer in (nodes.replicator).take_new_links(&self.replicas.journal, self.turn.now) {
+        for peer in (cluster.replicator).take_new_links(&self.replicas.journal, self.turn.now) {
             self.send_link_message(self.id.min(peer.shard), LinkMessage::Open(peer));
         }
     }
@@ -50,11 +50,11 @@ impl Shard {
     /// Sends the frames that replication and repair have for relayed links.
     #[cold]
     pub(crate) fn send_relayed_frames(&mut self) {
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
-        let (frames, broken) = nodes.replicator.take_relayed();
-        let repairs = std::mem::take(&mut nodes.relayed_repairs).into_iter();
+        let (frames, broken) = cluster.replicator.take_relayed();
+        let repairs = std::mem::take(&mut cluster.relayed_repairs).into_iter();
         let frames = frames
             .into_iter()
             .map(|it| (it.0, PeerMessage::Replication(it.1)));
@@ -76,16 +76,16 @@ impl Shard {
         to: ShardId,
         frame: Bytes,
     ) {
-        let Some(nodes) = &mut self.cluster else {
+        let Some(cluster) = &mut self.cluster else {
             return;
         };
         if from == to || from.min(to) != self.id {
-            return nodes.peers.disconnect(node);
+            return cluster.peers.disconnect(node);
         }
         // A machine that has replaced another may lack the shard.
         if self.config.shards.contains(&to) {
             let peer = NodeShard { node, shard: from };
-            nodes.relayed.relay.on_received(to, peer, frame);
+            cluster.relayed.relay.on_received(to, peer, frame);
             self.notify_link_ends();
         }
     }
@@ -129,10 +129,10 @@ impl Shard {
     }
 
     fn handle_link_message(&mut self, from: ShardId, message: LinkMessage) {
-        let Some(nodes) = self.cluster.as_deref_mut() else {
+        let Some(cluster) = self.cluster.as_deref_mut() else {
             return;
         };
-        let (links, now) = (&mut nodes.relayed, self.turn.now);
+        let (links, now) = (&mut cluster.relayed, self.turn.now);
         match message {
             LinkMessage::Open(peer) => {
                 links.relay.open(from, peer);
@@ -142,23 +142,25 @@ impl Shard {
                 if links.relay.is_current(peer.node, session) {
                     let to = peer.shard;
                     let message = PeerMessage::Relayed { from, to, pieces };
-                    nodes.peers.send_to(peer.node, message.encode(), now.ticks);
+                    cluster
+                        .peers
+                        .send_to(peer.node, message.encode(), now.ticks);
                 }
             }
             LinkMessage::Close(peer, session) => {
                 if links.relay.is_current(peer.node, session) {
-                    nodes.peers.disconnect(peer.node);
+                    cluster.peers.disconnect(peer.node);
                 }
             }
             LinkMessage::Up(peer, session) => {
                 links.up.insert(peer, (session, Span(0)));
-                nodes
+                cluster
                     .replicator
                     .on_link_up(peer, &self.replicas.journal, now);
             }
             LinkMessage::Down(peer) => {
                 links.up.remove(&peer);
-                nodes
+                cluster
                     .replicator
                     .on_link_down(peer, &self.replicas.journal, now);
             }
@@ -169,9 +171,9 @@ impl Shard {
                 let is_valid = match PeerMessage::decode(&frame) {
                     Ok(PeerMessage::Replication(frame)) => {
                         let mut storage = self.replicas.storage();
-                        (nodes.replicator).on_link_frame(peer, frame, &mut storage, now)
+                        (cluster.replicator).on_link_frame(peer, frame, &mut storage, now)
                     }
-                    Ok(PeerMessage::Repair(pieces)) => nodes.repairer.on_frame(peer, &pieces[0]),
+                    Ok(PeerMessage::Repair(pieces)) => cluster.repairer.on_frame(peer, &pieces[0]),
                     Ok(_) | Err(_) => false,
                 };
                 if !is_valid {

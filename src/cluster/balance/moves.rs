@@ -73,7 +73,7 @@ impl Moves {
     pub fn follow(&mut self, metadata: &Metadata, now: Ticks) {
         let before = self.started.len();
         self.started.retain(|it| {
-            let set = find(metadata, it).and_then(|(_, place)| metadata.set(place.set?));
+            let set = find(metadata, it).and_then(|(_, location)| metadata.set(location.set?));
             set.is_some_and(|set| set.target() == it.to && is_advancing(metadata, set))
         });
         if self.started.len() < before {
@@ -171,10 +171,10 @@ pub(super) fn cancellations(metadata: &Metadata) -> Vec<Command> {
     let stuck = metadata.sets_with_partitions().filter(is_stuck);
     let commands = stuck.flat_map(|set| {
         metadata.topics().flat_map(move |topic| {
-            let places = topic.partitions_in(move |id| id == set.id);
-            places.map(move |place| Command::Reassign {
+            let locations = topic.partitions_in(move |id| id == set.id);
+            locations.map(move |location| Command::Reassign {
                 id: topic.id,
-                first: place.partition,
+                first: location.partition,
                 replicas: vec![None],
                 kind: set.kind.clone(),
             })
@@ -190,8 +190,8 @@ fn find<'a>(metadata: &'a Metadata, it: &PlannedMove) -> Option<(&'a Topic, Part
 
 /// Returns true if the partition is as it was when its move was planned.
 fn is_current(metadata: &Metadata, it: &PlannedMove) -> bool {
-    find(metadata, it).is_some_and(|(_, place)| {
-        metadata.target_of(place) == it.from && metadata.check_replicas(place, &it.to).is_ok()
+    find(metadata, it).is_some_and(|(_, location)| {
+        metadata.target_of(location) == it.from && metadata.check_replicas(location, &it.to).is_ok()
     })
 }
 
@@ -207,16 +207,16 @@ fn reassignment(metadata: &Metadata, moves: &[PlannedMove]) -> Option<Command> {
     let (id, first) = window(moves.first()?);
     let topic = metadata.topic_by_id(id)?;
     let mut min_in_sync = 1;
-    let list = |place: PartitionLocation| {
-        let Some(it) = moves.iter().find(|it| it.partition == place.partition) else {
-            return Some(metadata.target_of(place).to_vec());
+    let list = |location: PartitionLocation| {
+        let Some(it) = moves.iter().find(|it| it.partition == location.partition) else {
+            return Some(metadata.target_of(location).to_vec());
         };
-        let set = place.set.and_then(|set| metadata.set(set));
+        let set = location.set.and_then(|set| metadata.set(set));
         min_in_sync = min_in_sync.max(set.map_or(1, |set| set.kind.min_in_sync));
         Some(it.to.clone())
     };
-    let places = topic.partitions_from(first).take(REASSIGNED_AT_ONCE_MAX);
-    let replicas = places.map(list).collect();
+    let locations = topic.partitions_from(first).take(REASSIGNED_AT_ONCE_MAX);
+    let replicas = locations.map(list).collect();
     let kind = SetKind {
         min_in_sync,
         is_internal: topic.is_internal(),

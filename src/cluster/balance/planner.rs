@@ -90,12 +90,12 @@ impl Planner {
 
     fn survey(&mut self, metadata: &Metadata, name: &str, first: u32) -> Stage {
         for topic in metadata.topics_from(name) {
-            for place in topic.partitions_from(if *topic.name == *name { first } else { 0 }) {
+            for location in topic.partitions_from(if *topic.name == *name { first } else { 0 }) {
                 if self.search.work >= SLICE_WORK {
-                    return Stage::Survey(topic.name.clone(), place.partition);
+                    return Stage::Survey(topic.name.clone(), location.partition);
                 }
                 self.search.work += PARTITION_WORK;
-                (self.model).add(metadata, topic, place, &self.sizes, &self.goal);
+                (self.model).add(metadata, topic, location, &self.sizes, &self.goal);
             }
         }
         self.plan.nodes = self.model.node_loads();
@@ -189,7 +189,7 @@ impl Planner {
         let planned = PlannedMove {
             topic: it.topic,
             id: it.id,
-            partition: it.place.partition,
+            partition: it.location.partition,
             from: self.model.nodes_of(&it.before),
             to: self.model.nodes_of(&it.list),
             bytes: it.bytes,

@@ -21,7 +21,8 @@ pub enum BalanceRequest {
         shard: ShardId,
         from: usize,
     },
-    /// To a node that is to be removed: returns what a shard stores. Needs `LAST_COPY_VERSION`.
+    /// To a node that is to be removed: returns what a shard stores. Needs
+    /// `MetadataVersion::LastCopy`.
     Stored(ShardId),
 }
 

@@ -58,21 +58,27 @@ impl Search {
     }
 
     /// Changes a partition's list if that serves the sweep. Returns true if it did.
-    pub fn visit(&mut self, model: &mut Model, known: &Metadata, key: Key, sweep: Sweep) -> bool {
+    pub fn visit(
+        &mut self,
+        model: &mut Model,
+        metadata: &Metadata,
+        key: Key,
+        sweep: Sweep,
+    ) -> bool {
         self.work += RATING_WORK;
         let it = &model.partitions[&key];
         let (list, second, reason) = match sweep {
-            Sweep::Removal => (self.emptied(model, known, it), None, Reason::Removal),
-            Sweep::Racks => (self.spread(model, known, it), None, Reason::Racks),
+            Sweep::Removal => (self.emptied(model, metadata, it), None, Reason::Removal),
+            Sweep::Racks => (self.spread(model, metadata, it), None, Reason::Racks),
             Sweep::Even(measure, pass) => {
                 let reason = match measure {
                     Measure::Bytes => Reason::Bytes,
                     Measure::Replicas => Reason::Replicas,
                     Measure::Leaders | Measure::LedBytes => Reason::Leaders,
                 };
-                let single = self.evened(model, known, it, measure, pass);
+                let single = self.evened(model, metadata, it, measure, pass);
                 let may_pair = single.is_none() && pass == Pass::Pairs;
-                match may_pair.then(|| self.paired(model, known, it, measure)) {
+                match may_pair.then(|| self.paired(model, metadata, it, measure)) {
                     Some(Some((first, second))) => (Some(first), Some(second), reason),
                     Some(None) | None => (single, None, reason),
                 }
@@ -101,7 +107,7 @@ impl Search {
     fn replaced(
         &mut self,
         model: &Model,
-        known: &Metadata,
+        metadata: &Metadata,
         it: &Partition,
         list: &[usize],
         position: usize,
@@ -118,14 +124,19 @@ impl Search {
         let close = hosts.iter().take_while(is_close).map(replace);
         let existing = close.filter(|list| model.lists.contains(&**list));
         let mut lists = existing.chain(hosts.iter().map(replace));
-        lists.find(|list| model.is_possible(known, it, list))
+        lists.find(|list| model.is_possible(metadata, it, list))
     }
 
-    fn emptied(&mut self, model: &Model, known: &Metadata, it: &Partition) -> Option<Vec<usize>> {
+    fn emptied(
+        &mut self,
+        model: &Model,
+        metadata: &Metadata,
+        it: &Partition,
+    ) -> Option<Vec<usize>> {
         let is_leaving = |host: &usize| it.leaving.contains(host);
         let mut list = it.list.to_vec();
         while let Some(position) = list.iter().position(is_leaving) {
-            match self.replaced(model, known, it, &list, position) {
+            match self.replaced(model, metadata, it, &list, position) {
                 Some(replaced) => list = replaced,
                 None => break,
             }
@@ -133,7 +144,7 @@ impl Search {
         (*list != *it.list).then_some(list)
     }
 
-    fn spread(&mut self, model: &Model, known: &Metadata, it: &Partition) -> Option<Vec<usize>> {
+    fn spread(&mut self, model: &Model, metadata: &Metadata, it: &Partition) -> Option<Vec<usize>> {
         let loads = &model.loads;
         let position = loads.most_dispensable(&it.list);
         let shared = loads.in_rack(&it.list, *it.list.get(position)?);
@@ -146,7 +157,7 @@ impl Search {
             self.settled = Some(it.list.clone());
             return None;
         }
-        let list = self.replaced(model, known, it, &it.list, position)?;
+        let list = self.replaced(model, metadata, it, &it.list, position)?;
         is_better(list[position]).then_some(list)
     }
 
@@ -170,7 +181,7 @@ impl Search {
     fn evened(
         &mut self,
         model: &Model,
-        known: &Metadata,
+        metadata: &Metadata,
         it: &Partition,
         measure: Measure,
         pass: Pass,
@@ -199,7 +210,7 @@ impl Search {
         let mut rated: Vec<_> = lists.into_iter().filter_map(rate).collect();
         rated.sort_by(|one, other| compare(&other.0, &one.0));
         let mut lists = rated.into_iter().map(|(_, list)| list);
-        lists.find(|list| model.is_possible(known, it, list))
+        lists.find(|list| model.is_possible(metadata, it, list))
     }
 
     /// Returns a change with a second one that relieves its destination: an exchange of two
@@ -207,7 +218,7 @@ impl Search {
     fn paired(
         &mut self,
         model: &Model,
-        known: &Metadata,
+        metadata: &Metadata,
         it: &Partition,
         measure: Measure,
     ) -> Option<Pair> {
@@ -219,7 +230,7 @@ impl Search {
             // Partitions of nearly one size would change places whenever the other is ahead.
             let partners = partners.filter(|(_, other)| match measure {
                 Measure::Bytes => other.bytes < it.bytes - it.bytes / 10,
-                _ => other.place != it.place,
+                _ => other.location != it.location,
             });
             let seconds = partners.flat_map(|(key, other)| {
                 let lists = counterparts(loads, other, from, to, measure).into_iter();
@@ -230,8 +241,8 @@ impl Search {
             for (key, other, second) in seconds.take(PARTNERS_MAX) {
                 let shift = shift.clone().with(other.bytes, &other.list, &second);
                 if loads.is_useful(&shift, measure)
-                    && model.is_possible(known, it, &first)
-                    && model.is_possible(known, other, &second)
+                    && model.is_possible(metadata, it, &first)
+                    && model.is_possible(metadata, other, &second)
                 {
                     return Some((first, (key, second)));
                 }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::change::ChangeKind;
 use crate::decide::Refusal;
 use crate::metadata::Metadata;
+use crate::metadata_version::MetadataVersion;
 use crate::replicas::ReplicaSet;
-use crate::replicate::ELASTIC_VERSION;
 use crate::roster::RosterChange;
 use thalweg_base::NodeId;
 
@@ -21,7 +21,7 @@ pub enum BalanceCommand {
     /// Sets `Roster::move_rate`.
     Throttle(Option<u64>),
     /// Ends the balancer's delay. It changes no metadata, and is a command so that it has a
-    /// deadline: see `QuorumLog::take_balance_start`. Needs `LAST_COPY_VERSION`.
+    /// deadline: see `QuorumLog::take_balance_start`. Needs `MetadataVersion::LastCopy`.
     Start,
 }
 
@@ -34,7 +34,7 @@ impl ReplicaSet {
 
 impl Metadata {
     pub(crate) fn decide_balance(&self, command: BalanceCommand) -> Result<ChangeKind, Refusal> {
-        self.require_metadata_version(ELASTIC_VERSION)?;
+        self.require_version(MetadataVersion::Elastic)?;
         let mut roster = self.roster().clone();
         match command {
             BalanceCommand::Cordon(node) => {
@@ -64,9 +64,9 @@ impl Metadata {
         Err(Refusal::NotPossible { why: why.into() })
     }
 
-    /// Returns true if a registered node does not support `ELASTIC_VERSION`.
+    /// Returns true if a registered node does not support `MetadataVersion::Elastic`.
     pub(crate) fn has_older_node(&self) -> bool {
         let mut members = self.registrations();
-        members.any(|it| it.level < ELASTIC_VERSION)
+        members.any(|it| !it.supports(MetadataVersion::Elastic))
     }
 }

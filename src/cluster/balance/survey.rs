@@ -38,7 +38,7 @@ pub(super) enum Goal {
 pub(super) struct Partition {
     pub topic: Arc<str>,
     pub id: Uuid,
-    pub place: PartitionLocation,
+    pub location: PartitionLocation,
     pub bytes: u64,
     pub before: List,
     /// The list in the plan so far.
@@ -86,8 +86,8 @@ impl Metadata {
     }
 
     /// Returns a partition's replicas after any reassignment in progress.
-    pub(super) fn target_of(&self, place: PartitionLocation) -> &[NodeId] {
-        match place.set {
+    pub(super) fn target_of(&self, location: PartitionLocation) -> &[NodeId] {
+        match location.set {
             None => self.founder.as_slice(),
             Some(set) => self.set(set).map_or(&[], |set| set.target()),
         }
@@ -95,10 +95,10 @@ impl Metadata {
 
     /// Returns the replicas that must be replaced so that nodes become empty. They include the
     /// replicas that are down, new or not, for which such a move waits.
-    fn leaving_replicas(&self, place: PartitionLocation) -> Vec<NodeId> {
-        let mut leaving = self.target_of(place).to_vec();
+    fn leaving_replicas(&self, location: PartitionLocation) -> Vec<NodeId> {
+        let mut leaving = self.target_of(location).to_vec();
         leaving.retain(|node| !self.takes_replicas(*node));
-        let set = place.set.and_then(|set| self.set(set));
+        let set = location.set.and_then(|set| self.set(set));
         let empties = |set: &&Arc<ReplicaSet>| {
             set.is_reassigning() && set.nodes.iter().any(|it| !self.takes_replicas(*it))
         };
@@ -130,26 +130,26 @@ impl Model {
         &mut self,
         metadata: &Metadata,
         topic: &Topic,
-        place: PartitionLocation,
+        location: PartitionLocation,
         sizes: &Sizes,
         goal: &Goal,
     ) {
-        let list = self.hosts_of(metadata.target_of(place));
-        let (list, bytes) = (self.intern(&list), sizes.of(place.stream));
+        let list = self.hosts_of(metadata.target_of(location));
+        let (list, bytes) = (self.intern(&list), sizes.of(location.stream));
         self.loads.add(&list, bytes);
         let (leaving, may_move) = match goal {
             // The controller is about to replicate an internal topic that has no set.
             Goal::Balance { excluded } => {
-                let is_fixed = place.set.is_none() && topic.is_internal();
+                let is_fixed = location.set.is_none() && topic.is_internal();
                 (Vec::new(), !is_fixed && !excluded.contains(&*topic.name))
             }
             Goal::Empty => {
-                let leaving = self.hosts_of(&metadata.leaving_replicas(place));
+                let leaving = self.hosts_of(&metadata.leaving_replicas(location));
                 let may_move = !leaving.is_empty();
                 (leaving, may_move)
             }
         };
-        if !may_move || metadata.leader_of(place).is_none() {
+        if !may_move || metadata.leader_of(location).is_none() {
             return;
         }
         let scatter = |seed: u64| Random::with_seed(seed).next_u64();
@@ -157,14 +157,14 @@ impl Model {
         let partition = Partition {
             topic: topic.name.clone(),
             id: topic.id,
-            place,
+            location,
             bytes,
             before: list.clone(),
             list,
             reason: None,
             leaving,
         };
-        let key = (of_list, scatter(place.stream.0), place.stream.0);
+        let key = (of_list, scatter(location.stream.0), location.stream.0);
         self.partitions.insert(key, partition);
     }
 
@@ -181,8 +181,8 @@ impl Model {
     /// Returns true if the metadata would accept this list for a partition.
     pub fn is_possible(&self, metadata: &Metadata, it: &Partition, list: &[usize]) -> bool {
         // The partition may have changed its set since it was read.
-        let place = metadata.partition(&it.topic, it.place.partition);
-        place.is_some_and(|at| metadata.check_replicas(at, &self.nodes_of(list)).is_ok())
+        let location = metadata.partition(&it.topic, it.location.partition);
+        location.is_some_and(|at| metadata.check_replicas(at, &self.nodes_of(list)).is_ok())
     }
 
     pub fn nodes_of(&self, list: &[usize]) -> Vec<NodeId> {

@@ -88,7 +88,9 @@ fn after_a_downgrade_the_controller_moves_topics_from_relaxed_sets_without_an_el
         let mut world = with_relaxed_topic();
         world.fence(fenced);
 
-        world.start_with(C, |facts| facts.level = RELAXED_VERSION - 1);
+        world.start_with(C, |facts| {
+            facts.level = MetadataVersion::Relaxed.level() - 1
+        });
         run_controller(&mut world);
 
         assert_eq!(relaxed(&world), [stays; 2]);

@@ -201,7 +201,7 @@ fn no_report_is_awaited_from_a_node_of_an_older_version() {
     world.start(A);
     assert_eq!(leader(&world), None);
 
-    world.start_with(B, |facts| facts.level = REPAIR_VERSION - 1);
+    world.start_with(B, |facts| facts.level = MetadataVersion::Repair.level() - 1);
 
     assert_eq!(leader(&world), Some(A));
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
-    Command, ConfigEdit, Edit, Findings, ListenerAddress, NodeState, Placement,
-    REASSIGNMENT_VERSION, Registration, Replicas, SetKind,
+    Command, ConfigEdit, Edit, Findings, ListenerAddress, MetadataVersion, NodeState, Placement,
+    Registration, Replicas, SetKind,
 };
 use thalweg_base::random::Random;
 
@@ -108,7 +108,7 @@ pub(crate) fn replicated_world() -> (Metadata, Vec<Change>) {
             journals: vec![5, 6],
             troubled: Vec::from_iter((node == NodeId(2)).then_some(ShardId(1))),
             room: (node == NodeId(2)).then_some(3),
-            level: REASSIGNMENT_VERSION,
+            level: MetadataVersion::Reassignment.level(),
             rack: None,
             relaxes_by_default: false,
             cleanup_defaults: None,

@@ -168,7 +168,9 @@ fn a_copy_that_follows_the_changes_has_the_shards_of_its_node() {
 fn shards_are_not_mixed_while_a_node_runs_an_older_version() {
     let mut world = world_of(&[4, 2, 4]);
     world.fence(&[NodeId(3)]);
-    world.start_with(NodeId(3), |it| it.level = MIXED_SHARDS_VERSION - 1);
+    world.start_with(NodeId(3), |it| {
+        it.level = MetadataVersion::MixedShards.level() - 1
+    });
 
     world.create("t", 24, Replicas::Factor(3), 2);
 
@@ -179,7 +181,10 @@ fn shards_are_not_mixed_while_a_node_runs_an_older_version() {
 #[test]
 fn an_upgraded_cluster_mixes_shards_only_once_its_operator_has_turned_balancing_on() {
     let mut world = world_of(&[4, 2, 4]);
-    for level in [crate::SUMMARY_VERSION, MIXED_SHARDS_VERSION] {
+    for level in [
+        crate::MetadataVersion::AccessAndMetrics.level(),
+        MetadataVersion::MixedShards.level(),
+    ] {
         world.fence(&[NodeId(3)]);
         world.start_with(NodeId(3), |it| it.level = level);
     }

@@ -204,7 +204,9 @@ fn no_replica_is_removed_while_a_node_runs_an_older_version() {
     world.move_to(&[1, 2]);
     world.fence(&[NodeId(5)]);
 
-    world.start_with(NodeId(5), |it| it.level = ELASTIC_VERSION - 1);
+    world.start_with(NodeId(5), |it| {
+        it.level = MetadataVersion::Elastic.level() - 1
+    });
 
     let (completed, started) = (world.complete(), world.reassign(Some(&[1])));
     assert!(matches!(completed, Err(Refusal::NotPossible { .. })));

@@ -36,8 +36,8 @@ impl Quorum {
                 let is_contiguous = message.entries.iter().enumerate().all(follows);
                 let differs = |entry: &Entry| {
                     let is_committed = entry.index <= log.committed;
-                    let known = log.term(entry.index);
-                    is_committed && known.is_ok_and(|term| term != 0 && term != entry.term)
+                    let local_term = log.term(entry.index);
+                    is_committed && local_term.is_ok_and(|term| term != 0 && term != entry.term)
                 };
                 match message.entries.iter().any(differs) {
                     _ if !is_contiguous => Err(MessageError::Malformed),

@@ -34,9 +34,9 @@ impl QuorumLog {
         journal: &mut Journal,
         seed: u64,
     ) -> Result<Self, (JournalError, Box<MetadataLog>)> {
-        let (known, id) = (applied_log.metadata(), cluster_id_in(cluster_id));
-        if known.version() == 0 || known.cluster_name() == id && id != cluster_id {
-            let (cluster_id, version) = (cluster_id.into(), known.version() + 1);
+        let (metadata, id) = (applied_log.metadata(), cluster_id_in(cluster_id));
+        if metadata.version() == 0 || metadata.cluster_name() == id && id != cluster_id {
+            let (cluster_id, version) = (cluster_id.into(), metadata.version() + 1);
             let kind = ChangeKind::ClusterNamed { cluster_id };
             let change = Change { version, kind };
             if let Err(error) = applied_log.append_committed(journal, &change) {

@@ -7,7 +7,7 @@ use super::{ClientOrigin, Command, NodeId, Origin, Out, ProposalToken, QuorumLog
 use super::{PROBE_RESPONSE, PROPOSE, PROPOSE_FOR_CLIENT};
 use crate::deadline::Deadline;
 use crate::decide::Refusal;
-use crate::replicate::LAST_COPY_VERSION;
+use crate::metadata_version::MetadataVersion;
 use thalweg_base::{Span, Ticks};
 
 /// A local command that has no result yet.
@@ -109,8 +109,7 @@ impl QuorumLog {
         let (term, now) = (self.quorum.term(), self.now);
         let is_due = |it: &PendingCommand| it.sent_in_term != Some(term) && !it.is_expired(now);
         let unsent: Vec<_> = self.pending.extract_if(.., |_, it| is_due(it)).collect();
-        let has_probes =
-            !unsent.is_empty() && self.metadata().metadata_version() >= LAST_COPY_VERSION;
+        let has_probes = !unsent.is_empty() && self.metadata().supports(MetadataVersion::LastCopy);
         for (mut id, mut pending) in unsent {
             if !pending.sent_as.is_empty() {
                 self.next_id += 1;

@@ -47,7 +47,7 @@ use thalweg_runtime::Directory;
 const RAFT: u8 = 0;
 const PROPOSE: u8 = 1;
 const REFUSED: u8 = 2;
-// The kinds of messages since `LAST_COPY_VERSION`.
+// The kinds of messages since `MetadataVersion::LastCopy`.
 const PROPOSE_FOR_CLIENT: u8 = 3;
 const PROBE: u8 = 4;
 const PROBE_RESPONSE: u8 = 5;

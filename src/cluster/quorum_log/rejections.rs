@@ -8,12 +8,12 @@ impl QuorumLog {
     /// Rejects a command on the controller, unless it only lacks replica sets. Its proposer creates
     /// those, but they may have been deleted as unused since, or their nodes cordoned.
     pub(super) fn on_refusal(&mut self, origin: Origin, command: &Command, refusal: &Refusal) {
-        let Some(known) = &self.speculative else {
+        let Some(metadata) = &self.speculative else {
             return;
         };
-        let version = known.version();
+        let version = metadata.version();
         let lacks_sets = *refusal == SETS_MISSING;
-        let Some(sets) = lacks_sets.then(|| known.missing_sets(command)).flatten() else {
+        let Some(sets) = lacks_sets.then(|| metadata.missing_sets(command)).flatten() else {
             return self.reject(origin, Verdict::Invalid);
         };
         self.propose_as_controller(&sets);

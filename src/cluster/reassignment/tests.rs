@@ -82,7 +82,7 @@ fn enter(known: &mut Metadata, set: &ReplicaSet, node: NodeId) {
 
 #[test]
 fn the_old_min_isr_applies_until_all_added_replicas_are_in_the_isr() {
-    let mut known = metadata(REASSIGNMENT_VERSION);
+    let mut known = metadata(MetadataVersion::Reassignment.level());
 
     add(&mut known, "t", 0, &[&[B, A, C]]).expect("they are there");
     let first = set_of(&known, "t", 0).expect("it has one");
@@ -103,7 +103,7 @@ fn the_old_min_isr_applies_until_all_added_replicas_are_in_the_isr() {
 
 #[test]
 fn only_the_partitions_that_were_named_move_and_all_keep_their_streams_and_shards() {
-    let mut known = metadata(REASSIGNMENT_VERSION);
+    let mut known = metadata(MetadataVersion::Reassignment.level());
     let places = |known: &Metadata| {
         let topic = known.topic("t").expect("it is there");
         let all = topic
@@ -124,7 +124,7 @@ fn only_the_partitions_that_were_named_move_and_all_keep_their_streams_and_shard
 
 #[test]
 fn partitions_in_the_same_state_share_their_sets() {
-    let mut known = metadata(REASSIGNMENT_VERSION);
+    let mut known = metadata(MetadataVersion::Reassignment.level());
     create(&mut known, "u", 7);
 
     for name in ["t", "u"] {
@@ -144,7 +144,7 @@ fn partitions_in_the_same_state_share_their_sets() {
 /// Models a third node joining a cluster of two.
 #[test]
 fn adding_replicas_preserves_the_isr_and_min_isr() {
-    let mut known = metadata(REASSIGNMENT_VERSION);
+    let mut known = metadata(MetadataVersion::Reassignment.level());
     add(&mut known, "t", 0, &[&[A, B]]).expect("they are there");
     let pair = set_of(&known, "t", 0).expect("it has one");
     enter(&mut known, &pair, B);
@@ -159,7 +159,7 @@ fn adding_replicas_preserves_the_isr_and_min_isr() {
 
 #[test]
 fn reassignment_cannot_remove_replicas_and_needs_its_metadata_version() {
-    let mut known = metadata(REASSIGNMENT_VERSION);
+    let mut known = metadata(MetadataVersion::Reassignment.level());
     add(&mut known, "t", 0, &[&[A, B]]).expect("they are there");
 
     for wrong in [&[A][..], &[A, C], &[B, C]] {
@@ -174,7 +174,7 @@ fn reassignment_cannot_remove_replicas_and_needs_its_metadata_version() {
         add(&mut known, "t", 7, &[&[A, B]]),
         Err(Refusal::UnknownTopic)
     );
-    let mut older = metadata(REASSIGNMENT_VERSION - 1);
+    let mut older = metadata(MetadataVersion::Reassignment.level() - 1);
     let refused = add(&mut older, "t", 0, &[&[A, B]]);
     assert!(matches!(refused, Err(Refusal::NotPossible { .. })));
 }
@@ -182,7 +182,7 @@ fn reassignment_cannot_remove_replicas_and_needs_its_metadata_version() {
 /// A paused node proposes a request that it received before the topic's min ISR changed.
 #[test]
 fn a_stale_command_does_not_restore_the_old_min_isr() {
-    let mut known = metadata(REASSIGNMENT_VERSION);
+    let mut known = metadata(MetadataVersion::Reassignment.level());
     let id = known.topic("t").expect("it is there").id;
     let (replicas, kind) = (Replicas::Factor(3), KIND);
     let prepare = Command::PrepareSets {
@@ -278,7 +278,7 @@ fn scattered_moves_of_a_huge_topic_and_their_cancellation_take_small_changes_and
 
 #[test]
 fn scattered_moves_of_an_unreplicated_topic_leave_it_few_runs() {
-    let mut known = metadata(LAST_COPY_VERSION);
+    let mut known = metadata(MetadataVersion::LastCopy.level());
     let id = create(&mut known, "large", 20_000);
 
     let bytes = reassign_every_second(&mut known, id, Some(vec![A, B]));

@@ -36,7 +36,7 @@ fn register(known: &mut Metadata, node: u16, level: u16) -> Result<(), Refusal> 
 fn cluster(nodes: u16) -> Metadata {
     let mut known = Metadata::default();
     for node in 1..=nodes {
-        register(&mut known, node, ELASTIC_VERSION).expect("it is new");
+        register(&mut known, node, MetadataVersion::Elastic.level()).expect("it is new");
     }
     known
 }
@@ -158,7 +158,7 @@ fn a_removed_node_leaves_no_set_behind_and_its_id_stays_taken_beside_older_nodes
     assert_eq!(remove(&mut known, 3), Ok(()));
 
     assert_eq!((known.nodes().len(), known.sets().count()), (2, 0));
-    assert!(register(&mut known, 3, ELASTIC_VERSION).is_err());
+    assert!(register(&mut known, 3, MetadataVersion::Elastic.level()).is_err());
     assert!(reserve(&mut known, 3, "a:1").is_err());
     let offered = admission(&known, "node-3:1", None, false);
     assert_eq!(offered, Admission::Offered(NodeId(4)));
@@ -214,7 +214,7 @@ fn the_founder_is_removed_only_without_unreplicated_partitions_and_the_last_node
 #[test]
 fn an_outdated_node_blocks_every_change_but_its_own_removal_while_it_is_down() {
     let mut known = cluster(3);
-    register(&mut known, 4, ELASTIC_VERSION - 1).expect("it is new");
+    register(&mut known, 4, MetadataVersion::Elastic.level() - 1).expect("it is new");
     assert!(remove(&mut known, 4).is_err());
     fence(&mut known, 4);
     assert!(remove(&mut known, 3).is_err());
@@ -224,7 +224,7 @@ fn an_outdated_node_blocks_every_change_but_its_own_removal_while_it_is_down() {
 
     assert_eq!(remove(&mut known, 4), Ok(()));
 
-    assert_eq!(known.metadata_version(), ELASTIC_VERSION);
+    assert_eq!(known.metadata_version(), MetadataVersion::Elastic.level());
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn a_join_widens_the_internal_topics_once() {
     create(&mut known, INTERNAL_TOPICS[0], 2, &[1, 2]);
     assert_eq!(reserve(&mut known, 3, "node-3:1"), Ok(()));
     assert_eq!(known.join_completions(3, &KIND), []);
-    register(&mut known, 3, ELASTIC_VERSION).expect("it is new");
+    register(&mut known, 3, MetadataVersion::Elastic.level()).expect("it is new");
 
     for _ in 0..2 {
         for command in known.join_completions(3, &KIND) {
@@ -249,11 +249,11 @@ fn a_join_widens_the_internal_topics_once() {
 fn a_removed_id_is_taken_again_only_by_a_join_that_names_it() {
     let mut known = Metadata::default();
     for node in 1..=3 {
-        register(&mut known, node, LAST_COPY_VERSION).expect("it is new");
+        register(&mut known, node, MetadataVersion::LastCopy.level()).expect("it is new");
     }
     for generation in 1..=2 {
         assert_eq!(remove(&mut known, 3), Ok(()));
-        assert!(register(&mut known, 3, LAST_COPY_VERSION).is_err());
+        assert!(register(&mut known, 3, MetadataVersion::LastCopy.level()).is_err());
         let offered = admission(&known, "a:1", None, false);
         assert_eq!(offered, Admission::Offered(NodeId(4)));
         let chosen = |known: &Metadata| admission(known, "a:1", Some(3), true);
@@ -262,7 +262,10 @@ fn a_removed_id_is_taken_again_only_by_a_join_that_names_it() {
         assert!(reserve(&mut known, 3, "a:1").is_ok());
 
         assert_eq!(chosen(&known), Admission::Admitted);
-        assert_eq!(register(&mut known, 3, LAST_COPY_VERSION), Ok(()));
+        assert_eq!(
+            register(&mut known, 3, MetadataVersion::LastCopy.level()),
+            Ok(())
+        );
         assert_eq!(known.roster().generations[&NodeId(3)], generation);
         let stored = snapshot::to_bytes(&known);
         assert_eq!(stored[5], crate::encode::FORMAT_LAST_COPY);

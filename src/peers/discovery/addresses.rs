@@ -187,8 +187,8 @@ impl PeerAddresses {
         })
     }
 
-    /// Returns how the addresses differ from the configured list. `are_expected` is true if configured
-    /// nodes count as brokers even before they have registered.
+    /// Returns how the addresses differ from the configured list. `are_expected` is true if
+    /// configured nodes count as brokers even before they have registered.
     pub fn update(&self, configured: &[Peer], are_expected: bool) -> PeerUpdate {
         let current = self.entries.values().map(|entry| &entry.current);
         let is_listed = |node: &NodeId| configured.iter().any(|peer| peer.node == *node);

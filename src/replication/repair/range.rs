@@ -55,8 +55,8 @@ impl Repairer {
     pub(super) fn on_range_offers(&mut self, round: &Round, context: &mut Context<'_>) -> JobState {
         let Request { stream, from, .. } = round.request;
         let partitions = &mut *context.partitions;
-        let known = partitions.damaged_at(stream, from);
-        let Some((mut range, local)) = known.zip(partitions.stored_history(stream)) else {
+        let damaged = partitions.damaged_at(stream, from);
+        let Some((mut range, local)) = damaged.zip(partitions.stored_history(stream)) else {
             return JobState::Finished;
         };
         range.end = range.end.min(round.request.until);

@@ -10,7 +10,7 @@ use super::report::Report;
 use super::source::Source;
 use crate::Replicator;
 use thalweg_base::{NodeId, Now, Span, Ticks};
-use thalweg_cluster::{Metadata, NodeShard, REPAIR_VERSION, ReplicaSet, SetId};
+use thalweg_cluster::{Metadata, MetadataVersion, NodeShard, ReplicaSet, SetId};
 use thalweg_journal::{Journal, ROWS_ONLY, ReadDone, StreamId, VERIFY};
 use thalweg_log::{LeaderEpoch, Offset, Partitions};
 
@@ -187,7 +187,7 @@ impl Repairer {
             self.next_scan = now + SCAN_INTERVAL;
             self.queue = context.partitions.damaged_streams().into();
             let partitions = &mut *context.partitions;
-            partitions.allow_gap_markers(context.metadata.metadata_version() >= REPAIR_VERSION);
+            partitions.allow_gap_markers(context.metadata.supports(MetadataVersion::Repair));
             self.tail_retries
                 .retain(|stream, _| partitions.lost_tail(*stream).is_some());
         }
@@ -294,7 +294,7 @@ impl Repairer {
         context: &mut Context<'_>,
     ) -> Option<Round> {
         let (peers, now) = (context.peers_of(stream), context.now.ticks);
-        if !peers.is_empty() && context.metadata.metadata_version() < REPAIR_VERSION {
+        if !peers.is_empty() && !context.metadata.supports(MetadataVersion::Repair) {
             let (set, _) = context.role_in(stream)?;
             let last = self.resigned_at.get(&set);
             let is_due = last.is_none_or(|at| now.since(*at) >= RESIGN_INTERVAL);

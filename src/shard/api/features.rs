@@ -6,7 +6,7 @@
 
 use crate::view::BrokerView;
 use thalweg_base::NodeId;
-use thalweg_cluster::{BrokerScope, EPOCH_BUMP_VERSION, Metadata};
+use thalweg_cluster::{BrokerScope, Metadata, MetadataVersion};
 use thalweg_wire::StrBytes;
 use thalweg_wire::messages::ApiVersionsResponse;
 use thalweg_wire::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
@@ -110,7 +110,7 @@ fn transaction_version(metadata: &Metadata, is_multi_node: bool) -> i16 {
     let set = metadata.broker_overrides(FEATURES).get(TRANSACTIONS.name);
     let level = set.and_then(|level| level.parse().ok());
     let level = level.unwrap_or(TRANSACTIONS.max);
-    if is_multi_node && metadata.metadata_version() < EPOCH_BUMP_VERSION {
+    if is_multi_node && !metadata.supports(MetadataVersion::EpochBump) {
         level.min(TRANSACTIONS.max - 1)
     } else {
         level
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
     use thalweg_base::ShardId;
-    use thalweg_cluster::{Command, Findings, METADATA_VERSION, NodeState, Registration};
+    use thalweg_cluster::{Command, Findings, NodeState, Registration};
 
     #[test]
     fn transaction_version_2_is_advertised_once_all_nodes_support_it() {
@@ -152,9 +152,9 @@ mod tests {
             transaction_version(&metadata, true)
         };
 
-        assert_eq!(enroll(1, METADATA_VERSION), 2);
-        assert_eq!(enroll(2, EPOCH_BUMP_VERSION - 1), 1);
-        assert_eq!(enroll(3, METADATA_VERSION), 1);
-        assert_eq!(enroll(2, METADATA_VERSION), 2);
+        assert_eq!(enroll(1, MetadataVersion::LATEST.level()), 2);
+        assert_eq!(enroll(2, MetadataVersion::EpochBump.level() - 1), 1);
+        assert_eq!(enroll(3, MetadataVersion::LATEST.level()), 1);
+        assert_eq!(enroll(2, MetadataVersion::LATEST.level()), 2);
     }
 }

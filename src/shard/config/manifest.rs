@@ -36,7 +36,8 @@ pub struct Manifest {
     /// By shard, the stored position that the operator has allowed the metadata to lack.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_history: BTreeMap<u16, HistoryPosition>,
-    /// The directory was created for a node of a cluster. Releases up to 0.2.0 did not record it.
+    /// The directory was created for a node of a cluster. Releases up to 0.2.0 (commit 6786e400)
+    /// did not record it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub created_with_peers: bool,
     /// The last peer address of a node that was started with `--join`, for starts without it.

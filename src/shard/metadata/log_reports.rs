@@ -10,8 +10,8 @@ use crate::config::ShardConfig;
 use crate::turn::Turn;
 use thalweg_base::{NodeId, ShardId, Span, Ticks, is_planted};
 use thalweg_cluster::{
-    Command, FlushMark, LAST_COPY_VERSION, LogDetail, LogEnd, LogPositions, LogReport, Metadata,
-    REPAIR_VERSION, ReplicaSet, SetId,
+    Command, FlushMark, LogDetail, LogEnd, LogPositions, LogReport, Metadata, MetadataVersion,
+    ReplicaSet, SetId,
 };
 use thalweg_journal::{Journal, Sequence};
 use thalweg_log::Partitions;
@@ -51,7 +51,7 @@ impl MetadataCopy {
         let (state, image) = (&mut self.log_reports, self.image.as_ref()?);
         let mark = state.flush_mark(config, turn.shard_id, journal)?;
         let is_settled = self.is_current && self.changes.resume_at.is_none();
-        if !is_settled || image.metadata_version() < REPAIR_VERSION {
+        if !is_settled || !image.supports(MetadataVersion::Repair) {
             return None;
         }
         if image.has_report_of(&mark) {
@@ -60,8 +60,8 @@ impl MetadataCopy {
         let logs = (partitions, journal.flushed());
         let reports = state.due((mark.node, mark.shard), image, logs, turn.now.ticks)?;
         let ((reports, details), started) = (reports.into_iter().unzip(), state.started.group.0);
-        let has_details = image.metadata_version() >= LAST_COPY_VERSION
-            && !is_planted("elections compare only sums");
+        let has_details =
+            image.supports(MetadataVersion::LastCopy) && !is_planted("elections compare only sums");
         Some(match has_details {
             true => Command::ReportLogDetails {
                 mark,

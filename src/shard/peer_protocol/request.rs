@@ -23,7 +23,7 @@ pub enum PeerRequest {
         marker: Marker,
     },
     /// To a transaction coordinator: a `TxnRequest::Verify` or `TxnRequest::Add` (KIP-890).
-    /// `newest` is the most recently created of its partitions, from `REPAIR_VERSION` on.
+    /// `newest` is the most recently created of its partitions, from `MetadataVersion::Repair` on.
     Verify {
         request: TxnRequest,
         newest: Option<StreamId>,

@@ -6,7 +6,7 @@ use crate::view::BrokerView;
 use thalweg_admin::InForce;
 use thalweg_cluster::cleanup_defaults::cleanup_overrides;
 use thalweg_cluster::{
-    Command, Findings, LAST_COPY_VERSION, ListenerAddress, NodeState, Registration,
+    Command, Findings, ListenerAddress, MetadataVersion, NodeState, Registration,
 };
 use thalweg_peers::{ClusterConfig, Peer};
 
@@ -63,7 +63,10 @@ impl BrokerView<'_> {
     /// from its copy of the metadata, and not get them again after its upgrade.
     fn registers_cleanup_defaults(&self) -> bool {
         let image = self.metadata.image();
-        image.is_none_or(|it| it.registrations().all(|it| it.level >= LAST_COPY_VERSION))
+        image.is_none_or(|it| {
+            it.registrations()
+                .all(|it| it.supports(MetadataVersion::LastCopy))
+        })
     }
 
     /// Returns the current listeners to register. All but the first can change at runtime.

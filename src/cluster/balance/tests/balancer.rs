@@ -5,7 +5,7 @@ use crate::balance::moves::{NODE_BYTES_MAX, NODE_MOVES_MAX};
 use crate::balance::*;
 use crate::roster::RosterCommand;
 use crate::test_world::{World, kind};
-use crate::{Command, Refusal, Replicas, SUMMARY_VERSION, snapshot};
+use crate::{Command, MetadataVersion, Refusal, Replicas, snapshot};
 use thalweg_base::{NodeId, Span, Ticks};
 
 const DELAY: u64 = 300;
@@ -260,10 +260,10 @@ fn nothing_moves_while_the_cluster_is_unhealthy_or_an_operator_moves_replicas() 
     let faults: [(Hold, Fault<'_>); 4] = [
         (Hold::Missing(NodeId(4)), &|it| it.world.fence(&[NodeId(4)])),
         (Hold::OlderVersion, &|it| {
-            restart(it, 4, crate::ELASTIC_VERSION - 1)
+            restart(it, 4, crate::MetadataVersion::Elastic.level() - 1)
         }),
         (Hold::UnderReplicated, &|it| {
-            restart(it, 2, crate::METADATA_VERSION)
+            restart(it, 2, crate::MetadataVersion::LATEST.level())
         }),
         (Hold::Moves, &reassign),
     ];
@@ -414,7 +414,10 @@ fn an_unknown_node_and_the_last_one_cannot_be_cordoned() {
 #[test]
 fn an_upgraded_cluster_stores_nothing_new_until_an_operator_agrees() {
     let mut it = Controller::uneven();
-    for level in [SUMMARY_VERSION, crate::METADATA_VERSION] {
+    for level in [
+        MetadataVersion::AccessAndMetrics.level(),
+        crate::MetadataVersion::LATEST.level(),
+    ] {
         it.world.fence(&[NodeId(4)]);
         it.world.start_with(NodeId(4), |it| it.level = level);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::deadline::{Deadline, RESPONSE_WAIT_MAX};
 use crate::test_world::World as MetadataWorld;
-use crate::{BrokerScope, Findings, LAST_COPY_VERSION, Refusal, Registration};
+use crate::{BrokerScope, Findings, MetadataVersion, Refusal, Registration};
 
 /// Messages with their senders and destinations.
 type Messages = Vec<(NodeId, NodeId, Vec<u8>)>;
@@ -30,7 +30,7 @@ fn cluster_at(level: u16) -> Cluster {
 }
 
 fn cluster() -> Cluster {
-    cluster_at(LAST_COPY_VERSION)
+    cluster_at(MetadataVersion::LastCopy.level())
 }
 
 fn set(value: &str) -> Command {
@@ -213,7 +213,7 @@ fn concurrent_changes_of_one_resource_through_all_nodes_succeed() {
 
 #[test]
 fn older_nodes_get_no_new_message_and_no_command_after_its_deadline() {
-    let mut cluster = cluster_at(LAST_COPY_VERSION - 1);
+    let mut cluster = cluster_at(MetadataVersion::LastCopy.level() - 1);
 
     let token = cluster.request(2, &set("in time"));
     let unknown = cluster.run_holding(Span::seconds(1), |_, _, kind| kind > REFUSED);

@@ -14,7 +14,7 @@ use crate::message::{FetchedPart, PartIndex};
 use crate::timers::Token;
 use crate::view::BrokerView;
 use thalweg_base::{NodeId, is_planted};
-use thalweg_cluster::{ELASTIC_VERSION, PartitionLocation, SetId, Uuid};
+use thalweg_cluster::{MetadataVersion, PartitionLocation, SetId, Uuid};
 use thalweg_journal::StreamId;
 use thalweg_log::{LogError, ReadPlan};
 use thalweg_runtime::ConnectionId;
@@ -213,7 +213,7 @@ impl BrokerView<'_> {
         let is_in_rack = |node: &&NodeId| {
             let member = metadata
                 .member(**node)
-                .filter(|it| it.level >= ELASTIC_VERSION);
+                .filter(|it| it.supports(MetadataVersion::Elastic));
             member.is_some_and(|it| it.rack.as_deref() == Some(rack))
         };
         let is_available = |node: &&NodeId| {

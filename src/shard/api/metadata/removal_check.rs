@@ -9,7 +9,7 @@ use crate::api::error::ApiError;
 use crate::machine::Shard;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
-use thalweg_cluster::{LAST_COPY_VERSION, Metadata, NodeState};
+use thalweg_cluster::{Metadata, MetadataVersion, NodeState};
 use thalweg_wire::ErrorCode;
 
 /// An UnregisterBroker whose node has not yet shown all its shards to be empty.
@@ -29,9 +29,9 @@ fn is_checked(metadata: &Metadata, node: NodeId, shard: ShardId) -> bool {
     let member = metadata
         .member(node)
         .filter(|it| it.state != NodeState::Gone);
-    member
-        .is_some_and(|it| it.level >= LAST_COPY_VERSION && usize::from(shard.0) < it.journals.len())
-        && !is_planted("a removal ignores copies")
+    member.is_some_and(|it| {
+        it.supports(MetadataVersion::LastCopy) && usize::from(shard.0) < it.journals.len()
+    }) && !is_planted("a removal ignores copies")
 }
 
 impl Shard {

@@ -13,7 +13,7 @@ use crate::metadata::MetadataCopy;
 use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
 use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::{END_OFFSETS_VERSION, PartitionLocation, Uuid};
+use thalweg_cluster::{MetadataVersion, PartitionLocation, Uuid};
 use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse, request};
 use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets,
@@ -69,11 +69,12 @@ impl Shard {
         });
         let queries: Vec<_> = queries.collect();
         let token = self.open_share_call(context, ReplyKind::Ends(response, pending), homes.len());
-        let version = self.metadata.image().map(|it| it.metadata_version());
+        let may_query_peers =
+            (self.metadata.image()).is_some_and(|it| it.supports(MetadataVersion::EndOffsets));
         for (index, ((leader, _), partitions)) in homes.into_iter().zip(queries).enumerate() {
             let at = (token, PartIndex(index as u32));
             match leader {
-                Some(leader) if version >= Some(END_OFFSETS_VERSION) => {
+                Some(leader) if may_query_peers => {
                     self.send_to_peer(leader, at, PeerRequest::EndOffsets(partitions))
                 }
                 Some(_) => self.on_share_response(at.0, at.1, ShareResponse::Ends(Vec::new())),

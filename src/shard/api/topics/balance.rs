@@ -13,7 +13,7 @@ use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_base::is_planted;
 use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse, Hold, Report};
-use thalweg_cluster::{Command, ELASTIC_VERSION, LAST_COPY_VERSION, Refusal};
+use thalweg_cluster::{Command, MetadataVersion, Refusal};
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
     AlterPartitionReassignmentsResponse, ListPartitionReassignmentsResponse,
@@ -62,13 +62,10 @@ impl Shard {
                 ..Report::default()
             }))
         };
-        let version = self
-            .view()
-            .cluster_metadata()
-            .map(|it| it.metadata_version());
-        let is_supported = version.map(|version| version >= ELASTIC_VERSION);
-        let has_start_command =
-            version >= Some(LAST_COPY_VERSION) && !is_planted("a start has no deadline");
+        let metadata = self.view().cluster_metadata();
+        let is_supported = metadata.map(|it| it.supports(MetadataVersion::Elastic));
+        let has_start_command = metadata.is_some_and(|it| it.supports(MetadataVersion::LastCopy))
+            && !is_planted("a start has no deadline");
         let response = match (request, is_supported, self.metadata.quorum.leader) {
             (None, ..) => refused("the request is malformed, or not allowed in this API"),
             (Some(BalanceRequest::Plan(_)), None, _) => report(None),

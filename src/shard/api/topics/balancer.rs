@@ -137,7 +137,8 @@ impl Shard {
         (self.metadata.is_current).then_some(BalanceResponse::Sizes(page))
     }
 
-    /// Proposes the request of a node before `LAST_COPY_VERSION`. Later ones propose it themselves.
+    /// Proposes the request of a node before `MetadataVersion::LastCopy`. Later ones propose it
+    /// themselves.
     fn propose_balance(&mut self, command: BalanceCommand) -> Option<BalanceResponse> {
         let (quorum, command) = (
             self.controller.as_mut()?.quorum()?,

@@ -12,8 +12,7 @@ use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_cluster::{
-    Command, LAST_COPY_VERSION, Metadata, NoCandidate, PartitionLocation, REPAIR_VERSION,
-    ReplicaSet, Topic, Uuid,
+    Command, Metadata, MetadataVersion, NoCandidate, PartitionLocation, ReplicaSet, Topic, Uuid,
 };
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -235,7 +234,7 @@ fn steps(view: &BrokerView<'_>, kind: i8, wanted: Wanted) -> Steps {
     // Below this version the log reports of a set are dropped when one partition leaves it.
     let may_split = view
         .cluster_metadata()
-        .is_some_and(|it| it.metadata_version() >= LAST_COPY_VERSION);
+        .is_some_and(|it| it.supports(MetadataVersion::LastCopy));
     for (id, mut all) in wanted {
         all.sort_by_key(|(location, _)| location.set);
         let parts = match may_split {
@@ -272,7 +271,7 @@ fn check_unclean(metadata: &Metadata, location: PartitionLocation) -> Result<(),
             return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
         }
         Err(NoCandidate::AllOffline) => "no replica of the partition is running",
-        _ if metadata.metadata_version() < REPAIR_VERSION => {
+        _ if !metadata.supports(MetadataVersion::Repair) => {
             "some nodes run a version without unclean elections"
         }
         Err(NoCandidate::ReportMissing) => "the replicas are reconciling their logs: try again",

@@ -14,7 +14,7 @@ use thalweg_admin::replicas::PlacementContext;
 use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{
-    Command, LAST_COPY_VERSION, Metadata, PartitionLocation, Placement, ReassignedPartitions,
+    Command, Metadata, MetadataVersion, PartitionLocation, Placement, ReassignedPartitions,
     Refusal, ReplicaSet, Replicas, Topic,
 };
 use thalweg_wire::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -154,7 +154,7 @@ impl TopicPlan {
         };
         let results = |moves: &[PartitionMove]| moves.iter().map(|it| it.result).collect();
         let (id, targets) = (topic.id, &self.targets);
-        if cluster.known.metadata_version() >= LAST_COPY_VERSION {
+        if cluster.known.supports(MetadataVersion::LastCopy) {
             self.moves.sort_by_key(|it| it.group);
             for moves in split_by_groups(&self.moves, |it| it.group) {
                 let groups = moves.chunk_by(|one, next| one.group == next.group);

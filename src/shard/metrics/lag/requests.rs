@@ -7,7 +7,7 @@ use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use crate::timers::Token;
 use thalweg_base::limits::LAG_CHANGES_PER_LEADER_MAX;
 use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::BACKLOG_VERSION;
+use thalweg_cluster::MetadataVersion;
 use thalweg_journal::{ChangedStreams, Generation};
 use thalweg_log::{Backlog, BacklogQuery};
 
@@ -19,8 +19,9 @@ impl Shard {
         if is_stopping || !self.lag.as_mut().is_some_and(|lag| lag.wake(now)) {
             return;
         }
-        let version = self.metadata.image().map_or(0, |it| it.metadata_version());
-        let may_query_peers = version >= BACKLOG_VERSION;
+        let metadata = self.metadata.image();
+        let may_query_peers =
+            metadata.is_some_and(|it| it.supports(MetadataVersion::AccessAndMetrics));
         let lag = self.lag.as_ref();
         let slice = lag.and_then(|lag| lag.next_slice(&self.view(), &self.coordinators));
         let Some(lag) = &mut self.lag else { return };

@@ -8,7 +8,7 @@ use crate::coordinator::Coordinators;
 use crate::message::PartIndex;
 use crate::view::BrokerView;
 use thalweg_base::limits::{LAG_GROUP_COST, LAG_QUERY_COST, LAG_SLICE_PARTITIONS_MAX};
-use thalweg_cluster::{BACKLOG_VERSION, Metadata, PartitionLocation, Topic, Uuid};
+use thalweg_cluster::{Metadata, MetadataVersion, PartitionLocation, Topic, Uuid};
 use thalweg_groups::{GroupProgress, OFFSETS_TOPIC};
 use thalweg_journal::StreamId;
 use thalweg_log::{Backlog, BacklogQuery, LeaderEpoch, Offset, TopicConfig};
@@ -87,7 +87,7 @@ impl Slice {
             coordinators,
             groups: tracked,
             changes,
-            may_query_peers: image.metadata_version() >= BACKLOG_VERSION,
+            may_query_peers: image.supports(MetadataVersion::AccessAndMetrics),
             budget: LAG_SLICE_PARTITIONS_MAX * LAG_QUERY_COST,
             request_of: BTreeMap::new(),
             slice: Self::default(),

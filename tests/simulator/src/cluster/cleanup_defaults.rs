@@ -6,7 +6,7 @@ use super::{Cluster, NODES};
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::{MIXED_SHARDS_VERSION, Recovery};
+use thalweg_cluster::{MetadataVersion, Recovery};
 use thalweg_shard::testing::{OlderRelease, Overrides};
 
 const KEY: &str = "log.retention.ms";
@@ -146,7 +146,7 @@ fn the_broker_that_keeps_the_most_is_not_removed_before_the_others_agree() {
 fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
     let mut cluster = Cluster::down(6_742, 1);
     let older_release = Some(OlderRelease {
-        metadata_version: MIXED_SHARDS_VERSION,
+        metadata_version: MetadataVersion::MixedShards.level(),
         last_process: 1,
     });
     let overrides = Overrides {

@@ -7,7 +7,7 @@ use crate::broker::groups::commit_of;
 use crate::broker::observer::Observer;
 use thalweg_base::activity::GroupActivity;
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::BACKLOG_VERSION;
+use thalweg_cluster::MetadataVersion;
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_runtime::sim::LinkSpeed;
 use thalweg_shard::testing::{OlderRelease, Overrides};
@@ -192,7 +192,7 @@ fn no_other_node_is_queried_while_one_runs_an_older_release() {
     let coordinator = observed.coordinator(0);
     // The first process is node 0's, which registers that version at its next tick.
     let older_release = Some(OlderRelease {
-        metadata_version: BACKLOG_VERSION - 1,
+        metadata_version: MetadataVersion::AccessAndMetrics.level() - 1,
         last_process: 1,
     });
     let overrides = Overrides {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{ClientSocket, Cluster, NODES, PEER_PORT};
 use thalweg_base::limits::GREETING_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::{Command, Findings, ProposalToken, REPAIR_VERSION, Registration};
+use thalweg_cluster::{Command, Findings, MetadataVersion, ProposalToken, Registration};
 use thalweg_runtime::sim::logged;
 use thalweg_shard::testing::{FRAGMENT, HEARTBEAT, RAFT};
 use thalweg_shard::testing::{Hello, is_proven, prove};
@@ -182,7 +182,7 @@ fn a_node_of_the_last_release_gets_heartbeats_and_once_it_has_registered_also_re
     let registration = Command::EnrollNode {
         node: NodeId(0),
         facts: Arc::new(Registration {
-            level: REPAIR_VERSION - 1,
+            level: MetadataVersion::Repair.level() - 1,
             ..Registration::clone(known.expect("it is a member"))
         }),
         found: Findings::default(),

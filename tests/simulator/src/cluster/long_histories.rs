@@ -11,7 +11,7 @@ use crate::broker::{create_topic_request, produce_of};
 use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::LAST_COPY_VERSION;
+use thalweg_cluster::MetadataVersion;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
 use thalweg_wire::messages::BrokerId;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
@@ -110,7 +110,7 @@ fn a_follower_keeps_the_only_good_copy_after_many_leader_epochs() {
 /// the last release does. Returns the number of its copies after it has truncated its whole log.
 fn copies_under_an_older_leader(policy: &str, leave: fn(&mut Cluster, usize)) -> usize {
     let mut cluster = Cluster::down_of(6_704, &[1; 3]);
-    cluster.deployment.older_version = Some(LAST_COPY_VERSION - 1);
+    cluster.deployment.older_version = Some(MetadataVersion::LastCopy.level() - 1);
     (0..3).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
     let mut request = create_topic_request(TOPIC, -1, &[ONE_IS_ENOUGH[0], (POLICY, policy)]);

@@ -7,7 +7,7 @@ use super::scripted::TOPIC;
 use crate::broker::create_topic_request;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::lineage::JoinRefusal;
-use thalweg_cluster::{LAST_COPY_VERSION, Recovery};
+use thalweg_cluster::{MetadataVersion, Recovery};
 
 fn formed(seed: u64, shards: &[u16], listed: usize) -> Cluster {
     let mut cluster = Cluster::elastic(seed, shards, listed);
@@ -200,7 +200,7 @@ fn reversal_stays((older_version, is_delivered): (Option<u16>, bool)) -> bool {
 #[test]
 fn a_reassignment_that_is_sent_again_does_not_undo_a_later_one() {
     // Only an older controller decides the command of a node that does not receive its messages.
-    let older = Some(LAST_COPY_VERSION - 1);
+    let older = Some(MetadataVersion::LastCopy.level() - 1);
     let cases = [(older, true), (older, false), (None, false)];
     assert_eq!(cases.map(reversal_stays), [true; 3]);
 }

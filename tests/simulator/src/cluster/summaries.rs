@@ -6,7 +6,7 @@ use super::group_lag::Observers;
 use super::{Cluster, NODES};
 use thalweg_base::limits::SUMMARY_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, Span};
-use thalweg_cluster::{Command, Findings, Registration, SUMMARY_VERSION};
+use thalweg_cluster::{Command, Findings, MetadataVersion, Registration};
 use thalweg_runtime::Machine;
 
 /// Builds a summary from which its node and number can be read, and which shows any damage.
@@ -107,8 +107,12 @@ fn summaries_do_not_pile_up_for_a_link() {
 fn no_summary_is_sent_while_a_node_may_run_an_older_release() {
     let (mut cluster, mut observers) = observed(813);
     for (level, is_replaced, expected) in [
-        (SUMMARY_VERSION - 1, false, [0, 0, 0]),
-        (SUMMARY_VERSION, true, [0, 0, 1]),
+        (
+            MetadataVersion::AccessAndMetrics.level() - 1,
+            false,
+            [0, 0, 0],
+        ),
+        (MetadataVersion::AccessAndMetrics.level(), true, [0, 0, 1]),
     ] {
         let shard = cluster.net.world(0).machine_mut(ShardId::ZERO);
         let shard = shard.expect("it is up");

@@ -10,7 +10,7 @@ use super::{Cluster, NODES};
 use crate::broker::create_topic_request;
 use thalweg_base::random::Random;
 use thalweg_base::{ShardId, Span};
-use thalweg_cluster::MIXED_SHARDS_VERSION;
+use thalweg_cluster::MetadataVersion;
 use thalweg_wire::codes::SHARDS_NEEDED;
 use thalweg_wire::messages::{DescribeClusterRequest, ListGroupsRequest};
 
@@ -18,7 +18,7 @@ const PARTITIONS: i32 = 6;
 
 fn formed(seed: u64, shards: [u16; NODES]) -> Cluster {
     let mut cluster = Cluster::down_with(seed, shards);
-    cluster.deployment.older_version = Some(MIXED_SHARDS_VERSION - 1);
+    cluster.deployment.older_version = Some(MetadataVersion::MixedShards.level() - 1);
     (0..NODES).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
     cluster
@@ -68,7 +68,7 @@ fn unequal_nodes_replicate_and_fail_over_on_the_shards_they_all_have() {
 #[test]
 fn a_node_with_too_few_shards_serves_list_groups_and_is_reported() {
     let mut cluster = Cluster::down_with(424, [2, 1, 1]);
-    cluster.deployment.older_version = Some(MIXED_SHARDS_VERSION - 1);
+    cluster.deployment.older_version = Some(MetadataVersion::MixedShards.level() - 1);
     cluster.boot_as(0, false);
     cluster.advance(Span::seconds(1));
     cluster.create_topic(0, TOPIC, PARTITIONS);

@@ -4,10 +4,10 @@
 use super::faults::restart;
 use super::features::Feature;
 use super::run::Run;
-use thalweg_cluster::{METADATA_VERSION, MIXED_SHARDS_VERSION};
+use thalweg_cluster::MetadataVersion;
 
 /// The metadata version of the last release.
-pub const RELEASED_VERSION: u16 = MIXED_SHARDS_VERSION;
+pub const RELEASED_VERSION: u16 = MetadataVersion::MixedShards.level();
 
 pub const UPGRADED: &str = "upgrade: all nodes have the new metadata version";
 
@@ -29,7 +29,7 @@ impl Run {
         }
         for node in 0..self.sim.cluster.nodes {
             let member = self.sim.metadata.member(thalweg_base::NodeId(node as u16));
-            if member.is_some_and(|it| it.level < METADATA_VERSION) {
+            if member.is_some_and(|it| !it.supports(MetadataVersion::LATEST)) {
                 self.sim.cluster.stop(node);
                 self.until("a node does not stop", |run| !run.sim.cluster.is_up(node))?;
                 restart(&mut self.sim, node);
@@ -37,7 +37,7 @@ impl Run {
             }
         }
         self.until("the metadata version does not rise", |run| {
-            run.sim.metadata.metadata_version() == METADATA_VERSION
+            run.sim.metadata.metadata_version() == MetadataVersion::LATEST.level()
         })?;
         self.sim.event(UPGRADED, "");
         self.heal()
