@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn both_releases_named_0_2_0_are_told_apart_by_their_levels() {
+    fn both_releases_named_0_2_0_are_distinguished_by_their_levels() {
         for (release, level, expected) in [
             ("6786e400", 7, [true, false, false, false]),
             ("32f8b9c7", 12, [true, true, true, false]),

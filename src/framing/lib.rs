@@ -4,8 +4,8 @@
 //! Must not know: what a frame means, beyond the API key that selects its size limit.
 //! May use: `base`, `runtime` (data types), and in tests `wire`. Used by: `peers`, `shard`.
 //!
-//! These functions run for every request, and release builds have no link-time optimisation. So
-//! they are marked `#[inline]`.
+//! Most functions run for every request, and release builds have no link-time optimisation. So
+//! those are marked `#[inline]`.
 
 mod inbound;
 mod outbound;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use crate::connection::{Role, Stage};
 use crate::discovery::query::is_query;
+use crate::handshake_probe::{encode_peers, request_for_peers};
 use crate::hello::{Greetings, HandshakeError};
 use crate::hello::{Hello, Purpose, invalid_hello_reason, is_proven, prove, split_response};
-use crate::probe::{encode_peers, request_for_peers};
 use crate::{Context, LinkEvent, Peers, WARNING_INTERVAL};
 use thalweg_base::{NodeId, ShardId, Ticks};
 use thalweg_runtime::ConnectionId;
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn both_releases_named_0_2_0_are_told_apart_by_their_hellos() {
+    fn both_releases_named_0_2_0_are_distinguished_by_their_hellos() {
         assert!(accept(&[]).has_legacy_link(DIALLER), "6786e400");
         assert!(!accept(&[1]).has_legacy_link(DIALLER), "32f8b9c7");
     }

@@ -34,9 +34,9 @@ mod dial;
 mod duplicates;
 mod encryption;
 mod handshake;
+mod handshake_probe;
 mod hello;
 mod migration;
-mod probe;
 
 mod fragments;
 pub mod kind;
@@ -52,6 +52,7 @@ mod downgrades;
 mod membership_log;
 mod missing_nodes;
 
+mod compat;
 #[cfg(feature = "testing")]
 pub mod testing;
 
@@ -60,11 +61,11 @@ pub use discovery::PendingJoin;
 pub use discovery::join::{JoinClient, JoinProgress};
 pub use downgrades::Downgrades;
 pub use failure_detector::{Contact, Liveness};
+pub use handshake_probe::{HandshakeProbe, ProbeResult};
 pub use isolation::FencedLeaders;
 pub use membership_log::{LeaderChanges, MembershipEvent, MembershipLog, fence_reason};
 pub use migration::MigratingPeer;
 pub use missing_nodes::StartupWaitLog;
-pub use probe::{HandshakeProbe, ProbeResult};
 pub use relay::{LinkMessage, Relay, Session};
 
 use std::collections::BTreeMap;

@@ -11,9 +11,7 @@ thalweg_base::renamed! {
 }
 
 mod associated_items {
-    use crate::HandshakeProbe;
     use crate::Message;
-    use crate::ProbeResult;
     use crate::connection::client_library::Activity;
     use crate::message::Observation;
     use crate::message::ProducePart;
@@ -24,12 +22,6 @@ mod associated_items {
             const Administers: Self = Admin;
             const AsksEveryBroker: Self = QueriesAllBrokers;
             const Works: Self = Data;
-        }
-    }
-
-    impl HandshakeProbe {
-        thalweg_base::renamed! {
-            fn judge(self: &Self, a: &[u8], b: &[u8]) -> ProbeResult = verify;
         }
     }
 

@@ -388,8 +388,7 @@ fn change_voters(cluster: &mut ClusterState, quorum: &mut QuorumLog, now: Ticks)
         let is_admitted = cluster.admitted.get(&node) == Some(&contact.process) && !has_vote;
         let is_empty = !contact.has_quorum && !is_admitted;
         if is_linked && (!quorum.voters().contains(node) || is_empty) {
-            // The node registers only once it is a learner. Release 0.2.0 (commit 6786e400) cannot
-            // read a roster.
+            // The node registers only once it is a learner. A legacy node cannot read a roster.
             if let Some(peer) = cluster.peers.peer(node)
                 && !cluster.peers.has_legacy_link(node)
                 && let Some(join) = quorum.metadata().join_of_listed(node, peer.address())

@@ -111,10 +111,8 @@ impl PeerMessage {
             SUMMARY => Self::Summary(frame.slice(1..)),
             FORWARDED_BATCH => Self::ForwardedBatch(take_id(kind, body)?),
             FORWARDED_BATCH_RESPONSE => Self::BatchRejected(take_id(kind, body)?),
-            BALANCE_RESPONSE => {
-                Self::Response(take_id(kind, body)?, PeerResponse::Balance(json(body)?))
-            }
-            MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE | CHANGES_RESPONSE => {
+            BALANCE_RESPONSE | MARKER_WRITTEN | VERIFIED | SHARE_RESPONSE | BACKLOGS_RESPONSE
+            | CHANGES_RESPONSE => {
                 Self::Response(take_id(kind, body)?, decode_response(kind, body)?)
             }
             _ => Self::Request(take_id(kind, body)?, decode_request(kind, body)?),
@@ -322,6 +320,7 @@ fn decode_response(kind: u8, mut body: &[u8]) -> Result<PeerResponse, MalformedF
         VERIFIED => PeerResponse::Verified(body.try_get_u8()?),
         BACKLOGS_RESPONSE => PeerResponse::Backlogs(take_backlogs(body)?),
         CHANGES_RESPONSE => PeerResponse::Changes(take_changes(body)?),
+        BALANCE_RESPONSE => PeerResponse::Balance(json(body)?),
         _ => PeerResponse::Share(json(body)?),
     })
 }

@@ -62,7 +62,8 @@ impl Shard {
                 ..Report::default()
             }))
         };
-        let metadata = self.view().cluster_metadata();
+        let view = self.view();
+        let metadata = view.cluster_metadata();
         let is_supported = metadata.map(|it| it.supports(MetadataVersion::Elastic));
         let has_start_command = metadata.is_some_and(|it| it.supports(MetadataVersion::LastCopy))
             && !is_planted("a start has no deadline");
