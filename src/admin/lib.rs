@@ -3,7 +3,7 @@
 //! Knows: broker config keys with their types, ranges, defaults and Kafka names; how requests for
 //! topics, partitions and configs become metadata commands; the list of loggers.
 //! Must not know: the data path: connections, journals, how a value takes effect.
-//! May use: `base`, `wire`, `log` (topic config keys), `cluster`. Used by: `shard`, `server`, `cli`.
+//! May use: `base`, `wire`, `log` (config keys), `cluster`. Used by: `shard`, `server`, `cli`.
 //!
 //! Start reading at `broker_table`, then `broker_config` and `in_force`; for requests at
 //! `creation`, then `alteration`.

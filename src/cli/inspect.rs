@@ -1,30 +1,20 @@
 //! `thalweg inspect`: shows the contents of a data directory and reports corruption.
-//!
-//! The journals go through normal recovery on an in-memory overlay, so truncations and repairs are
-//! reported but nothing is written. A directory in use by a broker is rejected, because concurrent
-//! writes would make the result inconsistent.
 
-mod replicas;
-
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
-use thalweg_base::{Position, ShardId};
-use thalweg_cluster::{Metadata, MetadataLog};
-use thalweg_journal::{
-    Index, Journal, JournalError, SegmentCheck, SegmentFacts, StreamFacts, StreamId,
-};
-use thalweg_runtime::FileId;
-use thalweg_server::data_dir::journals::{open_journal, unreadable};
-use thalweg_shard::{Committed, ShardPlace, read_committed};
+use thalweg_base::NodeId;
+use thalweg_journal::{Index, SegmentFacts, StreamFacts, StreamId};
+use thalweg_log::test_world::{P, World, batch};
+use thalweg_server::data_dir::{self, DataDir};
+use thalweg_server::offline::inspection::{Inspection, ShardJournal, StreamNames};
+use thalweg_server::offline::replicas::{HighWatermark, Replicas, Truncations};
 
-use self::replicas::{Replicas, Truncations};
 use super::arguments::Output;
 use super::table::Table;
+use super::*;
 use super::{Failure, paths};
-use thalweg_server::data_dir::{self, DataDir};
 
 pub use thalweg_server::data_dir::journals::Nothing;
 
@@ -42,291 +32,167 @@ pub struct Inspect {
     pub output: Output,
 }
 
-/// One shard's journal.
-struct ShardJournal {
-    shard: ShardId,
-    journal: Journal,
-    truncations: Truncations,
-    committed: Committed,
-    checks: BTreeMap<u32, SegmentCheck>,
-}
-
-/// The display name of each stream: topic and partition.
-type StreamNames = BTreeMap<StreamId, String>;
-
-/// The cluster metadata needed to describe the journals' streams.
-struct ClusterInfo {
-    /// The cluster id from the metadata, which overrides one generated before the node joined.
-    cluster: String,
-    names: StreamNames,
-    /// The replica sets, or `None` for a standalone node.
-    replicas: Option<Replicas>,
-}
-
 /// Prints the report. Returns 1 if acknowledged data cannot be read.
 pub fn run(options: &Inspect) -> Result<u8, Failure> {
     let dir = data_dir::hold(&options.directory)?;
-    let mut metadata = Metadata::default();
-    let mut opened = Vec::new();
-    for shard in &dir.manifest.shards {
-        opened.push(open(&dir, shard, options.verify, &mut metadata)?);
-    }
-    let mut names = StreamNames::from([
-        (StreamId::METADATA, "(metadata)".to_owned()),
-        (StreamId::QUORUM, "(quorum)".to_owned()),
-        (StreamId::COMMITTED, "(committed)".to_owned()),
-        (StreamId::STARTS, "(starts)".to_owned()),
-        (StreamId::SWITCHES, "(switches)".to_owned()),
-        (StreamId::SET_ASIDE_COUNT, "(set-aside count)".to_owned()),
-        (StreamId::HISTORY, "(history)".to_owned()),
-        (StreamId::MISSING_SEGMENTS, "(missing segments)".to_owned()),
-    ]);
-    for topic in metadata.topics() {
-        for partition in topic.partitions() {
-            names.insert(
-                partition.stream,
-                format!("{}-{}", topic.name, partition.partition),
-            );
-        }
-    }
-    let node = dir.manifest.node;
-    metadata.localize(node);
-    let committed = opened.iter_mut();
-    let committed = committed.flat_map(|one| std::mem::take(&mut one.committed));
-    let replicas = Replicas::of(&metadata, node, committed.collect());
-    for one in &mut opened {
-        let partitions = metadata.topics().flat_map(|topic| topic.partitions());
-        let is_held = |partition| replicas.is_none() || metadata.holds(node, partition);
-        let here =
-            partitions.filter(|partition| partition.shard == one.shard && is_held(*partition));
-        let mut streams = here.map(|partition| partition.stream);
-        one.journal.reconcile(&mut streams, &mut Nothing);
-    }
-    let cluster = match metadata.cluster_id() {
-        "" => dir.manifest.cluster_id.clone(),
-        info => info.to_owned(),
-    };
-    let info = ClusterInfo {
-        cluster,
-        names,
-        replicas,
-    };
+    let node = Inspection::read(&dir, options.verify)?;
     match options.output {
-        Output::Text => print_text(&dir, &opened, &info),
-        Output::Json => println!("{}", to_json(&dir, &opened, &info)),
+        Output::Text => print_text(&dir, &node),
+        Output::Json => println!("{}", to_json(&dir, &node)),
     }
-    let damaged = opened.iter().any(|one| one.damage_count() > 0);
-    Ok(u8::from(damaged))
+    Ok(u8::from(node.damage_count() > 0))
 }
 
-fn open(
-    dir: &DataDir,
-    shard: &ShardPlace,
-    verify: bool,
-    metadata: &mut Metadata,
-) -> Result<ShardJournal, Failure> {
-    let broken = |error: JournalError| unreadable(dir, shard, &error);
-    let mut cuts = Truncations::default();
-    let (mut journal, mut shadow) = open_journal(dir, shard, &mut cuts)?;
-    if shard.id == ShardId::ZERO {
-        let log = MetadataLog::open(&mut journal, &mut shadow)
-            .map_err(|error| unreadable(dir, shard, &format_args!("the metadata: {error:?}")))?;
-        *metadata = log.metadata().clone();
+fn segment_row(shard: &ShardJournal, segment: &SegmentFacts) -> Vec<String> {
+    let state = match (segment.open, segment.indexed) {
+        (true, _) => "open",
+        (false, true) => "sealed",
+        (false, false) => "sealed, without index",
+    };
+    let mut row = vec![
+        segment.number.to_string(),
+        segment.file.name(),
+        segment.first.0.to_string(),
+        segment.used.to_string(),
+        segment.live.to_string(),
+        state.to_owned(),
+    ];
+    if let Some(check) = shard.checks.get(&segment.number) {
+        row.push(check.groups.len().to_string());
+        row.push(check.rows.to_string());
+        let bad = Vec::from_iter(check.bad.iter().map(|at| at.0.to_string()));
+        row.push(match bad.is_empty() {
+            true => "none".to_owned(),
+            false => bad.join(", "),
+        });
     }
-    // Corruption in this stream is reported together with all other corruption.
-    let committed = read_committed(&mut journal, &mut shadow).unwrap_or_default();
-    let mut checks = BTreeMap::new();
-    if verify {
-        for segment in journal.segments() {
-            let check = journal
-                .check_segment(&mut shadow, &segment)
-                .map_err(broken)?;
-            checks.insert(segment.number, check);
+    row
+}
+
+fn print_shard(shard: &ShardJournal, node: &Inspection) {
+    let names = &node.names;
+    println!("\nshard {}", shard.shard.0);
+    let mut headings = vec!["segment", "file", "first group", "used", "live", "state"];
+    if !shard.checks.is_empty() {
+        headings.extend(["groups", "rows", "bad at"]);
+    }
+    let mut table = Table::new(&headings);
+    for segment in shard.journal.segments() {
+        table.row(segment_row(shard, &segment));
+    }
+    println!("{table}");
+    println!("{}", stream_table(shard, node));
+    if node.replicas.is_some() {
+        truncation_lines(&shard.truncations, names).for_each(|line| println!("{line}"));
+    }
+    for (stream, from, to) in shard.journal.recovered_from_write_buffer() {
+        let (name, first, last) = (name_of(names, *stream), from.0, to.0 - 1);
+        println!("  {name} offsets {first} to {last} are only in the write buffer");
+    }
+    for damage in shard.journal.damage() {
+        let (first, last) = (damage.first.0, damage.last.0);
+        let (file, at) = (damage.file.name(), damage.at.0);
+        println!(
+            "  DAMAGE: {}",
+            if damage.gone {
+                format!("{file} is gone, with groups {first} to {last}")
+            } else {
+                format!("groups {first} to {last} cannot be read, in {file} at {at}")
+            }
+        );
+        for (stream, from, to) in &damage.streams {
+            let name = name_of(names, *stream);
+            println!("    {name} misses offsets {} to {}", from.0, to.0 - 1);
         }
     }
-    Ok(ShardJournal {
-        shard: shard.id,
-        journal,
-        truncations: cuts,
-        committed,
-        checks,
-    })
+    for (stream, from, to) in shard.checks.values().flat_map(|check| &check.spoilt) {
+        let name = name_of(names, *stream);
+        let last = to.0 - 1;
+        println!(
+            "  DAMAGE: {name} offsets {} to {last} do not match their checksums",
+            from.0
+        );
+    }
 }
 
-impl ShardJournal {
-    /// Counts the corrupt locations found by recovery, plus those found only by `--verify`.
-    fn damage_count(&self) -> usize {
-        let segments = self.journal.segments();
-        let unnoticed = segments.iter().map(|segment| {
-            let check = self.checks.get(&segment.number);
-            let bad = check.map_or(&[][..], |check| &check.bad);
-            let new = (0..bad.len()).filter(|number| !self.is_reported(segment.file, bad, *number));
-            new.count()
-        });
-        self.journal.damage().len() + unnoticed.sum::<usize>()
+fn stream_table(shard: &ShardJournal, node: &Inspection) -> Table {
+    let mut headings = vec!["stream", "partition", "first", "end", "bytes"];
+    if node.replicas.is_some() {
+        headings.extend(["set", "committed"]);
     }
-
-    /// Returns true if recovery already reported `bad[number]`. Recovery detects a lost write group
-    /// at the following group, which lies before the next corrupt position.
-    fn is_reported(&self, file: FileId, bad: &[Position], number: usize) -> bool {
-        let (at, next) = (bad[number], bad.get(number + 1));
-        self.journal.damage().iter().any(|damage| {
-            let before_next = next.is_none_or(|next| damage.at < *next);
-            damage.file == file && damage.at >= at && before_next
-        })
-    }
-
-    fn segment_row(&self, segment: &SegmentFacts) -> Vec<String> {
-        let state = match (segment.open, segment.indexed) {
-            (true, _) => "open",
-            (false, true) => "sealed",
-            (false, false) => "sealed, without index",
-        };
+    let mut table = Table::new(&headings);
+    for stream in shard.journal.streams() {
         let mut row = vec![
-            segment.number.to_string(),
-            segment.file.name(),
-            segment.first.0.to_string(),
-            segment.used.to_string(),
-            segment.live.to_string(),
-            state.to_owned(),
+            stream.stream.0.to_string(),
+            name_of(&node.names, stream.stream),
+            stream.first.0.to_string(),
+            stream.end.0.to_string(),
+            stream.bytes.to_string(),
         ];
-        if let Some(check) = self.checks.get(&segment.number) {
-            row.push(check.groups.len().to_string());
-            row.push(check.rows.to_string());
-            row.push(match check.bad.as_slice() {
-                [] => "none".to_owned(),
-                bad => bad
-                    .iter()
-                    .map(|at| at.0.to_string())
-                    .collect::<Vec<_>>()
-                    .join(", "),
+        if let Some(replicas) = &node.replicas {
+            let set = replicas.set_of(stream.stream);
+            row.push(set.map_or("-".to_owned(), |set| set.id.0.to_string()));
+            row.push(match replicas.committed(&stream) {
+                HighWatermark::Known(end) => end.0.to_string(),
+                HighWatermark::AtLeast(end) => format!("at least {}", end.0),
             });
         }
-        row
+        table.row(row);
     }
+    table
+}
 
-    fn print(&self, info: &ClusterInfo) {
-        let names = &info.names;
-        println!("\nshard {}", self.shard.0);
-        let mut headings = vec!["segment", "file", "first group", "used", "live", "state"];
-        if !self.checks.is_empty() {
-            headings.extend(["groups", "rows", "bad at"]);
-        }
-        let mut table = Table::new(&headings);
-        for segment in self.journal.segments() {
-            table.row(self.segment_row(&segment));
-        }
-        println!("{table}");
-        println!("{}", self.stream_table(info));
-        if info.replicas.is_some() {
-            self.truncations
-                .lines(names)
-                .for_each(|line| println!("{line}"));
-        }
-        for (stream, from, to) in self.journal.recovered_from_write_buffer() {
-            let (name, first, last) = (name_of(names, *stream), from.0, to.0 - 1);
-            println!("  {name} offsets {first} to {last} are only in the write buffer");
-        }
-        for damage in self.journal.damage() {
-            let (first, last) = (damage.first.0, damage.last.0);
-            let (file, at) = (damage.file.name(), damage.at.0);
-            println!(
-                "  DAMAGE: {}",
-                if damage.gone {
-                    format!("{file} is gone, with groups {first} to {last}")
-                } else {
-                    format!("groups {first} to {last} cannot be read, in {file} at {at}")
-                }
-            );
-            for (stream, from, to) in &damage.streams {
-                let name = name_of(names, *stream);
-                println!("    {name} misses offsets {} to {}", from.0, to.0 - 1);
-            }
-        }
-        for (stream, from, to) in self.checks.values().flat_map(|check| &check.spoilt) {
-            let name = name_of(names, *stream);
-            let last = to.0 - 1;
-            println!(
-                "  DAMAGE: {name} offsets {} to {last} do not match their checksums",
-                from.0
-            );
-        }
-    }
-
-    fn stream_table(&self, info: &ClusterInfo) -> Table {
-        let mut headings = vec!["stream", "partition", "first", "end", "bytes"];
-        if info.replicas.is_some() {
-            headings.extend(["set", "committed"]);
-        }
-        let mut table = Table::new(&headings);
-        for stream in self.journal.streams() {
-            let mut row = vec![
-                stream.stream.0.to_string(),
-                name_of(&info.names, stream.stream),
-                stream.first.0.to_string(),
-                stream.end.0.to_string(),
-                stream.bytes.to_string(),
-            ];
-            if let Some(replicas) = &info.replicas {
-                row.extend(replicas.cells(&stream));
-            }
-            table.row(row);
-        }
-        table
-    }
-
-    fn to_json(&self, info: &ClusterInfo) -> Value {
-        let names = &info.names;
-        let segments = self.journal.segments();
-        let segments = segments
-            .iter()
-            .map(|segment| self.segment_json(segment, names));
-        let streams = self.journal.streams();
-        let streams = streams.iter().map(|stream| stream_json(stream, info));
-        let damage = self.journal.damage().iter().map(|damage| {
-            json!({
-                "file": damage.file.0,
-                "at": damage.at.0,
-                "first_group": damage.first.0,
-                "last_group": damage.last.0,
-                "streams": ranges_json(&damage.streams, names),
-                "gone": damage.gone,
-            })
-        });
-        let mut json = json!({
-            "shard": self.shard.0,
-            "segments": segments.collect::<Vec<_>>(),
-            "streams": streams.collect::<Vec<_>>(),
-            "write_buffer": ranges_json(self.journal.recovered_from_write_buffer(), names),
-            "damage": damage.collect::<Vec<_>>(),
-        });
-        if info.replicas.is_some() {
-            json["cuts"] = json!(self.truncations.to_json(names));
-        }
-        json
-    }
-
-    fn segment_json(&self, segment: &SegmentFacts, names: &StreamNames) -> Value {
-        let check = self.checks.get(&segment.number).map(|check| {
-            json!({
-                "groups": check.groups.len(),
-                "rows": check.rows,
-                "bytes": check.bytes.0,
-                "bad": check.bad.iter().map(|at| at.0).collect::<Vec<_>>(),
-                "spoilt": ranges_json(&check.spoilt, names),
-            })
-        });
+fn shard_json(shard: &ShardJournal, node: &Inspection) -> Value {
+    let names = &node.names;
+    let segments = shard.journal.segments();
+    let segments = segments
+        .iter()
+        .map(|segment| segment_json(shard, segment, names));
+    let streams = shard.journal.streams();
+    let streams = streams.iter().map(|stream| stream_json(stream, node));
+    let damage = shard.journal.damage().iter().map(|damage| {
         json!({
-            "segment": segment.number,
-            "file": segment.file.0,
-            "first_group": segment.first.0,
-            "used": segment.used.0,
-            "live": segment.live.0,
-            "indexed": segment.indexed,
-            "open": segment.open,
-            "verified": check,
+            "file": damage.file.0,
+            "at": damage.at.0,
+            "first_group": damage.first.0,
+            "last_group": damage.last.0,
+            "streams": ranges_json(&damage.streams, names),
+            "gone": damage.gone,
         })
+    });
+    let mut json = json!({
+        "shard": shard.shard.0,
+        "segments": segments.collect::<Vec<_>>(),
+        "streams": streams.collect::<Vec<_>>(),
+        "write_buffer": ranges_json(shard.journal.recovered_from_write_buffer(), names),
+        "damage": damage.collect::<Vec<_>>(),
+    });
+    if node.replicas.is_some() {
+        json["cuts"] = json!(truncations_json(&shard.truncations, names));
     }
+    json
+}
+
+fn segment_json(shard: &ShardJournal, segment: &SegmentFacts, names: &StreamNames) -> Value {
+    let check = shard.checks.get(&segment.number).map(|check| {
+        json!({
+            "groups": check.groups.len(),
+            "rows": check.rows,
+            "bytes": check.bytes.0,
+            "bad": check.bad.iter().map(|at| at.0).collect::<Vec<_>>(),
+            "spoilt": ranges_json(&check.spoilt, names),
+        })
+    });
+    json!({
+        "segment": segment.number,
+        "file": segment.file.0,
+        "first_group": segment.first.0,
+        "used": segment.used.0,
+        "live": segment.live.0,
+        "indexed": segment.indexed,
+        "open": segment.open,
+        "verified": check,
+    })
 }
 
 /// Converts half-open offset ranges of partitions to JSON.
@@ -337,16 +203,22 @@ fn ranges_json(ranges: &[(StreamId, Index, Index)], names: &StreamNames) -> Vec<
     ranges.collect()
 }
 
-fn stream_json(stream: &StreamFacts, info: &ClusterInfo) -> Value {
+fn stream_json(stream: &StreamFacts, node: &Inspection) -> Value {
     let mut json = json!({
         "stream": stream.stream.0,
-        "partition": name_of(&info.names, stream.stream),
+        "partition": name_of(&node.names, stream.stream),
         "first": stream.first.0,
         "end": stream.end.0,
         "bytes": stream.bytes.0,
     });
-    if let Some(replicas) = &info.replicas {
-        replicas.add_to(stream, &mut json);
+    if let Some(replicas) = &node.replicas {
+        json["replica_set"] = json!(replicas.set_of(stream.stream).map(|set| set.id.0));
+        let (end, min) = match replicas.committed(stream) {
+            HighWatermark::Known(end) => (Some(end.0), end.0),
+            HighWatermark::AtLeast(end) => (None, end.0),
+        };
+        json["committed_end"] = json!(end);
+        json["committed_at_least"] = json!(min);
     }
     json
 }
@@ -363,35 +235,127 @@ fn name_of(names: &StreamNames, stream: StreamId) -> String {
         .unwrap_or_else(|| "(deleted)".to_owned())
 }
 
-fn print_text(dir: &DataDir, opened: &[ShardJournal], info: &ClusterInfo) {
+fn print_text(dir: &DataDir, node: &Inspection) {
     println!(
         "{}: cluster {}, node {}, {} shards",
         dir.path.display(),
-        info.cluster,
+        node.cluster,
         dir.manifest.node.0,
-        opened.len()
+        node.shards.len()
     );
-    if let Some(replicas) = &info.replicas {
-        println!("{replicas}");
+    if let Some(replicas) = &node.replicas {
+        println!(
+            "\nreplica sets, as this node last knew them; 'at least' means that more was written \
+             since its last clean shutdown\n{}",
+            set_table(replicas)
+        );
     }
-    opened.iter().for_each(|one| one.print(info));
-    let damages: usize = opened.iter().map(ShardJournal::damage_count).sum();
-    match damages {
+    node.shards.iter().for_each(|one| print_shard(one, node));
+    match node.damage_count() {
         0 => println!("\nNo damage found. Nothing was changed."),
         1 => println!("\n1 location cannot be read. Nothing was changed."),
         count => println!("\n{count} locations cannot be read. Nothing was changed."),
     }
 }
 
-fn to_json(dir: &DataDir, opened: &[ShardJournal], info: &ClusterInfo) -> Value {
+fn to_json(dir: &DataDir, node: &Inspection) -> Value {
     let mut json = json!({
-        "cluster": info.cluster,
+        "cluster": node.cluster,
         "node": dir.manifest.node.0,
-        "damages": opened.iter().map(ShardJournal::damage_count).sum::<usize>(),
-        "shards": opened.iter().map(|one| one.to_json(info)).collect::<Vec<_>>(),
+        "damages": node.damage_count(),
+        "shards": node.shards.iter().map(|one| shard_json(one, node)).collect::<Vec<_>>(),
     });
-    if let Some(replicas) = &info.replicas {
-        json["replica_sets"] = json!(replicas.to_json());
+    if let Some(replicas) = &node.replicas {
+        json["replica_sets"] = json!(sets_json(replicas));
     }
     json
+}
+
+fn sets_json(replicas: &Replicas) -> Vec<Value> {
+    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let sets = replicas.sets.values().map(|(set, partitions)| {
+        json!({
+            "id": set.id.0,
+            "shard": set.shard_on(replicas.local).0,
+            "nodes": numbers(&set.nodes),
+            "leader": set.leader.map(|node| node.0),
+            "epoch": set.epoch.0,
+            "in_sync": numbers(&set.in_sync),
+            "min_in_sync": set.kind.min_in_sync,
+            "partitions": partitions,
+        })
+    });
+    sets.collect()
+}
+
+fn set_table(replicas: &Replicas) -> Table {
+    let numbers = |nodes: &[NodeId]| {
+        let numbers: Vec<String> = nodes.iter().map(|node| node.0.to_string()).collect();
+        numbers.join(" ")
+    };
+    let headings = [
+        "set",
+        "shard",
+        "nodes",
+        "leader",
+        "epoch",
+        "in sync",
+        "partitions",
+    ];
+    let mut table = Table::new(&headings);
+    for (set, partitions) in replicas.sets.values() {
+        table.row(vec![
+            set.id.0.to_string(),
+            set.shard_on(replicas.local).0.to_string(),
+            numbers(&set.nodes),
+            set.leader.map_or("none".to_owned(), |it| it.0.to_string()),
+            set.epoch.0.to_string(),
+            numbers(&set.in_sync),
+            partitions.to_string(),
+        ]);
+    }
+    table
+}
+
+fn truncation_lines(all: &Truncations, names: &StreamNames) -> impl Iterator<Item = String> {
+    all.0.iter().map(|(stream, end)| {
+        let (name, from) = (name_of(names, *stream), end.0);
+        format!("  CUT: {name} from offset {from} on, truncated to match a new leader's log")
+    })
+}
+
+fn truncations_json(all: &Truncations, names: &StreamNames) -> Vec<Value> {
+    let to_json =
+        |&(stream, Index(end))| json!({ "partition": name_of(names, stream), "from": end });
+    all.0.iter().map(to_json).collect()
+}
+
+#[cfg(test)]
+mod tests {
+
+    #[test]
+    fn a_truncation_is_reported_by_partition_and_offset() {
+        let mut world = World::with(&[]);
+        for value in 1..=4 {
+            world.append(&batch(&[value])).expect("enough free space");
+        }
+        world.flush();
+        world
+            .journal
+            .truncate(P, Index(3))
+            .expect("enough free space");
+        world.flush();
+        let names = StreamNames::from([(P, "orders-0".to_owned())]);
+        let mut truncations = Truncations::default();
+
+        world.replay(&mut truncations);
+
+        let expected = [json!({ "partition": "orders-0", "from": 3 })];
+        assert_eq!(truncations_json(&truncations, &names), expected);
+        let lines: Vec<String> = truncation_lines(&truncations, &names).collect();
+        assert!(
+            lines[0].contains("CUT: orders-0 from offset 3 on"),
+            "{lines:?}"
+        );
+    }
 }

@@ -7,7 +7,6 @@
 //! `EXIT_CODES` defines the exit codes; the manual and `--help` list them too.
 //! Start reading at `arguments`, then the file of each command.
 
-mod accept_metadata;
 pub mod acl;
 pub mod arguments;
 pub mod balance;

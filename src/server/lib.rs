@@ -24,6 +24,8 @@ pub mod security;
 
 pub mod http;
 
+pub mod offline;
+
 mod compat;
 
 #[doc(hidden)]

@@ -35,6 +35,7 @@ const LAYERED: &[Layered] = &[
             ("settings", "values config_file data_dir machine peers"),
             ("security", "config_file data_dir settings"),
             ("http", "settings bind security"),
+            ("offline", "data_dir"),
         ],
     },
     Layered {

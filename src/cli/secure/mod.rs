@@ -145,8 +145,8 @@ fn init(
     let librdkafka = texts::librdkafka_client(&nodes, &password, directory.absolute());
     directory.write_secret(LIBRDKAFKA_CLIENT, &librdkafka)?;
     for node in &nodes {
-        let place = Directory::create(&certificates.dir.join(node.name()))?;
-        credentials.write_node(&place, (node, &nodes), flags, certificates.days)?;
+        let node_dir = Directory::create(&certificates.dir.join(node.name()))?;
+        credentials.write_node(&node_dir, node, &nodes, flags, certificates.days)?;
     }
     Ok(texts::after_init(&nodes, flags, &certificates.dir))
 }
@@ -165,8 +165,8 @@ fn add(host: &str, flags: &NodeFlags, certificates: &CertificateFlags) -> Result
         initial_users,
     };
     let node = nodes::append(&mut nodes, host, flags)?;
-    let place = Directory::create(&certificates.dir.join(node.name()))?;
-    credentials.write_node(&place, (&node, &nodes), flags, certificates.days)?;
+    let node_dir = Directory::create(&certificates.dir.join(node.name()))?;
+    credentials.write_node(&node_dir, &node, &nodes, flags, certificates.days)?;
     directory.replace(HOSTS, &nodes::format(&nodes))?;
     Ok(texts::after_add(&node, &nodes, flags, &certificates.dir))
 }
@@ -175,10 +175,14 @@ fn renew(certificates: &CertificateFlags) -> Result<String, Failure> {
     let (_, authority, nodes) = open(&certificates.dir)?;
     let mut report = format!("New certificates, valid for {} days:\n", certificates.days);
     for node in &nodes {
-        let place = certificates.dir.join(node.name());
+        let node_dir = certificates.dir.join(node.name());
         let key_store = issue(&authority, node, certificates.days);
-        Directory::open(&place)?.replace(KEY_STORE, &key_store)?;
-        report += &format!("  {}  for {}\n", place.join(KEY_STORE).display(), node.host);
+        Directory::open(&node_dir)?.replace(KEY_STORE, &key_store)?;
+        report += &format!(
+            "  {}  for {}\n",
+            node_dir.join(KEY_STORE).display(),
+            node.host
+        );
     }
     Ok(report + "Copy each over the old file on its machine. Brokers load it without a restart.")
 }
@@ -197,17 +201,18 @@ fn open(path: &Path) -> Result<(Directory, Authority, Vec<Node>), Failure> {
 impl Credentials {
     fn write_node(
         &self,
-        place: &Directory,
-        (node, nodes): (&Node, &[Node]),
+        node_dir: &Directory,
+        node: &Node,
+        nodes: &[Node],
         flags: &NodeFlags,
         days: u16,
     ) -> Result<(), Failure> {
-        let installed = texts::installed(node, nodes, flags, place.absolute());
+        let installed = texts::installed(node, nodes, flags, node_dir.absolute());
         let config = texts::broker(node, nodes, flags, &installed);
-        place.write_public(BROKER_CONFIG, &config)?;
-        place.write_secret(KEY_STORE, &issue(&self.authority, node, days))?;
-        place.write_secret(PEER_SECRET, &self.peer_secret)?;
-        place.write_secret(INITIAL_USERS, &self.initial_users)
+        node_dir.write_public(BROKER_CONFIG, &config)?;
+        node_dir.write_secret(KEY_STORE, &issue(&self.authority, node, days))?;
+        node_dir.write_secret(PEER_SECRET, &self.peer_secret)?;
+        node_dir.write_secret(INITIAL_USERS, &self.initial_users)
     }
 }
 

@@ -24,10 +24,7 @@ impl Node {
     }
 
     pub fn address(&self, port: u16) -> String {
-        match self.host.contains(':') {
-            true => format!("[{}]:{port}", self.host),
-            false => format!("{}:{port}", self.host),
-        }
+        thalweg_client::address_of(&self.host, port)
     }
 
     pub fn is_loopback(&self) -> bool {

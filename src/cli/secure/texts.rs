@@ -117,14 +117,14 @@ pub fn after_init(nodes: &[Node], flags: &NodeFlags, directory: &Path) -> String
 
 pub fn after_add(node: &Node, nodes: &[Node], flags: &NodeFlags, directory: &Path) -> String {
     format!(
-        "Wrote {place}.\n\
+        "Wrote {path}.\n\
          \n\
          Set this in the {BROKER_CONFIG} of each other node, and restart them one by one:\n  \
          {voters}\n\
          \n\
          Then start the new node:\n\
          {start}",
-        place = directory.join(node.name()).display(),
+        path = directory.join(node.name()).display(),
         voters = voters(nodes),
         start = start(node, nodes, flags, directory).trim_end(),
     )
@@ -133,8 +133,8 @@ pub fn after_add(node: &Node, nodes: &[Node], flags: &NodeFlags, directory: &Pat
 /// Returns the instructions that install and start one node.
 fn start(node: &Node, nodes: &[Node], flags: &NodeFlags, directory: &Path) -> String {
     let here = directory.join(node.name());
-    let serve = |place: &Path| {
-        let config = quote(&place.join(BROKER_CONFIG));
+    let serve = |path: &Path| {
+        let config = quote(&path.join(BROKER_CONFIG));
         format!("  {} serve --config {config}\n", program())
     };
     if node.is_loopback() && flags.install_dir.is_none() {

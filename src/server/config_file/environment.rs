@@ -63,7 +63,7 @@ pub fn read(
         }
         if BrokerKey::look_up(&key) == Named::Unknown {
             let nearest = BrokerKey::nearest(&key);
-            ignored.push(nearest.map_or(name.clone(), |known| format!("{name} (is it {known}?)")));
+            ignored.push(nearest.map_or(name.clone(), |key| format!("{name} (is it {key}?)")));
             continue;
         }
         super::check_resolved(&key, &value).map_err(wrong)?;

@@ -86,9 +86,9 @@ impl KeyPositions {
 /// Returns the Kafka name of `key`, or `key` itself if it is unknown.
 fn canonical_name(key: &str) -> Cow<'_, str> {
     match BrokerKey::look_up(key) {
-        Named::Key(known) => known.name.into(),
-        Named::Listener(known) => known.name().into(),
-        Named::Security(known) => known.name().into(),
+        Named::Key(found) => found.name.into(),
+        Named::Listener(found) => found.name().into(),
+        Named::Security(found) => found.name().into(),
         Named::WithoutMeaning | Named::Unknown => key.into(),
     }
 }
@@ -178,7 +178,7 @@ pub(crate) fn entries_of_properties(bytes: &[u8]) -> Result<Vec<Entry>, ConfigFi
 fn may_be_secret(key: &str) -> bool {
     match BrokerKey::look_up(key) {
         Named::Key(_) | Named::Listener(_) => false,
-        Named::Security(known) => known.is_secret(),
+        Named::Security(found) => found.is_secret(),
         Named::WithoutMeaning | Named::Unknown => true,
     }
 }
@@ -190,7 +190,7 @@ fn hide_broken_secrets(entries: &[Entry]) -> Vec<Entry> {
     let mut follows_secret = false;
     for entry in &mut entries {
         follows_secret = match BrokerKey::look_up(&entry.key) {
-            Named::Security(known) => known.is_secret(),
+            Named::Security(found) => found.is_secret(),
             Named::Unknown if follows_secret && !is_provider_key(&entry.key) => {
                 if BrokerKey::nearest(&entry.key).is_none() {
                     entry.key = format!("[line {}, which may continue a secret]", entry.at.line);
@@ -206,24 +206,24 @@ fn hide_broken_secrets(entries: &[Entry]) -> Vec<Entry> {
 /// Sets one config key. Returns a warning if the key has no effect.
 pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<String>, String> {
     match BrokerKey::look_up(key) {
-        Named::Key(known) => {
-            let value = without_unit(known.name, value.trim());
-            let value = value.map_err(|why| format!("{}: {why}", known.name))?;
-            let set = config.set(known, &value);
+        Named::Key(found) => {
+            let value = without_unit(found.name, value.trim());
+            let value = value.map_err(|why| format!("{}: {why}", found.name))?;
+            let set = config.set(found, &value);
             set.map_err(|error| error.to_string())?;
-            Ok(note(key, known, &value))
+            Ok(note(key, found, &value))
         }
         Named::Listener(of) => {
             let set = config.set_for_listener(&of, value);
             set.map_err(|error| error.to_string())?;
             Ok(note(key, of.key, value))
         }
-        Named::Security(known) => {
-            let value = match known.is_secret() {
+        Named::Security(found) => {
+            let value = match found.is_secret() {
                 true => value.to_owned(),
-                false => without_unit(known.key, value.trim())?,
+                false => without_unit(found.key, value.trim())?,
             };
-            config.security.set(&known, &value).map(|()| None)
+            config.security.set(&found, &value).map(|()| None)
         }
         Named::WithoutMeaning => {
             let no_effect = || format!("{key} has no effect on this broker");
@@ -262,7 +262,7 @@ fn visible(key: &str) -> String {
     let mut letters = key.chars();
     let shown = letters.by_ref().take(SHOWN_CHARS_MAX);
     let shown = shown.flat_map(|letter| match letter {
-        '\'' | '"' | '\\' => letter.to_string().chars().collect::<Vec<_>>(),
+        '\'' | '"' | '\\' => vec![letter],
         _ => letter.escape_debug().collect(),
     });
     let mut shown: String = shown.collect();

@@ -104,16 +104,14 @@ impl ForeignFiles {
 
     fn refusal(&self, path: &Path) -> Option<String> {
         let (shown, path) = (self.shown(), path.display());
-        match self {
+        match self.is_kafkas {
             _ if self.names.is_empty() => None,
-            Self {
-                is_kafkas: true, ..
-            } => Some(format!(
+            true => Some(format!(
                 "{path} holds data of Kafka ({shown}), which Thalweg cannot read, and Kafka's \
                  next start would rename Thalweg's directories: choose another directory, with \
                  --data-dir or as log.dirs, such as {path}-thalweg"
             )),
-            _ => Some(format!(
+            false => Some(format!(
                 "{path} is not empty, and what it holds is not Thalweg's ({shown}): choose another \
                  directory with --data-dir, such as {path}/thalweg-data"
             )),

@@ -26,7 +26,7 @@ impl Replay for Nothing {
 }
 
 /// Opens a shard's journal without writing anything.
-pub fn open_journal(
+pub(crate) fn open_journal(
     dir: &DataDir,
     shard: &ShardPlace,
     replay: &mut dyn Replay,
@@ -40,7 +40,7 @@ pub fn open_journal(
     Ok((journal.map_err(|it| unreadable(dir, shard, &it))?, shadow))
 }
 
-pub fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {
+pub(crate) fn unreadable(dir: &DataDir, shard: &ShardPlace, error: &dyn Debug) -> Failure {
     let path = dir.path.join(&shard.directory);
     Failure::data_dir(format!("{} cannot be read: {error:?}", path.display()))
 }

@@ -5,22 +5,25 @@
 //! May use: `config_file`.
 
 pub mod disk_space;
+mod files;
 pub mod foreign_files;
 pub mod journals;
 pub mod omitted_defaults;
 mod shard_lookup;
 mod volume;
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::SMALL_SEGMENT_BYTES;
 use thalweg_base::{ByteCount, NodeId};
 use thalweg_runtime::probe;
 use thalweg_shard::{Manifest, ShardPlace};
 
+use self::files::{first_of, io_failure, lock, read_manifest, sync, write_manifest};
 use self::shard_lookup::{NamedDirectories, parent_of};
 use self::volume::{Volumes, segment_bytes_for};
 
@@ -40,8 +43,6 @@ pub struct Wanted {
     pub cores: usize,
     /// The size of each segment file, unless the volume is too small for that.
     pub segment_bytes: ByteCount,
-    /// `message.max.bytes`, which a smaller segment must still take.
-    pub batch_bytes_max: ByteCount,
 }
 
 /// A data directory locked by this process. Dropping it releases the lock.
@@ -60,35 +61,52 @@ impl DataDir {
     /// volume gets fewer. New shard i is placed in directory i mod n of `paths`, which the manifest
     /// records. An existing shard is looked up in `paths` first: see `shard_lookup`.
     pub fn open(paths: &[PathBuf], new: Wanted) -> Result<Self, Failure> {
-        Self::open_for(paths, new, false)
+        let batch_bytes_max = new.segment_bytes;
+        Self::open_for(paths, new, batch_bytes_max, false)
     }
 
-    /// Opens the directory like `open`, and records `has_peers` in a new manifest.
-    pub fn open_for(paths: &[PathBuf], new: Wanted, has_peers: bool) -> Result<Self, Failure> {
+    /// Opens the directory like `open`, and records `has_peers` in a new manifest. On a small
+    /// volume, segments become smaller as long as they take a batch of `batch_bytes_max`.
+    pub fn open_for(
+        paths: &[PathBuf],
+        new: Wanted,
+        batch_bytes_max: ByteCount,
+        has_peers: bool,
+    ) -> Result<Self, Failure> {
         let locks = paths.iter().map(|path| {
             fs::create_dir_all(path).map_err(|error| io_failure("create", path, &error))?;
             lock(path, OTHER_DIRECTORY)
         });
         let mut locks: Vec<File> = locks.collect::<Result<_, _>>()?;
-        let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
+        let path = first_of(paths);
         let named = NamedDirectories::new(paths);
         let found = read_manifest(path)?;
         let volumes = Volumes::of(paths);
         let count = shard_count(found.as_ref(), new.shards, new.cores, volumes);
-        let known = found.as_ref().map_or(0, |it| it.shards.len());
+        let first_new = found.as_ref().map_or(0, |it| it.shards.len());
         let manifest = match &found {
-            None => new_manifest(new, count, volumes, has_peers),
+            None => {
+                let node = new.node.unwrap_or(NODE);
+                let cluster_id = new.cluster_id.unwrap_or_else(random_id);
+                let fitting = volumes.segment_bytes(count, new.segment_bytes);
+                let needed = segment_bytes_for(batch_bytes_max).min(new.segment_bytes);
+                Manifest {
+                    segment_bytes: fitting.max(needed).0,
+                    created_with_peers: has_peers,
+                    ..Manifest::new(node, cluster_id, &new_incarnations(count))
+                }
+            }
             Some(stored) => {
                 let manifest = with_shards_found(stored.clone(), &named)?;
                 check_existing(path, &manifest, new.node)?;
                 locks.extend(lock_shards(path, &manifest.shards, &named)?);
-                manifest.with_more(&new_incarnations(count - known))
+                manifest.with_more(&new_incarnations(count - first_new))
             }
         };
-        check_empty(paths, known, manifest.shards.len())?;
-        check_free_space(paths, known, &manifest)?;
-        let mut manifest = create_shards(paths, manifest, known)?;
-        locks.extend(lock_shards(path, &manifest.shards[known..], &named)?);
+        check_empty(paths, first_new, manifest.shards.len())?;
+        check_free_space(paths, first_new, &manifest)?;
+        let mut manifest = create_shards(paths, manifest, first_new)?;
+        locks.extend(lock_shards(path, &manifest.shards[first_new..], &named)?);
         if found.as_ref() != Some(&manifest) {
             manifest = write_manifest(path, manifest)?;
         }
@@ -139,18 +157,6 @@ impl DataDir {
         // Fails, as intended, if the directory is not empty.
         let _ = fs::remove_dir(&self.path);
         Ok(())
-    }
-}
-
-fn new_manifest(new: Wanted, shards: usize, volumes: Volumes, has_peers: bool) -> Manifest {
-    let node = new.node.unwrap_or(NODE);
-    let cluster_id = new.cluster_id.unwrap_or_else(random_id);
-    let fitting = volumes.segment_bytes(shards, new.segment_bytes);
-    let needed = segment_bytes_for(new.batch_bytes_max).min(new.segment_bytes);
-    Manifest {
-        segment_bytes: fitting.max(needed).0,
-        created_with_peers: has_peers,
-        ..Manifest::new(node, cluster_id, &new_incarnations(shards))
     }
 }
 
@@ -224,7 +230,7 @@ pub fn shards_to_be(
     shards: Option<usize>,
     cores: usize,
 ) -> Result<usize, Failure> {
-    let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
+    let path = first_of(paths);
     let (found, volumes) = (read_manifest(path)?, Volumes::of(paths));
     Ok(shard_count(found.as_ref(), shards, cores, volumes))
 }
@@ -287,7 +293,7 @@ pub fn hold(path: &Path) -> Result<DataDir, Failure> {
 
 /// Does what `hold` does, for the directories `paths`.
 pub fn hold_all(paths: &[PathBuf]) -> Result<DataDir, Failure> {
-    let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
+    let path = first_of(paths);
     if !has_manifest(path) {
         return Err(Failure::data_dir(format!(
             "{} is not a data directory: it has no manifest; name the one that 'thalweg serve' was \
@@ -327,7 +333,7 @@ pub fn shard_directories(path: &Path) -> Vec<PathBuf> {
 
 /// Does what `shard_directories` does, for a node with the directories `paths`.
 pub(crate) fn shard_directories_in(paths: &[PathBuf]) -> Vec<PathBuf> {
-    let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
+    let path = first_of(paths);
     let manifest = read_manifest(path).ok().flatten();
     let shards = manifest.map_or_else(Vec::new, |manifest| manifest.shards);
     let named = NamedDirectories::new(paths);
@@ -389,8 +395,8 @@ fn renamed(directory: &Path) -> Option<String> {
 }
 
 /// Checks that the directories of new shards are empty, so that no data is overwritten.
-fn check_empty(paths: &[PathBuf], known: usize, shards: usize) -> Result<(), Failure> {
-    if known == 0
+fn check_empty(paths: &[PathBuf], first_new: usize, shards: usize) -> Result<(), Failure> {
+    if first_new == 0
         && let Some(first) = paths[1..].iter().find(|path| has_manifest(path))
     {
         return Err(Failure::data_dir(format!(
@@ -398,7 +404,12 @@ fn check_empty(paths: &[PathBuf], known: usize, shards: usize) -> Result<(), Fai
             first.display()
         )));
     }
-    let new = paths.iter().cycle().enumerate().take(shards).skip(known);
+    let new = paths
+        .iter()
+        .cycle()
+        .enumerate()
+        .take(shards)
+        .skip(first_new);
     for (shard, path) in new {
         let directory = path.join(format!("shard-{shard}"));
         if fs::read_dir(&directory).is_ok_and(|mut files| files.next().is_some()) {
@@ -415,10 +426,14 @@ fn check_empty(paths: &[PathBuf], known: usize, shards: usize) -> Result<(), Fai
 
 /// Checks for free space for each new shard's first segment. Runs before the manifest lists the
 /// shard, because from then on the broker cannot start without it.
-fn check_free_space(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Result<(), Failure> {
+fn check_free_space(
+    paths: &[PathBuf],
+    first_new: usize,
+    manifest: &Manifest,
+) -> Result<(), Failure> {
     let (shards, segment) = (manifest.shards.len(), ByteCount(manifest.segment_bytes));
     for (index, path) in paths.iter().enumerate() {
-        let new = (known..shards).filter(|shard| shard % paths.len() == index);
+        let new = (first_new..shards).filter(|shard| shard % paths.len() == index);
         let needed = ByteCount(new.count() as u64 * segment.0);
         // Existing shards need no extra space.
         if needed.0 == 0 {
@@ -427,9 +442,9 @@ fn check_free_space(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Res
         let free =
             probe::free(path).map_err(|error| io_failure("get the free space of", path, &error))?;
         if needed > free {
-            let instead = match known {
+            let instead = match first_new {
                 0 => "choose another directory with --data-dir, or fewer --shards".to_owned(),
-                _ => format!("keep the existing shards: --shards {known}"),
+                _ => format!("keep the existing shards: --shards {first_new}"),
             };
             return Err(Failure::data_dir(format!(
                 "{} has {free} free, and new shards need {needed}, {segment} each: free some \
@@ -441,15 +456,15 @@ fn check_free_space(paths: &[PathBuf], known: usize, manifest: &Manifest) -> Res
     Ok(())
 }
 
-/// Creates the directories of the shards from `known` on, and returns the manifest with them.
+/// Creates the directories of the shards from `first_new` on, and returns the manifest with them.
 fn create_shards(
     paths: &[PathBuf],
     mut manifest: Manifest,
-    known: usize,
+    first_new: usize,
 ) -> Result<Manifest, Failure> {
-    let path = paths.first().map_or(Path::new("."), PathBuf::as_path);
-    let parents = paths.iter().cycle().enumerate().skip(known);
-    for (shard, (_, parent)) in manifest.shards.iter_mut().skip(known).zip(parents) {
+    let path = first_of(paths);
+    let parents = paths.iter().cycle().enumerate().skip(first_new);
+    for (shard, (_, parent)) in manifest.shards.iter_mut().skip(first_new).zip(parents) {
         let parent = std::path::absolute(parent);
         let parent = parent.map_err(|error| io_failure("find", path, &error))?;
         let directory = parent.join(&shard.directory);
@@ -470,74 +485,7 @@ fn new_incarnations(count: usize) -> Vec<u64> {
 
 /// Generates a cluster id in Kafka's format: 16 bytes as 22 URL-safe base64 characters.
 pub fn random_id() -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let mut rest = uuid::Uuid::new_v4().as_u128();
-    let digits = (0..22).map(|_| {
-        let digit = DIGITS[(rest % 64) as usize];
-        rest /= 64;
-        char::from(digit)
-    });
-    digits.collect()
-}
-
-fn lock(path: &Path, remedy: &str) -> Result<File, Failure> {
-    let name = path.join("lock");
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(&name);
-    let file = file.map_err(|error| io_failure("open", &name, &error))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(fs::TryLockError::WouldBlock) => Err(Failure::data_dir(format!(
-            "{} is in use by a broker{remedy}",
-            path.display()
-        ))),
-        Err(fs::TryLockError::Error(error)) => Err(io_failure("lock", &name, &error)),
-    }
-}
-
-fn read_manifest(path: &Path) -> Result<Option<Manifest>, Failure> {
-    let name = path.join("manifest.toml");
-    let text = match fs::read_to_string(&name) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_failure("read", &name, &error)),
-    };
-    let manifest = Manifest::from_text(&text)
-        .map_err(|error| Failure::data_dir(format!("{}: {error}", name.display())))?;
-    Ok(Some(manifest))
-}
-
-fn write_manifest(path: &Path, manifest: Manifest) -> Result<Manifest, Failure> {
-    replace_file(path, "manifest.toml", &manifest.to_text()).map(|()| manifest)
-}
-
-/// Writes a file in the directory `path` atomically: temporary file, fsync, rename.
-pub(crate) fn replace_file(path: &Path, file: &str, text: &str) -> Result<(), Failure> {
-    let (draft, name) = (path.join(format!("{file}.new")), path.join(file));
-    let write = || -> std::io::Result<()> {
-        let mut file = File::create(&draft)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, &name)
-    };
-    write().map_err(|error| io_failure("write", &name, &error))?;
-    sync(path)
-}
-
-fn sync(path: &Path) -> Result<(), Failure> {
-    let flush = File::open(path).and_then(|directory| directory.sync_all());
-    flush.map_err(|error| io_failure("flush", path, &error))
-}
-
-fn io_failure(action: &str, path: &Path, error: &std::io::Error) -> Failure {
-    Failure::data_dir(format!(
-        "cannot {action} {}: {error}; check that it exists, is on a local disk with space, and \
-         belongs to this user",
-        path.display()
-    ))
+    URL_SAFE_NO_PAD.encode(uuid::Uuid::new_v4())
 }
 
 #[cfg(test)]
@@ -553,7 +501,6 @@ mod tests {
             shards: Some(shards),
             cores: 1,
             segment_bytes: SEGMENT_BYTES,
-            batch_bytes_max: ByteCount::mib(1),
         }
     }
 

@@ -13,7 +13,7 @@ use thalweg_base::failure::Failure;
 use thalweg_cluster::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
 use thalweg_log::{ConfigKey, Overrides};
 
-use super::replace_file;
+use super::files::replace_file;
 use crate::config_file;
 
 /// The file beside the manifest. It has the defaults by the names of their topic configs.

@@ -5,7 +5,6 @@
 //! such shard has a file `owner`, with the first directory of the node that last ran on it.
 
 use std::fs::{self, File};
-use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +12,8 @@ use thalweg_base::failure::Failure;
 use thalweg_journal::incarnation_in;
 use thalweg_runtime::FileId;
 use thalweg_shard::ShardPlace;
+
+use super::files::{first_of, write_atomically};
 
 const OWNER_FILE: &str = "owner";
 
@@ -101,21 +102,17 @@ impl<'a> NamedDirectories<'a> {
     /// Records the first directory as the owner of `shard`, unless the shard is in it.
     pub fn record_owner(&self, shard: &Path) -> std::io::Result<()> {
         let first = self.first().canonicalize()?;
-        let is_known = parent_of(shard).is_some_and(|parent| parent == first)
+        let is_recorded = parent_of(shard).is_some_and(|parent| parent == first)
             || owner_of(shard).is_some_and(|owner| owner == first);
-        if is_known {
+        if is_recorded {
             return Ok(());
         }
-        let draft = shard.join("owner.new");
-        let mut file = File::create(&draft)?;
-        file.write_all(first.as_os_str().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, shard.join(OWNER_FILE))?;
+        write_atomically(shard, OWNER_FILE, first.as_os_str().as_bytes())?;
         File::open(shard)?.sync_all()
     }
 
     fn first(&self) -> &Path {
-        self.paths.first().map_or(Path::new("."), PathBuf::as_path)
+        first_of(self.paths)
     }
 
     fn is_first(&self, path: &Path) -> bool {

@@ -30,7 +30,7 @@ pub struct Machine {
 }
 
 /// The I/O mode and devices of the data directories.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Storage {
     /// Whether writes use the page cache because the file system lacks direct I/O.
     pub buffered: bool,
@@ -93,16 +93,9 @@ pub fn check_data_dirs(
     allow_buffered: bool,
     free_min: ByteCount,
 ) -> Result<Storage, Failure> {
-    let mut all = Storage {
-        buffered: false,
-        devices: Vec::new(),
-        notes: Vec::new(),
-    };
+    let mut all = Storage::default();
     for path in paths {
-        let one = check_data_dir(path, allow_buffered, free_min)?;
-        all.buffered |= one.buffered;
-        all.devices.extend(one.devices);
-        all.notes.extend(one.notes);
+        check_data_dir(path, allow_buffered, free_min, &mut all)?;
     }
     all.devices.dedup();
     Ok(all)
@@ -112,7 +105,8 @@ fn check_data_dir(
     path: &Path,
     allow_buffered: bool,
     free_min: ByteCount,
-) -> Result<Storage, Failure> {
+    all: &mut Storage,
+) -> Result<(), Failure> {
     let found = probe::directory(path).map_err(|error| {
         Failure::data_dir(format!(
             "{} cannot be used: {error}; make it a directory on a local disk that this user can \
@@ -120,7 +114,7 @@ fn check_data_dir(
             path.display()
         ))
     })?;
-    let buffered = match found.direct_io {
+    all.buffered |= match found.direct_io {
         DirectIo::Works { .. } => false,
         DirectIo::Refused { .. } if allow_buffered => true,
         DirectIo::Refused { .. } => {
@@ -132,25 +126,21 @@ fn check_data_dir(
             )));
         }
     };
-    let mut notes = Vec::new();
     if IN_MEMORY.contains(&found.file_system.as_str()) {
-        notes.push(format!(
+        all.notes.push(format!(
             "{} keeps data in memory: it is lost when the machine stops",
             found.file_system
         ));
     }
     if found.free < free_min {
-        notes.push(format!(
+        all.notes.push(format!(
             "only {} are free on the disk: below {free_min} reads and deletes work, and producers \
              are refused",
             found.free
         ));
     }
-    Ok(Storage {
-        buffered,
-        devices: vec![describe_device(&found)],
-        notes,
-    })
+    all.devices.push(describe_device(&found));
+    Ok(())
 }
 
 /// Returns a one-line description of a directory's device and file system.

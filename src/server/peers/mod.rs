@@ -71,12 +71,7 @@ impl Secrets {
         let whole = file.trim_ascii();
         let lines = whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         let is_text = |line: &[u8]| line.iter().all(|byte| matches!(byte, b' '..=b'~'));
-        let is_marked_text = |line: &[u8]| {
-            is_text(
-                line.strip_prefix(ClusterConfig::BYTE_ORDER_MARK)
-                    .unwrap_or(line),
-            )
-        };
+        let is_marked_text = |line| is_text(without_byte_order_mark(line));
         match lines.collect::<Vec<_>>()[..] {
             [primary, other] if is_marked_text(primary) && is_text(other) => Self {
                 own: primary.to_vec(),
@@ -137,7 +132,8 @@ pub fn resolve_for(
         })
     };
     let Some(list) = broker.given(VOTERS).map(str::trim) else {
-        return match from_bootstrap_servers(broker, node, read) {
+        let read = |list: String| read(&list).map_err(|why| format!("{}: {why}", bootstrap::KEY));
+        return match bootstrap::voters(broker, node).and_then(|list| list.map(read).transpose()) {
             // Fail, or each new node with this config would form a separate cluster.
             Err(reason) if must_join => Err(Failure::config(reason)),
             Err(reason) => {
@@ -166,17 +162,6 @@ pub fn resolve_for(
             Ok(None)
         }
     }
-}
-
-/// Builds the peer list from `controller.quorum.bootstrap.servers`, which has no node ids.
-fn from_bootstrap_servers(
-    broker: &BrokerConfig,
-    node: Option<NodeId>,
-    read: impl Fn(&str) -> Result<PeerList, String>,
-) -> Result<Option<PeerList>, String> {
-    let read = bootstrap::voters(broker, node)?.map(|list| read(&list));
-    let read = read.transpose();
-    read.map_err(|reason| format!("{}: {reason}", bootstrap::KEY))
 }
 
 impl PeerList {
@@ -388,7 +373,7 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
         let read = std::fs::read(file);
         let secret = read.map_err(|error| format!("peer.secret.file {file}: {error}"))?;
         let secrets = Secrets::of(&secret);
-        return if secrets.own.is_empty() || secrets.own == ClusterConfig::BYTE_ORDER_MARK {
+        return if without_byte_order_mark(&secrets.own).is_empty() {
             Err(format!("peer.secret.file {file} is empty"))
         } else if secrets.has_only_placeholders() {
             Err(format!(
@@ -415,6 +400,11 @@ pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
 pub fn needs_no_secret(broker: &BrokerConfig) -> bool {
     let is_open = controller_listener::is_all_plaintext(broker) && !is_secured(broker);
     broker.given(SECRET_FILE).is_none() && is_open
+}
+
+fn without_byte_order_mark(secret: &[u8]) -> &[u8] {
+    let unmarked = secret.strip_prefix(ClusterConfig::BYTE_ORDER_MARK);
+    unmarked.unwrap_or(secret)
 }
 
 fn are_on_loopback(peers: &[Peer]) -> bool {

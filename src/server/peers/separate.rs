@@ -72,11 +72,9 @@ pub fn resolve_broker(
     let seed = |Peer { host, port, .. }| HostPort { host, port };
     let seeds = controllers.iter().cloned().map(seed).collect();
     // Nodes need no secret if all of them are on loopback, and a chosen address then is.
-    let known = controllers.into_iter();
-    let known = known
-        .chain(address.as_ref().map(|_| local.clone()))
-        .collect();
-    let mut list = PeerList::of(known, local, broker, true).map_err(wrong)?;
+    let mut peers = controllers;
+    peers.extend(address.as_ref().map(|_| local.clone()));
+    let mut list = PeerList::of(peers, local, broker, true).map_err(wrong)?;
     (list.seeds, list.joins, list.must_locate) = (seeds, true, address.is_none());
     if address.is_some() {
         list.check_address()?;

@@ -72,13 +72,13 @@ impl<'a> Keys<'a> {
     }
 
     /// Checks that `key` is unset, or names one of Kafka's classes whose behaviour is built in.
-    pub fn check_class(self, key: &str, known: &[&str]) -> Result<(), String> {
-        match self.get(key).filter(|class| !known.contains(class)) {
+    pub fn check_class(self, key: &str, built_in: &[&str]) -> Result<(), String> {
+        match self.get(key).filter(|class| !built_in.contains(class)) {
             None => Ok(()),
             Some(class) => Err(format!(
                 "{key}: {class} is not supported, as Java classes cannot be loaded; remove the \
                  setting to use the behaviour of {}",
-                known[0]
+                built_in[0]
             )),
         }
     }

@@ -107,8 +107,8 @@ fn login_modules(keys: Keys<'_>) -> Result<Vec<LoginModule>, String> {
         (None, None) => return Ok(Vec::new()),
     };
     let modules = modules.map_err(|why| format!("{source}: {why}"))?;
-    let known = [PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE, KERBEROS_MODULE];
-    match modules.iter().find(|it| !known.contains(&&*it.class)) {
+    let built_in = [PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE, KERBEROS_MODULE];
+    match modules.iter().find(|it| !built_in.contains(&&*it.class)) {
         None => Ok(modules),
         Some(module) => Err(format!(
             "{source}: {} is not supported, as Java classes cannot be loaded; use Kafka's \

@@ -1,7 +1,7 @@
 //! Validates `listeners` and related configs at startup, reporting errors with file positions.
 
 use thalweg_admin::listener_key::is_for_controllers;
-use thalweg_admin::listeners::{ListenersError, static_listeners, static_protocols};
+use thalweg_admin::listeners::{static_listeners, static_protocols};
 use thalweg_admin::{BrokerConfig, InForce, ListenAt, ListenerKey, SecurityProtocol};
 use thalweg_base::failure::Failure;
 
@@ -10,17 +10,11 @@ use crate::config_file::KeyPositions;
 /// Returns the configured listeners, at least one. Errors in a file include their position.
 pub fn resolve(broker: &BrokerConfig, positions: &KeyPositions) -> Result<Vec<ListenAt>, Failure> {
     static_listeners(broker).or_else(|error| {
-        let ListenersError {
-            key,
-            message,
-            is_syntax,
-        } = error;
-        let failure = if is_syntax {
-            Failure::usage(message)
-        } else {
-            Failure::config(message)
+        let failure = match error.is_syntax {
+            true => Failure::usage(error.message),
+            false => Failure::config(error.message),
         };
-        positions.annotate(&[key], Err(failure))
+        positions.annotate(&[error.key], Err(failure))
     })
 }
 

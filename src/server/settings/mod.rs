@@ -288,29 +288,22 @@ fn read(
     variables: &[(String, String)],
     broker: &mut BrokerConfig,
 ) -> Result<Environment, Failure> {
-    let (mut notes, mut positions) = match &options.config {
-        Some(path) => config_file::read(path, options.strict_config, broker)?,
-        None => (Vec::new(), KeyPositions::default()),
-    };
+    let mut all = Environment::default();
+    if let Some(path) = &options.config {
+        (all.notes, all.positions) = config_file::read(path, options.strict_config, broker)?;
+    }
     if !options.config_from_env {
-        return Ok(Environment {
-            notes,
-            positions,
-            cluster_id: None,
-        });
+        return Ok(all);
     }
     let default = variables.iter().find(|(name, _)| name == DEFAULT_DATA_DIR);
     if let Some((_, default)) = default.filter(|(_, value)| !value.is_empty()) {
-        notes.extend(apply_default_directory(default, broker)?);
+        (all.notes).extend(apply_default_directory(default, broker)?);
     }
     let found = environment::read(variables.iter().cloned(), broker)?;
-    notes.extend(found.notes);
-    positions.cover(found.positions);
-    Ok(Environment {
-        notes,
-        positions,
-        ..found
-    })
+    all.notes.extend(found.notes);
+    all.positions.cover(found.positions);
+    all.cluster_id = found.cluster_id;
+    Ok(all)
 }
 
 /// Uses the image's volume if the file names no directory. Returns a note if it is used although
@@ -368,20 +361,12 @@ fn get_bytes(broker: &BrokerConfig, name: &str) -> Option<ByteCount> {
 
 /// Checks that no minimum config exceeds its corresponding maximum.
 fn check_min_max(broker: &BrokerConfig, positions: &KeyPositions) -> Result<(), Failure> {
-    for (min, max) in [
-        (
-            "group.min.session.timeout.ms",
-            "group.max.session.timeout.ms",
-        ),
-        (
-            "group.consumer.min.session.timeout.ms",
-            "group.consumer.max.session.timeout.ms",
-        ),
-        (
-            "group.consumer.min.heartbeat.interval.ms",
-            "group.consumer.max.heartbeat.interval.ms",
-        ),
+    for min in [
+        "group.min.session.timeout.ms",
+        "group.consumer.min.session.timeout.ms",
+        "group.consumer.min.heartbeat.interval.ms",
     ] {
+        let max = &*min.replace(".min.", ".max.");
         let (low, high) = (broker.number(min), broker.number(max));
         if low > high {
             let message = format!(

@@ -45,7 +45,6 @@ impl Disks {
             shards: Some(2),
             cores: 1,
             segment_bytes: thalweg_base::limits::SMALL_SEGMENT_BYTES,
-            batch_bytes_max: ByteCount::mib(1),
         };
         DataDir::open(&paths, wanted).map_err(|failure| failure.message)
     }

@@ -37,7 +37,6 @@ impl Scratch {
     /// Creates a data directory of node 2.
     fn data(&self, name: &str, has_peers: bool) -> String {
         let wanted = Wanted {
-            batch_bytes_max: thalweg_base::ByteCount::mib(1),
             node: Some(NodeId(2)),
             cluster_id: None,
             shards: None,
@@ -45,7 +44,7 @@ impl Scratch {
             segment_bytes: SMALL_SEGMENT_BYTES,
         };
         let paths = [self.0.join(name)];
-        DataDir::open_for(&paths, wanted, has_peers).expect("a data directory");
+        DataDir::open_for(&paths, wanted, ByteCount::mib(1), has_peers).expect("a data directory");
         paths[0].display().to_string()
     }
 }

@@ -6,18 +6,15 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
-
-use super::arguments::Output;
-use super::recover::Recover;
-use super::{Failure, print_line};
 use thalweg_base::ShardId;
+use thalweg_base::failure::Failure;
 use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::{Metadata, MetadataLog};
 use thalweg_log::CopyId;
-use thalweg_server::data_dir::journals::{Nothing, open_journal, unreadable};
-use thalweg_server::data_dir::{self, DataDir};
 use thalweg_shard::Manifest;
+
+use crate::data_dir::DataDir;
+use crate::data_dir::journals::{Nothing, open_journal, unreadable};
 
 /// The differences between a shard's journal and the metadata.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +29,7 @@ pub struct ShardSurvey {
 }
 
 /// Compares each shard but the first with the metadata.
-pub fn survey(dir: &DataDir, metadata: &Metadata) -> Vec<ShardSurvey> {
+pub(super) fn survey(dir: &DataDir, metadata: &Metadata) -> Vec<ShardSurvey> {
     let shards = dir.manifest.shards[1..].iter().filter_map(|shard| {
         // A shard that cannot be read must not prevent the recovery of the others.
         let (journal, _) = open_journal(dir, shard, &mut Nothing).ok()?;
@@ -57,39 +54,28 @@ pub fn survey(dir: &DataDir, metadata: &Metadata) -> Vec<ShardSurvey> {
 }
 
 /// Returns a manifest that lets these shards start although the metadata lacks their positions.
-pub fn accepting(manifest: &Manifest, shards: &[ShardSurvey]) -> Manifest {
+pub(super) fn accepting(manifest: &Manifest, shards: &[ShardSurvey]) -> Manifest {
     let position = |it: &ShardSurvey| Some((it.shard.0, it.lacked?));
     let mut manifest = manifest.clone();
     (manifest.accepted_history).extend(shards.iter().filter_map(position));
     manifest
 }
 
-/// Reports what a start with this metadata would lose and, with `--execute`, allows that start.
-pub fn run(options: &Recover) -> Result<u8, Failure> {
-    let mut dir = data_dir::hold(&options.data_dir)?;
+/// Returns the shards that are newer than the metadata. With `execute`, allows a start with them.
+pub fn accept(dir: &mut DataDir, execute: bool) -> Result<Vec<ShardSurvey>, Failure> {
     let first = &dir.manifest.shards[0];
-    let (mut journal, mut shadow) = open_journal(&dir, first, &mut Nothing)?;
+    let (mut journal, mut shadow) = open_journal(dir, first, &mut Nothing)?;
     let log = MetadataLog::open(&mut journal, &mut shadow);
-    let log = log.map_err(|it| unreadable(&dir, first, &it))?;
-    let mut shards = survey(&dir, log.metadata());
+    let log = log.map_err(|it| unreadable(dir, first, &it))?;
+    let mut shards = survey(dir, log.metadata());
     if dir.manifest.recovery.is_none() {
         check_single_node(log.metadata(), &shards)?;
     }
     shards.retain(|it| it.lacked.is_some());
-    if options.execute && !shards.is_empty() {
+    if execute && !shards.is_empty() {
         dir.rewrite(accepting(&dir.manifest, &shards))?;
     }
-    let unknown: usize = shards.iter().map(|it| it.unknown).sum();
-    let shards = Vec::from_iter(shards.iter().map(|it| it.shard.0));
-    match options.output {
-        Output::Text => print_line(to_text(&shards, unknown, options.execute))?,
-        Output::Json => print_line(json!({
-            "shards": shards,
-            "unknown_to_metadata": unknown,
-            "executed": options.execute,
-        }))?,
-    }
-    Ok(0)
+    Ok(shards)
 }
 
 /// Refuses the cases in which a node without a recovery would still not start.
@@ -110,23 +96,4 @@ fn check_single_node(metadata: &Metadata, shards: &[ShardSurvey]) -> Result<(), 
             newer.shard.0
         ))),
     }
-}
-
-fn to_text(shards: &[u16], unknown: usize, is_executed: bool) -> String {
-    if shards.is_empty() {
-        return "The metadata has all changes that the shards have applied. Nothing was changed."
-            .to_owned();
-    }
-    let next = match is_executed {
-        true => "The next start does so.",
-        false => "Nothing was changed: copy the data directory, and add --execute to proceed.",
-    };
-    format!(
-        "The metadata lacks changes that the shards {shards:?} have applied. A start with it:\n  \
-         deletes the records of {unknown} partitions that it does not know;\n  \
-         has shard 0's partitions as they were in its backup, and uses later offsets again;\n  \
-         may serve the records of a lost topic as those of one that was created on a backup;\n  \
-         applies its own topic configs. Retention and compaction pause for an hour or until a \
-         restart, so that you can correct them.\n{next}"
-    )
 }
