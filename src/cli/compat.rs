@@ -28,6 +28,7 @@ macro_rules! command {
 
 command!(acl, AclCommand);
 command!(balance, Balance);
+command!(doctor, Doctor);
 command!(elect, Elect);
 command!(remove_node, RemoveNode);
 command!(topic, crate::arguments::Topic);

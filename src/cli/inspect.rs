@@ -6,14 +6,12 @@ use clap::Args;
 use serde_json::{Value, json};
 use thalweg_base::NodeId;
 use thalweg_journal::{Index, SegmentFacts, StreamFacts, StreamId};
-use thalweg_log::test_world::{P, World, batch};
 use thalweg_server::data_dir::{self, DataDir};
 use thalweg_server::offline::inspection::{Inspection, ShardJournal, StreamNames};
 use thalweg_server::offline::replicas::{HighWatermark, Replicas, Truncations};
 
 use super::arguments::Output;
 use super::table::Table;
-use super::*;
 use super::{Failure, paths};
 
 pub use thalweg_server::data_dir::journals::Nothing;
@@ -332,6 +330,8 @@ fn truncations_json(all: &Truncations, names: &StreamNames) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+    use thalweg_log::test_world::{P, World, batch};
 
     #[test]
     fn a_truncation_is_reported_by_partition_and_offset() {

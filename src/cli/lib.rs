@@ -173,7 +173,7 @@ fn run(command: Command, connector: &Connector) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options, connector),
         Command::Inspect(options) => inspect::run(&options),
-        Command::Doctor(options) => doctor::run(&options),
+        Command::Doctor(options) => doctor::run(&options, connector),
         Command::Top(options) => top::run(options, connector).map(|()| 0),
         Command::Metrics(command) => monitoring::run(command),
         Command::Completions { shell } => {

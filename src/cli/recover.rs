@@ -218,6 +218,7 @@ fn listed(what: &str, names: &[String]) -> String {
 mod tests {
     use super::*;
     use thalweg_base::{NodeId, ShardId};
+    use thalweg_cluster::lineage::MetadataEnd;
     use thalweg_cluster::roles::{Role, RoleRequest};
     use thalweg_cluster::roster::RosterCommand;
     use thalweg_cluster::{Command, Metadata};

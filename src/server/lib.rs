@@ -6,7 +6,7 @@
 //! May use: `base`, `wire`, `access`, `tls`, `runtime`, `glommio`, `journal`, `log`, `cluster`,
 //! `admin`, `shard`, `client`, `console`. Used by: `cli`.
 //!
-//! Each module uses only those that are listed before it. Start reading at `settings`.
+//! Each module uses only those that are listed before it. Start reading at `startup::run`.
 
 pub mod logs;
 pub mod sockets;
@@ -23,7 +23,9 @@ pub mod bind;
 pub mod security;
 
 pub mod http;
+pub mod startup;
 
+pub mod doctor;
 pub mod offline;
 
 mod compat;

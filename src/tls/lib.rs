@@ -52,6 +52,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-fn wall_time() -> WallMs {
+/// Returns the time of the wall clock, at which certificates must be valid.
+pub fn wall_time() -> WallMs {
     WallMs(jiff::Timestamp::now().as_millisecond())
 }

@@ -35,6 +35,10 @@ const LAYERED: &[Layered] = &[
             ("settings", "values config_file data_dir machine peers"),
             ("security", "config_file data_dir settings"),
             ("http", "settings bind security"),
+            (
+                "doctor",
+                "sockets config_file data_dir machine peers settings security",
+            ),
             ("offline", "data_dir"),
         ],
     },

@@ -4,6 +4,17 @@
 //! manifest. The next startup applies the request as a normal metadata change (`cluster::recover`).
 //! A stale request is ignored.
 
+use thalweg_base::NodeId;
+use thalweg_base::failure::Failure;
+use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
+use thalweg_cluster::quorum_log::BootJournal;
+use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
+use thalweg_journal::StreamId;
+
+use super::accept_metadata::{ShardSurvey, accepting, survey};
+use crate::data_dir::DataDir;
+use crate::data_dir::journals::{Nothing, open_journal, unreadable};
+
 /// A summary of the data that the surviving nodes hold.
 #[derive(Debug)]
 pub struct RecoveryReport {
@@ -203,17 +214,7 @@ impl RecoveryReport {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_base::NodeId;
-    use thalweg_base::failure::Failure;
-    use thalweg_cluster::lineage::{JoinRefusal, MetadataEnd};
-    use thalweg_cluster::quorum_log::BootJournal;
-    use thalweg_cluster::{Metadata, MetadataLog, QuorumLog, Recovery, Remains};
-    use thalweg_journal::StreamId;
-
-    use super::accept_metadata::{ShardSurvey, accepting, survey};
     use super::*;
-    use crate::data_dir::DataDir;
-    use crate::data_dir::journals::{Nothing, open_journal, unreadable};
 
     #[test]
     fn a_survivor_joins_none_whose_log_ends_before_its_committed_changes() {

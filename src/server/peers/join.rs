@@ -1,6 +1,6 @@
 //! `--join` and `--peer-address`: a node of a cluster that has no list of the others.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::{PeerList, Peers, VOTERS, bootstrap};
 use crate::data_dir::{self, DataDir};
+use crate::sockets;
 
 pub(super) const JOIN: &str = "peer.join";
 pub(super) const ADDRESS: &str = "peer.address";
@@ -27,7 +28,7 @@ const NOTICE_WAIT: Duration = Duration::from_secs(3);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-const RESPONSE_BYTES_MAX: u32 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Resolves a node that has `--join` or `--peer-address`, or once had `--join`. Returns `None` if
 /// a list of nodes applies instead, or the node is standalone.
@@ -212,16 +213,5 @@ fn exchange(seed: &HostPort, frame: &[u8]) -> io::Result<Vec<u8>> {
         stream =
             stream.or_else(|_: io::Error| TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT));
     }
-    let mut stream = stream?;
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.write_all(frame)?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length);
-    if length > RESPONSE_BYTES_MAX {
-        return Err(ErrorKind::InvalidData.into());
-    }
-    let mut response = vec![0; length as usize];
-    stream.read_exact(&mut response)?;
-    Ok(response)
+    sockets::exchange(stream?, frame, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX)
 }

@@ -121,7 +121,7 @@ pub fn resolve_for(
         DataDirState::Clustered => is_secured(broker),
         DataDirState::Other => false,
     };
-    let read = |list: &str| {
+    let read = |list: &str| -> Result<PeerList, String> {
         let may_lack_secret = !is_flag && data != DataDirState::Other;
         let list = PeerList::read(list, broker, node, may_lack_secret)?;
         // The flag overrides the file, and with it the file's controller listener.

@@ -17,8 +17,7 @@ use std::time::{Duration, Instant};
 
 use thalweg_access::audit::{AuditEvent, AuditKind, AuditSink};
 use thalweg_base::{Metric, Reading, WallMs};
-
-use super::now;
+use thalweg_tls::wall_time;
 
 const QUEUED_EVENTS_MAX: usize = 16_384;
 const EVENTS_PER_WRITE_MAX: usize = 1_024;
@@ -176,7 +175,7 @@ impl Writer {
         let lost = self.lost.load(Ordering::Relaxed);
         if lost > self.reported {
             let count = lost - self.reported;
-            push_line(&mut self.lines, now(), r#""event":"lost""#, count);
+            push_line(&mut self.lines, wall_time(), r#""event":"lost""#, count);
         }
         if self.lines.is_empty() {
             return;

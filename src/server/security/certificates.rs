@@ -12,10 +12,9 @@ use thalweg_base::failure::Failure;
 use thalweg_base::{Metric, Reading, WallMs};
 use thalweg_runtime::TlsProvider;
 use thalweg_tls::rustls::{self, ServerConnection};
-use thalweg_tls::{CertificateInfo, ClientAuth, ServerTls, TlsSettings};
+use thalweg_tls::{CertificateInfo, ClientAuth, ServerTls, TlsSettings, wall_time};
 
 use super::keys::Keys;
-use super::now;
 use crate::config_file::KeyPositions;
 use crate::settings::listeners;
 
@@ -86,7 +85,10 @@ pub fn check_certificates(broker: &BrokerConfig) -> Result<Vec<CertificateCheck>
         let loaded = has_tls.then(|| Certificates::load(keys, listener))?;
         Some(CertificateCheck {
             listener: listener.name.clone(),
-            problems: loaded.iter().flat_map(|it| it.problems(now())).collect(),
+            problems: loaded
+                .iter()
+                .flat_map(|it| it.problems(wall_time()))
+                .collect(),
             certificate: loaded.map(|it| it.current().certificate.clone()),
         })
     });
@@ -226,7 +228,7 @@ pub(super) fn watch(all: &[Arc<Certificates>]) -> std::io::Result<()> {
     let run = move || {
         loop {
             std::thread::sleep(POLL_INTERVAL);
-            watches.iter_mut().for_each(|watch| watch.poll(now()));
+            watches.iter_mut().for_each(|watch| watch.poll(wall_time()));
         }
     };
     let thread = std::thread::Builder::new().name("certificates".to_owned());

@@ -28,10 +28,11 @@ use std::sync::Arc;
 use thalweg_access::audit::AuditSink;
 use thalweg_access::mapping::MappingRules;
 use thalweg_admin::{BrokerConfig, ListenAt};
+use thalweg_base::Reading;
 use thalweg_base::failure::Failure;
-use thalweg_base::{Reading, WallMs};
 use thalweg_runtime::TlsProfile;
 use thalweg_shard::{ClusterConfig, ListenerSecurity, Manifest, SecurityConfig};
+use thalweg_tls::wall_time;
 
 use crate::data_dir;
 use crate::settings::Settings;
@@ -184,7 +185,10 @@ impl Security {
 
     /// Returns the metrics of the certificates and the audit log.
     pub fn readings(&self) -> Vec<Reading> {
-        let certificates = self.certificates.iter().flat_map(|it| it.readings(now()));
+        let certificates = self
+            .certificates
+            .iter()
+            .flat_map(|it| it.readings(wall_time()));
         let audit = self.audit.iter().map(|audit| audit.reading());
         certificates.chain(audit).collect()
     }
@@ -195,10 +199,6 @@ impl Security {
             audit.close();
         }
     }
-}
-
-fn now() -> WallMs {
-    WallMs(jiff::Timestamp::now().as_millisecond())
 }
 
 #[cfg(test)]

@@ -246,10 +246,10 @@ fn changed_files_are_loaded_once_stable_unless_clients_would_refuse_them() {
     let pem = |issued: Issued| issued.key_pem + &issued.certificate_pem;
     let mut check = |content: String, polls: usize, subject: &str, is_refused: u64| {
         scratch.write("keys.pem", &content);
-        (0..polls).for_each(|_| watch.poll(now()));
+        (0..polls).for_each(|_| watch.poll(wall_time()));
 
         assert_eq!(certificates.current().certificate.subject, subject);
-        let [_, refused] = certificates.readings(now());
+        let [_, refused] = certificates.readings(wall_time());
         assert_eq!(
             format!("{:?}", refused.value),
             format!("Whole({is_refused})")
@@ -278,7 +278,7 @@ fn the_trust_store_is_reloaded_while_the_key_store_is_invalid() {
 
     scratch.write("keys.pem", "no key");
     scratch.write("ca.pem", &Authority::new("next CA").certificate_pem());
-    (0..2).for_each(|_| watch.poll(now()));
+    (0..2).for_each(|_| watch.poll(wall_time()));
 
     let new = certificates.current();
     assert!(!Arc::ptr_eq(&old.config, &new.config));

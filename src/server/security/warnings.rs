@@ -8,10 +8,11 @@ use thalweg_access::sasl::Mechanism;
 use thalweg_admin::BrokerConfig;
 use thalweg_base::address::HostPort;
 use thalweg_shard::Listener;
+use thalweg_tls::wall_time;
 
 use super::keys::{Keys, value};
 use super::users::USERS_FILE;
-use super::{Security, now, oauth};
+use super::{Security, oauth};
 use crate::config_file::guards;
 use crate::config_file::image_security::JAAS_FILE;
 
@@ -31,7 +32,7 @@ impl Security {
             thalweg_base::warn!("{warning}");
         }
         for certificates in &self.certificates {
-            certificates.warn_of_problems(now());
+            certificates.warn_of_problems(wall_time());
         }
     }
 

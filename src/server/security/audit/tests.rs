@@ -66,7 +66,7 @@ fn a_full_queue_drops_events_and_the_log_says_how_many() {
     let (log, writer, queue) = AuditLog::new(Path::new(&path), 2).expect("a file");
 
     for user in 0..5 {
-        log.record(now(), event(AuditKind::Login, &user.to_string()));
+        log.record(wall_time(), event(AuditKind::Login, &user.to_string()));
     }
     log.record_lost(10);
     drop(log);
@@ -80,15 +80,15 @@ fn the_log_follows_a_rotation_and_counts_what_it_could_not_write() {
     let scratch = Scratch::new("audit-rotation");
     let (path, rotated) = (scratch.path("audit.log"), scratch.path("audit.log.1"));
     let log = AuditLog::open(Path::new(&path)).expect("a file");
-    log.record(now(), event(AuditKind::Login, "a"));
+    log.record(wall_time(), event(AuditKind::Login, "a"));
     wait_until("the first line", || !lines(&path).is_empty());
 
     std::fs::rename(&path, &rotated).expect("ours");
     std::fs::create_dir(&path).expect("an obstacle");
-    log.record(now(), event(AuditKind::Denied, "b"));
+    log.record(wall_time(), event(AuditKind::Denied, "b"));
     wait_until("the loss", || log.lost.load(Ordering::Relaxed) == 1);
     std::fs::remove_dir(&path).expect("ours");
-    log.record(now(), event(AuditKind::Admin, "c"));
+    log.record(wall_time(), event(AuditKind::Admin, "c"));
     log.close();
 
     assert_eq!(lines(&rotated), ["login 1"]);

@@ -1,12 +1,13 @@
 //! What `--config` adds to the checks: the file's listeners, and its guards that are not enforced.
 
-use super::finding::{Finding, State};
-use crate::Failure;
-use crate::client::address_of;
 use thalweg_admin::{BrokerConfig, ListenAt};
-use thalweg_server::config_file::{self, KeyPositions, guards};
-use thalweg_server::peers::separate;
-use thalweg_server::settings::listeners;
+use thalweg_base::failure::Failure;
+use thalweg_client::address_of;
+
+use super::finding::Finding;
+use crate::config_file::{self, KeyPositions, guards};
+use crate::peers::separate;
+use crate::settings::listeners;
 
 /// The content of `--config`. Without that flag it is empty.
 #[derive(Default)]
@@ -46,6 +47,6 @@ impl ConfigFile {
     /// Repeats the start's warnings about guards.
     pub fn check_guards(&self) -> impl Iterator<Item = Finding> {
         let warnings = self.notes.iter().filter(|note| guards::is_warning(note));
-        warnings.map(|note| Finding::ok("security", "guard", note).flag(State::Advice, [""; 0]))
+        warnings.map(|note| Finding::ok("security", "guard", note).advice([""; 0]))
     }
 }

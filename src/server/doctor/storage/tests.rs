@@ -1,6 +1,7 @@
 //! Tests of the storage checks, on synthetic probe results.
 
 use super::*;
+use crate::doctor::finding::State;
 
 /// Returns the probe result of a healthy directory, changed by `modify`.
 fn directory(modify: impl Fn(&mut DirectoryFinding)) -> DirectoryFinding {

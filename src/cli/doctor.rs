@@ -1,34 +1,23 @@
 //! `thalweg doctor`: checks the machine, data directory and addresses against a broker's needs.
 //!
 //! Only `--accept-clock` changes anything; the temporary file that probes the file system is
-//! removed at once. `machine` and `storage` evaluate the results of `runtime::probe`; `address`,
-//! `pacing`, `peers` and `clocks` open connections.
+//! removed at once. The checks are in `thalweg_server::doctor`.
 
-mod address;
-mod certificates;
-mod clock;
-mod clocks;
-mod config;
-mod finding;
-mod machine;
-mod pacing;
-mod peer_lists;
-mod peers;
-mod storage;
-
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::ArgPredicate;
 use serde_json::json;
-
-use self::config::{Addresses, ConfigFile};
-use self::finding::{Finding, State};
-use self::peers::PeerFlags;
-use super::arguments::Output;
-use super::{Failure, has_colours, paths};
+use thalweg_client::Connector;
 use thalweg_runtime::probe;
 use thalweg_server::data_dir;
+use thalweg_server::doctor::config::{Addresses, ConfigFile};
+use thalweg_server::doctor::finding::{Finding, State};
+use thalweg_server::doctor::peers::{self, PeerOverrides};
+use thalweg_server::doctor::{address, certificates, machine, pacing, storage};
+
+use super::arguments::Output;
+use super::{Failure, has_colours, paths};
 
 /// Flags of `doctor`. Flags shared with `serve` mean the same.
 #[derive(Args, Clone, Debug)]
@@ -77,33 +66,79 @@ pub struct Doctor {
     pub output: Output,
 }
 
+/// The cluster flags of `doctor`, which mirror those of `serve`.
+#[derive(Args, Clone, Debug)]
+#[non_exhaustive]
+pub struct PeerFlags {
+    /// The cluster's nodes, as given to 'serve --peers'; each is resolved and contacted.
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub peers: Option<String>,
+    /// This node's id in --peers; the node need not be running.
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<u16>,
+    /// File with the secret shared by the nodes in --peers.
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    pub peer_secret_file: Option<PathBuf>,
+    /// The broker's configuration file, for its listeners, peers and security. Flags override it.
+    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
+    pub config: Option<PathBuf>,
+}
+
 /// Runs all checks and prints the findings. Returns 1 if any is a problem, otherwise 0.
-pub fn run(options: &Doctor) -> Result<u8, Failure> {
+pub fn run(options: &Doctor, connector: &Connector) -> Result<u8, Failure> {
     if options.accept_clock {
-        return clock::accept(options);
+        return accept_clock(options);
     }
     let mut findings = machine::check_all(options.cores);
-    findings.extend(
-        options
-            .data_dir
-            .iter()
-            .flat_map(|it| storage::check_all(it)),
-    );
+    for directory in &options.data_dir {
+        findings.extend(storage::check_all(directory));
+    }
     findings.extend(options.metrics.as_deref().map(pacing::check).transpose()?);
     let file = ConfigFile::read(options.cluster.config.as_deref())?;
     let (listeners, ports) = (listeners(options, &file)?, ports(options, &file));
     for (listen, advertise) in &listeners {
-        findings.extend(address::check(listen, advertise.as_deref(), ports)?);
+        let advertise = advertise.as_deref();
+        findings.extend(address::check(connector, listen, advertise, ports)?);
     }
     let first = listeners.first().map_or("", |(listen, _)| listen);
-    findings.extend(peers::check(&options.cluster, first)?);
+    let overrides = PeerOverrides {
+        peers: options.cluster.peers.as_deref(),
+        node_id: options.cluster.node_id,
+        secret_file: options.cluster.peer_secret_file.as_deref(),
+    };
+    findings.extend(peers::check(connector, overrides, &file.broker, first)?);
     findings.extend(file.check_guards());
-    findings.extend(certificates::check(options.cluster.config.as_deref())?);
+    findings.extend(certificates::check(&file.broker)?);
     match options.output {
         Output::Text => print_text(&findings),
         Output::Json => println!("{}", to_json(&findings)),
     }
     Ok(u8::from(count(&findings, State::Problem) > 0))
+}
+
+/// Resumes time-based retention after the wall clock jumped forward.
+///
+/// The current time is written to a stopped broker's manifest. The next startup trusts it as if the
+/// broker had observed it. The operation is therefore idempotent, and a later jump pauses retention
+/// again.
+fn accept_clock(options: &Doctor) -> Result<u8, Failure> {
+    let mut dir = data_dir::hold_all(&options.data_dir)?;
+    let now = thalweg_tls::wall_time();
+    if now.0 < 0 {
+        return Err(Failure::failed("the clock is before 1970; set it first"));
+    }
+    let mut manifest = dir.manifest.clone();
+    manifest.clock_accepted = Some(now);
+    dir.rewrite(manifest)?;
+    match options.output {
+        Output::Text => println!(
+            "The clock is accepted as of now ({} ms since 1970). From the next start on \
+             retention uses it, and deletes what is older than the topics allow.",
+            now.0
+        ),
+        Output::Json => println!("{}", json!({ "clock_accepted_ms": now.0 })),
+    }
+    Ok(0)
 }
 
 /// Returns the listeners to check: `--listen`, or else the file's. `--advertise` is for the first.
@@ -150,26 +185,58 @@ fn print_text(findings: &[Finding]) {
             area = finding.area;
             println!("{area}");
         }
-        println!("{}", finding.to_text(width, colours));
+        println!("{}", to_text(finding, width, colours));
     }
-    let (problems, advice) = (
-        count(findings, State::Problem),
-        count(findings, State::Advice),
-    );
+    let problems = count(findings, State::Problem);
+    let advice = count(findings, State::Advice);
     println!("Problems: {problems}. Advice: {advice}. Nothing was changed.");
 }
 
+fn to_text(finding: &Finding, width: usize, colours: bool) -> String {
+    let name = format!("{:<7}", finding.state.name());
+    let name = match finding.state {
+        _ if !colours => name,
+        State::Ok => format!("\x1b[32m{name}\x1b[0m"),
+        State::Advice => format!("\x1b[33m{name}\x1b[0m"),
+        State::Problem => format!("\x1b[1;31m{name}\x1b[0m"),
+    };
+    let mut text = format!("  {name}  {:<width$}  {}", finding.what, finding.found);
+    for fix in &finding.fixes {
+        text.push_str(&format!("\n           {:<width$}  $ {fix}", ""));
+    }
+    text
+}
+
 fn to_json(findings: &[Finding]) -> serde_json::Value {
+    let all = findings.iter().map(|finding| {
+        json!({
+            "area": finding.area,
+            "what": finding.what,
+            "state": finding.state.name(),
+            "found": finding.found,
+            "fixes": finding.fixes,
+        })
+    });
     json!({
         "problems": count(findings, State::Problem),
         "advice": count(findings, State::Advice),
-        "findings": findings.iter().map(Finding::to_json).collect::<Vec<_>>(),
+        "findings": all.collect::<Vec<_>>(),
     })
 }
 
-/// Returns `path` if it is a directory, or else its nearest existing ancestor.
-fn nearest(path: &Path) -> PathBuf {
-    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let there = path.ancestors().find(|above| above.is_dir());
-    there.unwrap_or(Path::new("/")).to_owned()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_shows_its_fixes_below_it_and_colours_only_if_enabled() {
+        let finding = Finding::ok("machine", "swap", "/swap is in use").advice(["sudo swapoff -a"]);
+
+        let plain = to_text(&finding, 6, false);
+        assert_eq!(
+            plain,
+            "  advice   swap    /swap is in use\n                   $ sudo swapoff -a"
+        );
+        assert!(to_text(&finding, 6, true).contains("\x1b[33madvice"));
+    }
 }

@@ -1,31 +1,23 @@
 //! Checks the key, chain, advertised name and expiry of each TLS listener in `--config`.
 
-use std::path::Path;
-
-use super::finding::{Finding, State};
-use crate::Failure;
 use thalweg_admin::BrokerConfig;
 use thalweg_base::WallMs;
-use thalweg_server::config_file;
-use thalweg_server::security::{CertificateCheck, check_certificates};
+use thalweg_base::failure::Failure;
+
+use super::finding::Finding;
+use crate::security::{CertificateCheck, check_certificates};
 
 const AREA: &str = "security";
 const WHAT: &str = "certificate";
 const DAY_MS: i64 = 86_400_000;
 const RENEW: &str = "thalweg secure renew    # if 'thalweg secure init' has made it";
 
-/// Checks the TLS listeners of a configuration file, if there is one.
+/// Checks the TLS listeners of a configuration.
 ///
 /// # Errors
-/// The file or its listeners are invalid.
-pub fn check(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
-    let Some(path) = config else {
-        return Ok(Vec::new());
-    };
-    let mut broker = BrokerConfig::default();
-    config_file::read(path, false, &mut broker)?;
-    let now = WallMs(jiff::Timestamp::now().as_millisecond());
-    let checks = check_certificates(&broker)?;
+/// The listeners are invalid.
+pub fn check(broker: &BrokerConfig) -> Result<Vec<Finding>, Failure> {
+    let (checks, now) = (check_certificates(broker)?, thalweg_tls::wall_time());
     Ok(checks.iter().map(|check| finding(check, now)).collect())
 }
 
@@ -34,7 +26,7 @@ fn finding(check: &CertificateCheck, now: WallMs) -> Finding {
         |text: &str| Finding::ok(AREA, WHAT, format!("listener {}: {text}", check.listener));
     let certificate = match &check.certificate {
         Ok(certificate) => certificate,
-        Err(why) => return found(why).flag(State::Problem, [""; 0]),
+        Err(why) => return found(why).problem([""; 0]),
     };
     if check.problems.is_empty() {
         let days = (certificate.not_after.0 - now.0) / DAY_MS;
@@ -45,9 +37,10 @@ fn finding(check: &CertificateCheck, now: WallMs) -> Finding {
     }
     // The remaining problems are a near expiry, and chains that some clients still accept.
     let lacks_name = check.problems.len() > certificate.problems(&[], now).len();
-    let state = match lacks_name || !certificate.is_valid_at(now) {
-        true => State::Problem,
-        false => State::Advice,
-    };
-    found(&check.problems.join("; ")).flag(state, (!lacks_name).then_some(RENEW))
+    let finding = found(&check.problems.join("; "));
+    let fix = (!lacks_name).then_some(RENEW);
+    match lacks_name || !certificate.is_valid_at(now) {
+        true => finding.problem(fix),
+        false => finding.advice(fix),
+    }
 }

@@ -3,28 +3,27 @@
 //! The check starts the peer handshake and disconnects after the response, which proves the secret
 //! without revealing it.
 
-use std::io::{Error, ErrorKind, Read, Write};
+use std::io::{Error, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
-use clap::Args;
+use thalweg_admin::BrokerConfig;
+use thalweg_base::NodeId;
+use thalweg_base::address::HostPort;
+use thalweg_base::failure::Failure;
+use thalweg_client::{Connector, address_of, text};
+use thalweg_shard::{HandshakeProbe, OWN_SOFTWARE, Peer, ProbeResult};
+use thalweg_wire::client;
+use thalweg_wire::messages::ApiVersionsRequest;
 use uuid::Uuid;
 
 use super::clocks;
 use super::finding::{Finding, State};
 use super::peer_lists::differences;
-use crate::client::{address_of, text};
-use crate::{Failure, paths};
-use thalweg_admin::BrokerConfig;
-use thalweg_base::NodeId;
-use thalweg_base::address::HostPort;
-use thalweg_server::config_file;
-use thalweg_server::peers;
-use thalweg_shard::{HandshakeProbe, OWN_SOFTWARE, Peer, ProbeResult};
-use thalweg_wire::client;
-use thalweg_wire::messages::ApiVersionsRequest;
+use crate::peers::{self, Secrets};
+use crate::sockets::exchange;
 
 const AREA: &str = "cluster";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,21 +31,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a handshake response (proof and peer list) or an ApiVersions response.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// The cluster flags of `doctor`, which mirror those of `serve`.
-#[derive(Args, Clone, Debug)]
-pub struct PeerFlags {
-    /// The cluster's nodes, as given to 'serve --peers'; each is resolved and contacted.
-    #[arg(long, value_name = "HOST:PORT,...")]
-    pub peers: Option<String>,
-    /// This node's id in --peers; the node need not be running.
-    #[arg(long, value_name = "N")]
+/// The settings that override those of the configuration file.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerOverrides<'a> {
+    pub peers: Option<&'a str>,
     pub node_id: Option<u16>,
-    /// File with the secret shared by the nodes in --peers.
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    pub peer_secret_file: Option<PathBuf>,
-    /// The broker's configuration file, for its listeners, peers and security. Flags override it.
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    pub config: Option<PathBuf>,
+    pub secret_file: Option<&'a Path>,
 }
 
 /// The peer settings, from flags or the configuration file.
@@ -56,23 +46,25 @@ struct PeerSettings {
     secret_file: Option<String>,
     /// Whether the configuration file declares all listeners PLAINTEXT and names no secret.
     needs_no_secret: bool,
-    broker: BrokerConfig,
 }
 
 /// Checks all configured peers, if any. `listen` is this node's client address, or empty.
 ///
 /// # Errors
-/// The peer list or the configuration file is invalid.
-pub fn check(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
-    let Some(settings) = PeerSettings::resolve(flags)? else {
+/// The peer list is invalid.
+pub fn check(
+    connector: &Connector,
+    flags: PeerOverrides<'_>,
+    broker: &BrokerConfig,
+    listen: &str,
+) -> Result<Vec<Finding>, Failure> {
+    let Some(settings) = PeerSettings::resolve(flags, broker)? else {
         return Ok(Vec::new());
     };
     let file = settings.secret_file.as_deref();
     let read = peers::secrets(file, &settings.peers);
-    let (mut findings, secrets) = match read.and_then(|it| it.at_stage(&settings.broker)) {
-        Err(_) if settings.needs_no_secret => {
-            (vec![unprotected()], Some(peers::Secrets::default()))
-        }
+    let (mut findings, secrets) = match read.and_then(|it| it.at_stage(broker)) {
+        Err(_) if settings.needs_no_secret => (vec![unprotected()], Some(Secrets::default())),
         Ok(secrets) => (
             file.map(secret_permissions).into_iter().collect(),
             Some(secrets),
@@ -80,10 +72,8 @@ pub fn check(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
         Err(why) => (vec![no_secret(&why, file)], None),
     };
     let open = secrets.as_ref().filter(|it| it.accepts_none());
-    findings.extend(open.and_then(peers::Secrets::warning).map(|why| Finding {
-        state: State::Advice,
-        ..Finding::ok(AREA, "secret", why)
-    }));
+    let warning = open.and_then(Secrets::warning);
+    findings.extend(warning.map(|why| Finding::ok(AREA, "secret", why).advice([""; 0])));
     for peer in &settings.peers {
         let is_local = settings.local == Some(peer.node);
         findings.push(match probe_peer(&settings, peer, secrets.as_ref()) {
@@ -95,24 +85,19 @@ pub fn check(flags: &PeerFlags, listen: &str) -> Result<Vec<Finding>, Failure> {
         });
     }
     if !listen.is_empty() {
-        findings.extend(clocks::check(AREA, listen));
+        findings.extend(clocks::check(connector, AREA, listen));
     }
     Ok(findings)
 }
 
 impl PeerSettings {
-    fn resolve(flags: &PeerFlags) -> Result<Option<Self>, Failure> {
-        let mut broker = BrokerConfig::default();
-        if let Some(path) = &flags.config {
-            config_file::read(path, false, &mut broker)?;
-        }
+    fn resolve(flags: PeerOverrides<'_>, broker: &BrokerConfig) -> Result<Option<Self>, Failure> {
         let number = broker.number("node.id");
         let number = number.and_then(|number| u16::try_from(number).ok());
         let local = flags.node_id.or(number).map(NodeId);
-        let list = match (&flags.peers, broker.given(peers::VOTERS)) {
-            (Some(list), _) => Some(list.clone()),
-            (None, Some(voters)) => Some(voters.to_owned()),
-            (None, None) => peers::bootstrap::voters(&broker, local).map_err(Failure::config)?,
+        let list = match flags.peers.or(broker.given(peers::VOTERS)) {
+            Some(list) => Some(list.to_owned()),
+            None => peers::bootstrap::voters(broker, local).map_err(Failure::config)?,
         };
         // A single voter has no other to check.
         let Some(list) = list.filter(|list| flags.peers.is_some() || list.contains(',')) else {
@@ -123,16 +108,14 @@ impl PeerSettings {
         let list = list.map_err(|why| Failure::usage(format!("--peers: {why}")))?;
         let is_listed = |node| list.iter().any(|peer| peer.node == node);
         let local = local.map(|local| local.or_by_broker_id(is_listed));
-        let file = flags.peer_secret_file.as_ref();
-        let file = file.map(|path| path.display().to_string());
+        let file = flags.secret_file.map(|path| path.display().to_string());
         Ok(Some(Self {
             peers: list,
             local,
             needs_no_secret: flags.peers.is_none()
                 && file.is_none()
-                && peers::needs_no_secret(&broker),
+                && peers::needs_no_secret(broker),
             secret_file: file.or(broker.given("peer.secret.file").map(str::to_owned)),
-            broker,
         }))
     }
 
@@ -160,7 +143,7 @@ fn secret_permissions(file: &str) -> Finding {
         _ => finding(format!(
             "others can read or change {file} (mode {mode:o}), and with it join the cluster"
         ))
-        .flag(State::Advice, [format!("chmod {allowed:o} {file}")]),
+        .advice([format!("chmod {allowed:o} {file}")]),
     }
 }
 
@@ -177,10 +160,8 @@ fn unprotected() -> Finding {
 fn no_secret(why: &str, file: Option<&str>) -> Finding {
     let file = file.unwrap_or("/etc/thalweg/secret");
     let make = format!("(umask 077; head -c 32 /dev/urandom | base64 >{file})");
-    Finding::ok(AREA, "secret", why).flag(
-        State::Problem,
-        [format!("{make}    # once; then copy it to every node")],
-    )
+    Finding::ok(AREA, "secret", why)
+        .problem([format!("{make}    # once; then copy it to every node")])
 }
 
 /// The facts that a successful handshake has verified.
@@ -217,24 +198,22 @@ enum PeerProblem {
 fn probe_peer(
     settings: &PeerSettings,
     peer: &Peer,
-    secrets: Option<&peers::Secrets>,
+    secrets: Option<&Secrets>,
 ) -> Result<Verified, PeerProblem> {
     let (host, port) = (peer.host.clone(), peer.port);
     let addresses = HostPort { host, port }.resolve();
     let addresses = addresses.map_err(PeerProblem::Unresolved)?;
-    let mut stream = connect(&addresses)?;
+    let stream = connect(&addresses)?;
     let from = settings.other_than(peer.node);
     let probe = HandshakeProbe::new(from, peer.node, Uuid::new_v4().as_u128());
     let secret = secrets.map(|secrets| &secrets.own[..]);
     let frame = probe.frame_for_peers(secret.unwrap_or_default());
-    let response = exchange(&mut stream, &frame).map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
-            if serves_clients(&addresses) {
-                PeerProblem::ClientPort
-            } else {
-                PeerProblem::Refused(from)
-            }
-        }
+    let response = exchange(stream, &frame, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX);
+    let response = response.map_err(|error| match error.kind() {
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => match serves_clients(&addresses) {
+            true => PeerProblem::ClientPort,
+            false => PeerProblem::Refused(from),
+        },
         _ => PeerProblem::Foreign,
     })?;
     let other = secrets.and_then(|secrets| secrets.other.as_deref());
@@ -273,10 +252,10 @@ fn serves_clients(addresses: &[SocketAddr]) -> bool {
         .with_client_software_name(text(OWN_SOFTWARE))
         .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
     let request = client::encode(&request, 3, ID, "thalweg-cli");
-    let (Ok(request), Ok(mut stream)) = (request, connect(addresses)) else {
+    let (Ok(request), Ok(stream)) = (request, connect(addresses)) else {
         return false;
     };
-    exchange(&mut stream, &request)
+    exchange(stream, &request, RESPONSE_TIMEOUT, RESPONSE_BYTES_MAX)
         .is_ok_and(|response| client::correlation_id(&response) == Some(ID))
 }
 
@@ -297,80 +276,53 @@ fn connect(addresses: &[SocketAddr]) -> Result<TcpStream, PeerProblem> {
     Err(first.unwrap_or_else(|| PeerProblem::Unresolved(ErrorKind::NotFound.into())))
 }
 
-/// Sends a frame and reads one.
-fn exchange(stream: &mut TcpStream, frame: &[u8]) -> std::io::Result<Vec<u8>> {
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.write_all(frame)?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > RESPONSE_BYTES_MAX {
-        return Err(ErrorKind::InvalidData.into());
-    }
-    let mut response = vec![0; length];
-    stream.read_exact(&mut response)?;
-    Ok(response)
-}
-
 fn finding(peer: &Peer, result: Result<Verified, PeerProblem>) -> Finding {
-    let (node, at) = (peer.node.0, address_of(&peer.host, peer.port));
-    let report = |found: String| Finding::ok(AREA, "peer", format!("node {node}, {at}: {found}"));
+    let (node, host, port) = (peer.node.0, &peer.host, peer.port);
+    let at = address_of(host, port);
+    let report = |found: &str| Finding::ok(AREA, "peer", format!("node {node}, {at}: {found}"));
     let problem = match result {
-        Ok(Verified::Node) => return report("it answers".to_owned()),
-        Ok(Verified::Secret) => return report("it answers, and has the same secret".to_owned()),
+        Ok(Verified::Node) => return report("it answers"),
+        Ok(Verified::Secret) => return report("it answers, and has the same secret"),
         Err(problem) => problem,
     };
-    let fix = "thalweg serve --peers LIST --node-id N    # the same list on all";
-    let other_list = |found| report(found).flag(State::Problem, [fix]);
-    let listens = format!(
-        "sudo ss -ltnp 'sport = :{}'    # on that node: shows the process",
-        peer.port
-    );
+    let same_list = "thalweg serve --peers LIST --node-id N    # the same list on all";
+    let listens = format!("sudo ss -ltnp 'sport = :{port}'    # on that node: shows the process");
     match problem {
-        PeerProblem::Unresolved(error) => report(error.to_string()).flag(
-            State::Problem,
-            [format!(
-                "getent hosts {}    # shows how it resolves here",
-                peer.host
-            )],
-        ),
-        PeerProblem::Closed(address) => report(format!(
-            "{address} is closed: the node does not run, or listens elsewhere"
-        ))
-        .flag(State::Advice, [listens]),
-        PeerProblem::Unreachable(address, error) => {
-            let open = format!("sudo ufw allow {}/tcp    # on that node", peer.port);
-            report(format!("{address} cannot be reached: {error}")).flag(State::Problem, [open])
+        PeerProblem::Unresolved(error) => {
+            let fix = format!("getent hosts {host}    # shows how it resolves here");
+            report(&error.to_string()).problem([fix])
         }
-        PeerProblem::Refused(from) => other_list(format!(
-            "it refuses node {}: it has another list of nodes, or a different node id",
-            from.0
-        )),
+        PeerProblem::Closed(address) => {
+            let found = format!("{address} is closed: the node does not run, or listens elsewhere");
+            report(&found).advice([listens])
+        }
+        PeerProblem::Unreachable(address, error) => {
+            let open = format!("sudo ufw allow {port}/tcp    # on that node");
+            report(&format!("{address} cannot be reached: {error}")).problem([open])
+        }
+        PeerProblem::Refused(NodeId(from)) => report(&format!(
+            "it refuses node {from}: it has another list of nodes, or a different node id"
+        ))
+        .problem([same_list]),
         PeerProblem::OtherList(entries) => {
-            other_list(format!("it runs with another list: {}", entries.join("; ")))
+            let found = format!("it runs with another list: {}", entries.join("; "));
+            report(&found).problem([same_list])
         }
         PeerProblem::ClientPort => {
-            let found = "this seems not to be a port for peers: it serves Kafka clients";
             let fix = "thalweg doctor --peers LIST    # the nodes' --peers, not their --listen";
-            report(found.to_owned()).flag(State::Problem, [fix.to_owned()])
+            report("this seems not to be a port for peers: it serves Kafka clients").problem([fix])
         }
         PeerProblem::SecretNotGiven => {
             let fix = "thalweg doctor --peers LIST --peer-secret-file FILE    # the nodes' file";
-            report("it has a secret, and none was given here".to_owned())
-                .flag(State::Problem, [fix.to_owned()])
+            report("it has a secret, and none was given here").problem([fix])
         }
         PeerProblem::NoSecret => {
             let fix = "thalweg serve --peers LIST --peer-secret-file FILE    # on all, or on none";
-            report("it has no secret, and one was given here".to_owned())
-                .flag(State::Problem, [fix.to_owned()])
+            report("it has no secret, and one was given here").problem([fix])
         }
-        PeerProblem::Foreign => report("something other than this node answers".to_owned())
-            .flag(State::Problem, [listens]),
-        PeerProblem::OtherSecret => report("it has another secret".to_owned()).flag(
-            State::Problem,
-            ["sha256sum FILE    # on both; then copy one to the other".to_owned()],
-        ),
+        PeerProblem::Foreign => report("something other than this node answers").problem([listens]),
+        PeerProblem::OtherSecret => report("it has another secret")
+            .problem(["sha256sum FILE    # on both; then copy one to the other"]),
     }
 }
 
@@ -394,13 +346,14 @@ mod tests {
                  listener.security.protocol.map=C:{protocol}\n"
             );
             std::fs::write(&file, text).expect("a file");
-            let flags = PeerFlags {
+            let flags = PeerOverrides {
                 peers: None,
                 node_id: Some(1),
-                peer_secret_file: None,
-                config: Some(file.clone()),
+                secret_file: None,
             };
-            let findings = check(&flags, &format!("127.0.0.1:{listen}")).expect("findings");
+            let config = crate::doctor::config::ConfigFile::read(Some(&file)).expect("valid");
+            let (connector, listen) = (Connector::plaintext(), format!("127.0.0.1:{listen}"));
+            let findings = check(&connector, flags, &config.broker, &listen).expect("findings");
             let secret = findings.iter().find(|it| it.what == "secret");
             secret.map(|it| it.state)
         };

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use super::finding::{Finding, State};
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{LOCKED_MEMORY_BYTES_MIN, OPEN_FILES_MIN};
 use thalweg_runtime::probe::{self, HostFinding, Limit, Memory, Processors, Refused};
-use thalweg_server::machine::driver::FALLBACK_WARNING;
-use thalweg_server::machine::memory::{MEMORY_BYTES_MIN, MemoryBudget, check_minimum};
-use thalweg_server::machine::requirements::OPEN_FILES_RECOMMENDED;
+
+use super::finding::Finding;
+use crate::machine::driver::FALLBACK_WARNING;
+use crate::machine::memory::{MEMORY_BYTES_MIN, MemoryBudget, check_minimum};
+use crate::machine::requirements::OPEN_FILES_RECOMMENDED;
 
 const AREA: &str = "machine";
 /// The oldest kernel with all io_uring features that the broker uses.
@@ -45,37 +46,22 @@ pub fn check_all(cores: Option<u16>) -> Vec<Finding> {
 }
 
 fn kernel(host: &HostFinding) -> Finding {
-    let finding = Finding::ok(AREA, "kernel", format!("Linux {}", host.release));
-    match host.version() {
-        Some(version) if version < KERNEL_MIN => Finding {
-            found: format!(
-                "Linux {}; io_uring needs {}.{} or newer",
-                host.release, KERNEL_MIN.0, KERNEL_MIN.1
-            ),
-            ..finding
-        }
-        .flag(
-            State::Advice,
-            ["sudo apt-get install linux-image-generic-hwe-20.04 && sudo reboot # Ubuntu 20.04"],
-        ),
-        _ => finding,
+    let finding = |why: &str| Finding::ok(AREA, "kernel", format!("Linux {}{why}", host.release));
+    if host.version().is_none_or(|version| version >= KERNEL_MIN) {
+        return finding("");
     }
+    let (major, minor) = KERNEL_MIN;
+    let fix = "sudo apt-get install linux-image-generic-hwe-20.04 && sudo reboot # Ubuntu 20.04";
+    finding(&format!("; io_uring needs {major}.{minor} or newer")).advice([fix])
 }
 
 fn ring(result: Result<(), Refused>) -> Finding {
-    match result {
-        Ok(()) => Finding::ok(AREA, "io_uring", "allowed"),
-        Err(refused) => Finding::ok(
-            AREA,
-            "io_uring",
-            format!(
-                "refused ({}): {}; {FALLBACK_WARNING}",
-                refused.error(),
-                refused.why()
-            ),
-        )
-        .flag(State::Advice, refused.fixes()),
-    }
+    let Err(refused) = result else {
+        return Finding::ok(AREA, "io_uring", "allowed");
+    };
+    let (error, why) = (refused.error(), refused.why());
+    let found = format!("refused ({error}): {why}; {FALLBACK_WARNING}");
+    Finding::ok(AREA, "io_uring", found).advice(refused.fixes())
 }
 
 /// Checks the hard locked-memory limit; `serve` raises the soft limit itself.
@@ -95,12 +81,12 @@ fn locked_memory(limit: Limit, threads: usize) -> Finding {
              {FALLBACK_WARNING}",
             ByteCount(bytes)
         ))
-        .flag(State::Advice, fixes),
+        .advice(fixes),
         Some(bytes) if bytes < wanted.0 => finding(format!(
             "{} are allowed; {threads} cores use {wanted}, and register less memory without it",
             ByteCount(bytes)
         ))
-        .flag(State::Advice, fixes),
+        .advice(fixes),
         Some(bytes) => finding(format!("{} are allowed", ByteCount(bytes))),
     }
 }
@@ -117,11 +103,11 @@ fn open_files(limit: Limit) -> Finding {
         Some(count) if count < OPEN_FILES_MIN => finding(format!(
             "{count} are allowed and at least {OPEN_FILES_MIN} are needed (ulimit -n)"
         ))
-        .flag(State::Problem, fixes),
+        .problem(fixes),
         Some(count) if count < OPEN_FILES_RECOMMENDED => finding(format!(
             "{count} are allowed, one per connection: few clients can connect (ulimit -n)"
         ))
-        .flag(State::Advice, fixes),
+        .advice(fixes),
         Some(count) => finding(format!("{count} are allowed")),
     }
 }
@@ -133,14 +119,14 @@ fn cores_of(processors: &Processors, threads: usize) -> Finding {
         return finding(format!(
             "{threads} requested, {allowed} available: threads share them and wait for each other"
         ))
-        .flag(State::Advice, [format!("thalweg serve --cores {allowed}")]);
+        .advice([format!("thalweg serve --cores {allowed}")]);
     }
     match processors.quota {
         Some(quota) if quota < threads as f64 => finding(format!(
             "{threads} threads, and the cgroup quota is {quota} CPUs: they will be throttled for \
              the rest of each period, which delays acknowledgements"
         ))
-        .flag(State::Advice, quota_fixes(quota)),
+        .advice(quota_fixes(quota)),
         quota => finding(format!(
             "{threads} of {allowed}{}",
             quota.map_or_else(String::new, |quota| format!(", quota {quota}"))
@@ -176,7 +162,7 @@ fn memory(memory: Memory) -> Finding {
         return finding;
     }
     let remedy = format!("raise the memory limit to at least {MEMORY_BYTES_MIN}");
-    finding.flag(State::Problem, [remedy])
+    finding.problem([remedy])
 }
 
 fn governor(host: &HostFinding) -> Finding {
@@ -188,10 +174,9 @@ fn governor(host: &HostFinding) -> Finding {
             "{}: a core that slept is slow for its first requests",
             others.join(", ")
         ))
-        .flag(
-            State::Advice,
-            ["echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor"],
-        ),
+        .advice([
+            "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor",
+        ]),
     }
 }
 
@@ -211,11 +196,10 @@ fn clock_source(host: &HostFinding) -> Finding {
     ));
     let sysfs = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
     match better {
-        Some(fast) => slow.flag(State::Advice, [format!("echo {fast} | sudo tee {sysfs}")]),
-        None => slow.flag(
-            State::Advice,
-            ["sudo dmesg | grep -i -e tsc -e clocksource    # why the fast one was disabled"],
-        ),
+        Some(fast) => slow.advice([format!("echo {fast} | sudo tee {sysfs}")]),
+        None => slow.advice([
+            "sudo dmesg | grep -i -e tsc -e clocksource    # why the fast one was disabled",
+        ]),
     }
 }
 
@@ -230,28 +214,17 @@ fn huge_pages(host: &HostFinding) -> Finding {
         }
         other => return Finding::ok(AREA, "huge pages", other.unwrap_or("not shown")),
     };
-    Finding::ok(AREA, "huge pages", problem).flag(
-        State::Advice,
-        ["echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled"],
-    )
+    Finding::ok(AREA, "huge pages", problem)
+        .advice(["echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled"])
 }
 
 fn swap(host: &HostFinding) -> Finding {
-    match host.swaps.as_slice() {
-        [] => Finding::ok(AREA, "swap", "none"),
-        some => Finding::ok(
-            AREA,
-            "swap",
-            format!(
-                "{}: a cached record may have to be read back",
-                some.join(", ")
-            ),
-        )
-        .flag(
-            State::Advice,
-            ["sudo swapoff -a", "sudo sysctl -w vm.swappiness=1"],
-        ),
+    if host.swaps.is_empty() {
+        return Finding::ok(AREA, "swap", "none");
     }
+    let swaps = host.swaps.join(", ");
+    let found = format!("{swaps}: a cached record may have to be read back");
+    Finding::ok(AREA, "swap", found).advice(["sudo swapoff -a", "sudo sysctl -w vm.swappiness=1"])
 }
 
 #[cfg(test)]

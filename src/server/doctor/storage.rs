@@ -1,15 +1,15 @@
 //! Checks the data directory's file system and device against the journal's requirements.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::finding::{Finding, State};
-use super::nearest;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES};
 use thalweg_runtime::probe::{self, DirectIo, DirectoryFinding, PreparedFinding, QueueFinding};
-use thalweg_server::data_dir;
-use thalweg_server::machine::requirements::IN_MEMORY;
+
+use super::finding::Finding;
+use crate::data_dir;
+use crate::machine::requirements::IN_MEMORY;
 
 const AREA: &str = "data directory";
 /// Network and shared file systems, where a flush depends on another machine or process.
@@ -75,7 +75,7 @@ fn unusable(data_dir: &Path, existing: &Path, error: &io::Error) -> Finding {
         "access",
         format!("{shown} cannot be written: {error}"),
     )
-    .flag(State::Problem, [fix])
+    .problem([fix])
 }
 
 fn access(data_dir: &Path) -> Finding {
@@ -109,17 +109,16 @@ impl Volume<'_> {
             // Suggest the home directory, which any user can write to.
             let at_home = ["thalweg serve --data-dir ~/thalweg-data", disks];
             return finding(": in memory, so acknowledged records are lost when the machine stops")
-                .flag(State::Problem, at_home);
+                .problem(at_home);
         }
         if REMOTE.contains(&kind) || kind.starts_with("fuse") {
             // Home directories may be on the same server.
             let elsewhere = ["thalweg serve --data-dir /var/lib/thalweg", disks];
-            return finding(": durability depends on that server's flush")
-                .flag(State::Advice, elsewhere);
+            return finding(": durability depends on that server's flush").advice(elsewhere);
         }
         if kind == "overlay" {
             return finding(": a container's own layer, gone with the container")
-                .flag(State::Advice, ["docker run -v thalweg-data:/data ..."]);
+                .advice(["docker run -v thalweg-data:/data ..."]);
         }
         finding("")
     }
@@ -139,13 +138,10 @@ impl Volume<'_> {
                 self.found.file_system,
                 io::Error::from_raw_os_error(errno)
             ))
-            .flag(
-                State::Problem,
-                [
-                    "thalweg serve --data-dir ~/thalweg-data    # if that is on ext4 or xfs",
-                    "thalweg serve --allow-buffered    # slower, through the page cache",
-                ],
-            ),
+            .problem([
+                "thalweg serve --data-dir ~/thalweg-data    # if that is on ext4 or xfs",
+                "thalweg serve --allow-buffered    # slower, through the page cache",
+            ]),
         }
     }
 
@@ -167,10 +163,10 @@ impl Volume<'_> {
         let segment = data_dir::segment_bytes(self.directory).unwrap_or(SEGMENT_BYTES);
         if free < ByteCount((RESERVE_SEGMENTS + 1) * segment.0) {
             return finding(": too little for a new segment, so producers are refused")
-                .flag(State::Problem, fixes);
+                .problem(fixes);
         }
         if free < ByteCount(FREE_SEGMENTS_RECOMMENDED * segment.0) {
-            return finding(": running low").flag(State::Advice, fixes);
+            return finding(": running low").advice(fixes);
         }
         finding("")
     }
@@ -185,11 +181,10 @@ impl Volume<'_> {
                 "{bad}: the file system does not flush the disk's cache, so a power loss can \
                  lose acknowledged records"
             ))
-            .flag(State::Problem, remount("barrier=1"));
+            .problem(remount("barrier=1"));
         }
         if has("data=journal") {
-            return finding("data=journal: everything is written twice, and not directly").flag(
-                State::Advice,
+            return finding("data=journal: everything is written twice, and not directly").advice(
                 [format!(
                     "sudoedit /etc/fstab    # data=ordered for {point}, then a new mount"
                 )],
@@ -197,7 +192,7 @@ impl Volume<'_> {
         }
         if has("sync") {
             return finding("sync: every write is synchronous, even where that is not needed")
-                .flag(State::Advice, remount("async"));
+                .advice(remount("async"));
         }
         if self.found.file_system == "ext4" && !has("lazytime") {
             return finding("no problems; with lazytime, relaxed topics wait less for the disk");
@@ -213,14 +208,11 @@ impl Volume<'_> {
                 "with every deletion (mount option discard): the device is busy discarding \
                  whenever segments are deleted",
             )
-            .flag(
-                State::Advice,
-                [format!(
-                    "sudo mount -o remount,nodiscard {} && \
+            .advice([format!(
+                "sudo mount -o remount,nodiscard {} && \
                      sudo systemctl enable --now fstrim.timer",
-                    self.found.mounted_at
-                )],
-            ),
+                self.found.mounted_at
+            )]),
             (true, false) => finding("not with deletions; fstrim now and then is enough"),
             (false, _) => finding("not supported by the device"),
         }
@@ -241,13 +233,10 @@ impl Volume<'_> {
              flush",
             files.with_holes, files.files
         ))
-        .flag(
-            State::Advice,
-            [format!(
-                "find {directory} -name '*.journal' -exec sh -c 'cp --sparse=never \"$1\" \
+        .advice([format!(
+            "find {directory} -name '*.journal' -exec sh -c 'cp --sparse=never \"$1\" \
                  \"$1.full\" && mv \"$1.full\" \"$1\"' _ {{}} \\;    # while the broker is stopped"
-            )],
-        )
+        )])
     }
 }
 
@@ -265,12 +254,9 @@ fn scheduler(device: &str, queue: &QueueFinding) -> Finding {
         Some(other) => finding(format!(
             "{device}: {other} sorts requests that the device sorts anyway"
         ))
-        .flag(
-            State::Advice,
-            [format!(
-                "echo none | sudo tee /sys/block/{device}/queue/scheduler"
-            )],
-        ),
+        .advice([format!(
+            "echo none | sudo tee /sys/block/{device}/queue/scheduler"
+        )]),
     }
 }
 
@@ -285,6 +271,13 @@ fn write_cache(device: &str, queue: &QueueFinding) -> Finding {
         )),
         None => finding(format!("{device}: not shown")),
     }
+}
+
+/// Returns `path` if it is a directory, or else its nearest existing ancestor.
+fn nearest(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let there = path.ancestors().find(|above| above.is_dir());
+    there.unwrap_or(Path::new("/")).to_owned()
 }
 
 #[cfg(test)]

@@ -3,20 +3,21 @@
 //! DescribeQuorum reports each node's last contact, and a node reports the current time for itself.
 //! Apache Kafka does so only for the quorum leader, so only that node is compared.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use super::finding::{Finding, State};
-use crate::client::{Client, address_of};
-use crate::{Failure, status};
+use thalweg_base::failure::Failure;
+use thalweg_client::admin::status;
+use thalweg_client::{Connector, address_of};
+use thalweg_tls::wall_time;
 use thalweg_wire::messages::MetadataRequest;
+
+use super::finding::Finding;
 
 /// Maximum tolerated clock skew. More affects time-based retention and timestamp order.
 const SKEW_MS_MAX: u64 = 300;
 
 /// Returns one finding per responding broker, or none if no broker runs at `listen`.
-pub fn check(area: &'static str, listen: &str) -> Vec<Finding> {
+pub fn check(connector: &Connector, area: &'static str, listen: &str) -> Vec<Finding> {
     let all = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let result = Client::connect(listen);
+    let result = connector.connect(listen);
     let result = result.and_then(|mut client| Ok((client.node_numbers(), client.call(&all)?)));
     let Ok((numbers, (_, metadata))) = result else {
         return Vec::new();
@@ -24,18 +25,18 @@ pub fn check(area: &'static str, listen: &str) -> Vec<Finding> {
     let brokers = metadata.brokers.iter();
     let findings = brokers.filter_map(|broker| {
         let id = broker.node_id.0;
-        let skew = skew(id, &address_of(&broker.host, broker.port)).ok()??;
+        let skew = skew(connector, id, &address_of(&broker.host, broker.port)).ok()??;
         Some(finding(area, numbers.of(id), skew))
     });
     findings.collect()
 }
 
 /// Returns a lower bound on the clock skew in milliseconds, allowing for the round trip.
-fn skew(id: i32, address: &str) -> Result<Option<u64>, Failure> {
-    let mut client = Client::connect_advertised(address)?;
-    let sent = now();
+fn skew(connector: &Connector, id: i32, address: &str) -> Result<Option<u64>, Failure> {
+    let mut client = connector.connect_advertised(address)?;
+    let sent = wall_time().0;
     let quorum = status::quorum(&mut client);
-    let received = now();
+    let received = wall_time().0;
     let reported = quorum.and_then(|quorum| {
         let mut all = quorum.current_voters.iter().chain(&quorum.observers);
         let state = all.find(|state| state.replica_id.0 == id);
@@ -43,11 +44,6 @@ fn skew(id: i32, address: &str) -> Result<Option<u64>, Failure> {
     });
     let reported = reported.filter(|reported| *reported > 0);
     Ok(reported.map(|reported| outside(reported, sent, received)))
-}
-
-fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as i64)
 }
 
 fn outside(reported: i64, from: i64, until: i64) -> u64 {
@@ -63,16 +59,14 @@ fn finding(area: &'static str, node: i32, skew_ms: u64) -> Finding {
             skew_ms / 1_000,
             skew_ms % 1_000 / 100
         ))
-        .flag(
-            State::Advice,
-            ["sudo timedatectl set-ntp true    # on both"],
-        ),
+        .advice(["sudo timedatectl set-ntp true    # on both"]),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doctor::finding::State;
 
     #[test]
     fn clock_skew_excludes_the_round_trip_time() {

@@ -1,6 +1,7 @@
 //! Tests of the machine checks, on synthetic probe results.
 
 use super::*;
+use crate::doctor::finding::State;
 
 fn limit(hard: u64) -> Limit {
     Limit {

@@ -1,16 +1,15 @@
 //! Reports the flush rate limit that a running broker has detected, from its metrics.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
+use std::io::{self, Read};
 
-use super::finding::{Finding, State};
-use crate::Failure;
 use thalweg_base::address::HostPort;
+use thalweg_base::failure::Failure;
+
+use super::finding::Finding;
+use crate::security::http::agent;
 
 const LIMIT: &str = "thalweg_journal_flush_rate_limit";
 const STALLS: &str = "thalweg_journal_write_stalls_total";
-const TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// Checks whether the broker with metrics at `address` is pacing its flushes.
@@ -23,7 +22,7 @@ pub fn check(address: &str) -> Result<Finding, Failure> {
     });
     Ok(evaluated.unwrap_or_else(|error| {
         let fix = format!("thalweg serve --metrics {address}");
-        finding(format!("unknown, from {address}: {error}")).flag(State::Advice, [fix])
+        finding(format!("unknown, from {address}: {error}")).advice([fix])
     }))
 }
 
@@ -33,11 +32,9 @@ fn finding(found: String) -> Finding {
 
 fn scrape(at: &HostPort) -> io::Result<String> {
     // The broker binds only the first address of a name.
-    let address = at.resolve()?.into_iter().next();
-    let mut stream = TcpStream::connect_timeout(&address.ok_or(io::ErrorKind::NotFound)?, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-    io::read_to_string(stream.take(RESPONSE_BYTES_MAX))
+    let url = format!("http://{}/metrics", at.resolve()?[0]);
+    let response = agent(None).get(url).call().map_err(ureq::Error::into_io)?;
+    io::read_to_string(response.into_body().into_reader().take(RESPONSE_BYTES_MAX))
 }
 
 /// Builds the finding from the scraped metrics. Returns `None` if the pacing metrics are absent.
@@ -59,12 +56,13 @@ fn evaluate(metrics: &str) -> Option<Finding> {
          a higher rate; write stalls so far: {stalls}"
     );
     let fix = "thalweg serve --data-dir DIR    # on a disk with more operations per second";
-    Some(finding(found).flag(State::Advice, [fix]))
+    Some(finding(found).advice([fix]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doctor::finding::State;
 
     fn evaluated(limits: [u64; 3]) -> Finding {
         let lines = limits.iter().enumerate().map(|(shard, limit)| {

@@ -1,8 +1,8 @@
 //! Compares the list of peers that `doctor` was given with the list of a running node.
 
-use crate::client::address_of;
 use thalweg_base::NodeId;
 use thalweg_base::address::HostPort;
+use thalweg_client::address_of;
 use thalweg_shard::Peer;
 
 /// Describes each entry in which `theirs`, the list of node `queried`, differs from `ours`. That
@@ -48,7 +48,7 @@ fn is_same_address(one: &Peer, other: &Peer) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg_server::peers::read;
+    use crate::peers::read;
 
     #[test]
     fn a_moved_a_missing_and_an_added_node_are_found_and_another_spelling_is_not() {

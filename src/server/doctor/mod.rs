@@ -1,0 +1,20 @@
+//! Checks a machine, data directory, addresses and peers against a broker's needs.
+//!
+//! Knows: what makes a broker fail or slow, and the commands that fix it.
+//! Must not know: how findings are shown.
+//! May use: `sockets`, `config_file`, `data_dir`, `machine`, `peers`, `settings`, `security`.
+//!
+//! `machine` and `storage` evaluate the results of `runtime::probe`; `address`, `pacing`, `peers`
+//! and `clocks` open connections.
+
+pub mod finding;
+
+pub mod address;
+pub mod certificates;
+mod clocks;
+pub mod config;
+pub mod machine;
+pub mod pacing;
+mod peer_lists;
+pub mod peers;
+pub mod storage;
