@@ -33,6 +33,7 @@ mod replicate;
 pub mod secure;
 pub mod serve;
 mod set_aside;
+mod startup;
 pub mod status;
 pub mod time;
 pub mod top;

@@ -23,7 +23,7 @@ struct Layered {
 const LAYERED: &[Layered] = &[
     Layered {
         module: "server",
-        facade: ("Startup", "startup"),
+        facade: ("Startup", ""),
         shared: "",
         submodules: &[
             ("logs", ""),

@@ -13,7 +13,7 @@ use thalweg_shard::Addresses;
 
 use super::DEFAULT_ADDRESS;
 use super::backend::KafkaBackend;
-use crate::{Failure, VERSION};
+use crate::Failure;
 use thalweg_server::security::Security;
 use thalweg_server::settings::Settings;
 
@@ -173,6 +173,7 @@ impl Servers {
         self,
         stats: Arc<Stats>,
         node: NodeId,
+        version: &'static str,
         history: ByteCount,
         of_process: impl Fn() -> Vec<Reading> + Send + Sync + 'static,
     ) -> io::Result<()> {
@@ -188,7 +189,7 @@ impl Servers {
         if let Some((endpoint, backend)) = self.console {
             let config = ConsoleConfig {
                 node,
-                version: VERSION,
+                version,
                 is_read_only: self.is_read_only,
                 hosts: self.hosts,
             };

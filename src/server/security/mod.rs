@@ -153,8 +153,8 @@ impl Security {
         self.config.listeners.contains_key(listener)
     }
 
-    /// Returns the lines of the startup summary; none if the broker has no security.
-    pub fn summary(&self, listeners: &[ListenAt]) -> Vec<String> {
+    /// Returns labelled lines for the startup summary; none if the broker has no security.
+    pub fn summary(&self, listeners: &[ListenAt]) -> Vec<(&'static str, String)> {
         let secure = &self.config.listeners;
         let mut lines = Vec::new();
         for name in listeners.iter().map(|listener| &listener.name) {
@@ -165,7 +165,7 @@ impl Security {
             if self.requires_certificate(name) {
                 parts.push("client certificates");
             }
-            let line = format!("  listener     {name}: {}", parts.join(", "));
+            let line = ("listener", format!("{name}: {}", parts.join(", ")));
             lines.extend((!secure.is_empty()).then_some(line));
         }
         lines.extend(self.config.authorizer.iter().map(|authorizer| {
@@ -173,7 +173,7 @@ impl Security {
                 true => "denials are logged, but not enforced",
                 false => "enforced",
             };
-            format!("  ACLs         {mode}")
+            ("ACLs", mode.to_owned())
         }));
         lines
     }

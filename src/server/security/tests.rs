@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use thalweg_access::sasl::{Mechanism, SaslConfig, ScramMechanism};
 use thalweg_admin::listeners::static_listeners;
-use thalweg_base::NodeId;
+use thalweg_base::{NodeId, WallMs};
 use thalweg_runtime::ListenerId;
 use thalweg_shard::Listener;
 use thalweg_tls::authority::{Authority, Issued};
