@@ -6,42 +6,11 @@
 //! dialler and then the acceptor prove the secret for that TLS session. Only the marks decide: the
 //! purpose after a hello is not covered by the acceptor's first proof.
 
-use std::collections::BTreeMap;
-
-use crate::config::PeerTls;
 use crate::connection::Stage;
 use crate::hello::{Exporter, Greetings, HandshakeError, Hello};
 use crate::{Peers, WARNING_INTERVAL};
-use thalweg_base::{LogThrottle, NodeId, ShardId, Ticks};
-use thalweg_runtime::{Actions, ConnectionId, Secure, Secured, TlsFailure};
-
-/// A shard's means to encrypt its links.
-#[derive(Debug)]
-pub(crate) struct Encryption {
-    /// `None` if this node does not encrypt.
-    profiles: Option<PeerTls>,
-    to_secure: Vec<Secure>,
-    /// A throttle for the warning about each node that does not encrypt.
-    warnings: BTreeMap<NodeId, LogThrottle>,
-}
-
-impl Encryption {
-    pub fn new(profiles: Option<PeerTls>) -> Self {
-        Self {
-            profiles,
-            to_secure: Vec::new(),
-            warnings: BTreeMap::new(),
-        }
-    }
-
-    pub fn is_enabled(&self) -> bool {
-        self.profiles.is_some()
-    }
-
-    pub fn end_turn<M>(&mut self, actions: &mut Actions<M>) {
-        actions.secure.append(&mut self.to_secure);
-    }
-}
+use thalweg_base::{ShardId, Ticks};
+use thalweg_runtime::{ConnectionId, Secure, Secured, TlsFailure};
 
 impl Peers {
     /// Starts TLS after the frames that were sent so far. Nothing is received until `secured`.
@@ -51,7 +20,7 @@ impl Peers {
         greetings: Greetings,
     ) -> Result<(), HandshakeError> {
         let connection = self.connections.get_mut(&id);
-        let (Some(connection), Some(profiles)) = (connection, &self.encryption.profiles) else {
+        let (Some(connection), Some(profiles)) = (connection, &self.tls) else {
             return Err("it expects TLS");
         };
         // These bytes would be taken for ones that came through TLS.
@@ -64,7 +33,7 @@ impl Peers {
             profiles.accept.clone()
         };
         connection.stage = Stage::Securing(greetings);
-        self.encryption.to_secure.push(Secure {
+        self.to_secure.push(Secure {
             connection: id,
             profile,
         });
@@ -132,10 +101,10 @@ impl Peers {
 
     /// Warns of a new link that the other node keeps from being encrypted.
     pub(crate) fn warn_of_plaintext(&mut self, remote: &Hello, now: Ticks) {
-        if !self.encryption.is_enabled() || remote.offers_tls() || self.shard != ShardId::ZERO {
+        if self.tls.is_none() || remote.offers_tls() || self.shard != ShardId::ZERO {
             return;
         }
-        let throttle = self.encryption.warnings.entry(remote.from).or_default();
+        let throttle = self.plaintext_warnings.entry(remote.from).or_default();
         if throttle.allow(now, WARNING_INTERVAL) {
             thalweg_base::warn!(
                 "the link to node {} is not encrypted: that node runs an older release, or has \

@@ -32,7 +32,7 @@ impl Peers {
             cluster: self.cluster.clone(),
             generation: self.local_generation(),
         };
-        if self.encryption.is_enabled() {
+        if self.tls.is_some() {
             hello.offer_tls();
         }
         hello

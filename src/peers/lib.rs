@@ -80,13 +80,12 @@ use thalweg_base::liveness::{HANDSHAKE_TIMEOUT, REDIAL_WAIT_MAX, REDIAL_WAIT_MIN
 use thalweg_base::random::Random;
 use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
 use thalweg_framing::NextFrame;
-use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialTicket};
+use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialTicket, Secure};
 
 use connection::{PeerConnection, Role, Stage, Unread, is_read};
 use dial::DialFailures;
 use discovery::Discovery;
 use duplicates::DuplicateRejection;
-use encryption::Encryption;
 use hello::invalid_hello_reason;
 use kind::{DUPLICATE_NODE, FRAGMENT, HEARTBEAT, JOINED, is_control};
 use migration::Migrations;
@@ -138,7 +137,11 @@ pub struct Peers {
     connections: IdMap<ConnectionId, PeerConnection>,
     unread: Unread,
     migrations: Migrations,
-    encryption: Encryption,
+    /// `None` if this node does not encrypt.
+    tls: Option<PeerTls>,
+    to_secure: Vec<Secure>,
+    /// A throttle for the warning about each node that does not encrypt.
+    plaintext_warnings: BTreeMap<NodeId, LogThrottle>,
     contacts: BTreeMap<NodeId, Contact>,
     discovery: Discovery,
     /// Dials in flight. One for a records connection names its control connection.
@@ -184,7 +187,9 @@ impl Peers {
             connections: IdMap::default(),
             unread: Unread::None,
             migrations: Migrations::default(),
-            encryption: Encryption::new(tls),
+            tls,
+            to_secure: Vec::new(),
+            plaintext_warnings: BTreeMap::new(),
             dials: BTreeMap::new(),
             dial_failures: DialFailures::default(),
             next_ticket: 0,
@@ -520,7 +525,7 @@ impl Peers {
             .close
             .extend(self.close.drain(..).map(|id| (id, true)));
         self.migrations.end_turn(actions);
-        self.encryption.end_turn(actions);
+        actions.secure.append(&mut self.to_secure);
         self.start_receives(&mut actions.receive);
     }
 }

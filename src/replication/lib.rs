@@ -56,7 +56,7 @@ pub mod compat;
 #[cfg(test)]
 mod tests;
 
-pub use frame::Frame;
+pub use frame::{Frame, Round};
 pub use health::{Health, JournalSample};
 pub use repair::{Context as RepairContext, RepairEvent, Repairer};
 pub use replicator::{IsrChange, Replicator, ShardStorage};

@@ -373,7 +373,7 @@ impl Quorum {
         if !snapshot.is_empty() {
             let header = snapshot.get_metadata();
             let voters = Voters::of(header.get_conf_state());
-            store.reset((header.index, header.term), voters);
+            store.reset(header.index, header.term, voters);
             self.applied = header.index;
             step.snapshot = Some(CommittedEntry {
                 index: header.index,

@@ -30,7 +30,7 @@ impl Quorum {
         };
         storage.hard.term = 1 + seed % SKIPPED_TERMS_MAX;
         storage.hard.commit = version;
-        storage.reset((version, 1), voters.clone());
+        storage.reset(version, 1, voters.clone());
         let record = storage.checkpoint_record(version, &voters);
         (Self::with(local_node, storage, version), record)
     }

@@ -79,9 +79,9 @@ impl RaftStorage {
     }
 
     /// Clears the log, which then starts after a snapshot's last index and term.
-    pub fn reset(&mut self, before: (u64, u64), voters: Voters) {
+    pub fn reset(&mut self, index: u64, term: u64, voters: Voters) {
         self.entries.clear();
-        self.before = before;
+        self.before = (index, term);
         self.voters = voters;
     }
 
@@ -137,8 +137,8 @@ impl RaftStorage {
         self.hard.vote = record.u64()?;
         self.hard.commit = record.u64()?;
         if kind == CHECKPOINT {
-            let before = (record.u64()?, record.u64()?);
-            self.reset(before, Voters::read(&mut record)?);
+            let (index, term) = (record.u64()?, record.u64()?);
+            self.reset(index, term, Voters::read(&mut record)?);
         }
         let entries = read_entries(&mut record)?;
         let follows = entries

@@ -135,7 +135,7 @@ fn a_node_campaigns_only_once_its_snapshot_is_durable() {
     let mut storage = RaftStorage::default();
     let voters = Voters::of(snapshot.get_snapshot().get_metadata().get_conf_state());
     storage.hard.commit = 1;
-    storage.reset((1, 1), voters);
+    storage.reset(1, 1, voters);
     let mut quorum = Quorum::with(local_node, storage, 1);
     let deliver = |quorum: &mut Quorum, message: &Message| {
         let bytes = encode(message).expect("the message encodes");
