@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::context::{Context, OnWritten, Usage, WriteId};
 use super::error::GroupError;
 use super::records::Change;
-use super::request::{Caller, GroupId, GroupRequest, GroupResponse, Joined};
+use super::request::{Caller, GroupId, GroupRequest, GroupResponse};
 
 /// Estimated memory of a claim, excluding the group id.
 const CLAIM_BYTES: usize = 128;
@@ -29,77 +29,65 @@ struct Claim {
 }
 
 impl Claims {
-    /// Handles claims, releases and requests for a claimed id. Returns `None` for other requests.
+    /// Handles claims, releases and requests for a claimed id. Returns false for other requests.
     /// `conflict` is the error to return if another group type already uses the id.
     pub fn handle(
         &mut self,
-        (caller, partition): (Caller, u32),
+        caller: Caller,
+        partition: u32,
         request: &GroupRequest,
         conflict: Option<GroupError>,
         cx: &mut Context<'_>,
-    ) -> Option<()> {
-        let group = request.group()?;
-        let is_claimed = self.0.contains_key(group);
-        let refused = match (request, conflict) {
-            (GroupRequest::Claim { .. }, Some(error)) => request.refused(error),
-            (GroupRequest::Claim { .. }, None) => {
-                self.claim((caller, partition), group, cx);
-                return Some(());
-            }
-            (GroupRequest::Release { .. }, _) => {
-                self.release(caller, group, cx);
-                return Some(());
-            }
-            _ if !is_claimed => return None,
-            (GroupRequest::Delete { .. }, _) => {
-                self.release(caller, group, cx);
-                return Some(());
-            }
-            // Handle these as if the group did not exist.
-            (
-                GroupRequest::Sync(_)
-                | GroupRequest::Heartbeat(_)
-                | GroupRequest::Leave { .. }
-                | GroupRequest::Fetch { .. },
-                _,
-            ) => {
-                return None;
-            }
-            (GroupRequest::Join(_), _) => {
-                let refused = Joined::refused("", GroupError::InconsistentProtocol);
-                GroupResponse::Joined(Box::new(refused))
-            }
-            _ => request.refused(GroupError::OtherKind),
+    ) -> bool {
+        let Some(group) = request.group() else {
+            return false;
         };
-        cx.respond(caller, refused);
-        Some(())
+        match request {
+            GroupRequest::Claim { .. } => match conflict {
+                Some(error) => cx.respond(caller, request.refused(error)),
+                None => self.claim(caller, partition, group, cx),
+            },
+            GroupRequest::Release { .. } => self.release(caller, group, cx),
+            _ if !self.0.contains_key(group) => return false,
+            GroupRequest::Delete { .. } => self.release(caller, group, cx),
+            // Handle these as if the group did not exist.
+            GroupRequest::Sync(_)
+            | GroupRequest::Heartbeat(_)
+            | GroupRequest::Leave { .. }
+            | GroupRequest::Fetch { .. } => return false,
+            GroupRequest::Join(_) => cx.refuse_join(caller, "", GroupError::InconsistentProtocol),
+            _ => cx.respond(caller, request.refused(GroupError::OtherKind)),
+        }
+        true
     }
 
-    fn claim(&mut self, (caller, partition): (Caller, u32), group: &GroupId, cx: &mut Context<'_>) {
-        let claimed = GroupResponse::Claimed(Ok(()));
+    fn claim(&mut self, caller: Caller, partition: u32, group: &GroupId, cx: &mut Context<'_>) {
+        let response = GroupResponse::Claimed(Ok(()));
         match self.0.get(group) {
             Some(claim) if claim.is_deleting => {
-                return cx.respond(caller, claimed.failed(GroupError::NotAvailable));
+                return cx.respond(caller, response.failed(GroupError::NotAvailable));
             }
-            Some(claim) => return cx.respond_after(claim.write, caller, claimed),
+            Some(claim) => return cx.respond_after(claim.write, caller, response),
             None if cx.is_full() => {
-                return cx.respond(caller, claimed.failed(GroupError::GroupFull));
+                return cx.respond(caller, response.failed(GroupError::GroupFull));
             }
             None => {}
         }
-        let write = write(cx, (caller, partition), (group, true), claimed);
+        let after = OnWritten::Respond { caller, response };
+        let write = cx.write(partition, vec![change(group, true)], None, after);
         self.put(group, partition, Some(write), cx.usage);
     }
 
     /// Writes the tombstone that releases the id of a deleted share group.
     fn release(&mut self, caller: Caller, group: &GroupId, cx: &mut Context<'_>) {
-        let deleted = GroupResponse::Deleted(Ok(()));
+        let response = GroupResponse::Deleted(Ok(()));
         match self.0.get_mut(group) {
             Some(claim) => {
                 claim.is_deleting = true;
-                write(cx, (caller, claim.partition), (group, false), deleted);
+                let after = OnWritten::Respond { caller, response };
+                cx.write(claim.partition, vec![change(group, false)], None, after);
             }
-            None => cx.respond(caller, deleted),
+            None => cx.respond(caller, response),
         }
     }
 
@@ -160,21 +148,7 @@ fn bytes(group: &GroupId) -> usize {
     CLAIM_BYTES + group.len()
 }
 
-fn write(
-    cx: &mut Context<'_>,
-    (caller, partition): (Caller, u32),
-    (group, exists): (&GroupId, bool),
-    response: GroupResponse,
-) -> WriteId {
+fn change(group: &GroupId, is_there: bool) -> Change {
     let group = group.clone();
-    let changes = vec![Change::Claim {
-        group,
-        is_there: exists,
-    }];
-    cx.write(
-        partition,
-        changes,
-        None,
-        OnWritten::Respond { caller, response },
-    )
+    Change::Claim { group, is_there }
 }

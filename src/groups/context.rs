@@ -120,7 +120,6 @@ impl Timers {
         self.set.len()
     }
 
-    #[cfg(test)]
     pub fn is_set(&self, at: Ticks, group: &GroupId, kind: TimerKind) -> bool {
         self.set.contains(&(at, group.clone(), kind))
     }

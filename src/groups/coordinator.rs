@@ -1,21 +1,15 @@
 //! All groups whose partition of `__consumer_offsets` is on this shard.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use super::claims::Claims;
 use super::config::{ConsumerConfig, GroupConfig, StreamsConfig};
 use super::context::{Context, Effects, OnWritten, Timers, Usage, Writes};
+use super::dispatch::{creates_group, unknown_group_response};
 use super::error::GroupError;
 use super::group::Group;
-use super::offsets;
-use super::records::{Change, GroupRecord};
-use super::request::{
-    Caller, CommitRequest, ConsumerHeartbeat, GroupId, GroupRequest, GroupResponse, JoinRequest,
-    Joined,
-};
+use super::request::{Caller, GroupId, GroupRequest, GroupResponse};
 use super::state::State;
-use super::streams::StreamsHeartbeat;
 use super::topics::Topics;
 use thalweg_base::random::Random;
 use thalweg_base::{ByName, ByteCount, Now, Ticks, WallMs, is_planted};
@@ -133,49 +127,36 @@ impl Groups {
             };
             return out.answers.push((caller, response));
         }
-        if self
-            .handle_claims((caller, partition), &request, now, out)
-            .is_break()
-        {
+        if let GroupRequest::List { states, types } = &request {
+            let visible = self.groups.values().filter(|group| group.is_visible());
+            let listed = visible.filter_map(|group| group.listed(states, types));
+            let response = GroupResponse::Listed(Ok(listed.collect()));
+            return out.answers.push((caller, response));
+        }
+        let Some(id) = request.group().cloned() else {
             return;
-        }
-        match request {
-            GroupRequest::Join(request) => self.join(caller, partition, *request, now, out),
-            GroupRequest::Beat(request) => {
-                self.consumer_heartbeat(caller, partition, &request, now, out)
-            }
-            GroupRequest::StreamsBeat(request) => {
-                self.streams_heartbeat(caller, partition, &request, now, out)
-            }
-            GroupRequest::Commit(request) => self.commit(caller, partition, request, now, out),
-            GroupRequest::List { states, types } => {
-                let seen = self.groups.values().filter(|group| group.is_visible());
-                let listed = seen.filter_map(|group| group.listed(&states, &types));
-                let response = GroupResponse::Listed(Ok(listed.collect()));
-                out.answers.push((caller, response));
-            }
-            request => self.handle_existing(caller, request, now, out),
-        }
-    }
-
-    /// Handles a request that concerns a share group's id, and lets any other continue.
-    fn handle_claims(
-        &mut self,
-        origin: (Caller, u32),
-        request: &GroupRequest,
-        now: Now,
-        out: &mut Effects,
-    ) -> ControlFlow<()> {
-        let group = request.group().and_then(|group| self.groups.get(group));
-        let conflict = group.map(|group| match group.state {
+        };
+        let conflict = self.groups.get(&id).map(|group| match group.state {
             State::Dead => GroupError::NotAvailable,
             _ => GroupError::OtherKind,
         });
         let mut claims = std::mem::take(&mut self.claims);
         let (_, mut cx) = self.parts(now, out);
-        let answered = claims.handle(origin, request, conflict, &mut cx);
+        let is_handled = claims.handle(caller, partition, &request, conflict, &mut cx);
         self.claims = claims;
-        answered.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+        if is_handled {
+            return;
+        }
+        let is_new = creates_group(&request) && !self.groups.contains_key(&id);
+        if is_new {
+            self.create(&id, partition, now);
+        }
+        let (groups, mut cx) = self.parts(now, out);
+        match groups.get_mut(&id) {
+            Some(group) => group.handle(caller, request, is_new, &mut cx),
+            None => cx.respond(caller, unknown_group_response(request)),
+        }
+        self.remove_if_unused(&id);
     }
 
     /// Validates the request, and checks that its partition is led here and loaded.
@@ -183,195 +164,13 @@ impl Groups {
         self.config.check(request)?;
         if request.group().is_none() {
             let loaded = self.partitions.values().all(|hosted| hosted.is_loaded);
-            return if loaded {
-                Ok(())
-            } else {
-                Err(GroupError::Loading)
-            };
+            return loaded.then_some(()).ok_or(GroupError::Loading);
         }
         match self.partitions.get(&partition) {
             None => Err(GroupError::NotCoordinator),
             _ if is_planted("coordinator answers before it has loaded") => Ok(()),
             Some(hosted) if !hosted.is_loaded => Err(GroupError::Loading),
             Some(_) => self.check_new_group(request),
-        }
-    }
-
-    fn consumer_heartbeat(
-        &mut self,
-        caller: Caller,
-        partition: u32,
-        request: &ConsumerHeartbeat,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let id = request.group.clone();
-        if !self.groups.contains_key(&id) {
-            if request.epoch != 0 {
-                let refused = GroupResponse::Beaten(Err(GroupError::GroupNotFound));
-                return out.answers.push((caller, refused));
-            }
-            self.create(&id, partition, now);
-        }
-        let (groups, mut cx) = self.parts(now, out);
-        match groups.get_mut(&id) {
-            Some(group) if group.streams.is_some() => {
-                cx.respond(caller, GroupResponse::Beaten(Err(GroupError::OtherKind)));
-            }
-            Some(group) => group.consumer_heartbeat(caller, request, &mut cx),
-            None => {}
-        }
-        self.remove_if_unused(&id);
-    }
-
-    fn streams_heartbeat(
-        &mut self,
-        caller: Caller,
-        partition: u32,
-        request: &StreamsHeartbeat,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        if !self.groups.contains_key(&request.group) && request.epoch != 0 {
-            let refused = GroupResponse::StreamsBeaten(Err(GroupError::GroupNotFound));
-            return out.answers.push((caller, refused));
-        }
-        self.create(&request.group, partition, now);
-        let (groups, mut cx) = self.parts(now, out);
-        if let Some(group) = groups.get_mut(&request.group) {
-            group.streams_heartbeat(caller, request, &mut cx);
-        }
-        self.remove_if_unused(&request.group);
-    }
-
-    fn join(
-        &mut self,
-        caller: Caller,
-        partition: u32,
-        request: JoinRequest,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let id = request.group.clone();
-        let is_new = !self.groups.contains_key(&id);
-        if is_new && !request.member.is_empty() {
-            let refused = Joined::refused(&request.member, GroupError::UnknownMember);
-            let response = GroupResponse::Joined(Box::new(refused));
-            return out.answers.push((caller, response));
-        }
-        self.create(&id, partition, now);
-        let (groups, mut cx) = self.parts(now, out);
-        let Some(group) = groups.get_mut(&id) else {
-            return;
-        };
-        group.drop_empty_consumer(&mut cx);
-        group.drop_empty_streams(&mut cx);
-        if group.streams.is_some() {
-            return group.refuse_other_protocol(
-                caller,
-                &GroupRequest::Join(Box::new(request)),
-                &mut cx,
-            );
-        }
-        if group.consumer.is_some() && group.state != State::Dead {
-            return group.join_consumer(caller, &request, &mut cx);
-        }
-        group.join(caller, request, &mut cx);
-        if is_new && !group.is_unused() && group.unwritten == 0 {
-            // Persist the new group, so that it is visible and survives a restart.
-            let value = Some(GroupRecord::default().encode());
-            let group_id = id.clone();
-            let change = Change::Group {
-                group: group_id,
-                value,
-            };
-            group.stage(vec![change], OnWritten::Nothing, &mut cx);
-        }
-        self.remove_if_unused(&id);
-    }
-
-    fn commit(
-        &mut self,
-        caller: Caller,
-        partition: u32,
-        request: CommitRequest,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let id = request.member.group.clone();
-        if !self.groups.contains_key(&id) {
-            if request.member.generation >= 0 {
-                let refused = GroupRequest::Commit(request).refused(GroupError::GroupNotFound);
-                return out.answers.push((caller, refused));
-            }
-            self.create(&id, partition, now);
-        }
-        let (groups, mut cx) = self.parts(now, out);
-        if let Some(group) = groups.get_mut(&id) {
-            group.commit(caller, request, &mut cx);
-        }
-        self.remove_if_unused(&id);
-    }
-
-    /// Handles the requests that never create a group.
-    fn handle_existing(
-        &mut self,
-        caller: Caller,
-        request: GroupRequest,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let id = request.group().cloned();
-        let (groups, mut cx) = self.parts(now, out);
-        let Some(group) = id.as_ref().and_then(|id| groups.get_mut(id)) else {
-            return cx.respond(caller, unknown_group_response(request));
-        };
-        let is_consumer = group.consumer.is_some() && group.state != State::Dead;
-        let is_classic = matches!(
-            request,
-            GroupRequest::Sync(_) | GroupRequest::Heartbeat(_) | GroupRequest::Leave { .. }
-        );
-        match request {
-            _ if is_classic && group.streams.is_some() => {
-                group.refuse_other_protocol(caller, &request, &mut cx);
-            }
-            _ if is_classic && is_consumer => {
-                group.handle_classic_member(caller, request, &mut cx);
-            }
-            GroupRequest::Sync(request) => group.sync(caller, *request, &mut cx),
-            GroupRequest::Heartbeat(request) => group.heartbeat(caller, &request, &mut cx),
-            GroupRequest::Leave { members, .. } => group.leave(caller, &members, &mut cx),
-            GroupRequest::Fetch { places, member, .. } => {
-                let may_fetch = group.check_fetch(member.as_ref());
-                let found = may_fetch.map(|()| group.fetch(places, cx.topics));
-                cx.respond(caller, GroupResponse::Fetched(found));
-            }
-            GroupRequest::Describe { .. } => {
-                let described = match group.is_visible() {
-                    _ if is_consumer || group.streams.is_some() => Err(GroupError::OtherKind),
-                    true => Ok(group.described()),
-                    false => Err(GroupError::GroupNotFound),
-                };
-                cx.respond(caller, GroupResponse::Described(described));
-            }
-            GroupRequest::DescribeConsumers { .. } => {
-                let described = GroupResponse::DescribedConsumers(group.described_consumers(&cx));
-                cx.respond_after(group.last_write, caller, described);
-            }
-            GroupRequest::DescribeStreams { .. } => {
-                let described = GroupResponse::DescribedStreams(group.described_streams(&cx));
-                cx.respond_after(group.last_write, caller, described);
-            }
-            GroupRequest::Delete { .. } => group.delete(Some(caller), &mut cx),
-            GroupRequest::DeleteOffsets { places, .. } => {
-                group.delete_offsets(caller, places, &mut cx)
-            }
-            GroupRequest::Join(_) | GroupRequest::Beat(_) | GroupRequest::StreamsBeat(_) => {}
-            GroupRequest::Commit(_) | GroupRequest::List { .. } => {}
-            GroupRequest::Claim { .. } | GroupRequest::Release { .. } => {}
-        }
-        if let Some(id) = id {
-            self.remove_if_unused(&id);
         }
     }
 
@@ -481,38 +280,5 @@ impl Groups {
     /// Returns the estimated memory used by groups and offsets.
     pub fn memory_bytes(&self) -> usize {
         self.usage.bytes
-    }
-}
-
-/// Builds the response for a group that does not exist.
-fn unknown_group_response(request: GroupRequest) -> GroupResponse {
-    match request {
-        GroupRequest::Leave { members, .. } => {
-            let unknown = vec![Err(GroupError::UnknownMember); members.len()];
-            GroupResponse::Left(Ok(unknown))
-        }
-        GroupRequest::Fetch { places, .. } => {
-            let places = places.unwrap_or_default().into_iter();
-            GroupResponse::Fetched(Ok(places
-                .map(|place| offsets::fetched(place, None))
-                .collect()))
-        }
-        GroupRequest::Sync(_)
-        | GroupRequest::Heartbeat(_)
-        | GroupRequest::Join(_)
-        | GroupRequest::Commit(_) => request.refused(GroupError::UnknownMember),
-        GroupRequest::Beat(_) | GroupRequest::DescribeConsumers { .. } => {
-            request.refused(GroupError::GroupNotFound)
-        }
-        GroupRequest::StreamsBeat(_) | GroupRequest::DescribeStreams { .. } => {
-            request.refused(GroupError::GroupNotFound)
-        }
-        GroupRequest::Describe { .. }
-        | GroupRequest::Delete { .. }
-        | GroupRequest::DeleteOffsets { .. } => request.refused(GroupError::GroupNotFound),
-        GroupRequest::Claim { .. } | GroupRequest::Release { .. } => {
-            request.refused(GroupError::GroupNotFound)
-        }
-        GroupRequest::List { .. } => GroupResponse::Listed(Ok(Vec::new())),
     }
 }

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::consumer::ConsumerGroup;
-use super::context::{Context, OnWritten, TimerKind, WriteId};
+use super::context::{Context, OnWritten, TimerKind, Usage, WriteId};
 use super::error::GroupError;
 use super::member::Member;
+use super::modern::ModernGroup;
 use super::offset_store::Offsets;
 use super::rebalance_reason::RebalanceReason;
 use super::records::{Change, GroupRecord, MemberRecord};
-use super::request::{Caller, GroupId, Joined, JoinedMember, MemberId, Synced, TxnProducer};
+use super::request::{GroupId, Joined, JoinedMember, MemberId, MemberRef, Synced, TxnProducer};
 use super::state::State;
 use super::streams::StreamsGroup;
 use super::subscription;
@@ -20,12 +21,12 @@ use thalweg_base::limits::{GROUP_BATCH_BYTES, GROUP_BATCH_RECORDS};
 use thalweg_base::{Ticks, WallMs};
 
 /// The only protocol type whose metadata the broker parses, to find the subscribed topics.
-const CONSUMER: &str = "consumer";
+pub const CONSUMER: &str = "consumer";
 /// Estimated memory of a group, excluding members and offsets.
 const GROUP_BYTES: usize = 512;
 
 /// A group of any type. It is a classic group unless `consumer` or `streams` is set.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Group {
     pub id: GroupId,
     /// The group's `__consumer_offsets` partition.
@@ -43,6 +44,8 @@ pub(super) struct Group {
     pub members: BTreeMap<MemberId, Member>,
     /// Static member ids by `group.instance.id`.
     pub instances: BTreeMap<Arc<str>, MemberId>,
+    /// Whether the leader or `instances` were inconsistent in the stored state. See `invariants`.
+    pub has_inherited_violation: bool,
     /// Member ids that were issued but have not joined yet, with their deadlines (KIP-394).
     pub pending_members: BTreeMap<MemberId, Ticks>,
     pub offsets: Offsets,
@@ -70,25 +73,8 @@ impl Group {
         Self {
             id,
             partition,
-            state: State::Empty,
             since,
-            protocol_type: None,
-            protocol: None,
-            topics: None,
-            generation: 0,
-            leader: None,
-            members: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            pending_members: BTreeMap::new(),
-            offsets: Offsets::default(),
-            has_record: false,
-            has_had_offsets: false,
-            unwritten: 0,
-            last_write: None,
-            reason: None,
-            rebalances: 0,
-            consumer: None,
-            streams: None,
+            ..Self::default()
         }
     }
 
@@ -106,21 +92,26 @@ impl Group {
         }
     }
 
-    /// Removes all classic members and cancels their timers.
+    /// Resets the group to an empty classic group, and cancels the timers of classic members.
     pub fn clear_members(&mut self, cx: &mut Context<'_>) {
-        for member in self.members.values() {
-            cx.usage.sub(member.bytes());
-            let timer = TimerKind::Session(member.id.clone());
-            cx.timers.cancel(member.timer, &self.id, timer);
+        cx.usage.sub(self.membership_bytes());
+        for (id, member) in &mut self.members {
+            member.timers.cancel(&self.id, id, cx);
         }
-        if let State::PreparingRebalance { ends_at, .. } = &self.state {
-            cx.timers.cancel(Some(*ends_at), &self.id, TimerKind::Join);
-        }
-        if let Some(unsynced) = self.state.unsynced() {
-            let due = Some(unsynced.ends_at);
-            cx.timers.cancel(due, &self.id, TimerKind::Sync);
-        }
+        self.cancel_phase_timer(cx);
         *self = self.take_reset(cx.now.wall);
+    }
+
+    /// Cancels the timer of the join phase or the sync phase.
+    pub fn cancel_phase_timer(&self, cx: &mut Context<'_>) {
+        let (at, kind) = match &self.state {
+            State::PreparingRebalance { ends_at, .. } => (*ends_at, TimerKind::Join),
+            State::CompletingRebalance { unsynced } | State::Stable { unsynced } => {
+                (unsynced.ends_at, TimerKind::Sync)
+            }
+            State::Empty | State::Dead => return,
+        };
+        cx.timers.cancel(Some(at), &self.id, kind);
     }
 
     pub fn base_bytes(&self) -> usize {
@@ -129,15 +120,22 @@ impl Group {
 
     /// Returns the memory charged to `Usage` for this group.
     pub fn bytes(&self) -> usize {
-        let members: usize = self.members.values().map(Member::bytes).sum();
-        let pending_members: usize = self
-            .pending_members
-            .keys()
-            .map(|id| PENDING_MEMBER_BYTES + id.len())
-            .sum();
+        let pending = self.pending_members.keys();
+        let pending: usize = pending.map(|id| PENDING_MEMBER_BYTES + id.len()).sum();
+        self.base_bytes() + self.membership_bytes() + pending + self.offsets.bytes()
+    }
+
+    /// Returns the memory of the classic members, or of the consumer or streams state.
+    pub fn membership_bytes(&self) -> usize {
         let consumer = self.consumer.as_ref().map_or(0, |group| group.bytes());
         let streams = self.streams.as_ref().map_or(0, |group| group.bytes());
-        self.base_bytes() + members + pending_members + consumer + streams + self.offsets.bytes()
+        consumer + streams + self.members.values().map(Member::bytes).sum::<usize>()
+    }
+
+    /// Fails while the group is being deleted.
+    pub fn check_available(&self) -> Result<(), GroupError> {
+        let is_available = self.state != State::Dead;
+        is_available.then_some(()).ok_or(GroupError::NotAvailable)
     }
 
     /// Changes the group state, asserting that the transition is valid.
@@ -165,8 +163,8 @@ impl Group {
 
     /// Returns true if the group has durable state, and so may be listed and described.
     pub fn is_visible(&self) -> bool {
-        let consumer = self.consumer.as_ref().is_some_and(|group| group.is_visible);
-        let streams = self.streams.as_ref().is_some_and(|group| group.is_visible);
+        let consumer = self.consumer.iter().any(|it| it.pending.has_durable);
+        let streams = self.streams.iter().any(|it| it.pending.has_durable);
         let has_offsets = self.has_had_offsets || self.offsets.has_visible();
         self.has_record || has_offsets || consumer || streams
     }
@@ -227,8 +225,8 @@ impl Group {
         common.retain(|name| self.members.values().all(|member| member.supports(name)));
         let mut votes = BTreeMap::<Arc<str>, u32>::new();
         for member in self.members.values() {
-            let mut known = member.protocols.iter().map(|(name, _)| name);
-            if let Some(name) = known.find(|name| common.contains(name)) {
+            let mut names = member.protocols.iter().map(|(name, _)| name);
+            if let Some(name) = names.find(|name| common.contains(name)) {
                 *votes.entry(name.clone()).or_default() += 1;
             }
         }
@@ -260,7 +258,7 @@ impl Group {
         if let Some(instance) = instance {
             match self.instances.get(instance) {
                 None => return Err(GroupError::UnknownMember),
-                Some(known) if **known != *member => return Err(GroupError::FencedInstance),
+                Some(current) if **current != *member => return Err(GroupError::FencedInstance),
                 Some(_) => {}
             }
         }
@@ -271,26 +269,22 @@ impl Group {
         }
     }
 
-    /// Adds a member, whose JoinGroup then waits for the end of the join phase.
-    pub fn add(
-        &mut self,
-        mut member: Member,
-        caller: Caller,
-        protocol_type: &Arc<str>,
-        cx: &mut Context<'_>,
-    ) {
-        if self.members.is_empty() {
-            self.protocol_type = Some(protocol_type.clone());
-        }
-        if self.leader.is_none() {
-            self.leader = Some(member.id.clone());
-        }
+    /// Checks the sender of a request like `check_member`, and its generation.
+    pub fn check_generation(&self, sender: &MemberRef) -> Result<(), GroupError> {
+        self.check_available()?;
+        self.check_member(&sender.member, sender.instance.as_deref())?;
+        let is_current = sender.generation == self.generation;
+        is_current
+            .then_some(())
+            .ok_or(GroupError::IllegalGeneration)
+    }
+
+    /// Adds a member, indexes it if it is static, and charges its memory.
+    pub fn insert(&mut self, member: Member, usage: &mut Usage) {
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), member.id.clone());
         }
-        self.remove_pending(&member.id, cx);
-        member.joining = Some(caller);
-        cx.usage.add(member.bytes());
+        usage.add(member.bytes());
         self.members.insert(member.id.clone(), member);
     }
 
@@ -300,12 +294,11 @@ impl Group {
         if let Some(unsynced) = self.state.unsynced() {
             unsynced.members.remove(member);
         }
-        let Some(removed) = self.members.remove(member) else {
+        let Some(mut removed) = self.members.remove(member) else {
             return;
         };
         cx.usage.sub(removed.bytes());
-        let timer = TimerKind::Session(removed.id.clone());
-        cx.timers.cancel(removed.timer, &self.id, timer);
+        removed.timers.cancel(&self.id, &removed.id, cx);
         if let Some(caller) = removed.joining {
             cx.refuse_join(caller, "", GroupError::UnknownMember);
         }
@@ -368,30 +361,25 @@ impl Group {
 
     /// Restarts the member's session timeout.
     pub fn renew_session(&mut self, member: &str, cx: &mut Context<'_>) {
-        if let Some(member) = self.members.get(member) {
-            let ms = i64::from(member.session_timeout_ms);
-            let id = member.id.clone();
-            self.set_deadline(&id, ms, cx);
+        if let Some(member) = self.members.get_mut(member) {
+            member.renew_session(&self.id, cx);
         }
     }
 
-    /// Sets the member's session to expire `ms` milliseconds from now.
-    pub fn set_deadline(&mut self, id: &MemberId, ms: i64, cx: &mut Context<'_>) {
-        let Some(member) = self.members.get_mut(id) else {
-            return;
-        };
-        let at = cx.after_ms(ms);
-        member.deadline = Some(at);
-        if member.timer.is_none_or(|timer| at < timer) {
-            let later = member.timer.replace(at);
-            let timer = TimerKind::Session(id.clone());
-            cx.timers.cancel(later, &self.id, timer.clone());
-            cx.timers.set(at, &self.id, timer);
+    /// Restarts the session timeouts of all members.
+    pub fn renew_sessions(&mut self, cx: &mut Context<'_>) {
+        for member in self.members.values_mut() {
+            member.renew_session(&self.id, cx);
         }
+    }
+
+    pub fn assignments(&self) -> BTreeMap<MemberId, Bytes> {
+        let assignment = |member: &Member| (member.id.clone(), member.assignment.clone());
+        self.members.values().map(assignment).collect()
     }
 
     /// Builds the GroupMetadata record with the given assignments.
-    pub fn record(&self, assignments: &BTreeMap<MemberId, Bytes>) -> GroupRecord {
+    pub fn record(&self, assignments: &BTreeMap<MemberId, Bytes>) -> Change {
         let protocol = self.protocol.as_deref().unwrap_or("");
         let member = |member: &Member| MemberRecord {
             member: member.id.clone(),
@@ -403,14 +391,16 @@ impl Group {
             subscription: member.metadata(protocol),
             assignment: assignments.get(&member.id).cloned().unwrap_or_default(),
         };
-        GroupRecord {
+        let record = GroupRecord {
             protocol_type: self.protocol_type.clone(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             since: self.since,
             members: self.members.values().map(member).collect(),
-        }
+        };
+        let (group, value) = (self.id.clone(), Some(record.encode()));
+        Change::Group { group, value }
     }
 
     /// Queues `changes` as one batch. They are committed once the write is durable.
@@ -459,18 +449,6 @@ impl Group {
         if !changes.is_empty() {
             self.stage(changes, after, cx);
         }
-    }
-
-    /// Queues a GroupMetadata record with the current state.
-    pub fn stage_record(
-        &mut self,
-        assignments: &BTreeMap<MemberId, Bytes>,
-        after: OnWritten,
-        cx: &mut Context<'_>,
-    ) {
-        let value = Some(self.record(assignments).encode());
-        let group = self.id.clone();
-        self.stage(vec![Change::Group { group, value }], after, cx);
     }
 }
 

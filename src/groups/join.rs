@@ -1,10 +1,6 @@
 //! JoinGroup handling for classic groups.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-
-use super::context::{Context, OnWritten, TimerKind};
+use super::context::{Context, OnWritten};
 use super::error::GroupError;
 use super::group::Group;
 use super::member::Member;
@@ -14,7 +10,7 @@ use super::state::State;
 
 /// The time a new member may wait for its first JoinGroup response (Kafka's
 /// `CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`).
-const NEW_MEMBER_JOIN_MS: i64 = 5 * 60 * 1_000;
+const NEW_MEMBER_JOIN_MS: i32 = 5 * 60 * 1_000;
 
 impl Group {
     /// Handles JoinGroup. Responds immediately or at the end of the join phase.
@@ -43,14 +39,15 @@ impl Group {
     /// they are always accepted, so the last members to rejoin are rejected.
     fn accepts(&self, member: &str, cx: &Context<'_>) -> bool {
         let max = cx.config.members_max as usize;
-        let known = self.members.get(member);
+        let existing = self.members.get(member);
         match self.state {
             State::Empty | State::Dead => true,
             State::PreparingRebalance { .. } => {
-                known.is_some_and(|member| member.joining.is_some()) || self.joining_count() < max
+                existing.is_some_and(|member| member.joining.is_some())
+                    || self.joining_count() < max
             }
             State::CompletingRebalance { .. } | State::Stable { .. } => {
-                known.is_some() || self.members.len() < max
+                existing.is_some() || self.members.len() < max
             }
         }
     }
@@ -93,12 +90,10 @@ impl Group {
             }
             // The member probably missed the response, so send it again.
             State::CompletingRebalance { .. } if unchanged => {
-                let joined = self.join_response(&id);
-                cx.joined(caller, joined);
+                cx.joined(caller, self.join_response(&id));
             }
             State::Stable { .. } if unchanged && !self.is_leader(&id) => {
-                let joined = self.join_response(&id);
-                cx.joined(caller, joined);
+                cx.joined(caller, self.join_response(&id));
             }
             // The member's metadata changed, or the leader requests a new assignment.
             State::CompletingRebalance { .. } | State::Stable { .. } => {
@@ -117,18 +112,27 @@ impl Group {
         }
     }
 
+    /// Adds a member, whose JoinGroup then waits for the end of the join phase.
     fn admit(&mut self, id: MemberId, caller: Caller, request: JoinRequest, cx: &mut Context<'_>) {
         if let State::PreparingRebalance { first, .. } = &mut self.state
             && let Some(first) = first
         {
             first.has_new_members = true;
         }
-        let protocol_type = request.protocol_type.clone();
-        self.add(Member::new(id.clone(), request), caller, &protocol_type, cx);
-        self.add_rebalance_cause(&id, Cause::Joined, cx);
+        if self.members.is_empty() {
+            self.protocol_type = Some(request.protocol_type.clone());
+        }
+        self.leader.get_or_insert_with(|| id.clone());
+        self.remove_pending(&id, cx);
+        let mut member = Member::new(id.clone(), request);
+        member.joining = Some(caller);
         // A new member cannot send heartbeats yet, so the session timeout does not apply. Still set
         // a deadline, in case the client has disconnected.
-        self.set_deadline(&id, NEW_MEMBER_JOIN_MS, cx);
+        member
+            .timers
+            .renew_session(&self.id, &id, NEW_MEMBER_JOIN_MS, cx);
+        self.insert(member, cx.usage);
+        self.add_rebalance_cause(&id, Cause::Joined, cx);
         self.prepare_or_complete(cx);
     }
 
@@ -171,21 +175,16 @@ impl Group {
         member.fence(cx);
         cx.usage.sub(member.bytes());
         member.id = id.clone();
-        cx.usage.add(member.bytes());
-        let timer = TimerKind::Session(old.clone());
-        cx.timers.cancel(member.timer.take(), &self.id, timer);
+        member.timers.cancel(&self.id, old, cx);
         if self.is_leader(old) {
             self.leader = Some(id.clone());
-        }
-        if let Some(instance) = &member.instance {
-            self.instances.insert(instance.clone(), id.clone());
         }
         if let Some(unsynced) = self.state.unsynced()
             && unsynced.members.remove(old)
         {
             unsynced.members.insert(id.clone());
         }
-        self.members.insert(id.clone(), member);
+        self.insert(member, cx.usage);
         self.renew_session(&id, cx);
         let is_stable = matches!(self.state, State::Stable { .. });
         let waits = (!is_stable).then_some(caller);
@@ -234,14 +233,12 @@ impl Group {
 
     /// Persists a static member's new id, and responds once it is durable.
     fn persist_static_rejoin(&mut self, caller: Caller, joined: Joined, cx: &mut Context<'_>) {
-        let member = |(id, member): (&MemberId, &Member)| (id.clone(), member.assignment.clone());
-        let assignments: BTreeMap<MemberId, Bytes> = self.members.iter().map(member).collect();
         let after = OnWritten::Rejoined {
             caller,
             group: self.id.clone(),
             joined: Box::new(joined),
         };
-        self.stage_record(&assignments, after, cx);
+        self.stage(vec![self.record(&self.assignments())], after, cx);
     }
 }
 

@@ -30,8 +30,8 @@ impl Group {
         let member = if leaver.member.is_empty() {
             // Static members can be removed by their instance alone.
             let instance = leaver.instance.as_ref();
-            let known = instance.and_then(|instance| self.instances.get(instance));
-            known.cloned().ok_or(GroupError::UnknownMember)?
+            let id = instance.and_then(|instance| self.instances.get(instance));
+            id.cloned().ok_or(GroupError::UnknownMember)?
         } else {
             if !self.pending_members.contains_key(&leaver.member) {
                 self.check_member(&leaver.member, leaver.instance.as_deref())?;

@@ -15,9 +15,10 @@
 //! KIP-394 (member ids), KIP-211 (offset expiration), KIP-848 (consumer protocol), KIP-1071
 //! (streams groups).
 //!
-//! Start reading at `coordinator`, then `request`, then `join`; a rebalance ends in `sync`.
+//! Start reading at `coordinator`, `request` and `dispatch`, then `join`; a rebalance ends in `sync`.
 //! `consumer` implements KIP-848, and `migration` converts between group types. `streams` has Kafka
-//! Streams groups, and `claims` reserves the ids of share groups.
+//! Streams groups, and `modern` what they have in common with consumer groups. `claims` reserves
+//! the ids of share groups. `invariants` says what is asserted, and when.
 
 pub mod coordinator;
 
@@ -26,6 +27,7 @@ pub mod error;
 pub mod request;
 
 mod context;
+mod dispatch;
 mod group;
 mod member;
 mod state;
@@ -36,27 +38,26 @@ mod rebalance;
 mod sync;
 
 mod claims;
-mod flexible;
-mod member_assignment;
-mod member_map;
+mod codec;
+mod invariants;
 mod member_timers;
-mod pending_records;
 mod rebalance_reason;
 
 mod consumer;
 mod migration;
+mod modern;
 pub mod streams;
 pub mod topics;
 
+mod describe;
 mod offset_store;
 mod offsets;
 mod progress;
-mod view;
 
 mod expiry;
 mod memory;
 mod restore;
-mod written;
+mod write_completion;
 
 pub mod records;
 pub mod subscription;

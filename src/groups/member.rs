@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::context::Context;
+use super::member_timers::MemberTimers;
 use super::rebalance_reason::MemberIdentity;
-use super::request::{Caller, JoinRequest, MemberId};
-use thalweg_base::Ticks;
+use super::request::{Caller, GroupId, JoinRequest, MemberId};
 
 /// Estimated memory of a member, excluding its strings.
 const MEMBER_BYTES: usize = 512;
 
 /// A member that has joined, or is joining.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub id: MemberId,
     pub instance: Option<Arc<str>>,
@@ -29,10 +30,7 @@ pub(super) struct Member {
     pub syncing: Option<Caller>,
     /// Whether the member awaits its first JoinGroup response, and so has no session timeout.
     pub is_new: bool,
-    /// The time at which the session expires.
-    pub deadline: Option<Ticks>,
-    /// The time of the scheduled session timer.
-    pub timer: Option<Ticks>,
+    pub timers: MemberTimers,
 }
 
 impl Member {
@@ -45,13 +43,15 @@ impl Member {
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             session_timeout_ms: request.session_timeout_ms,
             protocols: request.protocols,
-            assignment: Bytes::new(),
-            joining: None,
-            syncing: None,
             is_new: true,
-            deadline: None,
-            timer: None,
+            ..Self::default()
         }
+    }
+
+    /// Restarts the session timeout.
+    pub fn renew_session(&mut self, group: &GroupId, cx: &mut Context<'_>) {
+        let ms = self.session_timeout_ms;
+        self.timers.renew_session(group, &self.id, ms, cx);
     }
 
     /// Returns the member's identity for log messages.

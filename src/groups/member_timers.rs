@@ -1,4 +1,4 @@
-//! Session and rebalance timeouts of consumer and streams group members.
+//! Session and rebalance timeouts of a member. Classic groups use only the session timeout.
 
 use super::context::{Context, TimerKind};
 use super::request::{GroupId, MemberId};
@@ -15,13 +15,6 @@ pub enum RebalanceStep {
     Sync,
 }
 
-/// The group and member that a timer belongs to.
-#[derive(Clone, Copy, Debug)]
-pub struct MemberKey<'a> {
-    pub group: &'a GroupId,
-    pub member: &'a MemberId,
-}
-
 /// A member's deadlines. They are not persisted: a new coordinator restarts them.
 #[derive(Clone, Debug, Default)]
 pub struct MemberTimers {
@@ -34,15 +27,15 @@ pub struct MemberTimers {
 
 impl MemberTimers {
     /// Sets the session to expire `ms` milliseconds from now.
-    pub fn renew_session(&mut self, key: MemberKey<'_>, ms: i32, cx: &mut Context<'_>) {
+    pub fn renew_session(&mut self, group: &GroupId, id: &MemberId, ms: i32, cx: &mut Context<'_>) {
         let at = cx.after_ms(ms.into());
         self.session = Some(at);
         // Keep an earlier timer, which is rescheduled when it fires. That saves work per heartbeat.
         if self.timer.is_none_or(|timer| at < timer) {
             let later = self.timer.replace(at);
-            let timer = TimerKind::Session(key.member.clone());
-            cx.timers.cancel(later, key.group, timer.clone());
-            cx.timers.set(at, key.group, timer);
+            let timer = TimerKind::Session(id.clone());
+            cx.timers.cancel(later, group, timer.clone());
+            cx.timers.set(at, group, timer);
         }
     }
 
@@ -50,7 +43,8 @@ impl MemberTimers {
     /// due.
     pub fn start_step(
         &mut self,
-        key: MemberKey<'_>,
+        group: &GroupId,
+        id: &MemberId,
         step: RebalanceStep,
         ms: i32,
         cx: &mut Context<'_>,
@@ -58,33 +52,32 @@ impl MemberTimers {
         if self.step.is_some_and(|(_, pending)| pending == step) {
             return;
         }
+        self.finish_step(group, id, cx);
         let at = cx.after_ms(ms.into());
-        let before = self.step.replace((at, step));
-        let timer = TimerKind::Rebalance(key.member.clone());
-        let before = before.map(|(at, _)| at);
-        cx.timers.cancel(before, key.group, timer.clone());
-        cx.timers.set(at, key.group, timer);
+        self.step = Some((at, step));
+        cx.timers.set(at, group, TimerKind::Rebalance(id.clone()));
     }
 
     /// Cancels the rebalance timeout after the member completed its step.
-    pub fn finish_step(&mut self, key: MemberKey<'_>, cx: &mut Context<'_>) {
+    pub fn finish_step(&mut self, group: &GroupId, id: &MemberId, cx: &mut Context<'_>) {
         if let Some((at, _)) = self.step.take() {
-            let timer = TimerKind::Rebalance(key.member.clone());
-            cx.timers.cancel(Some(at), key.group, timer);
+            let timer = TimerKind::Rebalance(id.clone());
+            cx.timers.cancel(Some(at), group, timer);
         }
     }
 
     /// Cancels all of the member's timers before its removal.
-    pub fn cancel(&mut self, key: MemberKey<'_>, cx: &mut Context<'_>) {
-        self.finish_step(key, cx);
-        let timer = TimerKind::Session(key.member.clone());
-        cx.timers.cancel(self.timer.take(), key.group, timer);
+    pub fn cancel(&mut self, group: &GroupId, id: &MemberId, cx: &mut Context<'_>) {
+        self.finish_step(group, id, cx);
+        let timer = TimerKind::Session(id.clone());
+        cx.timers.cancel(self.timer.take(), group, timer);
     }
 
     /// Handles the session timer. Returns true if the session expired, otherwise reschedules it.
     pub fn on_session_timer(
         &mut self,
-        key: MemberKey<'_>,
+        group: &GroupId,
+        id: &MemberId,
         at: Ticks,
         cx: &mut Context<'_>,
     ) -> bool {
@@ -96,8 +89,8 @@ impl MemberTimers {
         };
         if deadline > cx.now.ticks {
             self.timer = Some(deadline);
-            let timer = TimerKind::Session(key.member.clone());
-            cx.timers.set(deadline, key.group, timer);
+            let timer = TimerKind::Session(id.clone());
+            cx.timers.set(deadline, group, timer);
         }
         deadline <= cx.now.ticks
     }

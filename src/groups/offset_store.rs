@@ -97,29 +97,36 @@ impl Offsets {
         self.visible > 0
     }
 
+    fn entry(&self, key: &TopicPartition) -> Option<&Entry> {
+        self.topics.get(&key.0)?.get(&key.1)
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (TopicPartition, &Entry)> {
+        self.topics.iter().flat_map(|(topic, entries)| {
+            let entries = entries.iter();
+            entries.map(|(partition, entry)| ((topic.clone(), *partition), entry))
+        })
+    }
+
     pub fn contains(&self, key: &TopicPartition) -> bool {
-        let topic = self.topics.get(&key.0);
-        topic.is_some_and(|topic| topic.contains_key(&key.1))
+        self.entry(key).is_some()
     }
 
     pub fn get(&self, key: &TopicPartition) -> Option<&StoredOffset> {
-        self.topics.get(&key.0)?.get(&key.1)?.visible.as_ref()
+        self.entry(key)?.visible.as_ref()
     }
 
     /// Iterates over the visible offsets, ordered by topic and partition.
-    pub fn iter(&self) -> impl Iterator<Item = (TopicPartition, &StoredOffset)> + '_ {
-        self.topics.iter().flat_map(|(topic, entries)| {
-            entries.iter().filter_map(|(partition, entry)| {
-                let key = (topic.clone(), *partition);
-                Some((key, entry.visible.as_ref()?))
-            })
-        })
+    pub fn iter(&self) -> impl Iterator<Item = (TopicPartition, &StoredOffset)> {
+        self.entries()
+            .filter_map(|(key, entry)| Some((key, entry.visible.as_ref()?)))
     }
 
     /// Iterates like `iter`, from a topic and partition on.
     pub fn iter_from<'a>(
         &'a self,
-        (first_topic, first): (&'a str, i32),
+        first_topic: &'a str,
+        first: i32,
     ) -> impl Iterator<Item = (&'a Arc<str>, i32, &'a StoredOffset)> {
         let bounds = (Bound::Included(first_topic), Bound::Unbounded);
         let topics = self.topics.range::<str, _>(bounds);
@@ -132,14 +139,7 @@ impl Offsets {
 
     /// Returns all partitions with a visible, in-flight or pending offset.
     pub fn keys(&self) -> Vec<TopicPartition> {
-        let topics = self.topics.iter();
-        let of = |(topic, entries): (&Arc<str>, &BTreeMap<i32, Entry>)| {
-            let partitions = entries.keys();
-            partitions
-                .map(|partition| (topic.clone(), *partition))
-                .collect::<Vec<_>>()
-        };
-        topics.flat_map(of).collect()
+        self.entries().map(|(key, _)| key).collect()
     }
 
     /// Returns the partitions of `topic` with a visible, in-flight or pending offset.
@@ -155,27 +155,18 @@ impl Offsets {
 
     /// Iterates over visible offsets that have no in-flight write and no open transaction.
     pub fn settled(&self) -> impl Iterator<Item = (TopicPartition, &StoredOffset)> {
-        self.topics.iter().flat_map(|(topic, entries)| {
-            entries.iter().filter_map(|(partition, entry)| {
-                let is_settled = entry.unwritten == 0 && entry.in_txn == 0;
-                let settled = entry.visible.as_ref().filter(|_| is_settled)?;
-                Some(((topic.clone(), *partition), settled))
-            })
-        })
+        self.entries()
+            .filter(|(_, entry)| entry.unwritten == 0 && entry.in_txn == 0)
+            .filter_map(|(key, entry)| Some((key, entry.visible.as_ref()?)))
     }
 
     /// Returns the memory charged to `Usage` for these offsets.
     pub fn bytes(&self) -> usize {
-        let topics = self.topics.iter();
-        let of = |(topic, entries): (&Arc<str>, &BTreeMap<i32, Entry>)| {
-            let texts: usize = entries
-                .values()
-                .map(|entry| metadata_len(&entry.visible))
-                .sum();
-            entries.len() * (2 * ENTRY_BYTES + topic.len()) + texts
-        };
+        let entries = self.entries().map(|((topic, _), entry)| {
+            2 * ENTRY_BYTES + topic.len() + metadata_len(&entry.visible)
+        });
         let in_txn = self.in_txn.values().flat_map(BTreeMap::values);
-        topics.map(of).sum::<usize>() + in_txn.map(PendingOffset::bytes).sum::<usize>()
+        entries.sum::<usize>() + in_txn.map(PendingOffset::bytes).sum::<usize>()
     }
 
     /// Registers an in-flight record for a partition.
@@ -216,6 +207,15 @@ impl Offsets {
         let Some(entry) = topic.get_mut(&key.1) else {
             return;
         };
+        // Otherwise the partition would ignore commits, or block OffsetFetch forever.
+        assert!(
+            entry.record <= self.last_record,
+            "ahead of the log: {entry:?}"
+        );
+        assert!(
+            entry.in_txn as usize <= self.in_txn.len(),
+            "pending without a transaction: {entry:?}"
+        );
         entry.unwritten = entry.unwritten.saturating_sub(1);
         if let Some((record, value)) = update.filter(|(record, _)| *record > entry.record) {
             entry.record = record;
@@ -266,10 +266,12 @@ impl Offsets {
         for (key, offset) in self.in_txn.remove(&producer_id).unwrap_or_default() {
             usage.sub(offset.bytes());
             let topic = self.topics.get_mut(&key.0);
-            if let Some(entry) = topic.and_then(|topic| topic.get_mut(&key.1)) {
-                entry.in_txn = entry.in_txn.saturating_sub(1);
-                entry.unwritten += 1;
-            }
+            let entry = topic.and_then(|topic| topic.get_mut(&key.1));
+            let Some(entry) = entry.filter(|entry| entry.in_txn > 0) else {
+                panic!("a pending offset is not counted: {key:?} {offset:?}");
+            };
+            entry.in_txn -= 1;
+            entry.unwritten += 1;
             let update = is_commit.then_some((offset.record, Some(offset.value)));
             self.apply(&key, update, usage);
         }
@@ -291,9 +293,7 @@ impl Offsets {
     }
 
     pub fn has_pending(&self, key: &TopicPartition) -> bool {
-        let topic = self.topics.get(&key.0);
-        let entry = topic.and_then(|topic| topic.get(&key.1));
-        entry.is_some_and(|entry| entry.in_txn > 0)
+        self.entry(key).is_some_and(|entry| entry.in_txn > 0)
     }
 }
 
@@ -305,4 +305,49 @@ impl PendingOffset {
 
 fn metadata_len(value: &Option<StoredOffset>) -> usize {
     value.as_ref().map_or(0, StoredOffset::metadata_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_base::WallMs;
+
+    /// Commits a transactional offset after `corrupt` has changed its entry.
+    fn commit_after(corrupt: fn(&mut Entry)) {
+        let (mut offsets, usage) = (Offsets::default(), &mut Usage::default());
+        let key: TopicPartition = ("t".into(), 0);
+        let committed = Committed {
+            offset: 5,
+            leader_epoch: -1,
+            metadata: None,
+            at: WallMs(0),
+            expires: None,
+        };
+        offsets.start_write(&key, usage);
+        offsets.add_pending(7, key, StoredOffset::new(committed, None), usage);
+        offsets
+            .topics
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+            .for_each(corrupt);
+        offsets.complete_txn(7, true, usage);
+    }
+
+    #[test]
+    #[should_panic(expected = "is not counted")]
+    fn a_pending_offset_must_be_counted() {
+        commit_after(|entry| entry.in_txn = 0);
+    }
+
+    #[test]
+    #[should_panic(expected = "pending without a transaction")]
+    fn an_offset_cannot_stay_pending_after_the_last_transaction() {
+        commit_after(|entry| entry.in_txn = 2);
+    }
+
+    #[test]
+    #[should_panic(expected = "ahead of the log")]
+    fn an_offset_cannot_be_newer_than_the_last_record() {
+        commit_after(|entry| entry.record = 99);
+    }
 }

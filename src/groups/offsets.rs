@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::context::{Context, OnWritten};
 use super::error::GroupError;
 use super::group::Group;
+use super::modern::ModernGroup;
 use super::offset_store::StoredOffset;
 use super::records::{Change, Committed};
 use super::request::{
@@ -61,9 +62,7 @@ impl Group {
     /// member id, which is allowed while the group is empty.
     fn check_commit(&self, request: &CommitRequest, topics: &Topics) -> Result<(), GroupError> {
         let member = &request.member;
-        if self.state == State::Dead {
-            return Err(GroupError::NotAvailable);
-        }
+        self.check_available()?;
         if is_planted("commit of a fenced member accepted") {
             return Ok(());
         }
@@ -77,10 +76,7 @@ impl Group {
             return Ok(());
         }
         if member.generation >= 0 || !member.member.is_empty() || member.instance.is_some() {
-            self.check_member(&member.member, member.instance.as_deref())?;
-            if member.generation != self.generation {
-                return Err(GroupError::IllegalGeneration);
-            }
+            self.check_generation(member)?;
         } else if self.state != State::Empty && request.held_by.is_none() {
             return Err(GroupError::UnknownMember);
         }
@@ -116,12 +112,13 @@ impl Group {
         }
     }
 
-    /// Validates the member epoch of an OffsetFetch. Classic groups accept any client.
+    /// Validates the member epoch of an OffsetFetch. Admin clients send no member, and classic
+    /// groups accept any client.
     pub fn check_fetch(&self, member: Option<&(MemberId, i32)>) -> Result<(), GroupError> {
-        match (&self.consumer, &self.streams) {
-            (Some(modern), _) => modern.check_fetch(member),
-            (None, Some(modern)) => modern.check_fetch(member),
-            (None, None) => Ok(()),
+        match (member, &self.consumer, &self.streams) {
+            (Some((id, epoch)), Some(group), _) => group.members.check_epoch(id, *epoch),
+            (Some((id, epoch)), _, Some(group)) => group.members.check_epoch(id, *epoch),
+            _ => Ok(()),
         }
     }
 
@@ -170,10 +167,11 @@ impl Group {
             return;
         }
         self.transition_to(State::Dead, cx);
+        self.assert_invariants(cx.timers);
         let (group, value) = (self.id.clone(), None);
-        let last = match (&self.consumer, &self.streams) {
-            (Some(modern), _) => modern.tombstones(&group),
-            (None, Some(modern)) => modern.tombstones(&group),
+        let last = match (&mut self.consumer, &mut self.streams) {
+            (Some(modern), _) => modern.tombstones(),
+            (None, Some(modern)) => modern.tombstones(),
             (None, None) => vec![Change::Group { group, value }],
         };
         let group = self.id.clone();
@@ -184,13 +182,12 @@ impl Group {
     /// Completes the deletion, or reverts it if the write failed. Pending members may still join a
     /// new group with the same id.
     pub fn on_deleted(&mut self, result: Result<(), GroupError>, cx: &mut Context<'_>) {
-        if result.is_err() {
-            return self.transition_to(State::Empty, cx);
+        match result {
+            Ok(()) => self.clear_members(cx),
+            Err(_) if self.state == State::Dead => self.transition_to(State::Empty, cx),
+            // The partition was loaded again while the tombstones were in flight.
+            Err(_) => {}
         }
-        self.take_consumer(cx);
-        cx.usage
-            .sub(self.streams.as_ref().map_or(0, |modern| modern.bytes()));
-        *self = self.take_reset(cx.now.wall);
     }
 
     /// Handles OffsetDelete. Responds once the tombstones are durable.
@@ -229,12 +226,8 @@ impl Group {
         if removed.is_empty() {
             return cx.respond(caller, response);
         }
-        self.write_tombstones(
-            removed,
-            Vec::new(),
-            OnWritten::Respond { caller, response },
-            cx,
-        );
+        let after = OnWritten::Respond { caller, response };
+        self.write_tombstones(removed, Vec::new(), after, cx);
     }
 
     /// Returns true if the group subscribes to `topic`, or its subscriptions cannot be parsed.

@@ -83,7 +83,7 @@ impl Groups {
         from: (&'a str, i32),
     ) -> impl Iterator<Item = CommittedOffset<'a>> + use<'a> {
         let group = self.groups.get(id).into_iter();
-        let offsets = group.flat_map(move |group| group.offsets.iter_from(from));
+        let offsets = group.flat_map(move |group| group.offsets.iter_from(from.0, from.1));
         offsets.map(|(topic, partition, stored)| CommittedOffset {
             topic,
             topic_id: stored.topic_id,

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::consumer::ConsumerGroup;
 use super::context::{Context, OnWritten, TimerKind};
 use super::error::GroupError;
 use super::group::Group;
+use super::member::Member;
 use super::rebalance_reason::{Cause, RebalanceReason};
 use super::request::{MemberId, Synced};
 use super::state::{FirstRebalance, State, Unsynced};
+use super::streams::StreamsGroup;
 use thalweg_base::Ticks;
 
 /// The minimum extension of a join phase in which only absent static members remain.
@@ -30,10 +33,7 @@ impl Group {
         if matches!(self.state, State::CompletingRebalance { .. }) {
             self.refuse_syncs(GroupError::RebalanceInProgress, cx);
         }
-        if let Some(unsynced) = self.state.unsynced() {
-            let due = Some(unsynced.ends_at);
-            cx.timers.cancel(due, &self.id, TimerKind::Sync);
-        }
+        self.cancel_phase_timer(cx);
         let timeout_ms = self.rebalance_timeout_ms();
         let delay_ms = i64::from(cx.config.initial_rebalance_delay_ms);
         let first = (self.state == State::Empty).then(|| FirstRebalance {
@@ -44,6 +44,7 @@ impl Group {
         let ends_at = cx.after_ms(first.map_or(timeout_ms, |first| first.delay_ms));
         self.transition_to(State::PreparingRebalance { ends_at, first }, cx);
         cx.timers.set(ends_at, &self.id, TimerKind::Join);
+        self.assert_invariants(cx.timers);
         self.complete_if_all_joined(cx);
     }
 
@@ -58,18 +59,10 @@ impl Group {
     /// Ends the join phase and bumps the generation. Dynamic members that have not rejoined are
     /// removed; static members stay until their sessions expire.
     fn complete_join(&mut self, cx: &mut Context<'_>) {
-        if let State::PreparingRebalance { ends_at, .. } = &self.state {
-            cx.timers.cancel(Some(*ends_at), &self.id, TimerKind::Join);
-        }
-        let late =
-            |member: &super::member::Member| member.joining.is_none() && member.instance.is_none();
-        let removed: Vec<MemberId> = self
-            .members
-            .values()
-            .filter(|member| late(member))
-            .map(|member| member.id.clone())
-            .collect();
-        for member in removed {
+        self.cancel_phase_timer(cx);
+        let is_late = |member: &&Member| member.joining.is_none() && member.instance.is_none();
+        let late = self.members.values().filter(is_late);
+        for member in Vec::from_iter(late.map(|member| member.id.clone())) {
             self.remove(&member, cx);
         }
         if !self.members.is_empty() && !self.elect_leader() {
@@ -90,6 +83,7 @@ impl Group {
         cx.timers.set(unsynced.ends_at, &self.id, TimerKind::Sync);
         self.transition_to(State::CompletingRebalance { unsynced }, cx);
         self.respond_to_joins(cx);
+        self.assert_invariants(cx.timers);
     }
 
     fn become_empty(&mut self, cx: &mut Context<'_>) {
@@ -98,7 +92,8 @@ impl Group {
         self.reason = None;
         self.update_subscriptions();
         self.transition_to(State::Empty, cx);
-        self.stage_record(&BTreeMap::new(), OnWritten::Nothing, cx);
+        self.assert_invariants(cx.timers);
+        self.stage(vec![self.record(&BTreeMap::new())], OnWritten::Nothing, cx);
     }
 
     /// Sends the JoinGroup responses of the new generation and restarts all sessions.
@@ -136,15 +131,10 @@ impl Group {
 
     /// Fails all pending SyncGroup requests with `error`.
     pub fn refuse_syncs(&mut self, error: GroupError, cx: &mut Context<'_>) {
-        let ids: Vec<MemberId> = self.members.keys().cloned().collect();
-        for id in ids {
-            let waiting = self
-                .members
-                .get_mut(&id)
-                .and_then(|member| member.syncing.take());
-            if let Some(caller) = waiting {
+        for member in self.members.values_mut() {
+            if let Some(caller) = member.syncing.take() {
                 cx.synced(caller, Synced::refused(error));
-                self.renew_session(&id, cx);
+                member.renew_session(&self.id, cx);
             }
         }
     }
@@ -171,10 +161,10 @@ impl Group {
         let is_pending =
             matches!(&kind, TimerKind::Session(id) if self.pending_members.contains_key(id));
         if self.consumer.is_some() && !is_pending {
-            return self.on_consumer_timer(at, &kind, cx);
+            return self.on_modern_timer::<ConsumerGroup>(at, &kind, cx);
         }
         if self.streams.is_some() && !is_pending {
-            return self.on_streams_timer(at, &kind, cx);
+            return self.on_modern_timer::<StreamsGroup>(at, &kind, cx);
         }
         match (kind, &mut self.state) {
             (TimerKind::Session(member), _) => self.on_session_timer(at, &member, cx),
@@ -191,11 +181,11 @@ impl Group {
         }
     }
 
-    /// Reports a completed rebalance and its reason for logging.
-    pub fn report_rebalance(&mut self, cx: &mut Context<'_>) {
-        let now = (self.members.len(), self.generation, cx.now.ticks);
-        let ended = RebalanceReason::end(&mut self.reason, &self.id, now);
-        cx.out.rebalanced.extend(ended);
+    /// Records which member triggered the rebalance and why, for logging.
+    pub fn add_rebalance_cause(&mut self, member: &MemberId, cause: Cause, cx: &Context<'_>) {
+        let identity = self.members.get(member).map(Member::identity);
+        let identity = identity.unwrap_or_default();
+        RebalanceReason::add(&mut self.reason, identity, cause, cx.now.ticks);
     }
 
     fn on_join_timeout(&mut self, first: Option<FirstRebalance>, cx: &mut Context<'_>) {
@@ -226,36 +216,19 @@ impl Group {
     }
 
     fn on_session_timer(&mut self, at: Ticks, id: &MemberId, cx: &mut Context<'_>) {
-        let now = cx.now.ticks;
-        if self
-            .pending_members
-            .get(id)
-            .is_some_and(|until| *until <= now)
-        {
+        let pending_until = self.pending_members.get(id);
+        if pending_until.is_some_and(|until| *until <= cx.now.ticks) {
             self.remove(id, cx);
             return self.complete_if_all_joined(cx);
         }
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        if member.timer != Some(at) {
-            return;
-        }
-        member.timer = None;
-        match member.deadline {
-            Some(deadline) if deadline > now => {
-                member.timer = Some(deadline);
-                cx.timers
-                    .set(deadline, &self.id, TimerKind::Session(id.clone()));
-            }
-            // The session restarts when the phase ends.
-            Some(_) if member.is_awaiting_rebalance() => member.deadline = None,
-            Some(_) => {
-                self.add_rebalance_cause(id, Cause::SessionTimeout, cx);
-                self.remove(id, cx);
-                self.on_member_removed(cx);
-            }
-            None => {}
+        // The session of a member that awaits the rebalance restarts when the phase ends.
+        if member.timers.on_session_timer(&self.id, id, at, cx) && !member.is_awaiting_rebalance() {
+            self.add_rebalance_cause(id, Cause::SessionTimeout, cx);
+            self.remove(id, cx);
+            self.on_member_removed(cx);
         }
     }
 

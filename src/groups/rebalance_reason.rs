@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::context::Context;
 use super::request::{GroupId, MemberId};
 use thalweg_base::{Quoted, Ticks};
 
@@ -96,19 +97,22 @@ impl RebalanceReason {
         }
     }
 
-    /// Takes the reason and builds the report of a completed rebalance.
-    pub fn end(
+    /// Takes the reason, and reports the completed rebalance for logging.
+    pub(super) fn report(
         reason: &mut Option<Self>,
         group: &GroupId,
-        (members, generation, ended): (usize, i32, Ticks),
-    ) -> Option<Rebalanced> {
-        reason.take().map(|reason| Rebalanced {
+        members: usize,
+        generation: i32,
+        cx: &mut Context<'_>,
+    ) {
+        let report = reason.take().map(|reason| Rebalanced {
             group: group.clone(),
             story: reason,
             members,
             generation,
-            ended,
-        })
+            ended: cx.now.ticks,
+        });
+        cx.out.rebalanced.extend(report);
     }
 }
 

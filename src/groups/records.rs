@@ -12,11 +12,13 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use uuid::Uuid;
 
+use super::codec::{
+    Reader, key_of, put_bytes, put_compact, put_nullable, put_only_tag, put_text, read_list,
+};
 use super::consumer::ConsumerRecord;
-use super::flexible::{key_of, put_compact, put_tag};
 use super::request::{GroupId, MemberId, TopicPartition};
 use super::streams;
-use thalweg_base::{WallMs, varint};
+use thalweg_base::WallMs;
 
 /// The record type of Kafka's `ShareGroupMetadataKey`.
 const CLAIM: i16 = 11;
@@ -157,12 +159,9 @@ impl Change {
                 value: value.clone(),
             },
             Self::Part { group, part } => part.encode(group),
-            Self::Claim {
-                group,
-                is_there: exists,
-            } => Record {
+            Self::Claim { group, is_there } => Record {
                 key: key_of(CLAIM, group, None).into(),
-                value: exists.then(claim),
+                value: is_there.then(claim),
             },
             Self::Streams { group, part } => part.encode(group),
             Self::Offset {
@@ -170,10 +169,7 @@ impl Change {
                 place,
                 value,
             } => {
-                let mut key = Vec::with_capacity(10 + group.len() + place.0.len());
-                key.put_i16(1);
-                put_text(&mut key, group);
-                put_text(&mut key, &place.0);
+                let mut key = key_of(1, group, Some(&place.0));
                 key.put_i32(place.1);
                 Record {
                     key: key.into(),
@@ -206,11 +202,8 @@ impl Change {
                 Some(Self::Group { group, value })
             }
             CLAIM => {
-                let (group, exists) = (at.text()??.into(), value.is_some());
-                Some(Self::Claim {
-                    group,
-                    is_there: exists,
-                })
+                let (group, is_there) = (at.text()??.into(), value.is_some());
+                Some(Self::Claim { group, is_there })
             }
             kind if streams::StreamsRecord::is_of(kind) => {
                 let (group, part) =
@@ -269,9 +262,7 @@ impl Committed {
                 out.put_i32(self.leader_epoch);
                 put_compact(&mut out, metadata.as_bytes());
                 out.put_i64(self.at.0);
-                // The number of tagged fields.
-                out.put_u8(1);
-                put_tag(&mut out, TOPIC_ID_TAG, id.as_bytes());
+                put_only_tag(&mut out, TOPIC_ID_TAG, id.as_bytes());
             }
         }
         out.into()
@@ -328,11 +319,7 @@ impl GroupRecord {
         let protocol = at.text()?.map(Arc::from);
         let leader = at.text()?.map(Arc::from);
         let since = if version >= 2 { at.i64()? } else { -1 };
-        let count = at.count()?;
-        let mut members = Vec::new();
-        for _ in 0..count {
-            members.push(read_member(&mut at, version)?);
-        }
+        let members = read_list(&mut at, |at| read_member(at, version))?;
         Some(Self {
             protocol_type: (!protocol_type.is_empty()).then(|| protocol_type.into()),
             generation,
@@ -363,120 +350,6 @@ fn read_member(at: &mut Reader<'_>, version: i16) -> Option<MemberRecord> {
     };
     at.skip_tags()?;
     Some(record)
-}
-
-/// Writes a string with an i16 length. Strings come from requests, so they fit in 32,767 bytes.
-pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
-    debug_assert!(text.len() <= i16::MAX as usize, "a text of {}", text.len());
-    out.put_i16(text.len() as i16);
-    out.put_slice(text.as_bytes());
-}
-
-fn put_nullable(out: &mut Vec<u8>, text: Option<&str>) {
-    match text {
-        Some(text) => put_text(out, text),
-        None => out.put_i16(-1),
-    }
-}
-
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.put_i32(bytes.len() as i32);
-    out.put_slice(bytes);
-}
-
-/// A reader of Kafka's primitive types. Methods return `None` on truncated or invalid input.
-#[derive(Clone)]
-pub(super) struct Reader<'a> {
-    rest: &'a [u8],
-    /// Whether lengths are compact: a varint of the length plus one.
-    pub flexible: bool,
-}
-
-impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Self {
-        Self {
-            rest: bytes,
-            flexible: false,
-        }
-    }
-
-    pub fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(count)?;
-        self.rest = rest;
-        Some(taken)
-    }
-
-    pub fn fixed<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.take(N)?.first_chunk().copied()
-    }
-
-    pub fn i8(&mut self) -> Option<i8> {
-        self.fixed().map(i8::from_be_bytes)
-    }
-
-    pub fn i16(&mut self) -> Option<i16> {
-        self.fixed().map(i16::from_be_bytes)
-    }
-
-    pub fn i32(&mut self) -> Option<i32> {
-        self.fixed().map(i32::from_be_bytes)
-    }
-
-    pub fn i64(&mut self) -> Option<i64> {
-        self.fixed().map(i64::from_be_bytes)
-    }
-
-    fn uvarint(&mut self) -> Option<u32> {
-        varint::take(&mut self.rest)
-    }
-
-    /// Reads a nullable string. Returns `None` on error and `Some(None)` for null.
-    pub fn text(&mut self) -> Option<Option<&'a str>> {
-        let length = if self.flexible {
-            i64::from(self.uvarint()?).checked_sub(1)?
-        } else {
-            i64::from(self.i16()?)
-        };
-        if length == -1 {
-            return Some(None);
-        }
-        let bytes = self.take(usize::try_from(length).ok()?)?;
-        std::str::from_utf8(bytes).ok().map(Some)
-    }
-
-    pub fn count(&mut self) -> Option<i64> {
-        if self.flexible {
-            i64::from(self.uvarint()?).checked_sub(1)
-        } else {
-            Some(i64::from(self.i32()?))
-        }
-    }
-
-    pub fn bytes(&mut self) -> Option<Bytes> {
-        let length = self.count()?;
-        let bytes = self.take(usize::try_from(length).ok()?)?;
-        Some(Bytes::copy_from_slice(bytes))
-    }
-
-    pub fn skip_tags(&mut self) -> Option<()> {
-        if self.flexible {
-            self.tag(u32::MAX).map(|_| ())
-        } else {
-            Some(())
-        }
-    }
-
-    /// Consumes the tagged fields and returns the bytes of tag `wanted`, if present.
-    pub fn tag(&mut self, wanted: u32) -> Option<Option<&'a [u8]>> {
-        let mut found = None;
-        for _ in 0..self.uvarint()? {
-            let tag = self.uvarint()?;
-            let size = self.uvarint()?;
-            let bytes = self.take(size as usize)?;
-            found = found.or((tag == wanted).then_some(bytes));
-        }
-        Some(found)
-    }
 }
 
 #[cfg(test)]

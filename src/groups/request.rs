@@ -7,7 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::error::GroupError;
-use super::member_assignment::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
+use super::modern::assignment::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use super::streams::request::{DescribedStreams, StreamsHeartbeat, StreamsHeartbeatResult};
 use super::topics::Partitions;
 use thalweg_base::ShardId;
@@ -388,6 +388,14 @@ pub struct Listed {
 }
 
 impl GroupResponse {
+    /// Returns the response to send after a write with this result.
+    pub(super) fn after_write(self, result: Result<(), GroupError>) -> Self {
+        match result {
+            Ok(()) => self,
+            Err(error) => self.failed(error),
+        }
+    }
+
     /// Converts the response to an error after its records failed to be written.
     pub fn failed(self, error: GroupError) -> Self {
         let all = |results: Vec<Result<(), GroupError>>| {

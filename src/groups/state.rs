@@ -6,9 +6,10 @@ use super::request::MemberId;
 use thalweg_base::Ticks;
 
 /// A group's state, as Kafka names it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum State {
     /// No members. There may be committed offsets.
+    #[default]
     Empty,
     /// The join phase: waiting for members to send a JoinGroup.
     PreparingRebalance {

@@ -1,6 +1,6 @@
 //! Parsing of subscribed topics from `ConsumerProtocolSubscription` metadata.
 //!
-//! Every version starts with the version and the topics. `consumer::embedded` parses the rest.
+//! Every version starts with the version and the topics. `consumer::classic_codec` parses the rest.
 
 #![cfg_attr(
     not(test),
@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::records::Reader;
+use super::codec::Reader;
 
 /// Adds the subscribed topics to `into`. Returns false if the metadata is malformed; topics before
 /// the error are still added. Public for fuzzing.

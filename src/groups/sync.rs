@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::context::{Context, OnWritten};
 use super::error::GroupError;
 use super::group::Group;
+use super::rebalance_reason::RebalanceReason;
 use super::request::{Caller, GroupResponse, MemberId, MemberRef, SyncRequest, Synced};
 use super::state::State;
 
@@ -45,13 +46,7 @@ impl Group {
     }
 
     fn check_sync(&self, request: &SyncRequest) -> Result<(), GroupError> {
-        if self.state == State::Dead {
-            return Err(GroupError::NotAvailable);
-        }
-        self.check_member(&request.member.member, request.member.instance.as_deref())?;
-        if request.member.generation != self.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
+        self.check_generation(&request.member)?;
         let differs = |named: &Option<_>, expected: &Option<_>| {
             named.is_some() && expected.is_some() && named != expected
         };
@@ -82,7 +77,7 @@ impl Group {
             generation: self.generation,
             assignments: assignments.clone(),
         };
-        self.stage_record(&assignments, after, cx);
+        self.stage(vec![self.record(&assignments)], after, cx);
     }
 
     /// Sends the assignment to the members once written, or rebalances if the write failed. Does
@@ -113,19 +108,16 @@ impl Group {
             }
         }
         self.transition_to(State::Stable { unsynced }, cx);
-        self.report_rebalance(cx);
-        let ids: Vec<MemberId> = self.members.keys().cloned().collect();
-        for id in ids {
-            let synced = self.synced(&id);
-            let waiting = self
-                .members
-                .get_mut(&id)
-                .and_then(|member| member.syncing.take());
-            if let (Some(caller), Some(synced)) = (waiting, synced) {
+        let members = self.members.len();
+        RebalanceReason::report(&mut self.reason, &self.id, members, generation, cx);
+        for id in Vec::from_iter(self.members.keys().cloned()) {
+            let waiting = self.members.get_mut(&id).and_then(|it| it.syncing.take());
+            if let Some((caller, synced)) = waiting.zip(self.synced(&id)) {
                 cx.synced(caller, synced);
                 self.renew_session(&id, cx);
             }
         }
+        self.assert_invariants(cx.timers);
     }
 
     fn synced(&self, id: &MemberId) -> Option<Synced> {
@@ -147,13 +139,7 @@ impl Group {
     }
 
     fn check_heartbeat(&self, request: &MemberRef) -> Result<(), GroupError> {
-        if self.state == State::Dead {
-            return Err(GroupError::NotAvailable);
-        }
-        self.check_member(&request.member, request.instance.as_deref())?;
-        if request.generation != self.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
+        self.check_generation(request)?;
         match self.state {
             State::Empty | State::Dead => Err(GroupError::UnknownMember),
             State::PreparingRebalance { .. } => Err(GroupError::RebalanceInProgress),

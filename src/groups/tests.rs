@@ -1,5 +1,6 @@
 //! Unit tests of the group coordinator, with test-controlled time and write completion.
 
+mod any_input;
 mod any_order;
 mod claims;
 mod consumer;

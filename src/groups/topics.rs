@@ -161,3 +161,16 @@ pub fn overlap(some: &Partitions, others: &Partitions) -> bool {
         set.is_some_and(|set| !numbers.is_disjoint(set))
     })
 }
+
+pub(crate) fn each_partition(partitions: &Partitions) -> impl Iterator<Item = (Uuid, i32)> + '_ {
+    let topics = partitions.iter();
+    topics.flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)))
+}
+
+pub(crate) fn select(all: &Partitions, is_wanted: impl Fn(Uuid, i32) -> bool) -> Partitions {
+    let topics = all.iter().map(|(topic, numbers)| {
+        let wanted = numbers.iter().filter(|number| is_wanted(*topic, **number));
+        (*topic, wanted.copied().collect::<BTreeSet<i32>>())
+    });
+    topics.filter(|(_, numbers)| !numbers.is_empty()).collect()
+}

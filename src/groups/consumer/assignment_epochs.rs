@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::member::{Current, Member};
-use crate::topics::{Partitions, contains};
+use crate::topics::contains;
 
 /// An epoch for each partition that is assigned to a member or pending revocation.
 pub type AssignmentEpochs = BTreeMap<(Uuid, i32), i32>;
@@ -25,8 +25,7 @@ impl Member {
             let kept = kept.filter(|_| is_kept && next.epoch > 0);
             (key, kept.unwrap_or(default_epoch(next.epoch)))
         };
-        let owned = keys(&next.assigned).chain(keys(&next.revoking));
-        owned.map(epoch_of).collect()
+        next.owned().map(epoch_of).collect()
     }
 
     /// Returns true if the member has owned the partition from `epoch` until now.
@@ -39,9 +38,4 @@ impl Member {
 /// Returns the assignment epoch of a newly assigned partition, or one whose record has none.
 pub fn default_epoch(member_epoch: i32) -> i32 {
     member_epoch.max(0)
-}
-
-fn keys(partitions: &Partitions) -> impl Iterator<Item = (Uuid, i32)> + '_ {
-    let topics = partitions.iter();
-    topics.flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)))
 }

@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::embedded::{Subscription, write_assignment};
+use super::classic_codec::{Subscription, write_assignment};
+use super::convert::profile_of;
 use super::group::ConsumerGroup;
-use super::member::{Classic, Member, Profile};
+use super::member::{Classic, Member};
 use crate::context::Context;
 use crate::error::GroupError;
-use crate::member_assignment::MemberState;
+use crate::group::CONSUMER;
+use crate::member::Member as ClassicMember;
 use crate::member_timers::RebalanceStep;
+use crate::modern::ModernGroup;
+use crate::modern::assignment::MemberState;
+use crate::modern::members::GroupMember;
 use crate::rebalance_reason::Cause;
-use crate::request::{
-    GroupId, JoinRequest, Joined, Leaver, MemberId, MemberRef, SyncRequest, Synced,
-};
-use crate::topics::{Partitions, Topics};
-
-/// The protocol type of a consumer group.
-pub const CONSUMER: &str = "consumer";
+use crate::request::{JoinRequest, Joined, Leaver, MemberId, MemberRef, SyncRequest, Synced};
+use crate::topics::{Partitions, Topics, each_partition};
 
 impl ConsumerGroup {
     /// Handles JoinGroup. On error, the group is unchanged.
@@ -28,13 +28,10 @@ impl ConsumerGroup {
         request: &JoinRequest,
         cx: &mut Context<'_>,
     ) -> Result<Joined, GroupError> {
-        self.check_capacity(&request.member, cx.config.consumer.members_max, cx)?;
+        self.check_capacity(&request.member, cx)?;
         let subscription = self.subscription_of(request)?;
-        let known = request
-            .instance
-            .as_ref()
-            .and_then(|it| self.members.instance(it))
-            .cloned();
+        let instance = request.instance.as_ref();
+        let old = instance.and_then(|it| self.members.instance(it)).cloned();
         let id = if request.member.is_empty() {
             cx.new_member_id(request)
         } else {
@@ -43,24 +40,23 @@ impl ConsumerGroup {
         if request.member.is_empty() && request.instance.is_none() && request.takes_member_id {
             return Ok(Joined::refused(&id, GroupError::MemberIdRequired));
         }
-        match known {
-            Some(known) if request.member.is_empty() => {
-                self.replace(&request.group, &known, &id, cx)
-            }
-            Some(known) if known != id => return Err(GroupError::FencedInstance),
+        match old {
+            Some(old) if request.member.is_empty() => self.replace(&old, &id, cx),
+            Some(old) if old != id => return Err(GroupError::FencedInstance),
             None if request.instance.is_some() && !request.member.is_empty() => {
                 return Err(GroupError::UnknownMember);
             }
             Some(_) | None => {}
         }
         let owned = cx.topics.identified(&subscription.owned);
-        let profile = profile_of(request, subscription);
+        let member = ClassicMember::new(id.clone(), request.clone());
+        let profile = profile_of(&member, subscription);
         let all_topics = crate::topics::TopicFilter::default();
-        self.subscribe(&request.group, &id, profile, (None, &all_topics), cx);
-        self.update_target(&request.group, cx);
-        self.reconcile(&request.group, &id, Some(&owned), cx);
-        self.renew_session(&request.group, &id, cx);
-        self.start_step(&request.group, &id, RebalanceStep::Sync, cx);
+        self.subscribe(&id, profile, None, &all_topics, cx);
+        self.update_target(cx);
+        self.reconcile(&id, Some(&owned), cx);
+        self.members.renew_session(&id, cx);
+        self.members.start_step(&id, RebalanceStep::Sync, cx);
         let epoch = self.members.get(&id).map(|member| member.current.epoch);
         Ok(Joined {
             error: None,
@@ -100,7 +96,7 @@ impl ConsumerGroup {
         request: &SyncRequest,
         cx: &mut Context<'_>,
     ) -> Result<Synced, GroupError> {
-        let (group, id) = (&request.member.group, &request.member.member);
+        let id = &request.member.member;
         let (member, classic) = self.classic_member(&request.member)?;
         let first = classic.protocols.first();
         let is_other = |named: &Option<Arc<str>>, expected: Option<&str>| {
@@ -114,7 +110,7 @@ impl ConsumerGroup {
         // A member that must revoke partitions needs its assignment before it rejoins.
         let lags = self.epoch.epoch > member.current.epoch;
         if lags && member.current.progress != MemberState::Unrevoked {
-            self.start_step(group, id, RebalanceStep::Join, cx);
+            self.members.start_step(id, RebalanceStep::Join, cx);
             return Err(GroupError::RebalanceInProgress);
         }
         let synced = Synced {
@@ -123,8 +119,8 @@ impl ConsumerGroup {
             protocol: request.protocol.clone(),
             assignment: classic.assignment(&member.current.assigned, cx.topics),
         };
-        self.finish_step(group, id, cx);
-        self.renew_session(group, id, cx);
+        self.members.finish_step(id, cx);
+        self.members.renew_session(id, cx);
         Ok(synced)
     }
 
@@ -136,25 +132,17 @@ impl ConsumerGroup {
     ) -> Result<(), GroupError> {
         let (member, _) = self.classic_member(request)?;
         let current = &member.current;
-        let is_target_free = || {
-            let target = member.target.iter();
-            let mut wanted = target
-                .flat_map(|(topic, numbers)| numbers.iter().map(move |number| (*topic, *number)));
-            wanted.all(|partition| {
-                self.owners
-                    .get(&partition)
-                    .is_none_or(|it| *it == request.member)
-            })
-        };
+        let is_free = |partition| self.is_free_for(&request.member, partition);
         let must_rejoin = current.epoch < self.epoch.epoch
             || match current.progress {
                 MemberState::Stable => false,
                 MemberState::Unrevoked => true,
-                MemberState::Unreleased => is_target_free(),
+                MemberState::Unreleased => each_partition(&member.target).all(is_free),
             };
-        self.renew_session(&request.group, &request.member, cx);
+        self.members.renew_session(&request.member, cx);
         if must_rejoin {
-            self.start_step(&request.group, &request.member, RebalanceStep::Join, cx);
+            self.members
+                .start_step(&request.member, RebalanceStep::Join, cx);
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
@@ -177,7 +165,6 @@ impl ConsumerGroup {
     /// Handles LeaveGroup from members or an admin client.
     pub fn leave(
         &mut self,
-        group: &GroupId,
         leavers: &[Leaver],
         cx: &mut Context<'_>,
     ) -> Vec<Result<(), GroupError>> {
@@ -190,7 +177,7 @@ impl ConsumerGroup {
             Ok(())
         });
         let results = results.collect();
-        self.remove_members(group, &removed, Cause::Left, cx);
+        self.remove_members(&removed, Cause::Left, cx);
         results
     }
 
@@ -221,22 +208,5 @@ impl Classic {
         let named = topics.named(assigned).into_iter();
         let named = named.map(|(_, name, numbers)| (name, numbers)).collect();
         write_assignment(version, &named)
-    }
-}
-
-fn profile_of(request: &JoinRequest, subscription: Subscription) -> Profile {
-    Profile {
-        instance: request.instance.clone(),
-        rack: subscription.rack,
-        client_id: request.client_id.clone(),
-        client_host: request.client_host.clone(),
-        topics: subscription.topics,
-        pattern: None,
-        rebalance_timeout_ms: request.rebalance_timeout_ms,
-        assignor: None,
-        classic: Some(Classic {
-            session_timeout_ms: request.session_timeout_ms,
-            protocols: request.protocols.clone(),
-        }),
     }
 }

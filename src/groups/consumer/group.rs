@@ -9,11 +9,15 @@ use super::assign::Assignor;
 use super::assignment_epochs::AssignmentEpochs;
 use super::member::{Current, Member, Profile};
 use super::record::{ConsumerRecord, GroupEpoch};
-use crate::member_map::MemberMap;
-use crate::pending_records::PendingRecords;
-use crate::rebalance_reason::RebalanceReason;
+use crate::context::Context;
+use crate::group::Group;
+use crate::modern::ModernGroup;
+use crate::modern::members::Members;
+use crate::modern::pending_records::PendingRecords;
+use crate::rebalance_reason::{Cause, RebalanceReason};
 use crate::records::Change;
 use crate::request::{GroupId, MemberId};
+use crate::topics::{Partitions, select};
 
 /// Estimated memory of a group, excluding its members.
 const GROUP_BYTES: usize = 512;
@@ -25,7 +29,7 @@ pub struct ConsumerGroup {
     pub epoch: GroupEpoch,
     /// The group epoch for which the target assignment was computed.
     pub target_epoch: i32,
-    pub members: MemberMap<Member>,
+    pub members: Members<Member>,
     /// The subscribed regular expressions and the topics that they match.
     pub patterns: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The number of members that subscribe to each topic by name.
@@ -35,16 +39,36 @@ pub struct ConsumerGroup {
     /// The version of the topic metadata at the last check for changes.
     pub topics_version: u64,
     /// Changes that have not been written.
-    pending: PendingRecords,
-    /// Whether any record of the group is durable, so that it may be listed.
-    pub is_visible: bool,
+    pub pending: PendingRecords,
     /// The reason for the rebalance in progress.
     pub reason: Option<RebalanceReason>,
 }
 
-impl ConsumerGroup {
-    /// Applies a record. This is the only way to change the group's persistent state.
-    pub fn apply(&mut self, record: &ConsumerRecord) {
+impl ModernGroup for ConsumerGroup {
+    type Record = ConsumerRecord;
+    type Member = Member;
+
+    fn slot(group: &mut Group) -> &mut Option<Box<Self>> {
+        &mut group.consumer
+    }
+
+    fn to_change(group: GroupId, part: ConsumerRecord) -> Change {
+        Change::Part { group, part }
+    }
+
+    fn members(&mut self) -> &mut Members<Member> {
+        &mut self.members
+    }
+
+    fn pending(&mut self) -> &mut PendingRecords {
+        &mut self.pending
+    }
+
+    fn bytes(&self) -> usize {
+        GROUP_BYTES + self.members.bytes()
+    }
+
+    fn apply(&mut self, record: &ConsumerRecord) {
         match record {
             ConsumerRecord::Group(epoch) => self.epoch = epoch.unwrap_or_default(),
             ConsumerRecord::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or_default(),
@@ -65,6 +89,56 @@ impl ConsumerGroup {
         }
     }
 
+    fn rebuild_owners(&mut self) {
+        self.owners.clear();
+        for id in self.members.newest_first() {
+            let Some(member) = self.members.get(&id) else {
+                continue;
+            };
+            let mut current = member.current.clone();
+            for partitions in [&mut current.assigned, &mut current.revoking] {
+                *partitions = self.unowned(partitions);
+            }
+            if current == member.current {
+                let epochs = member.assignment_epochs.clone();
+                self.put_current(&id, Some((current, epochs)));
+            } else {
+                self.record_current(&id, current)
+            }
+        }
+    }
+
+    fn group_records(&self) -> Vec<ConsumerRecord> {
+        let mut records = vec![
+            ConsumerRecord::Group(Some(self.epoch)),
+            ConsumerRecord::TargetEpoch(Some(self.target_epoch)),
+        ];
+        for (text, topics) in &self.patterns {
+            records.push(ConsumerRecord::Pattern(text.clone(), Some(topics.clone())));
+        }
+        records
+    }
+
+    fn group_tombstones(&self) -> Vec<ConsumerRecord> {
+        let patterns = self.patterns.keys();
+        let patterns = patterns.map(|text| ConsumerRecord::Pattern(text.clone(), None));
+        let epochs = [
+            ConsumerRecord::TargetEpoch(None),
+            ConsumerRecord::Group(None),
+        ];
+        patterns.chain(epochs).collect()
+    }
+
+    fn is_deleted_by(&self, tombstone: &ConsumerRecord) -> bool {
+        matches!(tombstone, ConsumerRecord::Group(None))
+    }
+
+    fn remove_member(&mut self, id: &MemberId, cause: Cause, cx: &mut Context<'_>) {
+        self.remove_members(std::slice::from_ref(id), cause, cx);
+    }
+}
+
+impl ConsumerGroup {
     fn put_profile(&mut self, id: &MemberId, profile: &Arc<Profile>) {
         let before = self.members.get(id).map(|member| member.profile.clone());
         if let Some(before) = before {
@@ -94,10 +168,8 @@ impl ConsumerGroup {
             self.release(id, &before);
         }
         if let Some((current, _)) = &current {
-            for (topic, numbers) in current.assigned.iter().chain(&current.revoking) {
-                for number in numbers {
-                    self.owners.insert((*topic, *number), id.clone());
-                }
+            for partition in current.owned() {
+                self.owners.insert(partition, id.clone());
             }
         }
         self.members.change(id, current.is_some(), |member| {
@@ -106,12 +178,9 @@ impl ConsumerGroup {
     }
 
     fn release(&mut self, id: &MemberId, current: &Current) {
-        for (topic, numbers) in current.assigned.iter().chain(&current.revoking) {
-            for number in numbers {
-                let key = (*topic, *number);
-                if self.owners.get(&key) == Some(id) {
-                    self.owners.remove(&key);
-                }
+        for partition in current.owned() {
+            if self.owners.get(&partition) == Some(id) {
+                self.owners.remove(&partition);
             }
         }
     }
@@ -121,90 +190,22 @@ impl ConsumerGroup {
             self.release(id, &removed.current);
             self.unsubscribe(&removed.profile);
         }
-    }
-
-    /// Applies a record and queues it for writing.
-    pub fn record(&mut self, group: &GroupId, record: ConsumerRecord) {
-        self.apply(&record);
-        let group = group.clone();
-        self.pending.push(Change::Part {
-            group,
-            part: record,
-        });
-    }
-
-    /// Updates a member's current assignment and assignment epochs, and queues the record.
-    pub fn record_current(&mut self, group: &GroupId, id: &MemberId, next: Current) {
-        if let Some(member) = self.members.get(id) {
-            let epochs = member.assignment_epochs_with(&next);
-            self.record(
-                group,
-                ConsumerRecord::Current(id.clone(), Some((next, epochs))),
-            );
+        if self.members.is_empty() {
+            assert!(self.owners.is_empty(), "owners without a member: {self:?}");
+            assert!(self.subscriber_counts.is_empty(), "{self:?}");
         }
     }
 
-    /// Queues a change to be written with the group's records, without applying it.
-    pub fn queue_change(&mut self, change: Change) {
-        self.pending.push(change);
+    /// Returns those of the partitions that no member owns.
+    pub fn unowned(&self, partitions: &Partitions) -> Partitions {
+        select(partitions, |topic, number| {
+            !self.owners.contains_key(&(topic, number))
+        })
     }
 
-    pub fn on_write_failed(&mut self, change: Change) {
-        self.pending.on_write_failed(change);
-    }
-
-    /// Takes the records to write: the full group state if an earlier write failed.
-    pub fn take_pending(&mut self, group: &GroupId) -> Vec<Change> {
-        let mut pending = std::mem::take(&mut self.pending);
-        let change = |record| Change::Part {
-            group: group.clone(),
-            part: record,
-        };
-        pending.take(|| self.records().map(change).collect())
-    }
-
-    /// Returns the records that make up the full group state.
-    fn records(&self) -> impl Iterator<Item = ConsumerRecord> + '_ {
-        let patterns = self.patterns.iter();
-        let patterns = patterns
-            .map(|(text, topics)| ConsumerRecord::Pattern(text.clone(), Some(topics.clone())));
-        let members = self.members.iter().flat_map(|(id, member)| {
-            let current = (member.current.clone(), member.assignment_epochs.clone());
-            [
-                ConsumerRecord::Member(id.clone(), Some(member.profile.clone())),
-                ConsumerRecord::Target(id.clone(), Some(member.target.clone())),
-                ConsumerRecord::Current(id.clone(), Some(current)),
-            ]
-        });
-        let epochs = [
-            ConsumerRecord::Group(Some(self.epoch)),
-            ConsumerRecord::TargetEpoch(Some(self.target_epoch)),
-        ];
-        epochs.into_iter().chain(patterns).chain(members)
-    }
-
-    /// Returns the tombstones that delete the group.
-    pub fn tombstones(&self, group: &GroupId) -> Vec<Change> {
-        let patterns = self.patterns.keys();
-        let patterns = patterns.map(|text| ConsumerRecord::Pattern(text.clone(), None));
-        let members = self.members.keys().flat_map(member_tombstones);
-        let epochs = [
-            ConsumerRecord::TargetEpoch(None),
-            ConsumerRecord::Group(None),
-        ];
-        let records = members.chain(patterns).chain(epochs);
-        let group = || group.clone();
-        records
-            .map(|record| Change::Part {
-                group: group(),
-                part: record,
-            })
-            .collect()
-    }
-
-    /// Returns the group's estimated memory.
-    pub fn bytes(&self) -> usize {
-        GROUP_BYTES + self.members.bytes()
+    /// Returns true if no member other than `id` owns the partition.
+    pub fn is_free_for(&self, id: &MemberId, partition: (Uuid, i32)) -> bool {
+        self.owners.get(&partition).is_none_or(|owner| owner == id)
     }
 
     /// Returns the state name used by ConsumerGroupDescribe and ListGroups.
@@ -219,9 +220,7 @@ impl ConsumerGroup {
 
     /// Returns true if every member has reconciled with an up-to-date target assignment.
     pub fn is_stable(&self) -> bool {
-        let mut members = self.members.values();
-        self.epoch.epoch == self.target_epoch
-            && members.all(|member| member.current.is_reconciled_to(self.target_epoch))
+        self.epoch.epoch == self.target_epoch && self.members.are_reconciled_to(self.target_epoch)
     }
 
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
@@ -244,52 +243,4 @@ impl ConsumerGroup {
             .max_by_key(|(assignor, votes)| (*votes, *assignor));
         winner.map_or(default, |(assignor, _)| assignor)
     }
-
-    /// Finishes loading: removes members with missing records and rebuilds partition ownership.
-    pub fn loaded(&mut self, group: &GroupId) {
-        for id in self.members.incomplete() {
-            self.record_removal(group, &id);
-        }
-        self.rebuild_owners(group);
-    }
-
-    /// Rebuilds `owners`. If a failed write left a partition with two owners, the member with the
-    /// higher epoch keeps it.
-    fn rebuild_owners(&mut self, group: &GroupId) {
-        self.owners.clear();
-        for id in self.members.newest_first() {
-            let Some(member) = self.members.get(&id) else {
-                continue;
-            };
-            let mut current = member.current.clone();
-            for partitions in [&mut current.assigned, &mut current.revoking] {
-                for (topic, numbers) in partitions.iter_mut() {
-                    numbers.retain(|number| !self.owners.contains_key(&(*topic, *number)));
-                }
-                partitions.retain(|_, numbers| !numbers.is_empty());
-            }
-            if current == member.current {
-                let epochs = member.assignment_epochs.clone();
-                self.put_current(&id, Some((current, epochs)));
-            } else {
-                self.record_current(group, &id, current)
-            }
-        }
-    }
-
-    /// Removes a member, releases its partitions and queues its tombstones.
-    pub fn record_removal(&mut self, group: &GroupId, id: &MemberId) {
-        for record in member_tombstones(id) {
-            self.record(group, record);
-        }
-    }
-}
-
-/// Returns a member's tombstones. The member metadata goes last, as the others depend on it.
-fn member_tombstones(id: &MemberId) -> [ConsumerRecord; 3] {
-    [
-        ConsumerRecord::Current(id.clone(), None),
-        ConsumerRecord::Target(id.clone(), None),
-        ConsumerRecord::Member(id.clone(), None),
-    ]
 }

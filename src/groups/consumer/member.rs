@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use super::assignment_epochs::AssignmentEpochs;
-use crate::member_assignment;
-use crate::member_map::GroupMember;
+use super::record::ConsumerRecord;
+use crate::context::Context;
 use crate::member_timers::MemberTimers;
-use crate::topics::Partitions;
+use crate::modern::assignment::CurrentAssignment;
+use crate::modern::members::GroupMember;
+use crate::request::{GroupId, MemberId};
+use crate::topics::{Partitions, each_partition};
 
 /// Estimated memory of a member, excluding strings and partitions.
 const MEMBER_BYTES: usize = 1_024;
@@ -60,7 +64,14 @@ pub struct Classic {
 }
 
 /// A consumer group member's epoch and current assignment.
-pub type Current = member_assignment::CurrentAssignment<Partitions>;
+pub type Current = CurrentAssignment<Partitions>;
+
+impl Current {
+    /// Iterates over the partitions that are assigned or pending revocation.
+    pub(crate) fn owned(&self) -> impl Iterator<Item = (Uuid, i32)> + '_ {
+        each_partition(&self.assigned).chain(each_partition(&self.revoking))
+    }
+}
 
 /// A consumer group member: its metadata, current assignment and target assignment.
 #[derive(Clone, Debug, Default)]
@@ -70,16 +81,14 @@ pub struct Member {
     /// The epoch at which each partition in `current` was assigned.
     pub assignment_epochs: AssignmentEpochs,
     pub target: Partitions,
-    pub timing: MemberTimers,
-}
-
-impl Member {
-    pub fn is_classic(&self) -> bool {
-        self.profile.classic.is_some()
-    }
+    pub timers: MemberTimers,
 }
 
 impl GroupMember for Member {
+    type Record = ConsumerRecord;
+    type Assigned = Partitions;
+    const REPLACES_ITSELF: bool = false;
+
     fn bytes(&self) -> usize {
         let assignments = [&self.current.assigned, &self.current.revoking, &self.target];
         let partitions = assignments
@@ -90,8 +99,8 @@ impl GroupMember for Member {
         MEMBER_BYTES + self.profile.size() + topics * TOPIC_BYTES + partitions * PARTITION_BYTES
     }
 
-    fn epoch(&self) -> i32 {
-        self.current.epoch
+    fn current(&self) -> &Current {
+        &self.current
     }
 
     fn is_complete(&self) -> bool {
@@ -106,7 +115,44 @@ impl GroupMember for Member {
         (&self.profile.client_id, &self.profile.client_host)
     }
 
-    fn timing(&mut self) -> &mut MemberTimers {
-        &mut self.timing
+    fn timers(&mut self) -> &mut MemberTimers {
+        &mut self.timers
+    }
+
+    fn session_timeout_ms(&self, group: &GroupId, cx: &Context<'_>) -> i32 {
+        match &self.profile.classic {
+            Some(classic) => classic.session_timeout_ms,
+            None => cx.consumers.of(group).session_timeout_ms,
+        }
+    }
+
+    fn rebalance_timeout_ms(&self) -> i32 {
+        self.profile.rebalance_timeout_ms
+    }
+
+    fn records(&self, id: &MemberId) -> [ConsumerRecord; 3] {
+        let current = (self.current.clone(), self.assignment_epochs.clone());
+        [
+            ConsumerRecord::Member(id.clone(), Some(self.profile.clone())),
+            ConsumerRecord::Target(id.clone(), Some(self.target.clone())),
+            ConsumerRecord::Current(id.clone(), Some(current)),
+        ]
+    }
+
+    fn tombstones(id: &MemberId) -> [ConsumerRecord; 3] {
+        [
+            ConsumerRecord::Current(id.clone(), None),
+            ConsumerRecord::Target(id.clone(), None),
+            ConsumerRecord::Member(id.clone(), None),
+        ]
+    }
+
+    fn current_record(&self, id: &MemberId, next: Current) -> ConsumerRecord {
+        let epochs = self.assignment_epochs_with(&next);
+        ConsumerRecord::Current(id.clone(), Some((next, epochs)))
+    }
+
+    fn is_classic(&self) -> bool {
+        self.profile.classic.is_some()
     }
 }

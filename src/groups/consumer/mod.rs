@@ -19,14 +19,14 @@ pub mod record;
 
 mod assignment_epochs;
 mod classic;
+pub mod classic_codec;
 mod convert;
-pub mod embedded;
 mod heartbeat;
+mod invariants;
 mod offsets;
 mod reconcile;
 mod record_codec;
 mod subscribe;
-mod timeouts;
 
 pub use group::ConsumerGroup;
 pub use record::ConsumerRecord;

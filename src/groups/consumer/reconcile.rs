@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::member::Current;
-use crate::member_assignment::MemberState;
-use crate::topics::{Partitions, contains, overlap};
+use crate::modern::assignment::MemberState;
+use crate::topics::{Partitions, contains, overlap, select};
 use thalweg_base::is_planted;
 
 /// The input of reconciliation: a member's target assignment and reported partitions.
@@ -55,12 +55,4 @@ pub fn next_assignment(
         }
     }
     current.advanced(goal.epoch, progress, assigned, Partitions::new())
-}
-
-fn select(all: &Partitions, is_wanted: impl Fn(Uuid, i32) -> bool) -> Partitions {
-    let topics = all.iter().map(|(topic, numbers)| {
-        let wanted = numbers.iter().filter(|number| is_wanted(*topic, **number));
-        (*topic, wanted.copied().collect::<BTreeSet<i32>>())
-    });
-    topics.filter(|(_, numbers)| !numbers.is_empty()).collect()
 }

@@ -15,15 +15,15 @@ use uuid::Uuid;
 use super::assignment_epochs::{AssignmentEpochs, default_epoch};
 use super::member::{Classic, Current, Profile};
 use super::record::{ConsumerRecord, GroupEpoch};
-use crate::flexible::{
-    key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags, put_tag,
-    read, read_list, read_names, read_plain, value_reader,
+use crate::codec::{
+    Reader, key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags,
+    put_numbers, put_only_tag, put_tagged_epoch, read, read_list, read_names, read_plain,
+    read_tagged_epoch, read_tagged_numbers, value_reader,
 };
-use crate::member_assignment::MemberState;
-use crate::records::{Reader, Record};
+use crate::modern::assignment::MemberState;
+use crate::records::Record;
 use crate::request::GroupId;
 use crate::topics::Partitions;
-use thalweg_base::varint;
 
 /// Record types, stored in the first two bytes of a key.
 const GROUP: i16 = 3;
@@ -35,7 +35,7 @@ const PATTERN: i16 = 16;
 
 /// The only supported version of the record values.
 const VERSION: i16 = 0;
-/// The tag used for the metadata hash, classic member metadata and assignment epochs (Kafka 4.3).
+/// The tag used for classic member metadata and assignment epochs (Kafka 4.3).
 const TAG: u32 = 0;
 
 impl ConsumerRecord {
@@ -58,17 +58,19 @@ impl ConsumerRecord {
         let mut out = Vec::new();
         out.put_i16(VERSION);
         match self {
-            Self::Group(value) => put_epoch(&mut out, (*value)?),
-            Self::Member(_, value) => put_profile(&mut out, value.as_ref()?),
-            Self::TargetEpoch(value) => {
-                out.put_i32((*value)?);
-                put_no_tags(&mut out);
+            Self::Group(value) => {
+                value.map(|it| put_tagged_epoch(&mut out, it.epoch, it.topics))?
             }
+            Self::Member(_, value) => put_profile(&mut out, value.as_ref()?),
+            Self::TargetEpoch(value) => put_tagged_epoch(&mut out, (*value)?, 0),
             Self::Target(_, value) => {
                 put_partitions(&mut out, value.as_ref()?, |out, _, _| put_no_tags(out));
                 put_no_tags(&mut out);
             }
-            Self::Current(_, value) => put_current(&mut out, value.as_ref()?),
+            Self::Current(_, value) => {
+                let (current, epochs) = value.as_ref()?;
+                put_current(&mut out, current, epochs);
+            }
             Self::Pattern(_, value) => {
                 put_names(&mut out, value.as_ref()?);
                 // The metadata version and timestamp of the resolution, which only Kafka uses.
@@ -106,22 +108,8 @@ impl ConsumerRecord {
     }
 }
 
-fn put_epoch(out: &mut Vec<u8>, value: GroupEpoch) {
-    out.put_i32(value.epoch);
-    if value.topics == 0 {
-        return put_no_tags(out);
-    }
-    varint::put(out, 1);
-    put_tag(out, TAG, &value.topics.to_be_bytes());
-}
-
 fn read_epoch(at: &mut Reader<'_>) -> Option<GroupEpoch> {
-    let epoch = at.i32()?;
-    let topics = at.tag(TAG)?.and_then(|bytes| Reader::new(bytes).i64());
-    Some(GroupEpoch {
-        epoch,
-        topics: topics.unwrap_or_default(),
-    })
+    read_tagged_epoch(at).map(|(epoch, topics)| GroupEpoch { epoch, topics })
 }
 
 fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
@@ -147,8 +135,7 @@ fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
         put_no_tags(&mut inner);
     }
     put_no_tags(&mut inner);
-    varint::put(out, 1);
-    put_tag(out, TAG, &inner);
+    put_only_tag(out, TAG, &inner);
 }
 
 fn read_profile(at: &mut Reader<'_>) -> Option<Profile> {
@@ -186,7 +173,7 @@ fn read_classic(bytes: &[u8]) -> Option<Option<Classic>> {
     }))
 }
 
-fn put_current(out: &mut Vec<u8>, (current, epochs): &(Current, AssignmentEpochs)) {
+fn put_current(out: &mut Vec<u8>, current: &Current, epochs: &AssignmentEpochs) {
     out.put_i32(current.epoch);
     out.put_i32(current.previous_epoch);
     out.put_i8(match current.progress {
@@ -201,12 +188,8 @@ fn put_current(out: &mut Vec<u8>, (current, epochs): &(Current, AssignmentEpochs
             return put_no_tags(out);
         }
         let mut list = Vec::new();
-        put_count(&mut list, numbers.len());
-        for number in numbers {
-            list.put_i32(epoch_of(number));
-        }
-        varint::put(out, 1);
-        put_tag(out, TAG, &list);
+        put_numbers(&mut list, numbers.iter().map(epoch_of));
+        put_only_tag(out, TAG, &list);
     };
     put_partitions(out, &current.assigned, put_epochs);
     put_partitions(out, &current.revoking, put_epochs);
@@ -217,10 +200,7 @@ fn read_current(at: &mut Reader<'_>) -> Option<(Current, AssignmentEpochs)> {
     let epoch = at.i32()?;
     let mut epochs = AssignmentEpochs::new();
     let mut read_epochs = |at: &mut Reader<'_>, topic: Uuid, numbers: &[i32]| {
-        let stated: Vec<i32> = match at.tag(TAG)? {
-            Some(bytes) => read_list(&mut nested(bytes), Reader::i32)?,
-            None => Vec::new(),
-        };
+        let stated = read_tagged_numbers(at, TAG)?;
         let all = stated.into_iter().chain(repeat(default_epoch(epoch)));
         epochs.extend(numbers.iter().map(|number| (topic, *number)).zip(all));
         Some(())
@@ -249,10 +229,7 @@ fn put_partitions(
     put_count(out, partitions.len());
     for (topic, numbers) in partitions {
         out.put_slice(topic.as_bytes());
-        put_count(out, numbers.len());
-        for number in numbers {
-            out.put_i32(*number);
-        }
+        put_numbers(out, numbers.iter().copied());
         put_tags(out, *topic, numbers);
     }
 }

@@ -7,13 +7,15 @@ use uuid::Uuid;
 
 use super::assign::Subscriber;
 use super::group::ConsumerGroup;
+use super::invariants::assert_targets;
 use super::member::Profile;
 use super::reconcile::{Goal, next_assignment};
 use super::record::{ConsumerRecord, GroupEpoch};
 use crate::context::Context;
 use crate::error::GroupError;
+use crate::modern::ModernGroup;
 use crate::rebalance_reason::{Cause, MemberIdentity, RebalanceReason};
-use crate::request::{GroupId, MemberId};
+use crate::request::MemberId;
 use crate::topics::{Partitions, TopicFilter, Topics};
 use thalweg_base::re2::{self, Alphabet};
 
@@ -35,10 +37,10 @@ impl ConsumerGroup {
     /// that a new regex matches.
     pub fn subscribe(
         &mut self,
-        group: &GroupId,
         id: &MemberId,
         profile: Profile,
-        (found, visible): (Option<BTreeSet<Arc<str>>>, &TopicFilter),
+        found: Option<BTreeSet<Arc<str>>>,
+        visible: &TopicFilter,
         cx: &mut Context<'_>,
     ) {
         let before = self.members.get(id).map(|member| member.profile.clone());
@@ -47,20 +49,17 @@ impl ConsumerGroup {
         let pattern = profile.pattern.clone();
         let has_changed = before.topics != profile.topics || before.pattern != pattern;
         if is_new || *before != profile {
-            self.record(
-                group,
-                ConsumerRecord::Member(id.clone(), Some(Arc::new(profile))),
-            );
+            self.record(ConsumerRecord::Member(id.clone(), Some(Arc::new(profile))));
         }
         if let (Some(pattern), Some(topics)) = (pattern, found)
             && self.patterns.get(&pattern) != Some(&topics)
         {
-            self.record(group, ConsumerRecord::Pattern(pattern, Some(topics)));
+            self.record(ConsumerRecord::Pattern(pattern, Some(topics)));
         }
         if has_changed {
-            self.drop_unused_patterns(group);
+            self.drop_unused_patterns();
         }
-        let has_changed_topics = self.refresh_topics(group, cx.topics, visible);
+        let has_changed_topics = self.refresh_topics(cx.topics, visible);
         let cause = match () {
             // A new member without subscriptions does not affect the assignment.
             () if is_new && (has_changed || self.epoch.epoch == 0) => Cause::Joined,
@@ -68,10 +67,10 @@ impl ConsumerGroup {
             () if has_changed_topics => Cause::TopicsChanged,
             () => return,
         };
-        self.bump_epoch(group, self.members.identity(id), cause, cx);
+        self.bump_epoch(self.members.identity(id), cause, cx);
     }
 
-    pub fn drop_unused_patterns(&mut self, group: &GroupId) {
+    pub fn drop_unused_patterns(&mut self) {
         let members = self.members.values();
         let used: BTreeSet<&Arc<str>> = members
             .filter_map(|member| member.profile.pattern.as_ref())
@@ -82,13 +81,13 @@ impl ConsumerGroup {
             .filter(|pattern| !used.contains(pattern));
         let unused: Vec<Arc<str>> = unused.cloned().collect();
         for pattern in unused {
-            self.record(group, ConsumerRecord::Pattern(pattern, None));
+            self.record(ConsumerRecord::Pattern(pattern, None));
         }
     }
 
     /// Resolves the regexes again after a metadata change. Returns true if subscribed topics
     /// changed.
-    fn refresh_topics(&mut self, group: &GroupId, topics: &Topics, visible: &TopicFilter) -> bool {
+    fn refresh_topics(&mut self, topics: &Topics, visible: &TopicFilter) -> bool {
         let version = topics.version();
         if std::mem::replace(&mut self.topics_version, version) == version {
             return false;
@@ -98,25 +97,19 @@ impl ConsumerGroup {
             if let Ok(found) = resolve_regex(&pattern, topics, visible)
                 && self.patterns.get(&pattern) != Some(&found)
             {
-                self.record(group, ConsumerRecord::Pattern(pattern, Some(found)));
+                self.record(ConsumerRecord::Pattern(pattern, Some(found)));
             }
         }
         self.checksum(topics) != self.epoch.topics
     }
 
     /// Bumps the group epoch, which triggers a new target assignment.
-    pub fn bump_epoch(
-        &mut self,
-        group: &GroupId,
-        member: MemberIdentity,
-        cause: Cause,
-        cx: &mut Context<'_>,
-    ) {
+    pub fn bump_epoch(&mut self, member: MemberIdentity, cause: Cause, cx: &mut Context<'_>) {
         let next = GroupEpoch {
             epoch: self.epoch.epoch.saturating_add(1),
             topics: self.checksum(cx.topics),
         };
-        self.record(group, ConsumerRecord::Group(Some(next)));
+        self.record(ConsumerRecord::Group(Some(next)));
         RebalanceReason::add(&mut self.reason, member, cause, cx.now.ticks);
     }
 
@@ -127,7 +120,7 @@ impl ConsumerGroup {
     }
 
     /// Computes a new target assignment if the group epoch is ahead of the target epoch.
-    pub fn update_target(&mut self, group: &GroupId, cx: &Context<'_>) {
+    pub fn update_target(&mut self, cx: &Context<'_>) {
         if self.epoch.epoch <= self.target_epoch {
             return;
         }
@@ -143,28 +136,24 @@ impl ConsumerGroup {
             .collect();
         let assignor = self.assignor(cx.config.consumer.assignor());
         let targets = assignor.assign(&subscribers, &counts);
-        let changed: Vec<ConsumerRecord> = self
-            .members
-            .iter()
-            .zip(targets)
-            .filter(|((_, member), target)| member.target != *target)
-            .map(|((id, _), target)| ConsumerRecord::Target(id.clone(), Some(target)))
-            .collect();
-        for part in changed {
-            self.record(group, part);
+        assert_targets(&targets, &counts);
+        for (id, target) in self.members.ids().into_iter().zip(targets) {
+            if self.members[&id].target != target {
+                self.record(ConsumerRecord::Target(id, Some(target)));
+            }
         }
-        self.record(group, ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
+        self.record(ConsumerRecord::TargetEpoch(Some(self.epoch.epoch)));
     }
 
     /// Returns the partition count of each subscribed topic, and each member's topic ids. Members
     /// with equal subscriptions share one set.
     fn subscriptions(&self, topics: &Topics) -> (BTreeMap<Uuid, u32>, Vec<Arc<BTreeSet<Uuid>>>) {
         let mut counts = BTreeMap::new();
-        let mut known = BTreeMap::new();
+        let mut shared = BTreeMap::new();
         let mut all = Vec::with_capacity(self.members.len());
         for member in self.members.values() {
             let (named, pattern) = (&member.profile.topics, &member.profile.pattern);
-            let ids = known.entry((named, pattern)).or_insert_with(|| {
+            let ids = shared.entry((named, pattern)).or_insert_with(|| {
                 let found = pattern.iter().filter_map(|text| self.patterns.get(text));
                 let names = named.iter().chain(found.flatten());
                 let facts = names.filter_map(|name| topics.find(name));
@@ -180,13 +169,7 @@ impl ConsumerGroup {
     }
 
     /// Moves a member towards its target assignment. `owned` holds the partitions it reports.
-    pub fn reconcile(
-        &mut self,
-        group: &GroupId,
-        id: &MemberId,
-        owned: Option<&Partitions>,
-        cx: &mut Context<'_>,
-    ) {
+    pub fn reconcile(&mut self, id: &MemberId, owned: Option<&Partitions>, cx: &mut Context<'_>) {
         let Some(member) = self.members.get(id) else {
             return;
         };
@@ -195,23 +178,16 @@ impl ConsumerGroup {
             target: &member.target,
             owned,
         };
-        let next = next_assignment(&member.current, &goal, |topic, number| {
-            let owner = self.owners.get(&(topic, number));
-            owner.is_none_or(|owner| owner == id)
-        });
+        let is_free = |topic, number| self.is_free_for(id, (topic, number));
+        let next = next_assignment(&member.current, &goal, is_free);
         if next != member.current {
-            self.record_current(group, id, next);
-            self.watch_revocation(group, id, cx);
+            self.assert_step(id, &next, owned);
+            self.record_current(id, next);
+            self.members.watch_revocation(id, cx);
         }
-        self.report_rebalance(group, cx);
-    }
-
-    /// Reports the rebalance for logging once the group is stable.
-    pub fn report_rebalance(&mut self, group: &GroupId, cx: &mut Context<'_>) {
         if self.reason.is_some() && self.is_stable() {
-            let now = (self.members.len(), self.epoch.epoch, cx.now.ticks);
-            let ended = RebalanceReason::end(&mut self.reason, group, now);
-            cx.out.rebalanced.extend(ended);
+            let (group, members) = (&self.members.group, self.members.len());
+            RebalanceReason::report(&mut self.reason, group, members, self.epoch.epoch, cx);
         }
     }
 }

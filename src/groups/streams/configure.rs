@@ -170,11 +170,11 @@ fn repartition_counts(
             }
             let existing = sub.sources.iter().filter_map(|name| topics.find(name));
             let existing = existing.map(|topic| topic.partitions);
-            let known = sub
+            let derived = sub
                 .repartitions
                 .iter()
                 .filter_map(|it| counts.get(&it.name));
-            match existing.chain(known.copied()).max() {
+            match existing.chain(derived.copied()).max() {
                 Some(count) => {
                     counts.extend(undecided.into_iter().map(|sink| (sink, count)));
                     has_grown = true;

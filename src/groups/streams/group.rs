@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use super::configure::Configured;
-use super::member::{Current, Member, Profile};
+use super::member::Member;
 use super::reconcile::Owners;
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::topology::Topology;
-use crate::member_map::MemberMap;
-use crate::pending_records::PendingRecords;
-use crate::rebalance_reason::RebalanceReason;
+use crate::context::Context;
+use crate::group::Group;
+use crate::modern::ModernGroup;
+use crate::modern::members::Members;
+use crate::modern::pending_records::PendingRecords;
+use crate::rebalance_reason::{Cause, RebalanceReason};
 use crate::records::Change;
 use crate::request::{GroupId, MemberId};
 use thalweg_base::Ticks;
@@ -25,7 +28,7 @@ pub struct StreamsGroup {
     pub target: TargetEpoch,
     /// The topology sent by the first member.
     pub topology: Option<Arc<Topology>>,
-    pub members: MemberMap<Member>,
+    pub members: Members<Member>,
     pub owners: Owners,
 
     /// The configured topology and the topic metadata version it is based on. This and the
@@ -38,16 +41,40 @@ pub struct StreamsGroup {
     /// The endpoint information epoch, bumped when an endpoint or its tasks change.
     pub endpoints_epoch: i32,
 
-    pending: PendingRecords,
-    /// Whether any record of the group is durable, so that it may be listed.
-    pub is_visible: bool,
+    pub pending: PendingRecords,
     /// The reason for the rebalance in progress.
     pub reason: Option<RebalanceReason>,
 }
 
-impl StreamsGroup {
-    /// Applies a record. This is the only way to change the group's persistent state.
-    pub fn apply(&mut self, record: &StreamsRecord) {
+impl ModernGroup for StreamsGroup {
+    type Record = StreamsRecord;
+    type Member = Member;
+
+    fn slot(group: &mut Group) -> &mut Option<Box<Self>> {
+        &mut group.streams
+    }
+
+    fn to_change(group: GroupId, part: StreamsRecord) -> Change {
+        Change::Streams { group, part }
+    }
+
+    fn members(&mut self) -> &mut Members<Member> {
+        &mut self.members
+    }
+
+    fn pending(&mut self) -> &mut PendingRecords {
+        &mut self.pending
+    }
+
+    fn bytes(&self) -> usize {
+        let topology = self
+            .topology
+            .as_ref()
+            .map_or(0, |topology| topology.bytes());
+        GROUP_BYTES + self.members.bytes() + 2 * topology
+    }
+
+    fn apply(&mut self, record: &StreamsRecord) {
         match record {
             StreamsRecord::Group(epoch) => self.epoch = epoch.unwrap_or_default(),
             StreamsRecord::TargetEpoch(epoch) => self.target = epoch.unwrap_or_default(),
@@ -55,45 +82,97 @@ impl StreamsGroup {
                 self.topology.clone_from(topology);
                 self.configured = None;
             }
-            StreamsRecord::Member(id, Some(profile)) => self.put_profile(id, profile),
-            StreamsRecord::Member(id, None) => self.remove(id),
+            StreamsRecord::Member(id, Some(profile)) => {
+                self.release(id);
+                self.members.upsert(id, |it| it.profile = profile.clone());
+                self.claim(id);
+            }
+            StreamsRecord::Member(id, None) => {
+                self.release(id);
+                self.members.remove(id);
+            }
             StreamsRecord::Target(id, target) => {
                 self.members.change(id, target.is_some(), |member| {
                     member.target = target.clone().unwrap_or_default();
                 })
             }
-            StreamsRecord::Current(id, current) => self.put_current(id, current.clone()),
+            StreamsRecord::Current(id, current) => {
+                self.release(id);
+                self.members.change(id, current.is_some(), |member| {
+                    member.current = current.clone().unwrap_or_default();
+                });
+                self.claim(id);
+            }
         }
         if self.members.is_empty() {
+            assert!(self.owners.is_empty(), "owners without a member: {self:?}");
             self.shut_down_by = None;
         }
     }
 
-    fn put_profile(&mut self, id: &MemberId, profile: &Arc<Profile>) {
-        if let Some(before) = self.members.get(id) {
-            // Move the ownership of the member's tasks to its new process.
-            for held in [&before.current.assigned, &before.current.revoking] {
-                self.owners.remove(held, &before.profile.process);
-                self.owners.add(held, &profile.process);
+    fn rebuild_owners(&mut self) {
+        self.owners = Owners::default();
+        for id in self.members.newest_first() {
+            let Some(member) = self.members.get(&id) else {
+                continue;
+            };
+            let mut current = member.current.clone();
+            for held in [&mut current.assigned, &mut current.revoking] {
+                held.active
+                    .retain(|task, _| self.owners.active_owner(task).is_none());
             }
+            if current != member.current {
+                let record = StreamsRecord::Current(id.clone(), Some(current.clone()));
+                let group = self.members.group.clone();
+                self.pending.push(Self::to_change(group, record));
+            }
+            self.members
+                .change(&id, false, |member| member.current = current);
+            self.claim(&id);
         }
-        let profile = profile.clone();
-        self.members.upsert(id, |member| member.profile = profile);
     }
 
-    fn put_current(&mut self, id: &MemberId, current: Option<Current>) {
-        if let Some(member) = self.members.get(id) {
-            for held in [&member.current.assigned, &member.current.revoking] {
-                self.owners.remove(held, &member.profile.process);
-            }
-        }
-        let create = current.is_some();
-        self.members.change(id, create, |member| {
-            member.current = current.unwrap_or_default()
-        });
-        self.claim(id);
+    fn group_records(&self) -> Vec<StreamsRecord> {
+        vec![
+            StreamsRecord::Topology(self.topology.clone()),
+            StreamsRecord::Group(Some(self.epoch)),
+            StreamsRecord::TargetEpoch(Some(self.target)),
+        ]
     }
 
+    fn group_tombstones(&self) -> Vec<StreamsRecord> {
+        vec![
+            StreamsRecord::TargetEpoch(None),
+            StreamsRecord::Group(None),
+            StreamsRecord::Topology(None),
+        ]
+    }
+
+    fn is_deleted_by(&self, _: &StreamsRecord) -> bool {
+        self.members.is_empty()
+            && self.topology.is_none()
+            && self.epoch == GroupEpoch::default()
+            && self.target == TargetEpoch::default()
+    }
+
+    fn remove_member(&mut self, id: &MemberId, cause: Cause, cx: &mut Context<'_>) {
+        let identity = self.members.identity(id);
+        self.record_removal(id, cx);
+        self.bump_epoch(self.epoch);
+        if self.members.is_empty() {
+            // An empty group needs no assignment. Timestamp 0 exempts the next member from the
+            // assignment interval.
+            let epoch = self.epoch.epoch;
+            let target = TargetEpoch { epoch, at: 0 };
+            self.record(StreamsRecord::TargetEpoch(Some(target)));
+            self.reason = None;
+        } else {
+            RebalanceReason::add(&mut self.reason, identity, cause, cx.now.ticks);
+        }
+    }
+}
+
+impl StreamsGroup {
     /// Registers the member's process as the owner of its tasks.
     fn claim(&mut self, id: &MemberId) {
         if let Some(member) = self.members.get(id) {
@@ -103,88 +182,18 @@ impl StreamsGroup {
         }
     }
 
-    fn remove(&mut self, id: &MemberId) {
-        if let Some(removed) = self.members.remove(id) {
-            for held in [&removed.current.assigned, &removed.current.revoking] {
-                self.owners.remove(held, &removed.profile.process);
+    fn release(&mut self, id: &MemberId) {
+        if let Some(member) = self.members.get(id) {
+            for held in [&member.current.assigned, &member.current.revoking] {
+                self.owners.remove(held, &member.profile.process);
             }
         }
     }
 
-    /// Applies a record and queues it for writing.
-    pub fn record(&mut self, group: &GroupId, record: StreamsRecord) {
-        self.apply(&record);
-        let group = group.clone();
-        self.pending.push(Change::Streams {
-            group,
-            part: record,
-        });
-    }
-
-    pub fn on_write_failed(&mut self, change: Change) {
-        self.pending.on_write_failed(change);
-    }
-
-    /// Takes the records to write: the full group state if an earlier write failed.
-    pub fn take_pending(&mut self, group: &GroupId) -> Vec<Change> {
-        let mut pending = std::mem::take(&mut self.pending);
-        let change = |record| Change::Streams {
-            group: group.clone(),
-            part: record,
-        };
-        pending.take(|| self.records().map(change).collect())
-    }
-
-    /// Returns the records that make up the full group state.
-    fn records(&self) -> impl Iterator<Item = StreamsRecord> + '_ {
-        let members = self.members.iter().flat_map(|(id, member)| {
-            [
-                StreamsRecord::Member(id.clone(), Some(member.profile.clone())),
-                StreamsRecord::Target(id.clone(), Some(member.target.clone())),
-                StreamsRecord::Current(id.clone(), Some(member.current.clone())),
-            ]
-        });
-        let metadata = [
-            StreamsRecord::Topology(self.topology.clone()),
-            StreamsRecord::Group(Some(self.epoch)),
-            StreamsRecord::TargetEpoch(Some(self.target)),
-        ];
-        metadata.into_iter().chain(members)
-    }
-
-    /// Returns the tombstones that delete the group.
-    pub fn tombstones(&self, group: &GroupId) -> Vec<Change> {
-        let members = self.members.keys().flat_map(member_tombstones);
-        let metadata = [
-            StreamsRecord::TargetEpoch(None),
-            StreamsRecord::Group(None),
-            StreamsRecord::Topology(None),
-        ];
-        let records = members.chain(metadata);
-        let group = || group.clone();
-        records
-            .map(|record| Change::Streams {
-                group: group(),
-                part: record,
-            })
-            .collect()
-    }
-
-    /// Returns true once all tombstones of a deleted group have been applied.
-    pub fn is_deleted(&self) -> bool {
-        self.members.is_empty()
-            && self.topology.is_none()
-            && self.epoch == GroupEpoch::default()
-            && self.target == TargetEpoch::default()
-    }
-
-    /// Returns the group's estimated memory.
-    pub fn bytes(&self) -> usize {
-        let topology = self
-            .topology
-            .as_ref()
-            .map_or(0, |topology| topology.bytes());
-        GROUP_BYTES + self.members.bytes() + 2 * topology
+    /// Bumps the group epoch. `inputs` holds the topic hash and the assignment settings.
+    pub fn bump_epoch(&mut self, inputs: GroupEpoch) {
+        let epoch = self.epoch.epoch.saturating_add(1);
+        self.record(StreamsRecord::Group(Some(GroupEpoch { epoch, ..inputs })));
     }
 
     /// Returns the state name used by StreamsGroupDescribe and ListGroups.
@@ -201,9 +210,7 @@ impl StreamsGroup {
 
     /// Returns true if every member has reconciled with an up-to-date target assignment.
     pub fn is_stable(&self) -> bool {
-        let mut members = self.members.values();
-        self.epoch.epoch == self.target.epoch
-            && members.all(|member| member.current.is_reconciled_to(self.target.epoch))
+        self.epoch.epoch == self.target.epoch && self.members.are_reconciled_to(self.target.epoch)
     }
 
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
@@ -213,56 +220,4 @@ impl StreamsGroup {
             subtopologies.any(|sub| sub.reads().any(|read| &**read == topic))
         })
     }
-
-    /// Finishes loading: removes members with missing records and rebuilds task ownership.
-    pub fn loaded(&mut self, group: &GroupId) {
-        for id in self.members.incomplete() {
-            self.record_removal(group, &id);
-        }
-        self.rebuild_owners(group);
-    }
-
-    /// Rebuilds `owners`. If a failed write left an active task with two owners, the member with
-    /// the higher epoch keeps it.
-    fn rebuild_owners(&mut self, group: &GroupId) {
-        self.owners.clear();
-        for id in self.members.newest_first() {
-            let Some(member) = self.members.get(&id) else {
-                continue;
-            };
-            let mut current = member.current.clone();
-            for held in [&mut current.assigned, &mut current.revoking] {
-                held.active
-                    .retain(|task, _| self.owners.active_owner(task).is_none());
-            }
-            let is_changed = current != member.current;
-            if is_changed {
-                let record = StreamsRecord::Current(id.clone(), Some(current.clone()));
-                let group = group.clone();
-                self.pending.push(Change::Streams {
-                    group,
-                    part: record,
-                });
-            }
-            self.members
-                .change(&id, false, |member| member.current = current);
-            self.claim(&id);
-        }
-    }
-
-    /// Removes a member, releases its tasks and queues its tombstones.
-    pub fn record_removal(&mut self, group: &GroupId, id: &MemberId) {
-        for record in member_tombstones(id) {
-            self.record(group, record);
-        }
-    }
-}
-
-/// Returns a member's tombstones. The member metadata goes last, as the others depend on it.
-fn member_tombstones(id: &MemberId) -> [StreamsRecord; 3] {
-    [
-        StreamsRecord::Current(id.clone(), None),
-        StreamsRecord::Target(id.clone(), None),
-        StreamsRecord::Member(id.clone(), None),
-    ]
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::assign::{TaskSpec, Worker, assign};
 use super::configure::{Configured, configure};
 use super::group::StreamsGroup;
-use super::join::{Membership, affects_assignment, updated_profile};
+use super::invariants::{assert_step, assert_targets};
+use super::join::{affects_assignment, updated_profile};
 use super::member::Profile;
 use super::reconcile::{Goal, next_assignment};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
@@ -13,9 +14,10 @@ use super::request::{Status, StreamsHeartbeat, StreamsHeartbeatResult};
 use super::topology::Topology;
 use crate::context::Context;
 use crate::error::GroupError;
-use crate::member_assignment::requires_write;
+use crate::modern::ModernGroup;
+use crate::modern::members::Membership;
 use crate::rebalance_reason::{Cause, RebalanceReason};
-use crate::request::{GroupId, MemberId};
+use crate::request::MemberId;
 
 const INITIAL_DELAY_DETAIL: &str =
     "Assignment delayed due to the configured initial rebalance delay.";
@@ -35,26 +37,23 @@ impl StreamsGroup {
         let membership = self.membership(request)?;
         let topology = self.topology_for(request)?;
         let fresh = self.configure(&topology, cx)?;
-        let known = self.configured.as_ref().map(|(_, known)| known);
-        check_tasks(fresh.as_ref().or(known), request)?;
+        let cached = self.configured.as_ref().map(|(_, cached)| cached);
+        check_tasks(fresh.as_ref().or(cached), request)?;
 
-        let known = match &membership {
+        let id = match &membership {
             Membership::Replaces(old) => Some(old),
-            Membership::Known => Some(&request.member),
+            Membership::Existing => Some(&request.member),
             Membership::New => None,
         };
-        let before = known.and_then(|known| self.members.get(known));
+        let before = id.and_then(|id| self.members.get(id));
         let before = before.map(|member| member.profile.clone());
         let before = before.unwrap_or_default();
-        self.start_initial_delay(&request.group, cx);
+        self.start_initial_delay(cx);
         if let Membership::Replaces(old) = &membership {
-            self.replace(request, old, cx);
+            self.replace(old, &request.member, cx);
         }
         if self.topology.as_ref() != Some(&topology) {
-            self.record(
-                &request.group,
-                StreamsRecord::Topology(Some(topology.clone())),
-            );
+            self.record(StreamsRecord::Topology(Some(topology.clone())));
         }
         let mut next = self.epoch;
         if let Some(fresh) = fresh {
@@ -63,30 +62,20 @@ impl StreamsGroup {
             self.configured = Some((cx.topics.version(), fresh));
         }
         next.standbys = cx.streams.of(&request.group).standby_replicas;
-        self.update_member(
-            request,
-            updated_profile((*before).clone(), request),
-            next,
-            cx,
-        );
-        let delay = self.update_target(&request.group, cx);
+        let profile = updated_profile((*before).clone(), request);
+        self.update_member(request, profile, next, cx);
+        let delay = self.update_target(cx);
         let tasks_changed = self.reconcile(request, cx);
-        if matches!(membership, Membership::Known) && requires_write(request.epoch) {
-            self.rewrite_current(&request.group, &request.member);
+        if matches!(membership, Membership::Existing) && request.epoch == 0 {
+            self.record_rejoin(&request.member);
         }
-        self.renew_session(&request.group, &request.member, cx);
-        self.build_response(request, (&before, tasks_changed), delay, cx)
-    }
-
-    fn rewrite_current(&mut self, group: &GroupId, id: &MemberId) {
-        if let Some(current) = self.members.get(id).map(|member| member.current.clone()) {
-            self.record(group, StreamsRecord::Current(id.clone(), Some(current)));
-        }
+        self.members.renew_session(&request.member, cx);
+        self.build_response(request, &before, tasks_changed, delay, cx)
     }
 
     /// Starts the initial rebalance delay when the first member joins.
-    fn start_initial_delay(&mut self, group: &GroupId, cx: &Context<'_>) {
-        let ms = i64::from(cx.streams.of(group).initial_delay_ms);
+    fn start_initial_delay(&mut self, cx: &Context<'_>) {
+        let ms = i64::from(cx.streams.of(&self.members.group).initial_delay_ms);
         let is_over = self.delayed_until.is_none_or(|until| until <= cx.now.ticks);
         if self.members.is_empty() && is_over {
             self.delayed_until = (ms > 0).then(|| cx.after_ms(ms));
@@ -97,7 +86,8 @@ impl StreamsGroup {
     fn build_response(
         &mut self,
         request: &StreamsHeartbeat,
-        (before, tasks_changed): (&Profile, bool),
+        before: &Profile,
+        tasks_changed: bool,
         delay: Option<&str>,
         cx: &Context<'_>,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
@@ -191,16 +181,13 @@ impl StreamsGroup {
         next: GroupEpoch,
         cx: &mut Context<'_>,
     ) {
-        let (group, id) = (&request.group, &request.member);
+        let id = &request.member;
         let before = self.members.get(id).map(|member| member.profile.clone());
         let is_changed = before
             .as_ref()
             .is_none_or(|before| affects_assignment(before, &profile));
         if before.as_deref() != Some(&profile) {
-            self.record(
-                group,
-                StreamsRecord::Member(id.clone(), Some(Arc::new(profile))),
-            );
+            self.record(StreamsRecord::Member(id.clone(), Some(Arc::new(profile))));
         }
         if request.offsets.is_some() || request.end_offsets.is_some() {
             self.members.change(id, false, |member| {
@@ -223,22 +210,14 @@ impl StreamsGroup {
             () if next.standbys != current.standbys => Cause::ConfigChanged,
             () => return,
         };
-        let epoch = current.epoch.saturating_add(1);
-        self.record(
-            group,
-            StreamsRecord::Group(Some(GroupEpoch { epoch, ..next })),
-        );
-        RebalanceReason::add(
-            &mut self.reason,
-            self.members.identity(id),
-            cause,
-            cx.now.ticks,
-        );
+        self.bump_epoch(next);
+        let identity = self.members.identity(id);
+        RebalanceReason::add(&mut self.reason, identity, cause, cx.now.ticks);
     }
 
     /// Computes a new target assignment if the group epoch is ahead of the target epoch. Returns
     /// the status detail if the assignment is delayed.
-    fn update_target(&mut self, group: &GroupId, cx: &Context<'_>) -> Option<&'static str> {
+    fn update_target(&mut self, cx: &Context<'_>) -> Option<&'static str> {
         if self.delayed_until.is_some_and(|until| cx.now.ticks < until) {
             return Some(INITIAL_DELAY_DETAIL);
         }
@@ -246,7 +225,8 @@ impl StreamsGroup {
         if self.target.epoch >= self.epoch.epoch {
             return None;
         }
-        let next_at = self.target.at + i64::from(cx.streams.of(group).assignment_interval_ms);
+        let next_at =
+            self.target.at + i64::from(cx.streams.of(&self.members.group).assignment_interval_ms);
         let now = cx.now.wall.0;
         if (self.target.at..next_at).contains(&now) {
             return Some(INTERVAL_DETAIL);
@@ -258,19 +238,17 @@ impl StreamsGroup {
             offsets: &member.offsets,
         });
         let targets = assign(&workers.collect::<Vec<_>>(), &task_spec);
-        let members = self.members.iter().zip(targets);
-        let changed = members.filter(|((_, member), target)| member.target != *target);
-        let changed: Vec<StreamsRecord> = changed
-            .map(|((id, _), target)| StreamsRecord::Target(id.clone(), Some(target)))
-            .collect();
-        for part in changed {
-            self.record(group, part);
+        assert_targets(&targets, &task_spec.tasks);
+        for (id, target) in self.members.ids().into_iter().zip(targets) {
+            if self.members[&id].target != target {
+                self.record(StreamsRecord::Target(id, Some(target)));
+            }
         }
         let target = TargetEpoch {
             epoch: self.epoch.epoch,
             at: now,
         };
-        self.record(group, StreamsRecord::TargetEpoch(Some(target)));
+        self.record(StreamsRecord::TargetEpoch(Some(target)));
         None
     }
 
@@ -296,7 +274,7 @@ impl StreamsGroup {
 
     /// Moves a member towards its target assignment. Returns true if its assigned tasks changed.
     fn reconcile(&mut self, request: &StreamsHeartbeat, cx: &mut Context<'_>) -> bool {
-        let (group, id) = (&request.group, &request.member);
+        let id = &request.member;
         let Some(member) = self.members.get(id) else {
             return false;
         };
@@ -307,18 +285,16 @@ impl StreamsGroup {
             process: &member.profile.process,
             owners: &self.owners,
         };
-        let next = next_assignment(&member.current, &goal);
-        let tasks_changed = next
-            .as_ref()
-            .is_some_and(|next| next.assigned != member.current.assigned);
-        if next.is_some() {
-            self.record(group, StreamsRecord::Current(id.clone(), next));
-            self.watch_revocation(group, id, cx);
+        let mut tasks_changed = false;
+        if let Some(next) = next_assignment(&member.current, &goal) {
+            assert_step(&member.current, &next, &goal);
+            tasks_changed = next.assigned != member.current.assigned;
+            self.record_current(id, next);
+            self.members.watch_revocation(id, cx);
         }
         if self.reason.is_some() && self.is_stable() {
-            let now = (self.members.len(), self.epoch.epoch, cx.now.ticks);
-            let ended = RebalanceReason::end(&mut self.reason, group, now);
-            cx.out.rebalanced.extend(ended);
+            let (group, members) = (&request.group, self.members.len());
+            RebalanceReason::report(&mut self.reason, group, members, self.epoch.epoch, cx);
         }
         tasks_changed
     }

@@ -3,78 +3,22 @@
 use std::sync::Arc;
 
 use super::group::StreamsGroup;
-use super::member::{Member, Profile};
-use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
+use super::member::{OwnedTasks, Profile};
 use super::request::{StreamsHeartbeat, StreamsHeartbeatResult};
 use crate::context::Context;
 use crate::error::GroupError;
-use crate::member_assignment::STATIC_LEAVE_EPOCH;
-use crate::member_timers::MemberKey;
-use crate::rebalance_reason::{Cause, RebalanceReason};
-use crate::request::{GroupId, MemberId};
-
-/// The relation of a heartbeat's sender to the group.
-pub(super) enum Membership {
-    New,
-    Known,
-    /// A static member that rejoins, replacing the given member id.
-    Replaces(MemberId),
-}
+use crate::modern::ModernGroup;
+use crate::modern::assignment::STATIC_LEAVE_EPOCH;
+use crate::modern::members::Membership;
+use crate::rebalance_reason::Cause;
 
 impl StreamsGroup {
     pub(super) fn membership(&self, request: &StreamsHeartbeat) -> Result<Membership, GroupError> {
-        let known = self
-            .members
-            .resolve(&request.member, request.instance.as_ref());
-        let Some((known, member)) = known else {
-            let joins = request.epoch == 0;
-            return joins
-                .then_some(Membership::New)
-                .ok_or(GroupError::UnknownMember);
-        };
-        if request.epoch != 0 {
-            return if *known == request.member {
-                check_epoch(member, request).map(|()| Membership::Known)
-            } else {
-                Err(GroupError::FencedInstance)
-            };
-        }
-        // A static member that has not left may still be running its tasks.
-        match request.instance {
-            Some(_) if member.current.epoch != STATIC_LEAVE_EPOCH => {
-                Err(GroupError::UnreleasedInstance)
-            }
-            Some(_) => Ok(Membership::Replaces(known.clone())),
-            None => Ok(Membership::Known),
-        }
-    }
-
-    /// Transfers a static member's state and assignment to its new member id.
-    pub(super) fn replace(
-        &mut self,
-        request: &StreamsHeartbeat,
-        old: &MemberId,
-        cx: &mut Context<'_>,
-    ) {
-        let Some(member) = self.members.get(old).cloned() else {
-            return;
-        };
-        let (group, id) = (&request.group, &request.member);
-        let key = MemberKey { group, member: old };
-        self.members.cancel_timers(key, cx);
-        self.record_removal(group, old);
-        self.record(
-            group,
-            StreamsRecord::Member(id.clone(), Some(member.profile)),
-        );
-        self.record(
-            group,
-            StreamsRecord::Target(id.clone(), Some(member.target)),
-        );
-        self.record(
-            group,
-            StreamsRecord::Current(id.clone(), Some(member.current.after_static_rejoin())),
-        );
+        let (id, instance) = (&request.member, request.instance.as_ref());
+        let owned = request.owned.as_ref().filter(|_| !request.owns_warmups);
+        let owns_subset = |assigned: &OwnedTasks| owned.is_some_and(|it| assigned.includes(it));
+        self.members
+            .membership(id, instance, request.epoch, owns_subset)
     }
 
     pub(super) fn leave(
@@ -92,13 +36,10 @@ impl StreamsGroup {
         }
         if request.epoch == STATIC_LEAVE_EPOCH {
             // The static member keeps its tasks until its session expires.
-            self.record(
-                &request.group,
-                StreamsRecord::Current(request.member.clone(), Some(away)),
-            );
-            self.watch_revocation(&request.group, &request.member, cx);
+            self.record_current(&request.member, away);
+            self.members.watch_revocation(&request.member, cx);
         } else {
-            self.remove_member(&request.group, &request.member, Cause::Left, cx);
+            self.remove_member(&request.member, Cause::Left, cx);
         }
         Ok(StreamsHeartbeatResult {
             member: request.member.clone(),
@@ -113,44 +54,6 @@ impl StreamsGroup {
             missing: Vec::new(),
         })
     }
-
-    /// Removes a member and bumps the group epoch, so that its tasks are reassigned.
-    pub fn remove_member(
-        &mut self,
-        group: &GroupId,
-        id: &MemberId,
-        cause: Cause,
-        cx: &mut Context<'_>,
-    ) {
-        let identity = self.members.identity(id);
-        self.members
-            .cancel_timers(MemberKey { group, member: id }, cx);
-        self.record_removal(group, id);
-        let epoch = self.epoch.epoch.saturating_add(1);
-        self.record(
-            group,
-            StreamsRecord::Group(Some(GroupEpoch {
-                epoch,
-                ..self.epoch
-            })),
-        );
-        if self.members.is_empty() {
-            // An empty group needs no assignment. Timestamp 0 exempts the next member from the
-            // assignment interval.
-            let target = TargetEpoch { epoch, at: 0 };
-            self.record(group, StreamsRecord::TargetEpoch(Some(target)));
-            self.reason = None;
-        } else {
-            RebalanceReason::add(&mut self.reason, identity, cause, cx.now.ticks);
-        }
-    }
-}
-
-fn check_epoch(member: &Member, request: &StreamsHeartbeat) -> Result<(), GroupError> {
-    member.current.check_epoch(request.epoch, || {
-        let owned = request.owned.as_ref().filter(|_| !request.owns_warmups);
-        owned.is_some_and(|owned| member.current.assigned.includes(owned))
-    })
 }
 
 /// Merges a heartbeat into the member's metadata. Omitted fields keep their values.

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::record::StreamsRecord;
 use super::request::Endpoint;
 use super::topology::{Task, Tasks};
-use crate::member_assignment;
-use crate::member_map::GroupMember;
+use crate::context::Context;
 use crate::member_timers::MemberTimers;
+use crate::modern::assignment::CurrentAssignment;
+use crate::modern::members::GroupMember;
+use crate::request::{GroupId, MemberId};
 
 /// Estimated memory of a member, excluding strings and tasks.
 const MEMBER_BYTES: usize = 1_024;
@@ -110,7 +113,7 @@ impl OwnedTasks {
 }
 
 /// A streams group member's epoch and current assignment.
-pub type Current = member_assignment::CurrentAssignment<OwnedTasks>;
+pub type Current = CurrentAssignment<OwnedTasks>;
 
 /// A streams group member: its metadata, current assignment and target assignment.
 #[derive(Clone, Debug, Default)]
@@ -122,10 +125,14 @@ pub struct Member {
     /// periodically.
     pub offsets: BTreeMap<Task, i64>,
     pub end_offsets: BTreeMap<Task, i64>,
-    pub timing: MemberTimers,
+    pub timers: MemberTimers,
 }
 
 impl GroupMember for Member {
+    type Record = StreamsRecord;
+    type Assigned = OwnedTasks;
+    const REPLACES_ITSELF: bool = true;
+
     fn bytes(&self) -> usize {
         let held = self.current.assigned.len() + self.current.revoking.len();
         let offsets = self.offsets.len() + self.end_offsets.len();
@@ -133,8 +140,8 @@ impl GroupMember for Member {
         MEMBER_BYTES + self.profile.size() + tasks * TASK_BYTES
     }
 
-    fn epoch(&self) -> i32 {
-        self.current.epoch
+    fn current(&self) -> &Current {
+        &self.current
     }
 
     fn is_complete(&self) -> bool {
@@ -149,7 +156,35 @@ impl GroupMember for Member {
         (&self.profile.client_id, &self.profile.client_host)
     }
 
-    fn timing(&mut self) -> &mut MemberTimers {
-        &mut self.timing
+    fn timers(&mut self) -> &mut MemberTimers {
+        &mut self.timers
+    }
+
+    fn session_timeout_ms(&self, group: &GroupId, cx: &Context<'_>) -> i32 {
+        cx.streams.of(group).session_timeout_ms
+    }
+
+    fn rebalance_timeout_ms(&self) -> i32 {
+        self.profile.rebalance_timeout_ms
+    }
+
+    fn records(&self, id: &MemberId) -> [StreamsRecord; 3] {
+        [
+            StreamsRecord::Member(id.clone(), Some(self.profile.clone())),
+            StreamsRecord::Target(id.clone(), Some(self.target.clone())),
+            StreamsRecord::Current(id.clone(), Some(self.current.clone())),
+        ]
+    }
+
+    fn tombstones(id: &MemberId) -> [StreamsRecord; 3] {
+        [
+            StreamsRecord::Current(id.clone(), None),
+            StreamsRecord::Target(id.clone(), None),
+            StreamsRecord::Member(id.clone(), None),
+        ]
+    }
+
+    fn current_record(&self, id: &MemberId, next: Current) -> StreamsRecord {
+        StreamsRecord::Current(id.clone(), Some(next))
     }
 }

@@ -22,14 +22,14 @@ pub(super) mod member;
 
 mod assign;
 mod configure;
+mod describe;
 mod dispatch;
 mod heartbeat;
+mod invariants;
 mod join;
 mod offsets;
 mod reconcile;
 mod record_codec;
-mod timeouts;
-mod view;
 
 pub(super) use group::StreamsGroup;
 pub(super) use record::StreamsRecord;

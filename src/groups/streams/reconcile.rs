@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::member::{Current, OwnedTasks, TaskSet};
 use super::topology::{Task, Tasks};
-use crate::member_assignment::MemberState;
+use crate::modern::assignment::MemberState;
 
 /// The processes that own each task, including tasks pending revocation.
 #[derive(Debug, Default)]
@@ -49,8 +49,8 @@ impl Owners {
         }
     }
 
-    pub fn clear(&mut self) {
-        *self = Self::default();
+    pub fn is_empty(&self) -> bool {
+        self.active.is_empty() && self.standby.is_empty()
     }
 
     pub fn active_owner(&self, task: &Task) -> Option<&Arc<str>> {

@@ -13,12 +13,13 @@ use bytes::{BufMut, Bytes};
 use super::member::{Current, OwnedTasks, Profile, TaskSet};
 use super::record::{GroupEpoch, StreamsRecord, TargetEpoch};
 use super::topology::{Copartitioned, InternalTopic, Subtopology, Task, Tasks, Topology};
-use crate::flexible::{
-    key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags, put_tag,
-    read, read_list, read_names, read_plain, value_reader,
+use crate::codec::{
+    Reader, key_of, nested, put_compact, put_compact_or_null, put_count, put_names, put_no_tags,
+    put_numbers, put_only_tag, put_tag, put_tagged_epoch, read, read_list, read_names, read_plain,
+    read_tagged_epoch, read_tagged_numbers, value_reader,
 };
-use crate::member_assignment::MemberState;
-use crate::records::{Reader, Record};
+use crate::modern::assignment::MemberState;
+use crate::records::Record;
 use crate::request::GroupId;
 use thalweg_base::varint;
 
@@ -35,8 +36,8 @@ const VERSION: i16 = 0;
 /// Tagged fields of the group's record.
 const VALIDATED: u32 = 0;
 const CONFIGS: u32 = 1;
-/// The tag of the assignment timestamp and of the assignment epochs, in their respective records.
-const FIRST: u32 = 0;
+/// The tag of the assignment epochs.
+const EPOCHS: u32 = 0;
 
 /// The only persisted assignment config. Changing it triggers a rebalance.
 const STANDBYS: &str = "num.standby.replicas";
@@ -69,7 +70,9 @@ impl StreamsRecord {
             Self::Group(value) => put_epoch(&mut out, (*value)?),
             Self::Topology(value) => put_topology(&mut out, value.as_ref()?),
             Self::Member(_, value) => put_profile(&mut out, value.as_ref()?),
-            Self::TargetEpoch(value) => put_target_epoch(&mut out, (*value)?),
+            Self::TargetEpoch(value) => {
+                value.map(|it| put_tagged_epoch(&mut out, it.epoch, it.at))?
+            }
             Self::Target(_, value) => {
                 let tasks = value.as_ref()?;
                 put_tasks(&mut out, &tasks.active);
@@ -144,22 +147,8 @@ fn read_epoch(at: &mut Reader<'_>) -> Option<GroupEpoch> {
     })
 }
 
-fn put_target_epoch(out: &mut Vec<u8>, value: TargetEpoch) {
-    out.put_i32(value.epoch);
-    if value.at == 0 {
-        return put_no_tags(out);
-    }
-    varint::put(out, 1);
-    put_tag(out, FIRST, &value.at.to_be_bytes());
-}
-
-fn read_target_epoch(at: &mut Reader<'_>) -> Option<TargetEpoch> {
-    let epoch = at.i32()?;
-    let since = at.tag(FIRST)?.and_then(|bytes| Reader::new(bytes).i64());
-    Some(TargetEpoch {
-        epoch,
-        at: since.unwrap_or(0),
-    })
+fn read_target_epoch(reader: &mut Reader<'_>) -> Option<TargetEpoch> {
+    read_tagged_epoch(reader).map(|(epoch, at)| TargetEpoch { epoch, at })
 }
 
 fn put_profile(out: &mut Vec<u8>, profile: &Profile) {
@@ -304,14 +293,8 @@ fn put_active(out: &mut Vec<u8>, tasks: &BTreeMap<Task, i32>) {
         put_numbers(out, numbers.iter().map(|(number, _)| *number));
         let mut epochs = Vec::new();
         put_numbers(&mut epochs, numbers.iter().map(|(_, epoch)| **epoch));
-        varint::put(out, 1);
-        put_tag(out, FIRST, &epochs);
+        put_only_tag(out, EPOCHS, &epochs);
     }
-}
-
-fn put_numbers(out: &mut Vec<u8>, numbers: impl ExactSizeIterator<Item = i32>) {
-    put_count(out, numbers.len());
-    numbers.for_each(|number| out.put_i32(number));
 }
 
 fn read_tasks(at: &mut Reader<'_>) -> Option<Tasks> {
@@ -325,10 +308,7 @@ fn read_epochs(at: &mut Reader<'_>) -> Option<Vec<(Task, Option<i32>)>> {
     for _ in 0..at.count()? {
         let subtopology: Arc<str> = at.text()??.into();
         let numbers: Vec<i32> = read_list(at, Reader::i32)?;
-        let epochs = match at.tag(FIRST)? {
-            Some(bytes) => read_list(&mut nested(bytes), Reader::i32)?,
-            None => Vec::new(),
-        };
+        let epochs = read_tagged_numbers(at, EPOCHS)?;
         for (index, number) in numbers.into_iter().enumerate() {
             tasks.push(((subtopology.clone(), number), epochs.get(index).copied()));
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::super::consumer::embedded::{read_assignment, write_assignment};
+use super::super::consumer::classic_codec::{read_assignment, write_assignment};
 use super::super::topics::Partitions;
 use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::consumer::embedded::{Named, read_assignment, write_assignment};
+use super::super::consumer::classic_codec::{Named, read_assignment, write_assignment};
 use super::consumer::{TOPIC, heartbeat, partitions_of, topic};
 use super::*;
 

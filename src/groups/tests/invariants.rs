@@ -1,97 +1,94 @@
 //! Invariants of every group, checked after every step of the tests here.
 
-use super::super::context::TimerKind;
+use super::super::context::Timers;
 use super::super::group::Group;
 use super::super::state::State;
 use super::*;
 
 pub fn check(groups: &Groups) {
     for group in groups.groups.values() {
-        check_members(group);
-        check_state(group, groups);
+        assert_eq!(group.violation(&groups.timers), None, "{group:#?}");
+        assert!(!group.has_inherited_violation, "{group:#?}");
+        let is_pending = |id| group.pending_members.contains_key(id);
+        assert!(
+            !group.members.keys().any(is_pending),
+            "both joined and pending: {group:#?}"
+        );
     }
     let bytes: usize = groups.groups.values().map(Group::bytes).sum();
     let bytes = bytes + groups.claims.bytes();
     assert_eq!(groups.usage.bytes, bytes, "wrong memory accounting");
 }
 
-fn check_members(group: &Group) {
-    for (id, member) in &group.members {
-        assert_eq!(*id, member.id, "a member under another's id: {group:#?}");
-        assert!(
-            !group.pending_members.contains_key(id),
-            "both joined and pending: {group:#?}"
-        );
-        if let Some(instance) = &member.instance {
-            assert_eq!(
-                group.instances.get(instance),
-                Some(id),
-                "a lost instance: {group:#?}"
-            );
+#[test]
+fn each_kind_of_broken_state_is_a_violation() {
+    const CALLER: Option<Caller> = Some(Caller {
+        shard: thalweg_base::ShardId(0),
+        token: 0,
+        part: 0,
+    });
+    fn first(group: &mut Group) -> &mut crate::member::Member {
+        group.members.values_mut().next().expect("a member")
+    }
+    fn await_sync(group: &mut Group, id: Option<MemberId>) {
+        group.state.unsynced().expect("stable").members.extend(id);
+    }
+    let check = |expected: &str, corrupt: fn(&mut Group)| {
+        let mut world = World::new();
+        world.stable(2);
+        let group = world.groups.groups.get_mut("g").expect("a group");
+        corrupt(group);
+        let violation = group.violation(&Timers::default()).expect(expected);
+        assert!(violation.contains(expected), "{violation}");
+    };
+
+    check("another id", |it| first(it).id = "x".into());
+    check("leader", |it| it.leader = None);
+    check("is lost", |it| first(it).instance = Some("i".into()));
+    check("has no member", |it| {
+        it.instances = [("i".into(), "x".into())].into()
+    });
+    check("empty group", |it| it.state = State::Empty);
+    check("two types", |it| it.streams = Some(Box::default()));
+    check("will not come", |it| first(it).syncing = CALLER);
+    check("outlives", |it| first(it).joining = CALLER);
+    check("non-member", |it| await_sync(it, Some("x".into())));
+    check("sync phase", |it| await_sync(it, it.leader.clone()));
+    check("join phase", |it| {
+        it.state = State::PreparingRebalance {
+            ends_at: Ticks(9),
+            first: None,
         }
-    }
-    for (instance, id) in &group.instances {
-        let member = group.members.get(id);
-        let actual = member.and_then(|member| member.instance.as_ref());
-        assert_eq!(
-            actual,
-            Some(instance),
-            "an instance without its member: {group:#?}"
-        );
-    }
-    let leader = group.leader.as_ref();
-    let is_led = leader.is_some_and(|leader| group.members.contains_key(leader));
-    assert_eq!(
-        is_led,
-        !group.members.is_empty(),
-        "led by no member: {group:#?}"
-    );
-    assert_eq!(leader.is_some(), is_led, "unknown leader: {group:#?}");
+    });
+    check("no members", |it| {
+        (it.members, it.leader) = Default::default()
+    });
 }
 
-fn check_state(group: &Group, groups: &Groups) {
-    let is_set = |at, what| groups.timers.is_set(at, &group.id, what);
-    let joining = group.joining_count();
-    let members = group.members.values();
-    let syncing = members.filter(|member| member.syncing.is_some()).count();
-    match &group.state {
-        State::Empty | State::Dead => {
-            assert!(
-                group.members.is_empty(),
-                "members of an empty group: {group:#?}"
-            );
-        }
-        State::PreparingRebalance { ends_at, .. } => {
-            assert!(
-                is_set(*ends_at, TimerKind::Join),
-                "no join timer: {group:#?}"
-            );
-            assert_eq!(
-                syncing, 0,
-                "awaits an assignment that will not come: {group:#?}"
-            );
-        }
-        State::CompletingRebalance { unsynced } | State::Stable { unsynced } => {
-            assert!(
-                !group.members.is_empty(),
-                "a generation of no members: {group:#?}"
-            );
-            assert_eq!(joining, 0, "awaits a join phase that is over: {group:#?}");
-            let mut late = unsynced.members.iter();
-            assert!(
-                late.all(|id| group.members.contains_key(id)),
-                "unknown unsynced member: {group:#?}"
-            );
-            let is_awaited = !unsynced.members.is_empty();
-            assert!(
-                !is_awaited || is_set(unsynced.ends_at, TimerKind::Sync),
-                "no sync timer: {group:#?}"
-            );
-        }
-    }
-    let is_stable = matches!(group.state, State::Stable { .. });
-    assert!(
-        !is_stable || syncing == 0,
-        "has its assignment and waits for it: {group:#?}"
-    );
+#[test]
+#[should_panic(expected = "group \"g\" in PreparingRebalance")]
+fn a_rebalance_of_a_broken_group_panics() {
+    let mut world = World::new();
+    let members = world.stable(2);
+    world.groups.groups.get_mut("g").expect("a group").leader = Some("x".into());
+
+    world.send(leave(&members[0], None));
+}
+
+#[test]
+fn a_deletion_may_fail_after_its_partition_was_loaded_again() {
+    let mut world = World::new();
+    world.commit("", -1, 5).expect("a standalone consumer");
+    world.send(GroupRequest::Delete { group: "g".into() });
+    let record = world.log[0].clone();
+    world.act(|groups, now, out| {
+        groups.close(PARTITION, now, out);
+        groups.open(PARTITION);
+        groups.replay(PARTITION, &record.key, record.value, None, now);
+        groups.loaded(PARTITION, &|_| true, now, out);
+    });
+
+    world.complete_writes(Err(GroupError::NotCoordinator));
+
+    assert_eq!(world.fetched(), [(("t".into(), 0), 5)]);
 }

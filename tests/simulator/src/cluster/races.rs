@@ -60,24 +60,22 @@ fn the_second_of_two_nodes_reports_no_stale_offset_after_losing_its_link() {
 /// member would then get the same partitions.
 #[test]
 fn a_member_that_joins_again_gets_no_assignment_while_nothing_can_be_committed() {
-    check("a rejoin writes nothing", [false, true], || {
-        let mut cluster = cluster_with(1_002, 5, &[0], &[]);
-        cluster.create_topic(0, "t", 1);
-        let join = join_request("a");
-        cluster.call_coordinator((0, "g"), &join, 1, |it| it.error_code);
-        let set = cluster.set_of(OFFSETS_TOPIC, partition_of("g", 2));
-        let coordinator = usize::from(set.leader.expect("it has answered").0);
-        let followers = set.nodes.iter().map(|it| usize::from(it.0));
-        (followers.filter(|it| *it != coordinator)).for_each(|node| cluster.kill(node));
-        cluster.until("the coordinator is below its minimum", |cluster| {
-            let known = cluster.metadata(coordinator).and_then(|it| it.set(set.id));
-            known.is_some_and(|it| !it.has_min_isr())
-        });
-        cluster.advance(Span::seconds(2));
-
-        let response = cluster.call_within(Span::seconds(1), coordinator, &join, 1);
-        response.is_some_and(|it| it.assignment.is_some())
+    let mut cluster = cluster_with(1_002, 5, &[0], &[]);
+    cluster.create_topic(0, "t", 1);
+    let join = join_request("a");
+    cluster.call_coordinator((0, "g"), &join, 1, |it| it.error_code);
+    let set = cluster.set_of(OFFSETS_TOPIC, partition_of("g", 2));
+    let coordinator = usize::from(set.leader.expect("it has answered").0);
+    let followers = set.nodes.iter().map(|it| usize::from(it.0));
+    (followers.filter(|it| *it != coordinator)).for_each(|node| cluster.kill(node));
+    cluster.until("the coordinator is below its minimum", |cluster| {
+        let known = cluster.metadata(coordinator).and_then(|it| it.set(set.id));
+        known.is_some_and(|it| !it.has_min_isr())
     });
+    cluster.advance(Span::seconds(2));
+
+    let response = cluster.call_within(Span::seconds(1), coordinator, &join, 1);
+    assert!(response.is_none_or(|it| it.assignment.is_none()));
 }
 
 /// The node that gets the request still knows the replica sets of a deleted topic. The controller

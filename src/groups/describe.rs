@@ -12,11 +12,15 @@ use super::streams::request::DescribedStreams;
 
 impl Group {
     /// Builds the DescribeGroups result. Only stable groups include metadata and assignments.
-    pub fn described(&self) -> Described {
-        let protocol = self
-            .protocol
-            .clone()
-            .filter(|_| matches!(self.state, State::Stable { .. }));
+    pub fn described(&self) -> Result<Described, GroupError> {
+        if self.streams.is_some() || self.consumer.is_some() && self.state != State::Dead {
+            return Err(GroupError::OtherKind);
+        }
+        if !self.is_visible() {
+            return Err(GroupError::GroupNotFound);
+        }
+        let is_stable = matches!(self.state, State::Stable { .. });
+        let protocol = self.protocol.clone().filter(|_| is_stable);
         let member = |member: &Member| DescribedMember {
             member: member.id.clone(),
             instance: member.instance.clone(),
@@ -30,12 +34,12 @@ impl Group {
                 None => Bytes::new(),
             },
         };
-        Described {
+        Ok(Described {
             state: self.state.name(),
             protocol_type: self.protocol_type.clone(),
             members: self.members.values().map(member).collect(),
             protocol,
-        }
+        })
     }
 
     /// Builds the ConsumerGroupDescribe result.

@@ -1,22 +1,14 @@
 //! A member's current assignment and reconciliation state. `T` is a set of partitions (KIP-848) or
 //! tasks (KIP-1071).
 
-use super::error::GroupError;
-use thalweg_base::is_planted;
+use std::fmt::Debug;
+
+use crate::error::GroupError;
 
 /// The epoch with which a static member leaves temporarily (KIP-345).
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The epoch with which a member leaves permanently.
 pub const LEAVE_EPOCH: i32 = -1;
-
-/// Returns true if a known member's heartbeat with this epoch must be answered only after a write.
-///
-/// A member that joins again may have left at the previous coordinator. That record is not in this
-/// log, but survives if its replica leads again before anything is committed here. The assignment
-/// would then go to another member too.
-pub fn requires_write(epoch: i32) -> bool {
-    epoch == 0 && !is_planted("a rejoin writes nothing")
-}
 
 /// A member's progress in reconciling with its target assignment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +80,20 @@ impl<T> CurrentAssignment<T> {
             assigned,
             revoking,
         }
+    }
+
+    /// Asserts what every step of reconciliation ensures, whatever state it starts from.
+    pub fn assert_step(&self, next: &Self, target_epoch: i32)
+    where
+        T: Debug + Default + PartialEq,
+    {
+        let step = (self, next, target_epoch);
+        let is_revoking = next.progress == MemberState::Unrevoked;
+        assert_eq!(is_revoking, next.revoking != T::default(), "{step:?}");
+        // The loaded epoch of a member may be ahead, if the record of the target epoch was lost.
+        let epochs = self.epoch.min(target_epoch)..=self.epoch.max(target_epoch);
+        assert!(epochs.contains(&next.epoch), "epoch out of range: {step:?}");
+        assert!(is_revoking || next.epoch == target_epoch, "{step:?}");
     }
 
     /// Marks a static member as temporarily absent, keeping its assignment.

@@ -22,11 +22,7 @@ impl Groups {
         let Some(open) = self.writes.open.remove(&id) else {
             return;
         };
-        let ids: Vec<GroupId> = open
-            .changes
-            .iter()
-            .map(|change| change.group().clone())
-            .collect();
+        let ids: Vec<GroupId> = open.changes.iter().map(Change::group).cloned().collect();
         for (change, topic_id) in open.changes.into_iter().zip(open.topic_ids) {
             match &open.held_by {
                 Some(holder) if result.is_ok() => {
@@ -37,14 +33,9 @@ impl Groups {
         }
         let result = self.with_earlier(open.partition, &open.after, result);
         self.run_completion(open.after, result, now, out);
-        let deferred = open
-            .deferred
-            .into_iter()
-            .map(|(caller, response)| match result {
-                Ok(()) => (caller, response),
-                Err(error) => (caller, response.failed(error)),
-            });
-        out.answers.extend(deferred);
+        for (caller, response) in open.deferred {
+            out.answers.push((caller, response.after_write(result)));
+        }
         for id in ids {
             self.remove_if_unused(&id);
         }
@@ -68,30 +59,18 @@ impl Groups {
     }
 
     fn apply_written(&mut self, change: Change, topic_id: Option<Uuid>, is_durable: bool) {
-        if let Change::Claim {
-            group,
-            is_there: exists,
-        } = &change
-        {
+        if let Change::Claim { group, is_there } = &change {
             let usage = &mut self.usage;
-            return (self.claims).on_written(group, *exists, is_durable, usage);
+            return (self.claims).on_written(group, *is_there, is_durable, usage);
         }
         let Some(group) = self.groups.get_mut(change.group()) else {
             return;
         };
-        if let Some(modern) = &mut group.consumer {
-            if is_durable {
-                modern.is_visible = true
-            } else {
-                modern.on_write_failed(change.clone())
-            }
+        if let Some(consumer) = &mut group.consumer {
+            consumer.pending.on_written(&change, is_durable);
         }
-        if let (Some(modern), Change::Streams { .. }) = (&mut group.streams, &change) {
-            if is_durable {
-                modern.is_visible = true
-            } else {
-                modern.on_write_failed(change.clone())
-            }
+        if let (Some(streams), Change::Streams { .. }) = (&mut group.streams, &change) {
+            streams.pending.on_written(&change, is_durable);
         }
         match change {
             Change::Group { value, .. } => {
@@ -148,11 +127,7 @@ impl Groups {
                 }
             },
             OnWritten::Respond { caller, response } => {
-                let response = match result {
-                    Ok(()) => response,
-                    Err(error) => response.failed(error),
-                };
-                cx.respond(caller, response);
+                cx.respond(caller, response.after_write(result));
             }
             OnWritten::Deleted { group, caller } => {
                 if let Some(group) = groups.get_mut(&group) {

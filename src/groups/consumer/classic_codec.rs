@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 
-use crate::records::{Reader, put_text};
+use crate::codec::{Reader, put_text, read_list};
 use crate::subscription;
 
 /// Partition indexes by topic name.
@@ -76,16 +76,9 @@ fn skip_user_data(reader: &mut Reader<'_>) -> Option<bool> {
 }
 
 fn read_named(reader: &mut Reader<'_>) -> Option<Named> {
-    let mut named = Named::new();
-    for _ in 0..reader.i32()? {
-        let topic = reader.text()??.into();
-        let mut numbers = Vec::new();
-        for _ in 0..reader.i32()? {
-            numbers.push(reader.i32()?);
-        }
-        named.push((topic, numbers));
-    }
-    Some(named)
+    read_list(reader, |reader| {
+        Some((reader.text()??.into(), read_list(reader, Reader::i32)?))
+    })
 }
 
 /// Parses an assignment. Returns `None` if it is malformed or has a custom assignor's user data.
