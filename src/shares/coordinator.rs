@@ -116,7 +116,7 @@ impl ShareGroups {
         }
         let response = match request {
             ShareRequest::Beat(heartbeat) => {
-                return self.heartbeat((caller, partition), heartbeat, topics, now, out);
+                return self.heartbeat(caller, partition, heartbeat, topics, now, out);
             }
             ShareRequest::Describe { group } => {
                 let found = self.groups.get(&group).ok_or(ShareError::GroupNotFound);
@@ -164,7 +164,8 @@ impl ShareGroups {
 
     fn heartbeat(
         &mut self,
-        (caller, partition): (Caller, u32),
+        caller: Caller,
+        partition: u32,
         heartbeat: ShareHeartbeat,
         topics: Topics<'_>,
         now: Now,
@@ -197,21 +198,6 @@ impl ShareGroups {
         }
         let last = WriteId(self.last_write);
         self.writes.insert(last, (caller, response));
-    }
-
-    /// Writes the records and responds once they are durable, or immediately if there are none.
-    fn write(
-        &mut self,
-        partition: u32,
-        records: Vec<Record>,
-        response: (Caller, ShareResponse),
-        out: &mut Effects,
-    ) {
-        if records.is_empty() {
-            return out.answers.push(response);
-        }
-        let id = self.start_write(partition, records, out);
-        self.writes.insert(id, response);
     }
 
     fn start_write(&mut self, partition: u32, records: Vec<Record>, out: &mut Effects) -> WriteId {
@@ -291,7 +277,7 @@ impl ShareGroups {
                 state_epoch,
                 saved,
                 ..
-            } => group.write(key, (leader_epoch, state_epoch), saved),
+            } => group.write(key, leader_epoch, state_epoch, saved),
             ShareRequest::Reset { offsets, .. } => group.reset(&offsets, now),
             ShareRequest::Delete { topics, .. } => group.delete(topics.as_deref()),
             _ => return,
@@ -302,7 +288,12 @@ impl ShareGroups {
                     keys.insert(0, GROUP_KEY);
                 }
                 let records = group.records(&id, &keys, now);
-                self.write(partition, records, (caller, response), out);
+                if records.is_empty() {
+                    out.answers.push((caller, response));
+                } else {
+                    let write = self.start_write(partition, records, out);
+                    self.writes.insert(write, (caller, response));
+                }
             }
             Err(error) => out.answers.push((caller, refusal.failed(error))),
         }
@@ -500,11 +491,11 @@ impl Group {
     /// only to a topic that is new to the group. Any other partition starts at offset 0, or records
     /// produced before its first fetch would never be delivered (KAFKA-20742).
     fn initial_state(&self, topic: uuid::Uuid, now: Now) -> ShareSnapshot {
-        let mut known = self.states.range((topic, 0)..=(topic, i32::MAX));
+        let mut existing = self.states.range((topic, 0)..=(topic, i32::MAX));
         ShareSnapshot {
             since: now.wall,
             saved: Saved {
-                start: known.next().map_or(UNINITIALIZED, |_| 0),
+                start: existing.next().map_or(UNINITIALIZED, |_| 0),
                 runs: Vec::new(),
             },
             ..ShareSnapshot::default()
@@ -533,12 +524,7 @@ impl Group {
         Ok((vec![key], response))
     }
 
-    fn write(
-        &mut self,
-        key: TopicIdPartition,
-        (leader, state): (i32, i32),
-        saved: Saved,
-    ) -> Changed {
+    fn write(&mut self, key: TopicIdPartition, leader: i32, state: i32, saved: Saved) -> Changed {
         let snapshot = self.states.get_mut(&key).ok_or(ShareError::Fenced)?;
         if leader != snapshot.leader_epoch || state != snapshot.state_epoch {
             return Err(ShareError::Fenced);

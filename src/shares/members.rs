@@ -70,19 +70,16 @@ impl Members {
         config: &ShareConfig,
         now: Ticks,
     ) -> Result<HeartbeatResult, ShareError> {
-        let known = self
-            .all
-            .iter()
-            .position(|member| member.id == heartbeat.member);
+        let index = self.all.iter().position(|it| it.id == heartbeat.member);
         if heartbeat.epoch == LEAVE_EPOCH {
-            self.all.remove(known.ok_or(ShareError::UnknownMember)?);
+            self.all.remove(index.ok_or(ShareError::UnknownMember)?);
             return Ok(HeartbeatResult {
                 epoch: LEAVE_EPOCH,
                 interval_ms: 0,
                 assignment: None,
             });
         }
-        let index = match known {
+        let index = match index {
             Some(index) => index,
             None if heartbeat.epoch != JOIN_EPOCH => return Err(ShareError::UnknownMember),
             None if self.all.len() >= config.members_max => return Err(ShareError::GroupIsFull),
@@ -146,11 +143,9 @@ impl Members {
         is_changed
     }
 
-    /// Removes members whose sessions have expired. Returns true if there were any.
-    pub fn expire(&mut self, now: Ticks) -> bool {
-        let before = self.all.len();
+    /// Removes members whose sessions have expired.
+    pub fn expire(&mut self, now: Ticks) {
         self.all.retain(|member| member.deadline > now);
-        self.all.len() < before
     }
 
     /// Returns the earliest session deadline.

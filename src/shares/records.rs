@@ -149,9 +149,9 @@ mod tests {
     /// The expected bytes were written by Kafka 4.4.0.
     #[test]
     fn records_have_kafkas_bytes() {
-        let place = (Uuid::from_u128(5), 4);
+        let partition = (Uuid::from_u128(5), 4);
         let written = |snapshot: &ShareSnapshot| {
-            Record::of(&"gr".into(), place, Some((snapshot, WallMs(10))))
+            Record::of(&"gr".into(), partition, Some((snapshot, WallMs(10))))
         };
 
         let begun = written(&snapshot(100, vec![SavedRun(100, 101, 2, 1)]));
@@ -189,11 +189,11 @@ mod tests {
     #[test]
     fn records_round_trip_and_truncated_ones_are_rejected() {
         let snapshot = snapshot(100, (0..200).map(|n| SavedRun(n, n, 2, 1)).collect());
-        let place = (Uuid::from_u128(5), 4);
+        let partition = (Uuid::from_u128(5), 4);
 
-        let record = Record::of(&"g".into(), place, Some((&snapshot, WallMs(10))));
+        let record = Record::of(&"g".into(), partition, Some((&snapshot, WallMs(10))));
 
-        assert_eq!(decode_key(&record.key), Some(("g".into(), place)));
+        assert_eq!(decode_key(&record.key), Some(("g".into(), partition)));
         let value = record.value.expect("no tombstone");
         assert_eq!(decode(&value), Some(snapshot));
         // The count may be absent.

@@ -357,7 +357,7 @@ impl Transactions {
                 self.usage += entry.bytes(&id);
                 self.drive(&id, now, out);
             }
-            Err(_) => self.set_alarm(&id, Some(now.ticks + RETRY_WAIT)),
+            Err(_) => self.set_timer(&id, Some(now.ticks + RETRY_WAIT)),
         }
         self.process_waiting(&id, now, out);
     }
@@ -393,7 +393,7 @@ impl Transactions {
             }
             State::Empty | State::CompleteCommit | State::CompleteAbort => None,
         };
-        self.set_alarm(id, timer);
+        self.set_timer(id, timer);
     }
 
     /// Sends the unconfirmed transaction markers, or completes the transaction if none is left.
@@ -410,13 +410,13 @@ impl Transactions {
         if entry.pending_markers.is_empty() {
             let next = transaction.completed(now.wall);
             self.write(id.clone(), Some(next), None, out);
-            return self.set_alarm(id, None);
+            return self.set_timer(id, None);
         }
         out.marks
-            .extend(entry.pending_markers.iter().map(|place| TxnMarker {
+            .extend(entry.pending_markers.iter().map(|partition| TxnMarker {
                 id: id.clone(),
                 partition: entry.partition,
-                place: place.clone(),
+                place: partition.clone(),
                 producer: transaction.producer,
                 commits,
             }));
@@ -424,7 +424,7 @@ impl Transactions {
             entry.pending_markers.clear();
             return self.send_markers(id, now, out);
         }
-        self.set_alarm(id, Some(now.ticks + MARKER_WAIT));
+        self.set_timer(id, Some(now.ticks + MARKER_WAIT));
     }
 
     /// Records that a transaction marker is durable, or that its partition was deleted.
@@ -470,13 +470,13 @@ impl Transactions {
     }
 
     pub(super) fn remove(&mut self, id: &Id) -> Option<Entry> {
-        self.set_alarm(id, None);
+        self.set_timer(id, None);
         let entry = self.entries.remove(id)?;
         self.usage -= entry.bytes(id);
         Some(entry)
     }
 
-    fn set_alarm(&mut self, id: &Id, at: Option<Ticks>) {
+    fn set_timer(&mut self, id: &Id, at: Option<Ticks>) {
         let Some(entry) = self.entries.get_mut(id) else {
             return;
         };
@@ -535,7 +535,7 @@ impl Transactions {
             return;
         };
         let Some(transaction) = entry.transaction.as_ref().filter(|_| !entry.is_writing()) else {
-            return self.set_alarm(id, Some(now.ticks + RETRY_WAIT));
+            return self.set_timer(id, Some(now.ticks + RETRY_WAIT));
         };
         out.held_up
             .push(LongTransaction::new(id, transaction, now.wall));

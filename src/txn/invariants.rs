@@ -25,7 +25,7 @@ impl Transactions {
 
 /// Asserts that a state transition is valid. `None` stands for an id without a record.
 pub(super) fn assert_transition(id: &Id, from: Option<&Transaction>, to: Option<&Transaction>) {
-    let states = [from, to].map(|known| known.map(|known| known.state));
+    let states = [from, to].map(|txn| txn.map(|txn| txn.state));
     assert!(is_legal(states[0], states[1]), "{id}: {states:?}");
     if let (Some(from), Some(to)) = (from, to)
         && from.state == State::Ongoing

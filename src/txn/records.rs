@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::config::CLIENT_TAG;
-use super::request::{Id, Producer, TopicPartition};
+use super::request::{Id, Producer};
 use super::transaction::{State, Transaction};
 use thalweg_base::{WallMs, varint};
 
@@ -126,7 +126,7 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
     let number = at.try_get_u8().ok()?;
     let mut states = State::ALL.into_iter();
     let state = states.find(|state| *state as u8 == number)?;
-    let mut places = BTreeSet::new();
+    let mut partitions = BTreeSet::new();
     for _ in 0..count(at, is_flexible)? {
         let length = if is_flexible {
             count(at, true)?
@@ -135,8 +135,7 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
         };
         let topic: Arc<str> = text(at, length)?;
         for _ in 0..count(at, is_flexible)? {
-            let place: TopicPartition = (topic.clone(), at.try_get_i32().ok()?);
-            places.insert(place);
+            partitions.insert((topic.clone(), at.try_get_i32().ok()?));
         }
         if is_flexible {
             each_tag(at, |_, _| Some(()))?;
@@ -152,7 +151,7 @@ pub(super) fn decode(mut value: &[u8]) -> Option<Transaction> {
         is_bumped: false,
         timeout_ms,
         state,
-        partitions: places,
+        partitions,
         updated,
         since: (since >= 0).then_some(WallMs(since)),
         client: "".into(),

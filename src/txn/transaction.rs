@@ -121,7 +121,7 @@ impl Transaction {
         let current = self.producer;
         if request
             .known
-            .is_some_and(|known| !self.is_same_client(known))
+            .is_some_and(|claimed| !self.is_same_client(claimed))
         {
             return Err(TxnError::Fenced);
         }
@@ -143,26 +143,27 @@ impl Transaction {
             client: request.client.clone(),
             ..self.clone()
         };
-        let known = request.known.map(|known| known.epoch);
+        let claimed = request.known.map(|claimed| claimed.epoch);
         // An abort by the coordinator may have used the epoch that no producer is given.
-        let is_latest =
-            |known| known == current.epoch || current.epoch > EPOCH_MAX && known == self.last_epoch;
-        if current.epoch >= EPOCH_MAX && known.is_none_or(is_latest) {
+        let is_latest = |claimed| {
+            claimed == current.epoch || current.epoch > EPOCH_MAX && claimed == self.last_epoch
+        };
+        if current.epoch >= EPOCH_MAX && claimed.is_none_or(is_latest) {
             return Ok(Transition::To(Self {
                 producer: Producer {
                     id: request.fresh,
                     epoch: 0,
                 },
-                last_epoch: known.unwrap_or(-1),
+                last_epoch: claimed.unwrap_or(-1),
                 last_id: current.id,
                 ..empty
             }));
         }
-        let (epoch, last_epoch) = match known {
+        let (epoch, last_epoch) = match claimed {
             None => (current.epoch + 1, -1),
-            Some(known) if known == current.epoch => (current.epoch + 1, current.epoch),
+            Some(claimed) if claimed == current.epoch => (current.epoch + 1, current.epoch),
             // A retry after a lost response.
-            Some(known) if known == self.last_epoch => (current.epoch, self.last_epoch),
+            Some(claimed) if claimed == self.last_epoch => (current.epoch, self.last_epoch),
             Some(_) => return Err(TxnError::Fenced),
         };
         Ok(Transition::To(Self {
@@ -172,12 +173,12 @@ impl Transaction {
         }))
     }
 
-    /// Returns true if `known` was given to the current owner of the transactional id. A client
+    /// Returns true if `claimed` was given to the current owner of the transactional id. A client
     /// whose epoch was exhausted may have missed the response with its new producer id.
-    fn is_same_client(&self, known: Producer) -> bool {
-        known.id == self.producer.id
-            || known == self.next_producer()
-            || known.id == self.last_id && known.epoch >= EPOCH_MAX
+    fn is_same_client(&self, claimed: Producer) -> bool {
+        claimed.id == self.producer.id
+            || claimed == self.next_producer()
+            || claimed.id == self.last_id && claimed.epoch >= EPOCH_MAX
     }
 
     /// Adds partitions to the transaction, starting one if none is ongoing.
