@@ -91,8 +91,7 @@ impl Journal {
 
     /// Returns all streams, ordered by id.
     pub fn streams(&self) -> Vec<StreamFacts> {
-        let slots = 0..self.writer.catalog.streams.slots();
-        let streams = slots.filter_map(|slot| self.writer.catalog.streams.at(slot));
+        let streams = self.writer.catalog.streams.all();
         let facts = streams.map(|stream| StreamFacts {
             stream: stream.id,
             first: stream.first,
@@ -122,12 +121,8 @@ impl Journal {
             return Ok(check);
         };
         let wanted = ScanFilter {
-            last: None,
-            incarnation: self.writer.settings.incarnation,
-            segment: segment.number,
             after: Sequence(segment.first.0.saturating_sub(1)),
-            session: 0,
-            before: Sequence(u64::MAX),
+            ..ScanFilter::all(self.writer.settings.incarnation, segment.number)
         };
         let mut reader = Reader::new(directory, found);
         let (items, _) = scan(&mut reader, wanted)?;

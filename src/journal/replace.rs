@@ -116,10 +116,8 @@ impl Journal {
         self.writer.stage_state(snapshots, stream)?;
         let staged = copies.iter().try_for_each(|copy| self.stage_copy(copy));
         let group = self.writer.newest_staged();
-        if self.writer.has_open_rows() {
-            // Rows of an open group cannot be read.
-            self.writer.seal_group();
-        }
+        // Rows of an open group cannot be read.
+        self.writer.seal_open_rows();
         staged.map(|()| Placed { group })
     }
 
@@ -164,16 +162,8 @@ impl Journal {
     }
 
     fn stage_copy(&mut self, copy: &Slice) -> Result<(), JournalError> {
-        let head = &copy.head;
-        let row = Row {
-            time_max: head.time_max,
-            note: head.note,
-            term: head.term,
-            count: head.count,
-            length: copy.payload.len() as u32,
-            body_sum: crc32c(&copy.payload),
-            ..Row::bare(Kind::Moved, head.stream, head.first)
-        };
+        let mut row = Row::of(Kind::Moved, &copy.head, copy.payload.len() as u32);
+        row.body_sum = crc32c(&copy.payload);
         self.writer.put(&row, &[], &copy.payload, None).map(drop)
     }
 }

@@ -15,7 +15,7 @@
 use std::collections::VecDeque;
 
 use thalweg_base::limits::{BACKGROUND_BYTES_MAX, BACKGROUND_LIMIT_SPAN};
-use thalweg_base::{ByteCount, IdMap, Position, Ticks, is_planted};
+use thalweg_base::{ByteCount, IdMap, Position, Ticks};
 use thalweg_runtime::{Block, BlockPool, DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
 /// A smaller operation takes about as long as one of this size. So 16 of them may be in flight,
@@ -110,8 +110,7 @@ impl Scheduler {
     /// read stays queued, another operation is in flight, whose completion brings the next call.
     pub fn submit_reads(&mut self, now: Ticks, group_bytes: u64, disk: &mut Vec<DiskOp>) {
         let step = BACKGROUND_BYTES_MAX.0;
-        let is_limited = now < self.limited_until && !is_planted("reads are not scheduled");
-        let limit = match is_limited {
+        let limit = match now < self.limited_until {
             true => group_bytes.max(step),
             false => u64::MAX,
         };

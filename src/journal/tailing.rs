@@ -168,20 +168,8 @@ impl<'a> Entry<'a> {
 
     /// Encodes the row of an entry that was read back, with a newly computed checksum.
     pub fn row_of(slice: &Slice) -> [u8; ROW_BYTES] {
-        let head = &slice.head;
-        let row = Row {
-            stream: head.stream,
-            first: head.first,
-            time_max: head.time_max,
-            note: head.note,
-            term: head.term,
-            count: head.count,
-            length: head.length,
-            body_sum: crc32c(&slice.payload),
-            head_sum: crc32c(&[]),
-            head_length: 0,
-            kind: Kind::Entry,
-        };
+        let mut row = Row::of(Kind::Entry, &slice.head, slice.head.length);
+        row.body_sum = crc32c(&slice.payload);
         let mut bytes = [0; ROW_BYTES];
         row.write(&mut bytes);
         bytes

@@ -463,14 +463,7 @@ impl Cleaner {
                 break;
             };
             let head = slice.head;
-            let mut row = Row {
-                time_max: head.time_max,
-                note: head.note,
-                term: head.term,
-                count: head.count,
-                length: slice.payload.len() as u32,
-                ..Row::bare(Kind::Moved, head.stream, head.first)
-            };
+            let mut row = Row::of(Kind::Moved, &head, slice.payload.len() as u32);
             // The start of a hole may have been trimmed by now, along with its part.
             let first = writer.catalog.streams.get(head.stream).map(|it| it.first);
             row.clip(first.unwrap_or(head.first), head.end());
@@ -484,10 +477,8 @@ impl Cleaner {
             staged += weight(slice);
             from.pop_front();
         }
-        if writer.has_open_rows() {
-            // Rows of an open group cannot be read, and these were readable before.
-            writer.seal_group();
-        }
+        // Rows of an open group cannot be read, and these were readable before.
+        writer.seal_open_rows();
         self.slice_in = writer.staged();
         staged
     }

@@ -250,6 +250,19 @@ impl Row {
         }
     }
 
+    /// Returns the row of an entry whose payload has no head. The caller sets `body_sum`.
+    #[inline]
+    pub fn of(kind: Kind, head: &EntryHead, length: u32) -> Self {
+        Self {
+            time_max: head.time_max,
+            note: head.note,
+            term: head.term,
+            count: head.count,
+            length,
+            ..Self::bare(kind, head.stream, head.first)
+        }
+    }
+
     pub fn write(&self, out: &mut [u8]) {
         put(out, 0, self.stream.0.to_le_bytes());
         put(out, 8, self.first.0.to_le_bytes());

@@ -86,7 +86,7 @@ pub struct Tail {
 }
 
 /// The in-memory map of all streams and segments.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Catalog {
     pub streams: Streams,
     /// The segments by number, oldest first.
@@ -111,15 +111,8 @@ pub struct Catalog {
 impl Catalog {
     pub fn new() -> Self {
         Self {
-            streams: Streams::default(),
-            segments: BTreeMap::new(),
-            sweep_due: false,
             parts_max: usize::MAX,
-            cleaned: None,
-            fragmented: BTreeSet::new(),
-            unresolved: BTreeSet::new(),
-            index_bytes: 0,
-            changes: None,
+            ..Self::default()
         }
     }
 

@@ -1,11 +1,9 @@
 //! Per-stream state: the index range, and the segments that hold the stream's parts.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
-
 use crate::entry::{Index, Sequence, StreamId, Term};
 use crate::format::group::{Kind, ROW_BYTES, Row};
 use crate::format::pages::RunId;
+use thalweg_base::IdMap;
 
 use super::parts::{Change, NONE, Part};
 
@@ -290,7 +288,7 @@ impl Stream {
 pub struct Streams {
     slots: Vec<Option<Stream>>,
     free: Vec<u32>,
-    by_id: HashMap<StreamId, u32, BuildHasherDefault<StreamHasher>>,
+    by_id: IdMap<StreamId, u32>,
 }
 
 impl Streams {
@@ -315,6 +313,10 @@ impl Streams {
     /// Returns the number of slots, including vacant ones.
     pub fn slots(&self) -> u32 {
         self.slots.len() as u32
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Stream> {
+        self.slots.iter().flatten()
     }
 
     pub fn all_mut(&mut self) -> impl Iterator<Item = &mut Stream> {
@@ -350,27 +352,5 @@ impl Streams {
         let slot = self.by_id.remove(&id)?;
         self.free.push(slot);
         self.slots[slot as usize].take()
-    }
-}
-
-/// A hasher for stream ids. They are small, trusted numbers, so one multiplication is enough.
-#[derive(Debug, Default)]
-pub struct StreamHasher(u64);
-
-impl Hasher for StreamHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.write_u64(u64::from(*byte));
-        }
-    }
-
-    fn write_u64(&mut self, value: u64) {
-        self.0 = (self.0.rotate_left(5) ^ value).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        // The table takes its group from the top bits and its tag from the low ones.
-        self.0 ^= self.0 >> 32;
     }
 }

@@ -1,7 +1,6 @@
 //! Finds the relaxed entries that were acknowledged from the write buffer, and whose write groups a
 //! kill has kept from being written.
 
-use super::scan::Item;
 use super::torn::{Found, Verdict};
 use crate::entry::Sequence;
 use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes};
@@ -84,10 +83,8 @@ fn copies_in<'a>(file: &'a [u8], settings: &Settings) -> Vec<(CopyHeader, &'a [u
 /// Returns the last surviving write group of `session`. An interrupted recovery may have reused the
 /// following numbers for its own groups.
 fn last_group_of(session: u32, items: &[Found], verdict: &Verdict) -> Sequence {
-    let mut kept = items[..verdict.kept].iter();
-    let newer = kept.find_map(|found| match &found.item {
-        Item::Group(group) if group.header.session > session => Some(group.header.sequence),
-        Item::Group(_) | Item::Gap { .. } => None,
-    });
-    newer.map_or(verdict.last, |first| Sequence(first.0 - 1))
+    let kept = items[..verdict.kept].iter();
+    let mut headers = kept.filter_map(|found| Some(found.item.group()?.header));
+    let newer = headers.find(|header| header.session > session);
+    newer.map_or(verdict.last, |first| Sequence(first.sequence.0 - 1))
 }

@@ -38,7 +38,7 @@ impl Recovery<'_> {
         let scan_from = sources.last().map_or(0, |source| source.segment + 1);
         let last = closed.then_some(superblock.flushed);
         let items = self.scan(scan_from, before, last)?;
-        let verdict = classify(&items, self.known(before, &superblock));
+        let verdict = classify(&items, self.bounds(before, &superblock));
         Ok(Discovery {
             superblock,
             sources,

@@ -99,8 +99,7 @@ impl Rebuild<'_> {
 
     /// Returns the segments that parts refer to but that do not exist.
     pub(super) fn dangling_segments(&self) -> BTreeSet<u32> {
-        let slots = 0..self.catalog.streams.slots();
-        let streams = slots.filter_map(|slot| self.catalog.streams.at(slot));
+        let streams = self.catalog.streams.all();
         let parts = streams.flat_map(|stream| &stream.parts);
         let segments = parts.flat_map(Part::segments);
         let missed = segments.filter(|number| !self.catalog.segments.contains_key(number));
@@ -254,8 +253,7 @@ impl Rebuild<'_> {
             let segment = segments.get(&number);
             segment.is_none_or(|segment| segment.good_footer().is_none())
         };
-        let slots = 0..self.catalog.streams.slots();
-        let streams = slots.filter_map(|slot| self.catalog.streams.at(slot));
+        let streams = self.catalog.streams.all();
         let parts = streams.flat_map(|stream| stream.parts.iter().map(move |part| (stream, part)));
         let doubtful = parts.filter(|(_, part)| part.segments().any(is_doubtful));
         let doubtful: Vec<(StreamId, Index, Part)> = doubtful

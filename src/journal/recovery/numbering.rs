@@ -9,7 +9,7 @@ use crate::format::superblock::SUPERBLOCK_FILE;
 use thalweg_runtime::disk::Found;
 use thalweg_runtime::{Directory, FileId};
 
-use super::scan::{Reader, front_of, group_at, has_foreign_front, number_of};
+use super::scan::{Reader, front_of, group_at, has_foreign_front, number_of, step_over};
 
 /// The initial read size for finding a file's first group.
 pub const HEAD_WINDOW_BYTES: u64 = UNIT as u64;
@@ -163,8 +163,7 @@ fn groups_by_segment(
             let groups = segments.entry(group.header.segment);
             groups.or_insert((0, Reverse(at))).0 += 1;
         }
-        let whole = group.filter(|group| group.intact);
-        at += whole.map_or(UNIT as u64, |group| u64::from(group.header.length));
+        at += step_over(group.as_ref());
     }
     Ok(segments)
 }

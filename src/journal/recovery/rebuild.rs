@@ -286,8 +286,7 @@ impl<'a> Rebuild<'a> {
     /// its stream's last checkpoint, and its live entries are all in the remaining segments.
     fn unfold_trimmed(&mut self) -> Result<(), JournalError> {
         let is_gone = |segment: u32| !self.catalog.segments.contains_key(&segment);
-        let slots = 0..self.catalog.streams.slots();
-        let streams = slots.filter_map(|slot| self.catalog.streams.at(slot));
+        let streams = self.catalog.streams.all();
         let due = streams.flat_map(|stream| {
             let first = stream.parts.first().filter(|it| it.first < stream.first);
             let folded = first.filter(|it| it.older.is_some() && it.segments().any(is_gone));

@@ -87,22 +87,13 @@ pub struct Recovery<'a> {
 pub struct Discovery {
     pub superblock: Superblock,
     pub sources: Vec<Source>,
-    /// Losses in sealed segments, whose scan items number `before_scan`.
+    /// Losses in sealed segments, whose scan items number `before_scan`. `find_log` appends
+    /// those of `verdict`.
     pub losses: Vec<Loss>,
     pub before_scan: usize,
+    /// Segments listed in the segment table but missing from the directory.
     pub missing: Vec<MissingSegment>,
     /// The scan items of the segments that are not known to be sealed.
-    pub items: Vec<Found>,
-    pub verdict: Verdict,
-}
-
-/// The extent of the log and its losses, before its rows are replayed.
-pub(super) struct FoundLog {
-    sources: Vec<Source>,
-    losses: Vec<Loss>,
-    /// Segments listed in the segment table but missing from the directory.
-    missing: Vec<MissingSegment>,
-    /// The scan items of the segments after those with known footers.
     pub items: Vec<Found>,
     pub verdict: Verdict,
 }
@@ -123,9 +114,8 @@ pub fn recover(
     replay: &mut dyn Replay,
 ) -> Result<Recovered, JournalError> {
     let mut recovery = Recovery::new(settings, directory, pool)?;
-    let mut superblock = recovery.superblock()?;
-    let mut log = recovery.find_log(&mut superblock)?;
-    let was_closed = superblock.clean;
+    let superblock = recovery.superblock()?;
+    let mut log = recovery.find_log(superblock)?;
     recovery.keep_foreign_files()?;
     let buffered = read_write_buffer(recovery.directory, &settings, &log.items, &log.verdict)?;
     let Rebuilt {
@@ -134,7 +124,7 @@ pub fn recover(
         lost_indexes,
     } = recovery.rebuild(&mut log, buffered.as_ref(), replay)?;
     recovery.keep_returned_files(&catalog, &damage);
-    let (tail, superblock) = recovery.end_log(&log, superblock, &mut catalog)?;
+    let (tail, superblock) = recovery.end_log(&log, &mut catalog)?;
     Ok(Recovered {
         missed: recovery.index_of_missed(&catalog, &damage),
         footers_due: footers_due(&catalog, &tail),
@@ -144,7 +134,7 @@ pub fn recover(
         catalog,
         tail,
         superblock,
-        was_closed,
+        was_closed: log.superblock.clean,
         saved_from: recovery.saved_from,
         damage,
         lost_indexes,
@@ -188,32 +178,19 @@ impl<'a> Recovery<'a> {
     }
 
     /// Determines the extent of the log without writing anything.
-    fn find_log(&mut self, superblock: &mut Superblock) -> Result<FoundLog, JournalError> {
-        let Discovery {
-            superblock: discovered,
-            mut sources,
-            mut losses,
-            before_scan,
-            missing,
-            items,
-            verdict,
-        } = self.discover(*superblock)?;
-        *superblock = discovered;
-        self.add_scanned(&mut sources, &items[..verdict.kept], before_scan);
-        losses.extend(verdict.losses.iter().map(|it| it.shifted(before_scan)));
-        Ok(FoundLog {
-            sources,
-            losses,
-            missing,
-            items,
-            verdict,
-        })
+    fn find_log(&mut self, superblock: Superblock) -> Result<Discovery, JournalError> {
+        let mut log = self.discover(superblock)?;
+        let (kept, before) = (&log.items[..log.verdict.kept], log.before_scan);
+        self.add_scanned(&mut log.sources, kept, before);
+        let losses = log.verdict.losses.iter();
+        log.losses.extend(losses.map(|it| it.shifted(before)));
+        Ok(log)
     }
 
     /// Rebuilds the catalog from the log's rows and reports them to `replay`.
     fn rebuild(
         &mut self,
-        log: &mut FoundLog,
+        log: &mut Discovery,
         buffered: Option<&BufferedEntries>,
         replay: &mut dyn Replay,
     ) -> Result<Rebuilt, JournalError> {
@@ -273,8 +250,8 @@ impl<'a> Recovery<'a> {
     /// or it was lost and the state is derived from the segments.
     fn superblock(&mut self) -> Result<Superblock, JournalError> {
         let is_new = self.files.is_empty();
-        let known = self.files.iter().any(|found| found.file == SUPERBLOCK_FILE);
-        if !known {
+        let exists = self.files.iter().any(|found| found.file == SUPERBLOCK_FILE);
+        if !exists {
             self.directory.prepare(SUPERBLOCK_FILE, SUPERBLOCK_BYTES)?;
         }
         let incarnation = self.settings.incarnation;
@@ -345,10 +322,10 @@ impl<'a> Recovery<'a> {
         }
         let (spare, unlisted) = (&mut self.spare, &mut self.unlisted);
         self.segments.retain(|number, found| {
-            let known = table
+            let is_listed = table
                 .get(number)
                 .is_some_and(|saved| saved.file == found.file);
-            let live = *number >= newest || known;
+            let live = *number >= newest || is_listed;
             if !live {
                 spare.push(found.file);
                 unlisted.push((*number, found.file));
@@ -412,7 +389,7 @@ impl<'a> Recovery<'a> {
         (sources, before)
     }
 
-    pub(super) fn known(&self, before: Option<Sequence>, superblock: &Superblock) -> LogBounds {
+    pub(super) fn bounds(&self, before: Option<Sequence>, superblock: &Superblock) -> LogBounds {
         LogBounds {
             before,
             flushed: superblock.flushed,
@@ -452,12 +429,9 @@ impl<'a> Recovery<'a> {
     ) -> Result<Vec<Found>, JournalError> {
         let mut found = Vec::new();
         let mut filter = ScanFilter {
-            incarnation: self.settings.incarnation,
-            segment: 0,
             after: before.unwrap_or_default(),
-            session: 0,
-            before: Sequence(u64::MAX),
             last,
+            ..ScanFilter::all(self.settings.incarnation, 0)
         };
         for (number, file) in self.segments.range(from..) {
             filter.segment = *number;

@@ -13,7 +13,7 @@
 use std::ops::RangeInclusive;
 
 use crate::damage::Damage;
-use crate::entry::{Index, Sequence, StreamId};
+use crate::entry::{Index, StreamId};
 use crate::error::JournalError;
 use crate::format::group::Header;
 use crate::index::catalog::Catalog;
@@ -98,20 +98,10 @@ impl Recovery<'_> {
     }
 
     fn headers_of(&mut self, segment: u32, found: FoundFile) -> Result<Vec<Header>, JournalError> {
-        let filter = ScanFilter {
-            incarnation: self.settings.incarnation,
-            segment,
-            after: Sequence(0),
-            session: 0,
-            before: Sequence(u64::MAX),
-            last: None,
-        };
+        let filter = ScanFilter::all(self.settings.incarnation, segment);
         let (items, _) = scan(&mut Reader::new(self.directory, found), filter)?;
-        let headers = items.into_iter().filter_map(|item| match item {
-            Item::Group(group) => Some(group.header),
-            Item::Gap { .. } => None,
-        });
-        Ok(headers.collect())
+        let groups = items.iter().filter_map(Item::group);
+        Ok(groups.map(|group| group.header).collect())
     }
 
     /// Returns whether segment `number` may have been missing at an earlier start.

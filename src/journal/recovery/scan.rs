@@ -207,12 +207,17 @@ pub enum Item {
 }
 
 impl Item {
+    pub fn group(&self) -> Option<&ScannedGroup> {
+        match self {
+            Self::Group(group) => Some(group),
+            Self::Gap { .. } => None,
+        }
+    }
+
     /// Returns the number of unreadable blocks, each of which may hide a group.
     pub fn unreadable(&self) -> u64 {
         match self {
-            Self::Gap {
-                unreadable: refused,
-            } => *refused,
+            Self::Gap { unreadable } => *unreadable,
             Self::Group(_) => 0,
         }
     }
@@ -230,6 +235,20 @@ pub struct ScanFilter {
     pub before: Sequence,
     /// The final group, if the journal was closed cleanly.
     pub last: Option<Sequence>,
+}
+
+impl ScanFilter {
+    /// Accepts every group of a segment.
+    pub fn all(incarnation: u64, segment: u32) -> Self {
+        Self {
+            incarnation,
+            segment,
+            after: Sequence(0),
+            session: 0,
+            before: Sequence(u64::MAX),
+            last: None,
+        }
+    }
 }
 
 /// Returns the group at `at`, if its header and table are valid and name that position.
@@ -412,7 +431,7 @@ impl ScannedGroup {
 }
 
 /// Returns how far to skip past unwanted bytes. No newer group can start inside an intact one.
-fn step_over(group: Option<&ScannedGroup>) -> u64 {
+pub(super) fn step_over(group: Option<&ScannedGroup>) -> u64 {
     match group.filter(|group| group.intact) {
         Some(group) => u64::from(group.header.length),
         None => UNIT as u64,
@@ -455,10 +474,8 @@ pub fn scan(
             continue;
         };
         if at > end {
-            let refused = reader.bad_blocks_in(end..at);
-            items.push(Item::Gap {
-                unreadable: refused,
-            });
+            let unreadable = reader.bad_blocks_in(end..at);
+            items.push(Item::Gap { unreadable });
         }
         filter.after = group.header.sequence;
         filter.session = group.header.session;
@@ -472,10 +489,8 @@ pub fn scan(
         }
     }
     if continues {
-        let refused = reader.bad_blocks_in(end..reader.length());
-        items.push(Item::Gap {
-            unreadable: refused,
-        });
+        let unreadable = reader.bad_blocks_in(end..reader.length());
+        items.push(Item::Gap { unreadable });
     }
     Ok((items, end as u32))
 }

@@ -95,19 +95,12 @@ impl Source {
     ) -> Result<(), JournalError> {
         let mut reader = Reader::new(directory, self.file);
         let filter = ScanFilter {
-            incarnation,
-            segment: self.segment,
-            after: Sequence(0),
-            session: 0,
             before,
-            last: None,
+            ..ScanFilter::all(incarnation, self.segment)
         };
         let (items, used) = scan(&mut reader, filter)?;
-        let groups = items.into_iter().filter_map(|item| match item {
-            Item::Group(group) => Some((0, group)),
-            Item::Gap { .. } => None,
-        });
-        self.groups = groups.collect();
+        let groups = items.iter().filter_map(Item::group);
+        self.groups = groups.map(|group| (0, group.clone())).collect();
         self.used = used;
         self.footer = None;
         Ok(())

@@ -9,7 +9,7 @@ use thalweg_base::{ByteCount, Position};
 use thalweg_runtime::{Block, BlockPool, FileId};
 
 use super::numbering::HEAD_WINDOW_BYTES;
-use super::recover::{FoundLog, Recovery};
+use super::recover::{Discovery, Recovery};
 use super::scan::{Item, Reader, ScannedGroup, group_at};
 use super::slots;
 use super::torn::{Found, Verdict};
@@ -19,10 +19,10 @@ impl Recovery<'_> {
     /// removes the torn tail, and writes a seal.
     pub(super) fn end_log(
         &mut self,
-        log: &FoundLog,
-        before: Superblock,
+        log: &Discovery,
         catalog: &mut Catalog,
     ) -> Result<(Tail, Superblock), JournalError> {
+        let before = log.superblock;
         let (kept, torn) = log.items.split_at(log.verdict.kept);
         if !before.clean {
             self.write_again(kept, log.verdict.flushed)?;
@@ -173,10 +173,8 @@ impl Recovery<'_> {
 
 /// Returns the last group among `items`, and its segment.
 fn last_group(items: &[Found]) -> Option<(u32, &ScannedGroup)> {
-    items.iter().rev().find_map(|found| match &found.item {
-        Item::Group(group) => Some((found.segment, group)),
-        Item::Gap { .. } => None,
-    })
+    let mut newest_first = items.iter().rev();
+    newest_first.find_map(|found| Some((found.segment, found.item.group()?)))
 }
 
 /// Returns the superblock for the session that starts after `last`.
@@ -193,19 +191,13 @@ fn next_session(before: Superblock, items: &[Found], last: Sequence) -> Superblo
 
 /// Returns the highest format version in use. Groups count too, in case the superblock was lost.
 fn version_of(superblock: &Superblock, items: &[Found]) -> u16 {
-    let seen = items.iter().map(|found| match &found.item {
-        Item::Group(group) => group.header.version,
-        Item::Gap { .. } => 0,
-    });
-    seen.max().unwrap_or(0).max(superblock.version)
+    let groups = items.iter().filter_map(|found| found.item.group());
+    groups.fold(superblock.version, |max, it| max.max(it.header.version))
 }
 
 fn session_after(superblock: &Superblock, items: &[Found]) -> u32 {
-    let seen = items.iter().map(|found| match &found.item {
-        Item::Group(group) => group.header.session,
-        Item::Gap { .. } => 0,
-    });
-    seen.max().unwrap_or(0).max(superblock.session) + 1
+    let groups = items.iter().filter_map(|found| found.item.group());
+    groups.fold(superblock.session, |max, it| max.max(it.header.session)) + 1
 }
 
 /// Rereads and verifies an intact group, because a misread byte would be written over the right

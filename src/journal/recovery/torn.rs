@@ -101,14 +101,14 @@ fn diagnose_corrupt(is_claimed: bool, follows_loss: bool) -> Diagnosis {
 }
 
 /// Determines where the log ends and which acknowledged groups are lost.
-pub fn classify(items: &[Found], known: LogBounds) -> Verdict {
-    let claims = claims(items, known.flushed);
+pub fn classify(items: &[Found], bounds: LogBounds) -> Verdict {
+    let claims = claims(items, bounds.flushed);
     let mut verdict = Verdict {
-        last: known.before.unwrap_or_default(),
+        last: bounds.before.unwrap_or_default(),
         flushed: claims[0],
         ..Verdict::default()
     };
-    let mut last_known = known.before;
+    let mut last_known = bounds.before;
     let mut torn_at = None;
     let mut unreadable = 0;
     for (number, found) in items.iter().enumerate() {
@@ -121,7 +121,7 @@ pub fn classify(items: &[Found], known: LogBounds) -> Verdict {
         if follows_skip(&group.header) {
             // The loss for which numbers were skipped must stay visible until it is checkpointed.
             last_known = Some(verdict.last);
-        } else if may_be_freed(items, number, known.freed_below) && claim.0 + 1 >= sequence.0 {
+        } else if may_be_freed(items, number, bounds.freed_below) && claim.0 + 1 >= sequence.0 {
             // Freed segments are not a loss. Only flushed segments are freed, so a missing one
             // without a flush claim was torn entirely.
             last_known = None;
@@ -140,8 +140,8 @@ pub fn classify(items: &[Found], known: LogBounds) -> Verdict {
         last_known = Some(sequence);
     }
     verdict.kept = torn_at.unwrap_or(items.len());
-    let may_be_more = torn_at.is_none() && !known.closed;
-    verdict.check_end(known.flushed, if may_be_more { unreadable } else { 0 });
+    let may_be_more = torn_at.is_none() && !bounds.closed;
+    verdict.check_end(bounds.flushed, if may_be_more { unreadable } else { 0 });
     verdict
 }
 
@@ -233,10 +233,7 @@ impl Verdict {
 fn claims(items: &[Found], flushed: Sequence) -> Vec<Sequence> {
     let mut claims = vec![flushed; items.len() + 1];
     for (number, found) in items.iter().enumerate().rev() {
-        let claim = match &found.item {
-            Item::Group(group) => group.header.flushed,
-            Item::Gap { .. } => flushed,
-        };
+        let claim = found.item.group().map_or(flushed, |it| it.header.flushed);
         claims[number] = claims[number + 1].max(claim);
     }
     claims
@@ -310,13 +307,13 @@ mod tests {
         kept: usize,
         losses: &[(u64, u64)],
     ) {
-        let known = LogBounds {
+        let bounds = LogBounds {
             before: Some(Sequence(0)),
             flushed: Sequence(flushed),
             freed_below,
             closed: false,
         };
-        let verdict = classify(items, known);
+        let verdict = classify(items, bounds);
         let found: Vec<_> = verdict
             .losses
             .iter()

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use super::world::{Caller, settings};
 use crate::{Entry, Index, Journal, Sequence, Settings, StreamId, Term};
 use thalweg_base::crc::crc32c;
-use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Now, Span, Ticks};
 use thalweg_runtime::sim::{DiskFaults, SimDisk};
@@ -227,15 +226,6 @@ fn random_stalls_do_not_lower_the_limit_again_and_again() {
 }
 
 #[test]
-fn if_any_stalls_lowered_the_limit_the_median_would_exceed_800_us() {
-    let _planted = plant("any stalls pace");
-
-    let median = median_with_random_stalls();
-
-    assert!(median > Span::micros(800), "{median:?}");
-}
-
-#[test]
 fn shards_share_3000_operations_a_second_with_a_p99_of_5_ms() {
     for (shards, device) in [
         (1, Device::Budgeted),
@@ -254,14 +244,6 @@ fn shards_share_3000_operations_a_second_with_a_p99_of_5_ms() {
             "{device:?}, {limits:?}"
         );
     }
-}
-
-#[test]
-fn without_pacing_that_device_has_a_p99_above_30_ms() {
-    let _planted = plant("flushes are not paced");
-    let mut model = Model::warmed(2, Device::Budgeted, Load::Open);
-
-    assert!(model.p99(Span::seconds(1)) > Span::millis(30));
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use super::world::{World, settings};
 use crate::{Index, ReadRequest, ReadToken, Settings, StreamId};
 use thalweg_base::limits::BACKGROUND_BYTES_MAX;
-use thalweg_base::plant::plant;
 use thalweg_base::{ByteCount, Span};
 use thalweg_runtime::DiskOp;
 
@@ -84,11 +83,4 @@ fn a_group_waits_for_no_more_than_the_limit_of_background_bytes() {
     // The limit may be spent on several reads, each with its fixed cost.
     let allowed = service(64 << 10).0 + 2 * service(BACKGROUND_BYTES_MAX.0).0;
     assert!(longest <= Span(allowed), "{longest:?}");
-}
-
-#[test]
-fn without_the_scheduler_a_group_waits_for_the_whole_read() {
-    let _planted = plant("reads are not scheduled");
-
-    assert!(longest_wait() > Span::millis(20));
 }

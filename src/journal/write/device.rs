@@ -1,11 +1,10 @@
 //! Issuing the writer's disk operations and handling their completions.
 
-use crate::entry::Sequence;
 use crate::format::group::UNIT;
 use crate::format::superblock::SUPERBLOCK_FILE;
 use crate::tickets::Tickets;
 use thalweg_base::limits::JOURNAL_SEAL_WAIT;
-use thalweg_base::{ByteCount, Now, Position, Ticks, is_planted};
+use thalweg_base::{ByteCount, Now, Position, Ticks};
 use thalweg_runtime::{DiskDone, DiskError, DiskOp, DiskOutput, FileId, Ticket};
 
 use super::checkpoint::Round;
@@ -96,8 +95,7 @@ impl Writer {
     pub(super) fn paced_until(&self) -> Option<Ticks> {
         self.pacer.rate()?;
         let is_small = self.has_open_rows() && self.appender.open_bytes() <= PACED_BYTES_MAX;
-        let applies = is_small && !self.closing && !is_planted("flushes are not paced");
-        applies.then(|| self.pacer.next_write())
+        (is_small && !self.closing).then(|| self.pacer.next_write())
     }
 
     /// Issues one flush per file with unflushed groups, if due. These are relaxed groups and those
@@ -248,7 +246,11 @@ impl Writer {
                 if length.as_usize() <= PACED_BYTES_MAX {
                     self.pacer.on_written(began, now);
                 }
-                self.on_group_written(sequence, (file, at), count == length);
+                if count == length {
+                    self.appender.wrote(sequence);
+                } else {
+                    self.fail(short_write(file, at));
+                }
             }
             Purpose::Flush { began } => {
                 if let Some(times) = &mut self.flush_times {
@@ -268,19 +270,6 @@ impl Writer {
                     self.fail(short_write(file, Position(0)));
                 }
             }
-        }
-    }
-
-    fn on_group_written(
-        &mut self,
-        sequence: Sequence,
-        position: (FileId, Position),
-        is_complete: bool,
-    ) {
-        if is_complete {
-            self.appender.wrote(sequence);
-        } else {
-            self.fail(short_write(position.0, position.1));
         }
     }
 

@@ -17,7 +17,7 @@
 //! Stalls that come at random pass any trial, because they also end at random. So a limit is set or
 //! lowered only if its pause is short compared with the stalls of two windows in a row.
 
-use thalweg_base::{Span, Ticks, is_planted};
+use thalweg_base::{Span, Ticks};
 
 /// Decisions are made at multiples of this time, from what was seen since the last one.
 const WINDOW: Span = Span::millis(500);
@@ -104,7 +104,7 @@ impl Window {
     fn lower_rate(self, in_a_row: usize, stalled_before: Span) -> Option<u64> {
         let rate = (self.rate() * LIMIT_PERCENTS.get(in_a_row)? / 100).max(RATE_MIN);
         let pause_max = self.stalled.min(stalled_before).0 / STALLED_TO_PAUSE;
-        let is_short = Span::seconds(1).0 / rate <= pause_max || is_planted("any stalls pace");
+        let is_short = Span::seconds(1).0 / rate <= pause_max;
         (self.is_throttled() && is_short).then_some(rate)
     }
 }

@@ -134,9 +134,7 @@ impl Writer {
             let range = (row.stream, row.first, row.end());
             ranges.entry(row.stream).or_insert(range).2 = row.end();
         }
-        if self.has_open_rows() {
-            self.seal_group();
-        }
+        self.seal_open_rows();
         while let Some((group, _)) = self.appender.start_write(self.now, true) {
             let sequence = group.sequence;
             directory.write(group.file, Position(u64::from(group.at)), &group.bytes)?;

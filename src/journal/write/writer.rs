@@ -7,7 +7,6 @@ use crate::format::group::{Kind, Row, SegmentPosition, VERSION_WITH_TRUNCATION};
 use crate::format::superblock::Superblock;
 use crate::index::cache::{Cache, ReadView};
 use crate::index::catalog::{Catalog, Segment, Tail};
-use crate::index::segment::SegmentIndex;
 use crate::requests::Settings;
 use crate::scheduler::Scheduler;
 use thalweg_base::limits::{JOURNAL_GROUPS_IN_FLIGHT, JOURNAL_SEAL_WAIT, JOURNAL_WRITES_DURABLE};
@@ -258,9 +257,7 @@ impl Writer {
         if fit == Fit::NextSegment && !self.files.may_roll(need) {
             return Err(self.files.why_no_segment());
         }
-        if !self.appender.is_empty() {
-            self.seal_group();
-        }
+        self.seal_open_rows();
         if fit == Fit::NextSegment {
             self.roll();
             fit = Fit::NextChunk;
@@ -313,14 +310,19 @@ impl Writer {
         self.unsealed = rows;
     }
 
+    #[inline]
+    pub fn seal_open_rows(&mut self) {
+        if self.has_open_rows() {
+            self.seal_group();
+        }
+    }
+
     /// Rolls to a new segment early, if a file is prepared.
     pub fn end_segment(&mut self) {
         if !self.is_running() || self.closing || !self.files.may_roll(Need::Data) {
             return;
         }
-        if self.has_open_rows() {
-            self.seal_group();
-        }
+        self.seal_open_rows();
         self.roll();
     }
 
@@ -334,7 +336,6 @@ impl Writer {
         let mut segment = Segment::new(number, file);
         segment.first = self.staged();
         segment.opened_at = Some(self.now);
-        segment.index = Some(SegmentIndex::default());
         self.catalog.segments.insert(number, segment);
         let unused = self.appender.next_segment(number, file);
         self.cache.end_chunk(unused);
