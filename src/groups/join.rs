@@ -56,7 +56,11 @@ impl Group {
         if cx.is_full() {
             return cx.refuse_join(caller, "", GroupError::GroupFull);
         }
-        let id = cx.new_member_id(&request);
+        let mut id = cx.new_member_id(&request);
+        // The members of a downgraded group have chosen their own ids.
+        while self.members.contains_key(&id) {
+            id = cx.new_member_id(&request);
+        }
         if let Some(instance) = &request.instance {
             return match self.instances.get(instance).cloned() {
                 Some(old) => self.replace(&old, id, caller, request, cx),

@@ -15,10 +15,10 @@
 //! KIP-394 (member ids), KIP-211 (offset expiration), KIP-848 (consumer protocol), KIP-1071
 //! (streams groups).
 //!
-//! Start reading at `coordinator`, `request` and `dispatch`, then `join`; a rebalance ends in `sync`.
-//! `consumer` implements KIP-848, and `migration` converts between group types. `streams` has Kafka
-//! Streams groups, and `modern` what they have in common with consumer groups. `claims` reserves
-//! the ids of share groups. `invariants` says what is asserted, and when.
+//! Start reading at `coordinator`, `request` and `dispatch`, then `join`; a rebalance ends in
+//! `sync`. `consumer` implements KIP-848, `streams` KIP-1071, and `modern` what both have in
+//! common. `migration` converts between group types, and `claims` reserves the ids of share groups.
+//! `invariants` says what is asserted, and when.
 
 pub mod coordinator;
 

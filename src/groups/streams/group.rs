@@ -83,6 +83,7 @@ impl ModernGroup for StreamsGroup {
                 self.configured = None;
             }
             StreamsRecord::Member(id, Some(profile)) => {
+                // Move the ownership of the member's tasks to its new process.
                 self.release(id);
                 self.members.upsert(id, |it| it.profile = profile.clone());
                 self.claim(id);

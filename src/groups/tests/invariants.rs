@@ -92,3 +92,15 @@ fn a_deletion_may_fail_after_its_partition_was_loaded_again() {
 
     assert_eq!(world.fetched(), [(("t".into(), 0), 5)]);
 }
+
+#[test]
+fn a_new_member_never_gets_the_id_of_another() {
+    let mut world = World::new();
+    world.groups.random = Random::with_seed(1);
+    world.send(join("", Some("client"), &["range"]));
+    world.groups.random = Random::with_seed(1);
+
+    world.join_new(&["range"]);
+
+    assert_eq!(world.groups.groups["g"].members.len(), 2);
+}
