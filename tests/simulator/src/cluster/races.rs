@@ -5,7 +5,6 @@ use tracing::Level;
 
 use super::Cluster;
 use super::moves::cluster_with;
-use super::planted::check;
 use super::reassignment::reassignment_of;
 use super::scripted::TOPIC;
 use super::snapshots::reconnect_behind_the_log;
