@@ -6,27 +6,29 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::batch::ProducerId;
-use super::encoding::Encoding;
 use super::error::{check_code, is_retriable_code};
+use super::follow::Brokers;
 use super::records::KeySpread;
-use super::route::{GlobalPartition, Numbering, Route};
+use super::route::{GlobalPartition, Numbering, Route, named};
 use super::sender::{CONNECT_TIMEOUT, connection_config};
 use super::{LoadError, Plan};
-use thalweg_client::compat::remember_host_name;
-use thalweg_client::{Connection, LATEST, Leaders, Retry, metadata_request, text};
+use thalweg_client::compat::installed;
+use thalweg_client::{
+    Connection, Connector, LATEST, Leaders, Retry, metadata_request, requests, text,
+};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
-use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use thalweg_wire::messages::metadata_response::MetadataResponseBroker;
+use thalweg_wire::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition,
+};
 use thalweg_wire::messages::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    InitProducerIdRequest, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse, TopicName,
+    ListOffsetsResponse, MetadataRequest, MetadataResponse, TopicName,
 };
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The retries of admin and group requests, and of the wait for a new topic's leaders.
 pub(super) const RETRY: Retry = Retry {
     backoff: Duration::from_millis(20),
@@ -48,38 +50,38 @@ const UNKNOWN_TOPIC: i16 = 3;
 /// A blocking admin connection, with one request in flight at a time.
 pub struct Admin {
     address: SocketAddr,
+    pub(super) connector: Connector,
     pub(super) connection: Connection,
 }
 
 impl Admin {
+    /// Connects with the installed `ClientSecurity`.
     pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        Self::connect_within(address, REQUEST_TIMEOUT)
+        Self::connect_as(address, &installed())
     }
 
-    /// Connects with `timeout` for the connection and for each response.
+    /// Connects like `connect`, with `timeout` for the connection and for each response.
     pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
-        let mut config = connection_config(timeout);
-        config.connect_timeout = timeout;
-        let connection = Connection::open(address, config)?;
-        Ok(Self {
-            address,
-            connection,
-        })
+        Self::open(address, &installed(), timeout)
     }
 
-    /// Connects with `timeout` for the ApiVersions handshake, and the default for later requests.
-    pub(super) fn connect_if_responsive(
+    /// Connects with the TLS settings and the login of `connector`.
+    pub fn connect_as(address: SocketAddr, connector: &Connector) -> Result<Self, LoadError> {
+        Self::open(address, connector, REQUEST_TIMEOUT)
+    }
+
+    pub(super) fn open(
         address: SocketAddr,
+        connector: &Connector,
         timeout: Duration,
     ) -> Result<Self, LoadError> {
-        let mut admin = Self::connect_within(address, timeout)?;
-        admin.connection.set_timeout(REQUEST_TIMEOUT)?;
-        Ok(admin)
-    }
-
-    /// Returns the request encoding to use with this broker, or an error if it supports none.
-    pub(super) fn form(&self) -> Result<Encoding, LoadError> {
-        Encoding::of(&self.connection)
+        let mut config = connection_config(timeout);
+        config.connect_timeout = timeout;
+        Ok(Self {
+            address,
+            connector: connector.clone(),
+            connection: connector.open(address, config)?,
+        })
     }
 
     /// Returns the number of brokers in the cluster metadata.
@@ -90,9 +92,7 @@ impl Admin {
 
     /// Allocates an id for an idempotent producer.
     pub(super) fn producer_id(&mut self) -> Result<ProducerId, LoadError> {
-        let request = InitProducerIdRequest::default().with_producer_id((-1).into());
-        // The default transactional id is an empty string, which would request transactions.
-        let request = request.with_transactional_id(None).with_producer_epoch(-1);
+        let request = requests::init_producer_id();
         let reply = self.call_with_retries(&request, 4, |it| it.error_code)?;
         check_code("InitProducerId", reply.error_code)?;
         Ok(ProducerId {
@@ -103,7 +103,7 @@ impl Admin {
 
     /// Rejects a plan if its topic already exists and the run would delete it or cannot use it.
     pub fn check_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
-        for chunk in chunks(plan.topics) {
+        for chunk in chunks(0..plan.topics) {
             let reply = self.describe(plan, chunk)?;
             for topic in reply.topics.iter().filter(|it| !it.partitions.is_empty()) {
                 let mut factors = topic.partitions.iter().map(|it| it.replica_nodes.len());
@@ -150,7 +150,7 @@ impl Admin {
                 .with_replication_factor(factor.map_or(DEFAULT_FACTOR, |it| it as i16))
                 .with_configs(plan.configs.iter().map(config).collect())
         };
-        for chunk in chunks(plan.topics) {
+        for chunk in chunks(0..plan.topics) {
             let request = CreateTopicsRequest::default()
                 .with_topics(chunk.map(wanted).collect())
                 .with_timeout_ms(TIMEOUT_MS);
@@ -182,7 +182,7 @@ impl Admin {
 
     /// Deletes those of the plan's topics that exist.
     pub fn delete_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
-        for chunk in chunks(plan.topics) {
+        for chunk in chunks(0..plan.topics) {
             let names = chunk.map(|it| topic_name(&plan.topic_name(it))).collect();
             let request = DeleteTopicsRequest::default()
                 .with_topic_names(names)
@@ -209,7 +209,7 @@ impl Admin {
         let is_alone = ids.len() == 1 && brokers.values().min() == brokers.values().max();
         let address = |id| {
             let unlisted = LoadError::Reply("a leader that is not in the broker list");
-            resolve(brokers.get(id).ok_or(unlisted)?)
+            resolve(&self.connector, brokers.get(id).ok_or(unlisted)?)
         };
         let addresses = if is_alone {
             vec![self.address]
@@ -226,12 +226,16 @@ impl Admin {
             spread,
             numbering,
         );
-        Ok(if is_alone {
-            route
+        let addresses = if is_alone {
+            addresses
         } else {
-            let all = brokers.values().map(|it| resolve(it));
-            route.with_brokers(all.collect::<Result<_, _>>()?)
-        })
+            let all = brokers.values().map(|it| resolve(&self.connector, it));
+            all.collect::<Result<_, _>>()?
+        };
+        Ok(route.with_brokers(Brokers {
+            addresses,
+            connector: self.connector.clone(),
+        }))
     }
 
     /// Measures the round trip of a Metadata request for all topics, excluding decoding.
@@ -251,19 +255,33 @@ impl Admin {
         self.call(&metadata_request(topics.map(|it| plan.topic_name(it))), 7)
     }
 
-    /// Returns the leaders of the plan's partitions, or `None` if any has no leader.
-    fn placement(&mut self, plan: &Plan) -> Result<Option<Placement>, LoadError> {
+    /// Returns the leaders of the partitions of `topics` that `accept` selects.
+    pub(super) fn leaders(
+        &mut self,
+        plan: &Plan,
+        topics: Range<u32>,
+        mut accept: impl FnMut(&MetadataResponsePartition) -> bool,
+    ) -> Result<Leaders<GlobalPartition>, LoadError> {
         let numbering = Numbering::of(plan);
         let mut leaders = Leaders::default();
-        let mut in_sync = usize::MAX;
-        for chunk in chunks(plan.topics) {
+        for chunk in chunks(topics) {
             leaders.update(&self.describe(plan, chunk)?, |topic, partition| {
-                (partition.error_code == 0).then(|| {
-                    in_sync = in_sync.min(partition.isr_nodes.len());
-                    numbering.global_named(topic, partition.partition_index)
-                })
+                accept(partition).then(|| numbering.global_named(topic, partition.partition_index))
             });
         }
+        Ok(leaders)
+    }
+
+    /// Returns the leaders of the plan's partitions, or `None` if any has no leader.
+    fn placement(&mut self, plan: &Plan) -> Result<Option<Placement>, LoadError> {
+        let mut in_sync = usize::MAX;
+        let leaders = self.leaders(plan, 0..plan.topics, |partition| {
+            let is_valid = partition.error_code == 0;
+            if is_valid {
+                in_sync = in_sync.min(partition.isr_nodes.len());
+            }
+            is_valid
+        })?;
         let all = 0..plan.all_partitions() as u32;
         let led_by: Option<Vec<i32>> = all.map(|it| leaders.leader(it)).collect();
         Ok(led_by.map(|led_by| Placement {
@@ -295,24 +313,9 @@ impl Admin {
         timestamp: i64,
     ) -> Result<Vec<(GlobalPartition, i64)>, LoadError> {
         let numbering = Numbering::of(plan);
-        let requested = |partition: &GlobalPartition| {
-            ListOffsetsPartition::default()
-                .with_partition_index(numbering.within_topic(*partition) as i32)
-                .with_current_leader_epoch(-1)
-                .with_timestamp(timestamp)
-        };
-        let by_topic = |one: &GlobalPartition, other: &GlobalPartition| {
-            numbering.topic_of(*one) == numbering.topic_of(*other)
-        };
-        let topic = |partitions: &[GlobalPartition]| {
-            let name = plan.topic_name(numbering.topic_of(partitions[0]));
-            ListOffsetsTopic::default()
-                .with_name(topic_name(&name))
-                .with_partitions(partitions.iter().map(requested).collect())
-        };
-        let request = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_topics(wanted.chunk_by(by_topic).map(topic).collect());
+        let wanted = wanted.iter().map(|it| named(plan, *it));
+        let request =
+            requests::list_offsets(wanted.map(|(topic, index)| (topic, index, timestamp)));
         let first_error = |reply: &ListOffsetsResponse| {
             let partitions = reply.topics.iter().flat_map(|it| &it.partitions);
             let mut codes = partitions.map(|it| it.error_code);
@@ -380,7 +383,7 @@ pub(super) fn has_one_endpoint(brokers: &[MetadataResponseBroker]) -> bool {
 }
 
 /// Resolves an advertised `HOST:PORT`.
-pub(super) fn resolve(advertised: &str) -> Result<SocketAddr, LoadError> {
+pub(super) fn resolve(connector: &Connector, advertised: &str) -> Result<SocketAddr, LoadError> {
     let found: Vec<SocketAddr> = advertised
         .to_socket_addrs()
         .map_err(LoadError::socket("finding a broker by its advertised name"))?
@@ -393,7 +396,7 @@ pub(super) fn resolve(advertised: &str) -> Result<SocketAddr, LoadError> {
     };
     let address = reachable.or(found.first()).copied();
     let address = address.ok_or(LoadError::Reply("a broker without an address"))?;
-    remember_host_name(address, advertised);
+    connector.remember_host_name(address, advertised);
     Ok(address)
 }
 
@@ -412,9 +415,9 @@ fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
 }
 
 /// Splits the topic indices into ranges that each fit in one request.
-pub(super) fn chunks(topics: u32) -> impl Iterator<Item = Range<u32>> {
-    let starts = (0..topics).step_by(TOPICS_PER_REQUEST as usize);
-    starts.map(move |start| start..topics.min(start + TOPICS_PER_REQUEST))
+fn chunks(topics: Range<u32>) -> impl Iterator<Item = Range<u32>> {
+    let starts = topics.clone().step_by(TOPICS_PER_REQUEST as usize);
+    starts.map(move |start| start..topics.end.min(start + TOPICS_PER_REQUEST))
 }
 
 fn topic_name(topic: &str) -> TopicName {

@@ -16,7 +16,7 @@ use mio::{Events, Interest, Poll, Token};
 
 use super::LoadError;
 use super::batch::ProducerId;
-use super::follow::{LeaderConnection, connect_lane, find_leaders, response_timeout, should_retry};
+use super::follow::{LeaderConnection, connect_lane, response_timeout, should_retry};
 use super::frame::Encoder;
 use super::measure::{Phase, Tally};
 use super::progress::LaneProgress;
@@ -185,7 +185,7 @@ impl<'a> Producer<'a> {
         let (brokers, partitions) = (route.brokers.clone(), self.progress.partitions());
         self.search = Some(LeaderSearch {
             // Search on another thread, so that this thread's other lanes are not blocked.
-            found: thread::spawn(move || find_leaders(&plan, &brokers, &partitions)),
+            found: thread::spawn(move || brokers.find_leaders(&plan, &partitions)),
             frames: link.frames,
             resend: link.in_flight,
             measured: link.measured,

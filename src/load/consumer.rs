@@ -4,19 +4,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use super::LoadError;
 use super::consumer_group::ConsumerGroup;
 use super::encoding::Encoding;
-use super::follow::{connect_leader, find_leaders, should_retry};
+use super::error::check_code;
+use super::follow::{connect_leader, should_retry};
 use super::frame::{push_header, set_length};
 use super::ledger::ReadHistory;
 use super::measure::{Phase, Side, Tally};
 use super::reader::Reader;
 use super::responses::{Depth, Frame};
-use super::route::{Leader, Numbering};
+use super::route::{Leader, Numbering, Route};
 use super::sender::Job;
 use super::sink::Sink;
 use thalweg_client::Stream;
@@ -48,6 +49,39 @@ pub struct Assignment<'a> {
     pub window: u32,
     /// The group member that controls this consumer; `None` if the run's phase does.
     pub member: Option<MemberHandle<'a>>,
+}
+
+impl Assignment<'_> {
+    /// Returns the assignment of a consumer that tails `partitions` until the run stops.
+    pub fn tailing(leader: u32, partitions: Vec<PartitionCursor>) -> Self {
+        Self {
+            partitions,
+            leader,
+            depth: Depth::Head,
+            to_the_end: false,
+            // A second fetch would only queue behind the one that long-polls at the log end.
+            window: 1,
+            member: None,
+        }
+    }
+
+    /// Distributes the partitions round-robin over `readers`. Returns a tailing assignment for each
+    /// reader and leader.
+    pub fn distribute(route: &Route, cursors: &[PartitionCursor], readers: usize) -> Vec<Self> {
+        let readers = readers.min(cursors.len());
+        let mut assignments = Vec::new();
+        for reader in 0..readers {
+            let assigned = || cursors.iter().skip(reader).step_by(readers);
+            for leader in 0..route.leaders.len() as u32 {
+                let led = assigned().filter(|it| route.leader_of(it.partition) == leader);
+                let partitions: Vec<PartitionCursor> = led.copied().collect();
+                if !partitions.is_empty() {
+                    assignments.push(Self::tailing(leader, partitions));
+                }
+            }
+        }
+        assignments
+    }
 }
 
 /// A group member's control over its consumer: a stop flag, and the group to report positions to.
@@ -82,6 +116,11 @@ impl ConsumerResult {
             failure: Some(LoadError::Panicked),
             ..Self::default()
         }
+    }
+
+    /// Waits for the result of a consumer's thread.
+    pub fn join(thread: ScopedJoinHandle<'_, Self>) -> Self {
+        thread.join().unwrap_or_else(|_| Self::panicked())
     }
 
     /// Adds the results of a consumer that took over some of this one's partitions.
@@ -199,7 +238,7 @@ impl<'a> Consumer<'a> {
                 failure,
             };
             for part in parts {
-                end.absorb(part.join().unwrap_or_else(|_| ConsumerResult::panicked()));
+                end.absorb(ConsumerResult::join(part));
             }
             end
         })
@@ -215,7 +254,7 @@ impl<'a> Consumer<'a> {
         }
         let mut partitions: Vec<_> = self.sink.cursors.iter().map(|it| it.partition).collect();
         partitions.sort_unstable();
-        let mut leaders = find_leaders(plan, &route.brokers, &partitions)?;
+        let mut leaders = route.brokers.find_leaders(plan, &partitions)?;
         self.stream = leaders.remove(0).stream;
         if let Ok(address) = self.stream.socket().peer_addr() {
             self.leader.set_address(address);
@@ -447,22 +486,11 @@ impl<'a> Consumer<'a> {
         let frame = Frame::begin(&mut self.reader, self.job.encoding);
         let frame = frame.map_err(LoadError::socket("awaiting a fetch"))?;
         let (code, session) = frame.fetched(self.numbering, self.depth, &mut self.sink)?;
-        if code != 0 {
-            return Err(LoadError::Refused {
-                request: "Fetch",
-                code,
-            });
-        }
+        check_code("Fetch", code)?;
         if let Some(current) = &mut self.session {
             current.on_response(session)?;
         }
-        match self.sink.refused.take() {
-            Some(code) => Err(LoadError::Refused {
-                request: "Fetch",
-                code,
-            }),
-            None => Ok(()),
-        }
+        check_code("Fetch", self.sink.refused.take().unwrap_or(0))
     }
 }
 

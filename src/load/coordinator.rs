@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::admin::{Admin, RETRY, resolve};
 use super::error::{check_code, is_retriable_code};
-use super::follow::{response_timeout, with_admin};
-use super::route::{GlobalPartition, Numbering, Route};
-use super::sender::{Job, connection_config};
+use super::follow::{Brokers, response_timeout};
+use super::route::{GlobalPartition, Numbering, named};
+use super::sender::Job;
 use super::{LoadError, Plan};
 use thalweg_client::coordinator::{KeyType, Lookup};
 use thalweg_client::member::{self, ByMember, GroupCoordinator, GroupMember, MemberStatus};
@@ -40,7 +40,7 @@ pub struct Coordinator<'a> {
 /// A connection to the coordinator of one group.
 struct Link<'a> {
     plan: &'a Plan,
-    route: &'a Route,
+    brokers: &'a Brokers,
     group: String,
     /// The connection; `None` until the coordinator is found, and after it may have moved.
     connection: Option<Connection>,
@@ -50,7 +50,7 @@ impl<'a> Coordinator<'a> {
     pub fn new(job: &Job<'a>, group: &str) -> Self {
         let link = Link {
             plan: job.plan,
-            route: job.route,
+            brokers: &job.route.brokers,
             group: group.to_string(),
             connection: None,
         };
@@ -156,14 +156,14 @@ impl GroupCoordinator for Link<'_> {
 
 impl Link<'_> {
     fn connect(&self) -> Result<Connection, LoadError> {
-        let found = with_admin(self.plan, self.route, |it| it.coordinator(&self.group))?;
+        let find = |admin: &mut Admin| admin.coordinator(&self.group);
+        let found = self.brokers.with_admin(self.plan, find)?;
         // A single broker is reached at the route's address, regardless of what it advertises.
-        let address = match self.route.brokers[..] {
+        let address = match self.brokers.addresses[..] {
             [only] => only,
             _ => found,
         };
-        let config = connection_config(response_timeout(self.plan));
-        Ok(Connection::open(address, config)?)
+        self.brokers.connect(address, response_timeout(self.plan))
     }
 }
 
@@ -175,7 +175,7 @@ impl Admin {
             |it| matches!(it, Ok(Lookup::Rejected(code, _)) if is_retriable_code(*code)),
         );
         match lookup? {
-            Lookup::Found(address) => resolve(&address),
+            Lookup::Found(address) => resolve(&self.connector, &address),
             Lookup::Rejected(code, _) => Err(LoadError::Refused {
                 request: "FindCoordinator",
                 code,
@@ -189,7 +189,7 @@ impl Admin {
             let address = self.coordinator(group)?;
             let id = GroupId(text(group));
             let request = DeleteGroupsRequest::default().with_groups_names(vec![id]);
-            Admin::connect(address)?.call(&request, 1)?;
+            Admin::connect_as(address, &self.connector)?.call(&request, 1)?;
         }
         Ok(())
     }
@@ -207,12 +207,6 @@ fn assign(plan: &Plan, members: ByMember) -> Result<ByMember, LoadError> {
         Ok((member, assignment))
     });
     assignments.collect()
-}
-
-fn named(plan: &Plan, partition: GlobalPartition) -> PartitionOf {
-    let numbering = Numbering::of(plan);
-    let topic = plan.topic_name(numbering.topic_of(partition));
-    (topic, numbering.within_topic(partition) as i32)
 }
 
 fn global(plan: &Plan, (topic, partition): &PartitionOf) -> GlobalPartition {

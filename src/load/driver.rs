@@ -4,15 +4,13 @@ use std::num::NonZero;
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
-use super::consumer::{self, ConsumerResult, PartitionCursor};
+use super::consumer::{self, Assignment, ConsumerResult, PartitionCursor};
 use super::end_to_end::end_to_end;
 use super::ledger::{Ledger, Verdict};
 use super::measure::{Latencies, Phase, latencies};
-use super::responses::Depth;
 use super::route::Lane;
 use super::run::{Observer, Outcome, Tick};
 use super::sender::{Job, ProducerResult};
-use super::verify::{Share, shares};
 use super::{Length, Workload, closed_loop, open_loop};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -58,7 +56,7 @@ impl<'a> RunDriver<'a> {
             let consumers: Vec<_> = grouped_shares(&job, cursors)
                 .into_iter()
                 .filter(|_| job.plan.workload == Workload::Both)
-                .map(|(group, share)| scope.spawn(move || (group, follow(&job, share))))
+                .map(|(group, share)| (group, scope.spawn(move || follow(&job, share))))
                 .collect();
             let producers = start_producers(scope, job, job.route.lanes());
             self.run_phases(
@@ -69,13 +67,8 @@ impl<'a> RunDriver<'a> {
             let produced = join_producers(producers);
             job.shared.settle();
             let consumed = consumers.into_iter();
-            let consumed = consumed
-                .map(|it| {
-                    it.join()
-                        .unwrap_or_else(|_| (0, ConsumerResult::panicked()))
-                })
-                .collect();
-            (produced, consumed)
+            let consumed = consumed.map(|(group, it)| (group, ConsumerResult::join(it)));
+            (produced, consumed.collect())
         })
     }
 
@@ -247,7 +240,7 @@ impl<'a> RunDriver<'a> {
 pub type GroupResult = (u32, ConsumerResult);
 
 /// Returns the partitions of each consumer, with its group index.
-fn grouped_shares(job: &Job<'_>, cursors: &[PartitionCursor]) -> Vec<(u32, Share)> {
+fn grouped_shares(job: &Job<'_>, cursors: &[PartitionCursor]) -> Vec<(u32, Assignment<'static>)> {
     let consumers = job.plan.consumers as usize;
     let plan = job.plan;
     let of_group = |group| {
@@ -257,7 +250,7 @@ fn grouped_shares(job: &Job<'_>, cursors: &[PartitionCursor]) -> Vec<(u32, Share
             cursors.len()
         };
         let cursors = &cursors[..count.min(cursors.len())];
-        let shares = shares(job.route, cursors, consumers).into_iter();
+        let shares = Assignment::distribute(job.route, cursors, consumers).into_iter();
         shares.map(move |share| (group, share))
     };
     (0..job.plan.groups).flat_map(of_group).collect()
@@ -301,16 +294,7 @@ fn produce(job: &Job<'_>, lanes: &[Lane]) -> Vec<ProducerResult> {
 }
 
 /// Runs one consumer that tails its partitions. A failure stops the run.
-fn follow(job: &Job<'_>, share: Share) -> ConsumerResult {
-    let assignment = consumer::Assignment {
-        partitions: share.partitions,
-        leader: share.leader,
-        depth: Depth::Head,
-        to_the_end: false,
-        // A second fetch would only queue behind the one that long-polls at the log end.
-        window: 1,
-        member: None,
-    };
+fn follow(job: &Job<'_>, assignment: Assignment<'_>) -> ConsumerResult {
     let end = consumer::consume(job, assignment);
     if end.failure.is_some() {
         job.shared.enter(Phase::Stop);
@@ -319,7 +303,11 @@ fn follow(job: &Job<'_>, share: Share) -> ConsumerResult {
 }
 
 /// Reads `share` from start to end repeatedly until the run stops, verifying every pass.
-fn read_passes(job: &Job<'_>, share: &Share, ledger: &Ledger) -> (ConsumerResult, Verdict) {
+fn read_passes(
+    job: &Job<'_>,
+    share: &Assignment<'_>,
+    ledger: &Ledger,
+) -> (ConsumerResult, Verdict) {
     let ledger = ledger.of_partitions(
         share.partitions.iter().map(|it| it.partition),
         job.plan.all_partitions() as u32,
@@ -327,13 +315,10 @@ fn read_passes(job: &Job<'_>, share: &Share, ledger: &Ledger) -> (ConsumerResult
     let mut all = ConsumerResult::default();
     let mut faults = Verdict::default();
     while job.shared.phase() != Phase::Stop {
-        let assignment = consumer::Assignment {
-            partitions: share.partitions.clone(),
-            leader: share.leader,
-            depth: Depth::Head,
+        let assignment = Assignment {
             to_the_end: true,
             window: job.plan.in_flight,
-            member: None,
+            ..share.clone()
         };
         let end = consumer::consume(job, assignment);
         all.side.absorb(&end.side);

@@ -4,7 +4,7 @@
 
 use super::LoadError;
 use super::consumer::{Assignment, Consumer, ConsumerResult, PartitionCursor};
-use super::follow::{connect_lane, find_leader, should_retry};
+use super::follow::{connect_lane, should_retry};
 use super::frame::Encoder;
 use super::measure::{Phase, Tally};
 use super::progress::LaneProgress;
@@ -37,12 +37,8 @@ pub fn end_to_end(
     let mut sent = Tally::new(job.shared, &job.shared.produced);
     let mut received = Tally::new(job.shared, &job.shared.consumed);
     let assignment = Assignment {
-        partitions: cursors,
-        leader: lane.leader,
         depth: Depth::Whole,
-        to_the_end: false,
-        window: 1,
-        member: None,
+        ..Assignment::tailing(lane.leader, cursors)
     };
     let mut end = ConsumerResult::default();
     let ran = Consumer::new(job, assignment).and_then(|mut consumer| {
@@ -138,7 +134,7 @@ impl<'a> Producer<'a> {
             // An end-to-end run that follows leaders has a lane for each partition.
             progress.rewind();
             sent.repeat(1);
-            self.stream = find_leader(plan, &route.brokers, progress.lane.leader)?;
+            self.stream = route.brokers.find_leader(plan, progress.lane.leader)?;
             self.reader = Reader::of(&self.stream, REPLY_BUFFER_BYTES)?;
         }
     }

@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
-use super::admin::{Admin, NO_LEADER, RETRY, chunks, resolve};
+use super::admin::{Admin, NO_LEADER, REQUEST_TIMEOUT, RETRY, resolve};
 use super::records::KeySpread;
 use super::route::{GlobalPartition, Lane, Numbering, Route};
-use super::sender::{Job, RESPONSE_TIMEOUT, connect_within, connection_config, into_data_socket};
+use super::sender::{Job, RESPONSE_TIMEOUT, connection_config, into_data_socket};
 use super::{LoadError, Plan};
-use thalweg_client::{Connection, EARLIEST, LATEST, Leaders, Retry, Stream};
+use thalweg_client::{Connection, Connector, LATEST, Retry, Stream};
 
 /// The response timeout of a single-partition connection, after which its leader is looked up
 /// again.
@@ -28,6 +28,106 @@ pub const IN_FLIGHT_MAX: usize = 5;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The handshake timeout for other admin requests, after which the next broker is tried.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The brokers of a run, and the identity with which it connects to them.
+#[derive(Clone)]
+pub struct Brokers {
+    /// The addresses of all brokers, including those that lead no partition.
+    pub addresses: Vec<SocketAddr>,
+    pub connector: Connector,
+}
+
+impl Brokers {
+    /// Connects to a broker, with `timeout` for every operation.
+    pub fn connect(&self, address: SocketAddr, timeout: Duration) -> Result<Connection, LoadError> {
+        let config = connection_config(timeout);
+        Ok(self.connector.open(address, config)?)
+    }
+
+    /// Opens an admin connection. In a replicated run, a broker that is slow to respond to the
+    /// handshake is given up, so that another can be tried.
+    fn admin(&self, plan: &Plan, address: SocketAddr) -> Result<Admin, LoadError> {
+        if !plan.is_replicated() {
+            return Admin::connect_as(address, &self.connector);
+        }
+        let mut admin = Admin::open(address, &self.connector, HANDSHAKE_TIMEOUT)?;
+        admin.connection.set_timeout(REQUEST_TIMEOUT)?;
+        Ok(admin)
+    }
+
+    /// Runs `call` on a new connection to the plan's broker. A replicated run uses any broker, and
+    /// moves to the next after a retriable error.
+    pub fn with_admin<T>(
+        &self,
+        plan: &Plan,
+        mut call: impl FnMut(&mut Admin) -> Result<T, LoadError>,
+    ) -> Result<T, LoadError> {
+        let mut attempt = |address: &SocketAddr| call(&mut self.admin(plan, *address)?);
+        if plan.is_replicated() {
+            RETRY.on_any(&self.addresses, 0, attempt, LoadError::is_retriable)
+        } else {
+            attempt(&plan.address)
+        }
+    }
+
+    /// Looks up the current leader of `partition` and connects to it.
+    pub fn find_leader(
+        &self,
+        plan: &Plan,
+        partition: GlobalPartition,
+    ) -> Result<Stream, LoadError> {
+        Ok(self.find_leaders(plan, &[partition])?.remove(0).stream)
+    }
+
+    /// Waits until each of `partitions` has a leader that accepts a connection. Returns one
+    /// connection for each leader.
+    pub fn find_leaders(
+        &self,
+        plan: &Plan,
+        partitions: &[GlobalPartition],
+    ) -> Result<Vec<LeaderConnection>, LoadError> {
+        let Retry { backoff, timeout } = Retry::FAILOVER;
+        // Concurrent lookups start at different brokers.
+        let first = 1 + partitions.first().map_or(0, |it| *it as usize);
+        let attempt = |broker: &SocketAddr| self.connect_leaders(*broker, plan, partitions);
+        // Back off before the first attempt too: the metadata may still name the old leader.
+        thread::sleep(backoff);
+        match Retry::FAILOVER.on_any(&self.addresses, first, attempt, LoadError::is_retriable) {
+            Err(error) if error.is_retriable() => {
+                let why = format!("none was found in {timeout:?}; the last attempt: {error}");
+                let error = io::Error::new(io::ErrorKind::TimedOut, why);
+                Err(LoadError::socket("looking for a partition's leader")(error))
+            }
+            found => found,
+        }
+    }
+
+    /// Groups `partitions` by their leader in the metadata of `broker`, and connects to each.
+    fn connect_leaders(
+        &self,
+        broker: SocketAddr,
+        plan: &Plan,
+        partitions: &[GlobalPartition],
+    ) -> Result<Vec<LeaderConnection>, LoadError> {
+        let numbering = Numbering::of(plan);
+        let topics = || partitions.iter().map(|it| numbering.topic_of(*it));
+        let topics = topics().min().unwrap_or(0)..topics().max().unwrap_or(0) + 1;
+        let mut admin = Admin::open(broker, &self.connector, LOOKUP_TIMEOUT)?;
+        let leaders = admin.leaders(plan, topics, |_| true)?;
+        let by_leader = leaders.by_leader(partitions);
+        if !by_leader.keys().all(|id| leaders.brokers.contains_key(id)) {
+            return Err(NO_LEADER);
+        }
+        let connect = |(leader, partitions)| {
+            let address = resolve(&self.connector, &leaders.brokers[&leader])?;
+            let mut connection = self.connect(address, LOOKUP_TIMEOUT)?;
+            connection.set_timeout(response_timeout(plan))?;
+            let stream = into_data_socket(connection, address);
+            Ok(LeaderConnection { partitions, stream })
+        };
+        by_leader.into_iter().map(connect).collect()
+    }
+}
 
 impl Admin {
     /// Builds a route that treats each partition as having its own leader, giving it its own lane.
@@ -44,37 +144,6 @@ impl Admin {
         let numbering = Numbering::of(plan);
         let route = Route::new(plan.all_producers(), &addresses, &all, spread, numbering);
         Ok(route.with_brokers(by_leader.brokers))
-    }
-
-    /// Groups `partitions` by their current leader, as far as this broker knows, and connects to
-    /// each leader.
-    fn connect_leaders(
-        &mut self,
-        plan: &Plan,
-        partitions: &[GlobalPartition],
-    ) -> Result<Vec<LeaderConnection>, LoadError> {
-        let numbering = Numbering::of(plan);
-        let topics = || partitions.iter().map(|it| numbering.topic_of(*it));
-        let (first, last) = (topics().min().unwrap_or(0), topics().max().unwrap_or(0));
-        let mut leaders = Leaders::default();
-        for chunk in chunks(last + 1 - first) {
-            let metadata = self.describe(plan, first + chunk.start..first + chunk.end)?;
-            leaders.update(&metadata, |topic, partition| {
-                Some(numbering.global_named(topic, partition.partition_index))
-            });
-        }
-        let by_leader = leaders.by_leader(partitions);
-        if !by_leader.keys().all(|id| leaders.brokers.contains_key(id)) {
-            return Err(NO_LEADER);
-        }
-        let connect = |(leader, partitions)| {
-            let address = resolve(&leaders.brokers[&leader])?;
-            let mut connection = Connection::open(address, connection_config(LOOKUP_TIMEOUT))?;
-            connection.set_timeout(response_timeout(plan))?;
-            let stream = into_data_socket(connection, address);
-            Ok(LeaderConnection { partitions, stream })
-        };
-        by_leader.into_iter().map(connect).collect()
     }
 }
 
@@ -115,51 +184,12 @@ pub fn connect_leader(
     address: SocketAddr,
     partition: GlobalPartition,
 ) -> Result<Stream, LoadError> {
-    match connect_within(address, response_timeout(job.plan)) {
-        Err(error) if should_retry(job.plan, &error, Duration::ZERO) => {
-            find_leader(job.plan, &job.route.brokers, partition)
+    let Job { plan, route, .. } = job;
+    match route.brokers.connect(address, response_timeout(plan)) {
+        Err(error) if should_retry(plan, &error, Duration::ZERO) => {
+            route.brokers.find_leader(plan, partition)
         }
-        connected => connected,
-    }
-}
-
-/// Looks up the current leader of `partition` and connects to it.
-pub fn find_leader(
-    plan: &Plan,
-    brokers: &[SocketAddr],
-    partition: GlobalPartition,
-) -> Result<Stream, LoadError> {
-    let found = find_leaders(plan, brokers, &[partition])?.pop();
-    let found = found.ok_or(LoadError::Reply("a partition without a leader"))?;
-    Ok(found.stream)
-}
-
-/// Waits until each of `partitions` has a leader that accepts a connection. Returns one connection
-/// for each leader.
-pub fn find_leaders(
-    plan: &Plan,
-    brokers: &[SocketAddr],
-    partitions: &[GlobalPartition],
-) -> Result<Vec<LeaderConnection>, LoadError> {
-    let Retry { backoff, timeout } = Retry::FAILOVER;
-    let mut index = partitions.first().map_or(0, |it| *it as usize);
-    let attempt = || {
-        // Rotate through the brokers, since the last one may be down or partitioned.
-        index += 1;
-        let mut admin = Admin::connect_within(brokers[index % brokers.len()], LOOKUP_TIMEOUT)?;
-        admin.connect_leaders(plan, partitions)
-    };
-    // Back off before the first attempt too: the metadata may briefly still name the old leader.
-    thread::sleep(backoff);
-    match Retry::FAILOVER.on_error(attempt, LoadError::is_retriable) {
-        Err(error) if error.is_retriable() => {
-            let why = format!("none was found in {timeout:?}; the last attempt: {error}");
-            Err(LoadError::Socket {
-                doing: "looking for a partition's leader",
-                error: io::Error::new(io::ErrorKind::TimedOut, why),
-            })
-        }
-        found => found,
+        connection => Ok(into_data_socket(connection?, address)),
     }
 }
 
@@ -168,68 +198,34 @@ pub fn ends(plan: &Plan, route: &Route) -> Result<Vec<i64>, LoadError> {
     offsets(plan, route, LATEST)
 }
 
-/// Returns the log start offset of each partition.
-pub fn log_starts(plan: &Plan, route: &Route) -> Result<Vec<i64>, LoadError> {
-    offsets(plan, route, EARLIEST)
-}
-
-fn offsets(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, LoadError> {
-    if plan.is_replicated() {
-        // Leaders may have changed since the run started.
-        with_any_broker(&route.brokers, |admin| {
-            offsets_of(plan, &admin.route(plan, None)?, timestamp)
-        })
-    } else {
-        offsets_of(plan, route, timestamp)
-    }
-}
-
-/// Sends ListOffsets to each leader of `route`, and returns the offsets by partition.
-fn offsets_of(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, LoadError> {
-    let mut ends = vec![0; plan.all_partitions() as usize];
-    for (index, leader) in route.leaders.iter().enumerate() {
-        let all = 0..plan.all_partitions() as u32;
-        let led: Vec<GlobalPartition> = all
-            .filter(|it| route.leader_of(*it) == index as u32)
-            .collect();
-        let mut admin = if plan.is_replicated() {
-            Admin::connect_if_responsive(leader.address(), HANDSHAKE_TIMEOUT)?
-        } else {
-            Admin::connect(leader.address())?
-        };
-        for (partition, end) in admin.list_offsets(plan, &led, timestamp)? {
-            if let Some(slot) = ends.get_mut(partition as usize) {
-                *slot = end;
+/// Asks the leaders for the offset of each partition at `timestamp`.
+pub fn offsets(plan: &Plan, route: &Route, timestamp: i64) -> Result<Vec<i64>, LoadError> {
+    with_current_leaders(plan, route, |route| {
+        let mut offsets = vec![0; plan.all_partitions() as usize];
+        for (index, leader) in (0..).zip(&route.leaders) {
+            let all = 0..plan.all_partitions() as u32;
+            let led = Vec::from_iter(all.filter(|it| route.leader_of(*it) == index));
+            let mut admin = route.brokers.admin(plan, leader.address())?;
+            for (partition, offset) in admin.list_offsets(plan, &led, timestamp)? {
+                if let Some(slot) = offsets.get_mut(partition as usize) {
+                    *slot = offset;
+                }
             }
         }
-    }
-    Ok(ends)
+        Ok(offsets)
+    })
 }
 
-/// Runs `call` on any available broker in a replicated run, or else on the plan's broker.
-pub fn with_admin<T>(
+/// Runs `call` with `route`. In a replicated run, whose leaders may have changed, builds a new
+/// route first, and again after each retriable error.
+pub fn with_current_leaders<T>(
     plan: &Plan,
     route: &Route,
-    mut call: impl FnMut(&mut Admin) -> Result<T, LoadError>,
+    mut call: impl FnMut(&Route) -> Result<T, LoadError>,
 ) -> Result<T, LoadError> {
-    if plan.is_replicated() {
-        with_any_broker(&route.brokers, call)
-    } else {
-        call(&mut Admin::connect(plan.address)?)
+    if !plan.is_replicated() {
+        return call(route);
     }
-}
-
-/// Runs `call` on one of `brokers`, moving to the next after a retriable error.
-pub fn with_any_broker<T>(
-    brokers: &[SocketAddr],
-    mut call: impl FnMut(&mut Admin) -> Result<T, LoadError>,
-) -> Result<T, LoadError> {
-    let mut candidates = brokers.iter().cycle();
-    let attempt = || {
-        let broker = candidates.next();
-        let broker = broker.ok_or(LoadError::Reply("no broker is known"))?;
-        let mut admin = Admin::connect_if_responsive(*broker, HANDSHAKE_TIMEOUT)?;
-        call(&mut admin)
-    };
-    RETRY.on_error(attempt, LoadError::is_retriable)
+    let reroute = |admin: &mut Admin| call(&admin.route(plan, None)?);
+    route.brokers.with_admin(plan, reroute)
 }

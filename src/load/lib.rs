@@ -69,5 +69,5 @@ pub use ledger::Verdict;
 pub use measure::{Latencies, Side};
 pub use plan::{Length, Plan, Workload};
 pub use records::{Keys, RecordSizes};
-pub use run::{Observer, Outcome, Tick, run, run_with_scope};
+pub use run::{Observer, Outcome, Tick, run, run_as, run_with_scope};
 pub use window::WindowScope;

@@ -289,12 +289,11 @@ impl<'a> Tally<'a> {
         let _ = self.side.slips.add(slips);
     }
 
-    /// Counts a record that was due at `due_ns` and still unacknowledged when the run stopped.
-    pub fn unacknowledged(&mut self, due_ns: u64, stopped_ns: u64) {
-        let waited = stopped_ns - due_ns;
-        self.latency(waited, 1);
-        if waited > OVERDUE_NS {
-            self.side.overdue += 1;
+    /// Counts records that had waited for `waited_ns`, unacknowledged, when the run stopped.
+    pub fn unacknowledged(&mut self, waited_ns: u64, count: u64, stopped_ns: u64) {
+        self.latency(waited_ns, count);
+        if waited_ns > OVERDUE_NS {
+            self.side.overdue += count;
             self.silent_until(stopped_ns);
         }
     }

@@ -11,10 +11,8 @@ use super::consumer_group::ConsumerGroup;
 use super::coordinator::{Coordinator, Joined};
 use super::ledger::ReadHistory;
 use super::measure::{Phase, Side};
-use super::responses::Depth;
 use super::route::GlobalPartition;
 use super::sender::Job;
-use super::verify::{Share, shares};
 use thalweg_client::member::MemberStatus;
 
 /// The heartbeat interval. Kafka's default of 3 s is too slow for rebalances in a short run.
@@ -115,7 +113,7 @@ impl Member<'_> {
         let cursors = self.start_cursors(coordinator, &joined.partitions)?;
         let job = self.job;
         let (ended, ends) = thread::scope(|scope| {
-            let readers: Vec<_> = shares(job.route, &cursors, 1)
+            let readers: Vec<_> = Assignment::distribute(job.route, &cursors, 1)
                 .into_iter()
                 .map(|share| scope.spawn(move || read(&job, share, handle)))
                 .collect();
@@ -123,10 +121,7 @@ impl Member<'_> {
                 readers.iter().any(|it| it.is_finished())
             });
             stop.store(true, Ordering::Relaxed);
-            let ends: Vec<ConsumerResult> = readers
-                .into_iter()
-                .map(|it| it.join().unwrap_or_else(|_| ConsumerResult::panicked()))
-                .collect();
+            let ends = Vec::from_iter(readers.into_iter().map(ConsumerResult::join));
             (ended, ends)
         });
         for end in ends {
@@ -206,7 +201,7 @@ impl Member<'_> {
     }
 }
 
-fn read(job: &Job<'_>, share: Share, handle: MemberHandle<'_>) -> ConsumerResult {
+fn read(job: &Job<'_>, share: Assignment<'_>, handle: MemberHandle<'_>) -> ConsumerResult {
     // Pipeline fetches for existing records. When tailing, a second fetch would only queue behind
     // the first.
     let window = if handle.group.has_ends() || job.plan.backlog.0 > 0 {
@@ -215,12 +210,9 @@ fn read(job: &Job<'_>, share: Share, handle: MemberHandle<'_>) -> ConsumerResult
         1
     };
     let assignment = Assignment {
-        partitions: share.partitions,
-        leader: share.leader,
-        depth: Depth::Head,
-        to_the_end: false,
         window,
         member: Some(handle),
+        ..share
     };
     consumer::consume(job, assignment)
 }

@@ -11,7 +11,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use super::follow::{IN_FLIGHT_MAX, connect_lane, find_leaders, response_timeout, should_retry};
+use super::follow::{IN_FLIGHT_MAX, connect_lane, response_timeout, should_retry};
 use super::frame::Encoder;
 use super::measure::{Latencies, Phase, Tally, latencies};
 use super::progress::LaneProgress;
@@ -117,9 +117,18 @@ impl<'a> Schedule<'a> {
         })
     }
 
-    /// Returns the due time of a producer's record number `record`, allowing for lane splits.
-    fn producer_due_ns(&self, progress: &LaneProgress<'_>, record: u64) -> u64 {
-        self.due_ns(progress.lane, progress.record_in_lane(record))
+    /// Returns the `latencies` of whole batches. `in_lane` converts the record numbers of their
+    /// producer to those of `lane`, which differ after a split.
+    fn batch_latencies(
+        &self,
+        lane: Lane,
+        in_lane: impl Fn(u64) -> u64,
+        records: Range<u64>,
+        now_ns: u64,
+    ) -> impl Iterator<Item = (u64, u64)> {
+        let each = self.batch_records;
+        let firsts = records.step_by(each as usize).map(in_lane);
+        firsts.flat_map(move |first| self.latencies(lane, first..first + each, now_ns))
     }
 
     /// Returns how many records of `lane` are due by `at_ns`. If sticky, only whole batches are
@@ -222,7 +231,7 @@ impl Producer<'_> {
         let job = self.job;
         while self.produce_to(schedule, stream)? {
             let partitions = self.acked.partitions();
-            let mut leaders = find_leaders(job.plan, &job.route.brokers, &partitions)?;
+            let mut leaders = job.route.brokers.find_leaders(job.plan, &partitions)?;
             stream = leaders.remove(0).stream;
             let (id, is_split) = (self.frames.producer(), !leaders.is_empty());
             for leader in leaders {
@@ -266,10 +275,11 @@ impl Producer<'_> {
         };
         if job.shared.phase() == Phase::Stop && job.quota.is_none() {
             let first = acked.completed() * u64::from(job.batches.records);
-            let unsent = (first, acked.request_records());
+            let unsent = first..first + acked.request_records();
+            let stopped_ns = job.shared.stopped_ns();
             tally.silent_until(job.shared.now_ns());
-            let due_ns = |record| schedule.producer_due_ns(acked, record);
-            count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
+            let in_lane = |record| acked.record_in_lane(record);
+            count_unsent(schedule, acked.lane, in_lane, unsent, stopped_ns, tally);
             return Ok(false);
         }
         let unacked = lock(&pipeline.in_flight).len() as u64;
@@ -311,9 +321,10 @@ fn run_pipeline(
         let sent = sent?;
         tally.slips(&sent.slips);
         if job.quota.is_none() && sent.ended == Ended::Done {
-            let unsent = (sent.next, acked.request_records());
-            let due_ns = |record| schedule.producer_due_ns(acked, record);
-            count_unsent(due_ns, unsent, job.shared.stopped_ns(), tally);
+            let unsent = sent.next..sent.next + acked.request_records();
+            let stopped_ns = job.shared.stopped_ns();
+            let in_lane = |record| acked.record_in_lane(record);
+            count_unsent(schedule, acked.lane, in_lane, unsent, stopped_ns, tally);
         }
         Ok(sent.ended)
     })
@@ -337,19 +348,20 @@ struct Sent {
 }
 
 /// Records the wait of records that were due but never sent because the broker stopped reading.
-/// `unsent` is the first such record and the number of records per request.
+/// `request` has the records of the first request that was not sent.
 fn count_unsent(
-    due_ns: impl Fn(u64) -> u64,
-    unsent: (u64, u64),
+    schedule: &Schedule<'_>,
+    lane: Lane,
+    in_lane: impl Fn(u64) -> u64,
+    mut request: Range<u64>,
     stopped_ns: u64,
     tally: &mut Tally<'_>,
 ) {
-    let (mut first, together) = unsent;
-    while due_ns(first + together - 1) < stopped_ns {
-        for record in first..first + together {
-            tally.unacknowledged(due_ns(record), stopped_ns);
-        }
-        first += together;
+    let length = request.end - request.start;
+    while schedule.due_ns(lane, in_lane(request.end - 1)) < stopped_ns {
+        let waits = schedule.batch_latencies(lane, &in_lane, request.clone(), stopped_ns);
+        waits.for_each(|(ns, count)| tally.unacknowledged(ns, count, stopped_ns));
+        request = request.end..request.end + length;
     }
 }
 
@@ -372,7 +384,7 @@ fn send_by_schedule(
     let mut first = progress.completed() * u64::from(job.batches.records);
     let result = loop {
         // A request is sent when its last record is due, so batching time counts as latency.
-        let due = schedule.producer_due_ns(&progress, first + records - 1);
+        let due = schedule.due_ns(progress.lane, progress.record_in_lane(first + records - 1));
         if sleep_until(job, due).is_err() || job.quota.is_some_and(|quota| *measured >= quota) {
             break Ok(Ended::Done);
         }
@@ -446,19 +458,11 @@ fn receive(
                 let idle = lock(&pipeline.in_flight).is_empty();
                 if !idle && silence > response_timeout(job.plan).as_nanos() as u64 {
                     let error = ErrorKind::TimedOut.into();
-                    return Err(LoadError::Socket {
-                        doing: "awaiting a reply",
-                        error,
-                    });
+                    return Err(LoadError::socket("awaiting a reply")(error));
                 }
                 continue;
             }
-            Err(error) => {
-                return Err(LoadError::Socket {
-                    doing: "awaiting a reply",
-                    error,
-                });
-            }
+            Err(error) => return Err(LoadError::socket("awaiting a reply")(error)),
         }
         let frame = Frame::begin(&mut reader, job.encoding);
         let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
@@ -475,26 +479,10 @@ fn receive(
         let records = good * u64::from(job.batches.records);
         let bytes = good * job.batches.batch_bytes;
         if tally.reply(now, records, bytes) {
-            count_latencies(job, schedule, progress, first..first + records, now, tally);
-        }
-    }
-}
-
-/// Counts the latencies of a producer's `records`, whole batches acknowledged at `now_ns`.
-fn count_latencies(
-    job: &Job<'_>,
-    schedule: &Schedule<'_>,
-    progress: &LaneProgress<'_>,
-    records: Range<u64>,
-    now_ns: u64,
-    tally: &mut Tally<'_>,
-) {
-    let each = job.batches.records;
-    for first in records.step_by(each as usize) {
-        let first = progress.record_in_lane(first);
-        let batch = first..first + u64::from(each);
-        for (latency, count) in schedule.latencies(progress.lane, batch, now_ns) {
-            tally.latency(latency, count);
+            let in_lane = |record| progress.record_in_lane(record);
+            let waits =
+                schedule.batch_latencies(progress.lane, in_lane, first..first + records, now);
+            waits.for_each(|(ns, count)| tally.latency(ns, count));
         }
     }
 }

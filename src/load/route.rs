@@ -9,7 +9,10 @@ use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 use super::Plan;
+use super::follow::Brokers;
 use super::records::KeySpread;
+use thalweg_client::Connector;
+use thalweg_wire::membership::PartitionOf;
 
 /// The average number of slots per partition in a weighted cycle.
 const SLOTS_PER_PARTITION: usize = 8;
@@ -41,8 +44,7 @@ pub struct BatchSlot {
 
 /// The leaders of a run's partitions, and the order in which each lane sends to them.
 pub struct Route {
-    /// The addresses of all brokers, including those that lead no partition.
-    pub brokers: Vec<SocketAddr>,
+    pub brokers: Brokers,
     pub leaders: Vec<Leader>,
     producers: u32,
     /// For each partition, its leader's index and its ascending positions in that leader's cycle.
@@ -146,15 +148,18 @@ impl Route {
             });
         }
         Self {
-            brokers: addresses.to_vec(),
+            brokers: Brokers {
+                addresses: addresses.to_vec(),
+                connector: Connector::plaintext(),
+            },
             leaders,
             producers,
             slots,
         }
     }
 
-    /// Replaces the broker list, for clusters in which some brokers lead no partition.
-    pub fn with_brokers(self, brokers: Vec<SocketAddr>) -> Self {
+    /// Replaces the brokers, which by default are the leaders, reached in plaintext.
+    pub fn with_brokers(self, brokers: Brokers) -> Self {
         Self { brokers, ..self }
     }
 
@@ -247,6 +252,13 @@ impl Route {
     fn order(&self, leader: u32) -> &[GlobalPartition] {
         &self.leaders[leader as usize].order
     }
+}
+
+/// Returns the topic name and the index of a partition.
+pub fn named(plan: &Plan, partition: GlobalPartition) -> PartitionOf {
+    let numbering = Numbering::of(plan);
+    let topic = plan.topic_name(numbering.topic_of(partition));
+    (topic, numbering.within_topic(partition) as i32)
 }
 
 /// Builds a cycle with slots in proportion to `weights`, evenly spread, at least one per partition.

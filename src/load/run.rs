@@ -11,7 +11,7 @@ use super::batch_pool::BatchPool;
 use super::consumer::PartitionCursor;
 use super::driver::{RunDriver, join_producers, start_producers};
 use super::encoding::Encoding;
-use super::follow::{ends, log_starts, with_any_broker};
+use super::follow::{Brokers, ends, offsets, with_current_leaders};
 use super::groups::{GroupOutcome, GroupResults, GroupTask};
 use super::guarantees::Guarantees;
 use super::ledger::{Ledger, ReadHistory, Verdict};
@@ -20,11 +20,12 @@ use super::open_loop::Schedule;
 use super::rate::Measured;
 use super::records::KeySpread;
 use super::route::Route;
-use super::sender::{Job, ProducerResult, connect};
+use super::sender::{Job, ProducerResult, RESPONSE_TIMEOUT};
 use super::verify::verify;
 use super::{Length, LoadError, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
-use thalweg_client::Stream;
+use thalweg_client::compat::installed;
+use thalweg_client::{Connection, Connector, EARLIEST, Stream};
 use thalweg_wire::ErrorCode;
 
 /// Maximum verification attempts while retention is deleting records.
@@ -136,7 +137,8 @@ impl Outcome {
     }
 }
 
-/// Runs `plan` and verifies the records. An error means that the run produced no outcome.
+/// Runs `plan` with the installed `ClientSecurity`, and verifies the records. An error means that
+/// the run produced no outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadError> {
     run_with_scope(plan, WindowScope::Leader, observer)
 }
@@ -148,15 +150,28 @@ pub fn run_with_scope(
     scope: WindowScope,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, LoadError> {
+    run_as(plan, scope, &installed(), observer)
+}
+
+/// Runs `plan` like `run_with_scope`, with the TLS settings and the login of `connector`.
+pub fn run_as(
+    plan: &Plan,
+    scope: WindowScope,
+    connector: &Connector,
+    observer: &mut dyn Observer,
+) -> Result<Outcome, LoadError> {
     plan.check()?;
     let spread = plan.keys.spread(plan.partitions);
-    let mut admin = Admin::connect(plan.address)?;
-    let encoding = admin.form()?;
+    let mut admin = Admin::connect_as(plan.address, connector)?;
+    let encoding = Encoding::of(&admin.connection)?;
     admin.check_topics(plan)?;
     observer.stage("creating the topic");
     let started = Instant::now();
     let created = admin.create_topics(plan).map(|()| started.elapsed());
-    let mut brokers = vec![plan.address];
+    let mut brokers = Brokers {
+        addresses: vec![plan.address],
+        connector: connector.clone(),
+    };
     let ran = created.and_then(|made_in| {
         let route = if plan.has_lane_per_partition() {
             admin.route_by_partition(plan, spread.as_ref())?
@@ -180,17 +195,12 @@ pub fn run_with_scope(
     if !plan.keep_topic && !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
         let groups = ran.iter().flat_map(|it| &it.groups);
         let groups: Vec<String> = groups.map(|it| it.name.clone()).collect();
-        let delete = |admin: &mut Admin| {
+        // The first connection is closed if its broker is down, or the run outlasted its idle
+        // timeout.
+        let deleted = brokers.with_admin(plan, |admin| {
             admin.delete_topics(plan)?;
             admin.delete_groups(&groups)
-        };
-        let deleted = if plan.is_replicated() {
-            // The bootstrap broker may be down.
-            with_any_broker(&brokers, delete)
-        } else {
-            // The broker has closed the first connection if the run outlasted its idle timeout.
-            Admin::connect(plan.address).and_then(|mut admin| delete(&mut admin))
-        };
+        });
         // The report of an aborted run matters more than a failed cleanup.
         if ran.as_ref().is_ok_and(|it| it.failure.is_none()) {
             deleted?;
@@ -222,7 +232,8 @@ fn run_workload(
     let batches = &BatchPool::new(plan, spread, requests_filling);
     let cursors = cursors(&ends(plan, route)?, None);
     let idle: Vec<Stream> = (0..plan.idle)
-        .map(|_| connect(plan.address))
+        .map(|_| route.brokers.connect(plan.address, RESPONSE_TIMEOUT))
+        .map(|connection| connection.map(Connection::into_stream))
         .collect::<Result<_, _>>()?;
 
     let shared = Shared::new();
@@ -491,11 +502,7 @@ fn check(
     ledger: &mut Ledger,
     cursors: &[PartitionCursor],
 ) -> Result<Verdict, LoadError> {
-    if !job.plan.is_replicated() {
-        return check_at(job, ledger, cursors);
-    }
-    with_any_broker(&job.route.brokers, |admin| {
-        let route = &admin.route(job.plan, None)?;
+    with_current_leaders(job.plan, job.route, |route| {
         check_at(&Job { route, ..*job }, ledger, cursors)
     })
 }
@@ -511,7 +518,7 @@ fn check_at(
     loop {
         let mut starts = starts(cursors);
         if job.plan.expires() {
-            starts = log_starts(job.plan, job.route)?;
+            starts = offsets(job.plan, job.route, EARLIEST)?;
             ledger.log_starts = starts.clone();
         }
         let ends = ends(job.plan, job.route)?;

@@ -11,7 +11,6 @@ use super::admin::Admin;
 use super::batch::ProducerId;
 use super::batch_pool::BatchPool;
 use super::encoding::Encoding;
-use super::follow::with_admin;
 use super::frame::{CLIENT_ID, Encoder};
 use super::measure::{Shared, Side};
 use super::open_loop::Schedule;
@@ -94,16 +93,6 @@ pub fn stream_of(plan: &Plan, producer: u32, partition: GlobalPartition) -> u32 
     producer * plan.all_partitions() as u32 + partition
 }
 
-pub fn connect(address: SocketAddr) -> Result<Stream, LoadError> {
-    connect_within(address, RESPONSE_TIMEOUT)
-}
-
-/// Opens a socket for Produce or Fetch requests, with `timeout` applied to every operation.
-pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Stream, LoadError> {
-    let connection = Connection::open(address, connection_config(timeout))?;
-    Ok(into_data_socket(connection, address))
-}
-
 /// Returns the settings of a connection with `timeout` for every operation.
 pub fn connection_config(timeout: Duration) -> ConnectionConfig {
     ConnectionConfig {
@@ -125,7 +114,7 @@ pub fn into_data_socket(connection: Connection, address: SocketAddr) -> Stream {
 
 /// Allocates a producer id if the plan's producers are idempotent.
 pub fn producer_id(job: &Job<'_>) -> Result<Option<ProducerId>, LoadError> {
-    let allocate = || with_admin(job.plan, job.route, Admin::producer_id);
+    let allocate = || job.route.brokers.with_admin(job.plan, Admin::producer_id);
     job.plan.idempotent.then(allocate).transpose()
 }
 

@@ -36,12 +36,7 @@ fn due_records_that_were_never_sent_count_as_waiting_until_the_end() {
     let stopped = schedule.due_ns(lane, 0) + 1_005_500_000;
 
     // With ten records per request, the last fully due request ends with record 999.
-    count_unsent(
-        |it| schedule.due_ns(lane, it),
-        (500, 10),
-        stopped,
-        &mut tally,
-    );
+    count_unsent(&schedule, lane, |it| it, 500..510, stopped, &mut tally);
 
     let side = tally.finish();
     assert_eq!(side.overdue, 406, "those that have waited for over 100 ms");
