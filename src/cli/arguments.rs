@@ -27,6 +27,8 @@ use super::verify::Verify;
 use super::{VERSION, exit_codes_help};
 use thalweg_server::values::byte_count::{parse_bytes, parse_setting};
 
+pub use thalweg_client::offsets::IsolationLevel;
+
 /// A commit log that speaks the Kafka protocol.
 #[derive(Debug, Parser)]
 #[command(name = "thalweg", version = VERSION, about, propagate_version = true)]
@@ -454,15 +456,6 @@ pub struct Consume {
     pub format: Format,
     #[command(flatten)]
     pub broker: Broker,
-}
-
-/// Kafka's isolation levels, with their wire values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-#[value(rename_all = "snake_case")]
-pub enum IsolationLevel {
-    #[default]
-    ReadUncommitted = 0,
-    ReadCommitted = 1,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -29,11 +29,26 @@ macro_rules! command {
 command!(acl, AclCommand);
 command!(balance, Balance);
 command!(doctor, Doctor);
+command!(consume, crate::arguments::Consume);
 command!(elect, Elect);
 command!(remove_node, RemoveNode);
 command!(topic, crate::arguments::Topic);
 command!(transaction, Transaction);
 command!(user, User);
+command!(verify, Verify);
+
+pub mod produce {
+    use crate::Failure;
+    use crate::arguments::{Broker, Produce};
+
+    pub fn run(options: &Produce) -> Result<u8, Failure> {
+        crate::produce::run(options, &super::installed())
+    }
+
+    pub fn send_lines(broker: &Broker, topic: &str, lines: &[&str]) -> Result<(), Failure> {
+        crate::produce::send_lines(&broker.admin(&super::installed()), topic, lines)
+    }
+}
 
 pub mod config {
     use crate::{Failure, arguments::Broker};
@@ -162,7 +177,54 @@ pub mod group {
     }
 
     pub mod member {
-        pub use crate::group::member::*;
+        use std::collections::BTreeMap;
+
+        use crate::Failure;
+        use thalweg_client::member::MemberStatus;
+        use thalweg_client::{Coordinator, Membership};
+
+        /// A `Membership` that leaves its group on a signal.
+        pub struct Member {
+            membership: Membership,
+            stopper: thalweg_runtime::real::Stopper,
+            pub partitions: Vec<i32>,
+        }
+
+        impl Member {
+            pub fn join(servers: &str, group: &str, topic: &str) -> Result<Self, Failure> {
+                let mut membership = Membership::new(Coordinator::connect(servers, group)?, topic);
+                Ok(Self {
+                    stopper: crate::consume::leave_on_signal(&membership)?,
+                    partitions: membership.join()?,
+                    membership,
+                })
+            }
+
+            pub fn rejoin(&mut self) -> Result<(), Failure> {
+                self.membership.join().map(|it| self.partitions = it)
+            }
+
+            pub fn standing(&mut self) -> Result<MemberStatus, Failure> {
+                self.membership.status()
+            }
+
+            pub fn committed(&mut self) -> Result<BTreeMap<i32, i64>, Failure> {
+                self.membership.committed()
+            }
+
+            pub fn commit(&mut self, next: &BTreeMap<i32, i64>) -> Result<MemberStatus, Failure> {
+                self.membership.commit(next)
+            }
+
+            pub fn is_to_end(&self) -> bool {
+                self.stopper.is_requested()
+            }
+
+            pub fn leave(self) {
+                self.membership.leave();
+                self.stopper.end_by_signal();
+            }
+        }
 
         thalweg_base::renamed! {
             use Standing = thalweg_client::member::MemberStatus;
@@ -170,11 +232,39 @@ pub mod group {
     }
 
     pub mod offsets {
-        pub use crate::group::offsets::*;
+        use crate::{Failure, compat::installed};
+        use thalweg_client::{Admin, Coordinator, member};
+
+        pub use thalweg_client::{
+            EARLIEST, LATEST, admin::groups::topics_of, offsets::OffsetLookup,
+        };
+        pub use thalweg_wire::membership::PartitionOf;
+
+        type Offsets = std::collections::BTreeMap<PartitionOf, i64>;
+
+        pub fn committed(coordinator: &mut Coordinator) -> Result<Offsets, Failure> {
+            member::committed(coordinator, None)
+        }
+
+        pub fn commit(
+            coordinator: &mut Coordinator,
+            member: &member::GroupMember,
+            offsets: &Offsets,
+        ) -> Result<i16, Failure> {
+            member.send_commit(coordinator, offsets.clone())
+        }
+
+        pub fn at(servers: &str, topic: &str, timestamp: i64) -> Result<Offsets, Failure> {
+            Admin::new(&installed(), servers).offsets_at(topic, timestamp)
+        }
+
+        pub fn ends(servers: &str, topic: &str) -> Result<Offsets, Failure> {
+            Admin::new(&installed(), servers).end_offsets(topic)
+        }
 
         thalweg_base::renamed! {
             type Identity = thalweg_client::member::GroupMember;
-            type Places = crate::group::offsets::OffsetLookup;
+            type Places = thalweg_client::offsets::OffsetLookup;
         }
     }
 }
@@ -213,18 +303,5 @@ pub mod patience {
     thalweg_base::renamed! {
         type Patience = super::retry::RetryPolicy;
         use insist = super::retry::with_retries;
-    }
-}
-
-mod associated_items {
-    use crate::Failure;
-    use crate::cluster::Cluster;
-    use crate::cluster::Round;
-    use crate::group::offsets::OffsetLookup;
-
-    impl OffsetLookup {
-        thalweg_base::renamed! {
-            fn ask(self: &mut Self, a: &mut Cluster, b: &mut Round) -> Result<(), Failure> = poll;
-        }
     }
 }

@@ -1,29 +1,27 @@
 //! `thalweg consume`: prints a topic's records to standard output.
 //!
-//! This file selects the partitions, directly or through a consumer group. `reader` resolves start
-//! offsets and sends the requests of `fetch`, `aborted` filters aborted transactions, `record`
-//! formats a record, and `tail` finds the start offsets for `--last`.
+//! This file selects the partitions, directly or through a consumer group. `record` formats a
+//! record, and `shutdown` leaves the group on a signal.
 
-pub(crate) mod aborted;
-pub(crate) mod fetch;
-mod newest;
-mod reader;
 mod record;
-mod tail;
+mod shutdown;
 
-use std::collections::BTreeMap;
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, StdoutLock, Write};
 
-use super::arguments::Consume;
-use super::cluster::{Cluster, Round};
-use super::group::member::Member;
-use super::{Failure, hint};
-use reader::{FETCH_WAIT, Reader};
+use super::arguments::{Consume, Format, Output};
+use super::{Failure, hint, stdout_failure};
+use record::write_record;
+use thalweg_client::coordinator::KeyType;
 use thalweg_client::member::MemberStatus;
+use thalweg_client::{Connector, Consumer, ConsumerConfig, Coordinator, Membership};
+use thalweg_client::{EARLIEST, LATEST};
+use thalweg_runtime::real::Stopper;
+
+pub(crate) use shutdown::leave_on_signal;
 
 /// Prints records until interrupted, or until `--max-messages` or `--until-end` is reached.
-pub fn run(options: &Consume) -> Result<u8, Failure> {
-    let mut cluster = Cluster::connect(&options.broker.bootstrap_server, &options.topic, false)?;
+pub fn run(options: &Consume, connector: &Connector) -> Result<u8, Failure> {
+    let cluster = options.broker.admin(connector).leaders_of(&options.topic)?;
     let wanted = match options.partition {
         Some(partition) => {
             cluster.check_partition(partition)?;
@@ -31,88 +29,143 @@ pub fn run(options: &Consume) -> Result<u8, Failure> {
         }
         None => cluster.partitions(),
     };
-    let mut reader = Reader::new(options, &wanted);
-    // List the end offsets now, since joining a group can be slow. Unavailable leaders are retried
-    // later.
-    reader.ends.poll(&mut cluster, &mut Round::default())?;
+    let mut printer = Printer {
+        options,
+        consumer: Consumer::open(cluster, config_of(options), &wanted)?,
+        out: BufWriter::new(std::io::stdout().lock()),
+        is_explained: false,
+    };
     match &options.group {
-        Some(group) => run_in_group(&mut reader, &mut cluster, group)?,
-        None => run_standalone(&mut reader, &mut cluster, &wanted)?,
+        Some(group) => printer.run_in_group(group, connector)?,
+        None => printer.run_standalone(&wanted)?,
     }
     Ok(0)
 }
 
-fn run_standalone(
-    reader: &mut Reader<'_>,
-    cluster: &mut Cluster,
-    wanted: &[i32],
-) -> Result<(), Failure> {
-    let mut out = BufWriter::new(std::io::stdout().lock());
-    let starts = match reader.options.last {
-        Some(count) => tail::starts(reader, cluster, wanted, count)?,
-        None => BTreeMap::new(),
+fn config_of(options: &Consume) -> ConsumerConfig {
+    let mut config = ConsumerConfig::default();
+    config.isolation = options.isolation_level;
+    config.start = match options.at {
+        _ if options.from_beginning => EARLIEST,
+        time => time.unwrap_or(LATEST),
     };
-    for partition in wanted {
-        let start = starts.get(partition).copied();
-        reader.assign(*partition, start.or(reader.options.offset));
+    if options.offset.is_none() {
+        config.on_reset = Some(|warning| eprintln!("thalweg: {warning}"));
     }
-    while !reader.is_done() {
-        reader.round(cluster, &mut out)?;
-        if reader.options.partition.is_none() {
-            cluster.freshen()?;
-            reader.assign_new(&cluster.partitions());
-        }
-    }
-    Ok(())
+    config.stops_at_end = options.until_end;
+    config.records_max = options.max_messages;
+    config
 }
 
-/// Consumes as a group member, committing the printed offsets after each round.
-fn run_in_group(
-    reader: &mut Reader<'_>,
-    cluster: &mut Cluster,
-    group: &str,
-) -> Result<(), Failure> {
-    hint(&format!("Joining group {group}."));
-    let mut member = Member::join(&cluster.servers(), group, &reader.options.topic)?;
-    let mut out = BufWriter::new(std::io::stdout().lock());
-    let read = loop {
-        match read_assigned(&mut member, reader, cluster, &mut out) {
-            Ok(MemberStatus::Rebalance) if !member.is_to_end() => match member.rejoin() {
-                Ok(()) => {}
-                failed => break failed,
-            },
-            over => break over.map(|_| ()),
-        }
-    };
-    // Leave after a failure too, or the next member would have to wait for the session timeout.
-    member.leave();
-    read
+struct Printer<'a> {
+    options: &'a Consume,
+    consumer: Consumer,
+    out: BufWriter<StdoutLock<'static>>,
+    /// Whether the hint on why the consumer is waiting has been shown.
+    is_explained: bool,
 }
 
-/// Consumes the assigned partitions until done or until a rebalance starts.
-fn read_assigned(
-    member: &mut Member,
-    reader: &mut Reader<'_>,
-    cluster: &mut Cluster,
-    out: &mut impl Write,
-) -> Result<MemberStatus, Failure> {
-    let committed = member.committed()?;
-    reader.reassign(&member.partitions, &committed);
-    while !reader.is_done() && !member.is_to_end() {
-        if member.standing()? == MemberStatus::Rebalance {
-            return Ok(MemberStatus::Rebalance);
+impl Printer<'_> {
+    fn run_standalone(&mut self, wanted: &[i32]) -> Result<(), Failure> {
+        if let Some(count) = self.options.last {
+            self.consumer.assign_newest(wanted, count)?;
+        } else {
+            for partition in wanted {
+                self.consumer.assign(*partition, self.options.offset);
+            }
         }
-        if member.partitions.is_empty() {
-            std::thread::sleep(FETCH_WAIT);
+        while !self.consumer.is_done() {
+            self.poll()?;
+            if self.options.partition.is_none() {
+                self.consumer.assign_new()?;
+            }
         }
-        reader.round(cluster, out)?;
-        // Commit the start offsets too, so that the group resumes there even if no record arrives.
-        if reader.next != reader.committed {
-            if member.commit(&reader.next)? == MemberStatus::Rebalance {
+        Ok(())
+    }
+
+    /// Consumes as a group member, committing the printed offsets after each poll.
+    fn run_in_group(&mut self, group: &str, connector: &Connector) -> Result<(), Failure> {
+        hint(&format!("Joining group {group}."));
+        let servers = self.consumer.cluster.servers();
+        let coordinator = Coordinator::open(connector, &servers, KeyType::Group, group)?;
+        let mut member = Membership::new(coordinator, &self.options.topic);
+        let stopper = leave_on_signal(&member)?;
+        let read = loop {
+            match self.read_generation(&mut member, &stopper) {
+                Ok(MemberStatus::Rebalance) if !stopper.is_requested() => {}
+                over => break over.map(|_| ()),
+            }
+        };
+        // Leave after a failure too, or the next member would have to wait for the session timeout.
+        member.leave();
+        stopper.end_by_signal();
+        read
+    }
+
+    /// Joins, and consumes the assigned partitions until done or until a rebalance starts.
+    fn read_generation(
+        &mut self,
+        member: &mut Membership,
+        stopper: &Stopper,
+    ) -> Result<MemberStatus, Failure> {
+        let partitions = member.join()?;
+        self.consumer.reassign(&partitions, &member.committed()?);
+        self.is_explained = false;
+        while !self.consumer.is_done() && !stopper.is_requested() {
+            if member.status()? == MemberStatus::Rebalance {
                 return Ok(MemberStatus::Rebalance);
             }
-            reader.committed = reader.next.clone();
+            if partitions.is_empty() {
+                std::thread::sleep(self.consumer.config.fetch_wait);
+            }
+            self.poll()?;
+            if self.consumer.commit(member)? == MemberStatus::Rebalance {
+                return Ok(MemberStatus::Rebalance);
+            }
+        }
+        Ok(MemberStatus::Member)
+    }
+
+    /// Fetches once from each leader. On return, all records before the consumer's positions are
+    /// written and flushed, even after an error.
+    fn poll(&mut self) -> Result<(), Failure> {
+        let format = match self.options.broker.output {
+            Output::Json => Format::Json,
+            Output::Text => self.options.format,
+        };
+        let round = self.consumer.fetch(&mut |partition, record| {
+            write_record(format, partition, record, &mut self.out).map_err(stdout_failure)
+        });
+        self.out.flush().map_err(stdout_failure)?;
+        let round = round?;
+        let is_waiting = self.consumer.is_idle && !self.consumer.is_done();
+        if is_waiting && !self.is_explained && round.trouble.is_none() {
+            self.is_explained = true;
+            hint(&format!("{} Ctrl-C ends it.", self.explanation()));
+        }
+        self.consumer.cluster.after(round)
+    }
+
+    /// Returns a message that explains why the consumer is waiting.
+    fn explanation(&self) -> String {
+        let (options, consumer) = (self.options, &self.consumer);
+        let topic = &options.topic;
+        let has_start = options.from_beginning || options.offset.is_some() || options.at.is_some();
+        let has_start = has_start || options.last.is_some();
+        match &options.group {
+            Some(group) if consumer.positions.is_empty() => {
+                format!("Other members of {group} read all of {topic}: waiting for one to leave.")
+            }
+            _ if consumer.is_blocked => format!(
+                "An open transaction holds up the next records of {topic}: waiting for its end. \
+                 'thalweg transaction list' shows whose it is."
+            ),
+            _ if consumer.consumed > 0 => format!("That was all of {topic}: waiting for more."),
+            Some(group) => format!("{topic} has nothing new for {group}: waiting for records."),
+            None if has_start => format!("{topic} has nothing there yet: waiting for records."),
+            None => format!(
+                "Waiting for new records of {topic}; --from-beginning shows existing records."
+            ),
         }
     }
-    Ok(MemberStatus::Member)
 }

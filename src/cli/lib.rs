@@ -54,7 +54,6 @@ use thalweg_client::{Admin, Client, Connector, notify_terminal as hint};
 use thalweg_runtime::{end_with_closed_pipe, keep_freed_memory};
 
 use arguments::{Broker, Cluster, Command, Consume, Output};
-use compat::{client, cluster, coordinator, retry};
 
 pub use thalweg_base::failure::{EXIT_CODES, Failure};
 pub use thalweg_base::table;
@@ -151,13 +150,12 @@ pub fn main() -> ExitCode {
 
 /// Runs a command, and returns its exit code.
 fn run(command: Command, connector: &Connector) -> Result<u8, Failure> {
-    connector.security.clone().install();
     match command {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Topic(command) => topic::run(&command, connector),
-        Command::Produce(options) => produce::run(&options),
-        Command::Consume(options) => consume::run(&options),
+        Command::Produce(options) => produce::run(&options, connector),
+        Command::Consume(options) => consume::run(&options, connector),
         Command::Config(command) => config::run(&command, connector),
         Command::Group(command) => group::run(&command, connector),
         Command::Transaction(command) => transaction::run(&command, connector),
@@ -169,8 +167,8 @@ fn run(command: Command, connector: &Connector) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Status { health, broker }) => {
             status::run(&health, &broker, connector)
         }
-        Command::Cluster(Cluster::SetAside(command)) => set_aside::run(&command),
-        Command::Cluster(Cluster::Verify(options)) => verify::run(&options),
+        Command::Cluster(Cluster::SetAside(command)) => set_aside::run(&command, connector),
+        Command::Cluster(Cluster::Verify(options)) => verify::run(&options, connector),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options, connector),
         Command::Inspect(options) => inspect::run(&options),

@@ -1,37 +1,29 @@
 //! `thalweg produce`: sends lines of standard input to a topic as records.
 //!
-//! `lines` splits the input, `input` reads ahead, and `sender` sends the buffered lines.
+//! `lines` splits the input, and `input` reads ahead.
 
 mod input;
 mod lines;
-mod outgoing;
-mod sender;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use serde_json::json;
 
-use super::arguments::{Broker, Compression, Output, Produce};
-use super::cluster::Cluster;
+use super::arguments::{Compression, Output, Produce};
 use super::{Failure, hint, print_line};
 use input::{Input, InputWarnings, Line};
-use sender::Sender;
-
-pub(crate) use outgoing::Outgoing;
-
-/// acks=0: the broker sends no response, not even for errors.
-const ACKS_NONE: i16 = 0;
-/// acks=all: acknowledged by all in-sync replicas.
-const ACKS_ALL: i16 = -1;
+use thalweg_client::producer::ACKS_NONE;
+use thalweg_client::{Admin, Cluster, Connector, Producer, ProducerConfig, ProducerRecord};
+use thalweg_wire::batch::Codec;
 
 /// How often the connection is checked while waiting for interactive input.
 const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends every line of standard input. Returns once all are acknowledged (sent, with `--acks 0`).
-pub fn run(options: &Produce) -> Result<u8, Failure> {
-    let create = true;
-    let mut cluster = Cluster::connect(&options.broker.bootstrap_server, &options.topic, create)?;
+pub fn run(options: &Produce, connector: &Connector) -> Result<u8, Failure> {
+    let (servers, create) = (&options.broker.bootstrap_server, true);
+    let cluster = Cluster::open(connector, servers, &options.topic, create)?;
     if let Some(partition) = options.partition {
         cluster.check_partition(partition)?;
     }
@@ -44,10 +36,10 @@ pub fn run(options: &Produce) -> Result<u8, Failure> {
         ));
     }
     let input = Input::read(separator, options.raw, std::io::stdin());
-    let mut sender = Sender::new(options);
-    let ended = send_all(&input, is_interactive, &mut sender, &mut cluster);
+    let mut producer = Producer::new(cluster, config_of(options));
+    let ended = send_all(&input, is_interactive, options.partition, &mut producer);
     warn_about_input(input.warnings(), options);
-    let sent = sender.sent;
+    let sent = producer.sent;
     ended.map_err(|failure| {
         let done = match options.acks {
             ACKS_NONE => "sent",
@@ -62,19 +54,42 @@ pub fn run(options: &Produce) -> Result<u8, Failure> {
     Ok(0)
 }
 
+fn config_of(options: &Produce) -> ProducerConfig {
+    let mut config = ProducerConfig::default();
+    config.acks = options.acks;
+    config.codec = match options.compression {
+        Compression::None => Codec::None,
+        Compression::Gzip => Codec::Gzip,
+        Compression::Snappy => Codec::Snappy,
+        Compression::Lz4 => Codec::Lz4,
+        Compression::Zstd => Codec::Zstd,
+    };
+    for (name, value) in options.headers.clone() {
+        config.headers.push((name, Some(value.into_bytes())));
+    }
+    config.record_noun = "line";
+    config
+}
+
 fn send_all(
     input: &Input,
     is_interactive: bool,
-    sender: &mut Sender<'_>,
-    cluster: &mut Cluster,
+    partition: Option<i32>,
+    producer: &mut Producer,
 ) -> Result<(), Failure> {
+    let overhead = producer.bytes_of(&ProducerRecord::default());
+    let record_of = |line: Line| {
+        let mut record = ProducerRecord::new(line.number, line.key, Some(line.value));
+        record.partition = partition;
+        record
+    };
     loop {
         while is_interactive && input.is_idle_for(CONNECTION_CHECK_INTERVAL) {
-            cluster.check_connection();
+            producer.cluster.check_connection();
         }
         // The lines read while the previous request was in flight form the next batch.
-        match input.take(sender.batch_bytes_max, |line| sender.bytes_of(line))? {
-            Some(lines) => sender.send(cluster, &lines)?,
+        match input.take(producer.batch_bytes_max, |line| overhead + line.bytes())? {
+            Some(lines) => producer.send(&Vec::from_iter(lines.into_iter().map(record_of)))?,
             None => return Ok(()),
         }
     }
@@ -118,39 +133,11 @@ fn report(options: &Produce, sent: u64) -> Result<(), Failure> {
 }
 
 /// Sends `lines` as values to `topic`; returns once all are acknowledged.
-pub fn send_lines(broker: &Broker, topic: &str, lines: &[&str]) -> Result<(), Failure> {
-    let options = default_options(broker.clone(), topic);
-    let mut cluster = Cluster::connect(&broker.bootstrap_server, topic, false)?;
-    let lines: Vec<Line> = (1..)
-        .zip(lines)
-        .map(|(number, line)| Line::split(number, line.as_bytes(), None))
-        .collect();
-    Sender::new(&options).send(&mut cluster, &lines)
-}
-
-/// Sends `records` to the cluster's topic; returns once all are acknowledged. A resent batch
-/// is not duplicated.
-pub(crate) fn send_records(
-    cluster: &mut Cluster,
-    records: &[impl Outgoing],
-) -> Result<(), Failure> {
-    let broker = Broker {
-        bootstrap_server: cluster.servers(),
-        output: Output::Json,
-    };
-    let options = default_options(broker, &cluster.topic);
-    Sender::send_once(&options, cluster, records)
-}
-
-fn default_options(broker: Broker, topic: &str) -> Produce {
-    Produce {
-        topic: topic.to_owned(),
-        key_separator: None,
-        headers: Vec::new(),
-        compression: Compression::None,
-        acks: ACKS_ALL,
-        partition: None,
-        raw: false,
-        broker,
-    }
+pub fn send_lines(admin: &Admin, topic: &str, lines: &[&str]) -> Result<(), Failure> {
+    let mut config = ProducerConfig::default();
+    config.record_noun = "line";
+    let values = lines.iter().map(|line| Some(line.as_bytes().to_vec()));
+    let record = |(number, value)| ProducerRecord::new(number, None, value);
+    let records = Vec::from_iter((1..).zip(values).map(record));
+    Producer::new(admin.leaders_of(topic)?, config).send(&records)
 }

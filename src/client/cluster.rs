@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::{Client, Connector, Failure, Leaders, RetryPolicy, metadata_request, shown};
+use crate::{Client, Connector, Failure, Leaders, Retry, RetryPolicy, metadata_request, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::MetadataResponse;
 
@@ -94,7 +94,19 @@ impl Cluster {
         topic: &str,
         create: bool,
     ) -> Result<Self, Failure> {
-        let mut cluster = Self {
+        let mut cluster = Self::unconnected(connector, bootstrap_server, topic, create);
+        cluster.refresh()?;
+        Ok(cluster)
+    }
+
+    /// Creates a view that has no metadata yet.
+    pub(crate) fn unconnected(
+        connector: &Connector,
+        bootstrap_server: &str,
+        topic: &str,
+        create: bool,
+    ) -> Self {
+        Self {
             connector: connector.clone(),
             bootstrap_server: bootstrap_server.to_owned(),
             topic: topic.to_owned(),
@@ -107,9 +119,13 @@ impl Cluster {
             reached: false,
             retry: RetryPolicy::new(connector.retry_timeout),
             is_outage_reported: false,
-        };
-        cluster.refresh()?;
-        Ok(cluster)
+        }
+    }
+
+    /// Replaces the backoff and the timeout with which unavailable leaders are retried.
+    pub fn with_retry(mut self, retry: Retry) -> Self {
+        self.retry = RetryPolicy::with(retry);
+        self
     }
 
     pub fn connector(&self) -> &Connector {

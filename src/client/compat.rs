@@ -103,6 +103,12 @@ impl Coordinator {
     }
 }
 
+impl crate::offsets::OffsetLookup {
+    thalweg_base::renamed! {
+        fn ask(self: &mut Self, a: &mut Cluster, b: &mut Round) -> Result<(), Failure> = poll;
+    }
+}
+
 impl RetryPolicy {
     thalweg_base::renamed! {
         fn is_tried(self: &Self) -> bool = is_retrying;

@@ -1,7 +1,7 @@
 //! A blocking client for any Kafka-protocol broker.
 //!
 //! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
-//! leaders, coordinators, the classic group protocol, admin requests.
+//! leaders, coordinators, producing and consuming, the classic group protocol, admin requests.
 //! Must not know: the broker's modules, how flags are parsed.
 //! May use: `base`, `wire`, `access`, `tls`. Used by: `cli`, `console`, `load`.
 //!
@@ -11,7 +11,7 @@
 //! Invariant: the identity of a connection comes from a `Connector` that the caller passes. Only
 //! `compat` has a process-wide one.
 //!
-//! Start reading at `Connector`, then `Client`, `Cluster` and `Admin`.
+//! Start reading at `Connector`, then `Client`, `Cluster`, `Producer`, `Consumer` and `Admin`.
 
 mod client;
 mod connector;
@@ -34,9 +34,14 @@ mod retry;
 mod cluster;
 mod leaders;
 pub mod offsets;
+pub mod requests;
+
+pub mod consumer;
+pub mod producer;
 
 pub mod coordinator;
 pub mod member;
+mod membership;
 
 pub mod admin;
 
@@ -56,13 +61,16 @@ pub use client::Client;
 pub use cluster::{Cluster, METADATA_AGE_MAX, Round};
 pub use connection::{Connection, ConnectionConfig};
 pub use connector::Connector;
+pub use consumer::{Consumer, ConsumerConfig};
 pub use coordinator::Coordinator;
 pub use error::ClientError;
 pub use failures::{shown, waits};
 pub use leaders::{Leaders, metadata_request};
 pub use login::LOGIN_FAILED;
+pub use membership::Membership;
 pub use node_numbers::NodeNumbers;
 pub use pool::Pool;
+pub use producer::{Producer, ProducerConfig, ProducerRecord};
 pub use retry::{Retry, RetryPolicy};
 pub use security::ClientSecurity;
 pub use stream::Stream;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Admin, Cluster, Failure, LATEST, Round, text};
+use crate::{Admin, Cluster, Failure, LATEST, Round, requests};
 use thalweg_wire::membership::PartitionOf;
-use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use thalweg_wire::messages::{BrokerId, ListOffsetsRequest, TopicName};
 
 /// Kafka's isolation levels, with their wire values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[cfg_attr(feature = "clap", value(rename_all = "snake_case"))]
 pub enum IsolationLevel {
     #[default]
     ReadUncommitted = 0,
@@ -55,7 +55,9 @@ impl OffsetLookup {
     pub fn poll(&mut self, cluster: &mut Cluster, round: &mut Round) -> Result<(), Failure> {
         let partitions: Vec<i32> = self.wanted.keys().copied().collect();
         for (leader, partitions) in cluster.by_leader(&partitions) {
-            let request = self.request(&cluster.topic, &partitions);
+            let wanted = |it: &i32| (&cluster.topic, *it, self.wanted[it]);
+            let request = requests::list_offsets(partitions.iter().map(wanted))
+                .with_isolation_level(self.isolation as i8);
             let result = cluster.client(leader).and_then(|it| it.call(&request));
             let Some((_, reply)) = round.note(result)? else {
                 continue;
@@ -75,22 +77,6 @@ impl OffsetLookup {
             }
         }
         Ok(())
-    }
-
-    fn request(&self, topic: &str, partitions: &[i32]) -> ListOffsetsRequest {
-        let requested = partitions.iter().map(|partition| {
-            ListOffsetsPartition::default()
-                .with_partition_index(*partition)
-                .with_current_leader_epoch(-1)
-                .with_timestamp(self.wanted[partition])
-        });
-        let named = ListOffsetsTopic::default()
-            .with_name(TopicName(text(topic)))
-            .with_partitions(requested.collect());
-        ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_isolation_level(self.isolation as i8)
-            .with_topics(vec![named])
     }
 }
 

@@ -45,6 +45,20 @@ impl Retry {
         self.run(attempt, |result| result.as_ref().is_err_and(is_retriable))
     }
 
+    /// Like `on_error`, but each attempt goes to the next of `servers`, from index `first` on,
+    /// since the last one may be down or partitioned. `servers` must not be empty.
+    pub fn on_any<S, T, E>(
+        self,
+        servers: &[S],
+        first: usize,
+        mut attempt: impl FnMut(&S) -> Result<T, E>,
+        is_retriable: fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let mut servers = servers.iter().cycle().skip(first);
+        let on_next = || attempt(servers.next().expect("there is a server"));
+        self.on_error(on_next, is_retriable)
+    }
+
     /// Sleeps before the next attempt. Returns false at once if the timeout has expired.
     fn back_off(self, started: Instant) -> bool {
         let has_time = started.elapsed() < self.timeout;
@@ -70,10 +84,13 @@ impl Default for RetryPolicy {
 
 impl RetryPolicy {
     pub fn new(limit: Duration) -> Self {
-        let retry = Retry {
+        Self::with(Retry {
             backoff: RETRY_BACKOFF,
             timeout: limit,
-        };
+        })
+    }
+
+    pub(crate) fn with(retry: Retry) -> Self {
         Self { retry, since: None }
     }
 
@@ -127,6 +144,19 @@ mod tests {
         assert_eq!(retry.wait(failure()), Err(failure()));
         retry.reset();
         assert_eq!(retry.wait(failure()), Ok(()));
+    }
+
+    #[test]
+    fn servers_are_tried_in_turn_until_an_error_is_not_retriable() {
+        let mut tried = Vec::new();
+        let attempt = |server: &char| {
+            tried.push(*server);
+            Err::<(), _>(*server)
+        };
+
+        let ended = Retry::FAILOVER.on_any(&['a', 'b', 'c'], 4, attempt, |it| *it != 'a');
+
+        assert_eq!((ended, tried), (Err('a'), vec!['b', 'c', 'a']));
     }
 
     #[test]

@@ -12,7 +12,6 @@ use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering, Route, named};
 use super::sender::{CONNECT_TIMEOUT, connection_config};
 use super::{LoadError, Plan};
-use thalweg_client::compat::installed;
 use thalweg_client::{
     Connection, Connector, LATEST, Leaders, Retry, metadata_request, requests, text,
 };
@@ -55,16 +54,6 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Connects with the installed `ClientSecurity`.
-    pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
-        Self::connect_as(address, &installed())
-    }
-
-    /// Connects like `connect`, with `timeout` for the connection and for each response.
-    pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
-        Self::open(address, &installed(), timeout)
-    }
-
     /// Connects with the TLS settings and the login of `connector`.
     pub fn connect_as(address: SocketAddr, connector: &Connector) -> Result<Self, LoadError> {
         Self::open(address, connector, REQUEST_TIMEOUT)

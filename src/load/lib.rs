@@ -8,7 +8,7 @@
 //! Always: every record carries its producer and its position in the stream; acknowledged records
 //! are read back and compared, and a run that lost records reports no throughput.
 //!
-//! Start reading at `plan::Plan`, then `run::run`.
+//! Start reading at `plan::Plan`, then `run::run_as`.
 
 mod error;
 pub mod plan;
@@ -52,6 +52,8 @@ mod sink;
 mod verify;
 
 pub mod run;
+
+mod compat;
 
 /// Staggered attempts on several servers, of which the first success wins.
 pub mod in_turn {

@@ -24,9 +24,10 @@ use super::sender::{Job, ProducerResult, RESPONSE_TIMEOUT};
 use super::verify::verify;
 use super::{Length, LoadError, Plan, WindowScope, Workload};
 use thalweg_base::ByteCount;
-use thalweg_client::compat::installed;
 use thalweg_client::{Connection, Connector, EARLIEST, Stream};
 use thalweg_wire::ErrorCode;
+
+pub use super::compat::{run, run_with_scope};
 
 /// Maximum verification attempts while retention is deleting records.
 const VERIFY_ATTEMPTS_MAX: u32 = 10;
@@ -137,23 +138,8 @@ impl Outcome {
     }
 }
 
-/// Runs `plan` with the installed `ClientSecurity`, and verifies the records. An error means that
-/// the run produced no outcome.
-pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadError> {
-    run_with_scope(plan, WindowScope::Leader, observer)
-}
-
-/// Runs `plan` with the given window scope. With `WindowScope::Producer`, a broker gets the same
-/// load however many broker ids it lists.
-pub fn run_with_scope(
-    plan: &Plan,
-    scope: WindowScope,
-    observer: &mut dyn Observer,
-) -> Result<Outcome, LoadError> {
-    run_as(plan, scope, &installed(), observer)
-}
-
-/// Runs `plan` like `run_with_scope`, with the TLS settings and the login of `connector`.
+/// Runs `plan` with the TLS settings and the login of `connector`, and verifies the records. An
+/// error means that the run produced no outcome.
 pub fn run_as(
     plan: &Plan,
     scope: WindowScope,

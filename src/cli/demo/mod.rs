@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use thalweg_base::ByteCount;
-use thalweg_load::{Length, Plan};
+use thalweg_client::Connector;
+use thalweg_load::{Length, Plan, WindowScope};
 use thalweg_runtime::probe::{self, DeviceProbe, DirectIo};
 use thalweg_runtime::real::Stopper;
 
@@ -207,7 +208,8 @@ fn load(
     plan.producers = 3;
     plan.length = Length::Time(Duration::from_secs(seconds));
     let mut monitor = Monitor::new(broker, plan.warm_up.as_secs() + seconds);
-    let outcome = thalweg_load::run(&plan, &mut monitor);
+    let connector = Connector::plaintext();
+    let outcome = thalweg_load::run_as(&plan, WindowScope::Leader, &connector, &mut monitor);
     monitor.bar.finish_and_clear();
     let outcome = outcome.map_err(|error| Failure::failed(format!("the load: {error}")))?;
     if !outcome.holds() {
@@ -227,27 +229,30 @@ fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
         bootstrap_server: address.to_string(),
         output: printer.0,
     };
+    let connector = &Connector::plaintext();
     let show = |command: &str| printer.print(&format!("\n$ thalweg {command}\n"));
     show("topic create quickstart --partitions 6")?;
-    crate::compat::topic::run(&Topic::Create {
+    let create = Topic::Create {
         name: TOPIC.to_owned(),
         partitions: Some(6),
         replication_factor: None,
         configs: Vec::new(),
         broker: broker.clone(),
-    })?;
+    };
+    topic::run(&create, connector)?;
     show("topic describe quickstart")?;
-    topic::describe_partitions(TOPIC, &broker, &thalweg_client::Connector::plaintext())?;
+    topic::describe_partitions(TOPIC, &broker, connector)?;
     show("topic list")?;
-    crate::compat::topic::run(&Topic::List {
+    let list = Topic::List {
         broker: broker.clone(),
-    })?;
+    };
+    topic::run(&list, connector)?;
     show("produce quickstart      # lines of standard input")?;
     let lines = ["the line of fastest flow", "in a river", "is its thalweg"];
     printer.print(&format!("{}\n", lines.join("\n")))?;
-    produce::send_lines(&broker, TOPIC, &lines)?;
+    produce::send_lines(&broker.admin(connector), TOPIC, &lines)?;
     show("consume quickstart --from-beginning --max-messages 3")?;
-    consume::run(&Consume {
+    let consume = Consume {
         topic: TOPIC.to_owned(),
         from_beginning: true,
         offset: None,
@@ -260,6 +265,7 @@ fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
         isolation_level: Default::default(),
         format: Format::Text,
         broker,
-    })?;
+    };
+    consume::run(&consume, connector)?;
     Ok(())
 }

@@ -1,30 +1,18 @@
 //! The light load of `demo --stay`, which gives the console something to show: a shop's topics,
 //! producers whose rates vary, two groups that keep up, and one that falls behind.
 
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use thalweg_base::random::Random;
-use thalweg_client::EARLIEST;
-use thalweg_client::member::{GroupMember, MemberStatus};
-use thalweg_wire::batch::{BatchBuilder, BatchHeader, NewRecord};
-use thalweg_wire::membership::{assignment, subscription};
-use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use thalweg_wire::messages::{FetchRequest, ProduceRequest, TopicName};
-use thalweg_wire::partitioner::partition_of;
-
 use crate::Failure;
-use crate::client::{Client, check, text};
-use crate::cluster::Cluster;
-use crate::coordinator::Coordinator;
-use crate::group::offsets::{self, OffsetLookup};
+use thalweg_base::random::Random;
 use thalweg_client::admin::TopicCounts;
 use thalweg_client::coordinator::KeyType;
-use thalweg_client::{Admin, Connector};
+use thalweg_client::member::MemberStatus;
+use thalweg_client::{Admin, Connector, Consumer, ConsumerConfig, EARLIEST, Membership};
+use thalweg_client::{Producer, ProducerConfig, ProducerRecord};
 
 /// Bounds the disk space of a demo that is left running.
 const RETENTION_MS: &str = "3600000";
@@ -32,8 +20,6 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// The slow group reads half of what is written for four minutes, and catches up in the fifth.
 const LAG_PERIOD_SECONDS: u64 = 300;
 const SLOW_SECONDS: u64 = 240;
-/// The last version of Produce and Fetch with topic names.
-const BY_NAME: i16 = 12;
 
 struct Stream {
     topic: &'static str,
@@ -91,7 +77,7 @@ pub fn create_topics(servers: &str) -> Result<(), Failure> {
 
 /// Starts the clients, which run until the process exits. Returns what to say about them.
 pub fn start(servers: &str, console: Option<&str>) -> String {
-    type Work = fn(&Stream, &str, &Connector) -> Result<(), Failure>;
+    type Work = fn(&Stream, &Admin) -> Result<(), Failure>;
     for stream in &STREAMS {
         for (client_id, work) in [(stream.producer, produce as Work), (stream.group, consume)] {
             let servers = servers.to_owned();
@@ -99,7 +85,7 @@ pub fn start(servers: &str, console: Option<&str>) -> String {
                 let mut connector = Connector::plaintext();
                 connector.config.client_id = client_id;
                 // The user may stop a node or delete a topic, to see what the console makes of it.
-                while work(stream, &servers, &connector).is_err() {
+                while work(stream, &Admin::new(&connector, &servers)).is_err() {
                     thread::sleep(Duration::from_secs(1));
                 }
             });
@@ -111,126 +97,61 @@ pub fn start(servers: &str, console: Option<&str>) -> String {
     load.to_owned() + &console.unwrap_or_default()
 }
 
-fn produce(stream: &Stream, servers: &str, connector: &Connector) -> Result<(), Failure> {
-    let mut cluster = Cluster::open(connector, servers, stream.topic, false)?;
+fn produce(stream: &Stream, admin: &Admin) -> Result<(), Failure> {
+    let mut producer = Producer::new(admin.leaders_of(stream.topic)?, ProducerConfig::default());
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let mut random = Random::with_seed(now_ms() as u64);
     loop {
         let timestamp = now_ms();
         let wave = |period: f64| (timestamp as f64 / 1e3 / period + stream.records).sin();
         let count = stream.records * (1.0 + 0.35 * wave(14.0) + 0.15 * wave(2.3));
-        let mut batches: BTreeMap<i32, BatchBuilder> = BTreeMap::new();
-        for _ in 0..count as u64 + random.below(3) {
+        let records = (0..count as u64 + random.below(3)).map(|number| {
             // Squared, so that some customers, and their partitions, are busier than others.
             let key = format!("customer-{}", random.below(40).pow(2) / 8 + 100);
-            let partition = partition_of(key.as_bytes(), stream.partitions as usize) as i32;
             let value = (stream.value)(&mut random).to_string();
-            let batch = batches.entry(partition).or_default();
-            batch.push(NewRecord {
-                timestamp,
-                key: Some(key.as_bytes()),
-                value: Some(value.as_bytes()),
-                ..NewRecord::default()
-            });
-        }
-        for (partition, batch) in batches {
-            let data = PartitionProduceData::default().with_index(partition);
-            let topic = TopicProduceData::default()
-                .with_name(TopicName(text(stream.topic)))
-                .with_partition_data(vec![data.with_records(Some(batch.build()))]);
-            let request = ProduceRequest::default()
-                .with_acks(-1)
-                .with_timeout_ms(5_000);
-            let leader = leader(&mut cluster, partition)?;
-            let (_, reply) = leader.call_at_most(&request.with_topic_data(vec![topic]), BY_NAME)?;
-            let mut results = reply
-                .responses
-                .iter()
-                .flat_map(|it| &it.partition_responses);
-            results.try_for_each(|it| check(it.error_code, None, stream.topic))?;
-        }
+            ProducerRecord::new(number, Some(key.into()), Some(value.into()))
+        });
+        producer.send(&Vec::from_iter(records))?;
         thread::sleep(INTERVAL);
     }
 }
 
-/// Reads the topic as the only member of its group.
-fn consume(stream: &Stream, servers: &str, connector: &Connector) -> Result<(), Failure> {
-    let mut coordinator = Coordinator::open(connector, servers, KeyType::Group, stream.group)?;
-    let mut member = GroupMember::nobody();
-    let result = consume_as(&mut member, &mut coordinator, stream, servers, connector);
-    member.leave(&mut coordinator);
+/// Reads the topic in its group, until that rebalances.
+fn consume(stream: &Stream, admin: &Admin) -> Result<(), Failure> {
+    let coordinator = admin.coordinator(KeyType::Group, stream.group)?;
+    let mut member = Membership::new(coordinator, stream.topic);
+    let result = consume_as(&mut member, stream, admin);
+    member.leave();
     result
 }
 
-fn consume_as(
-    member: &mut GroupMember,
-    coordinator: &mut Coordinator,
-    stream: &Stream,
-    servers: &str,
-    connector: &Connector,
-) -> Result<(), Failure> {
-    let mut cluster = Cluster::open(connector, servers, stream.topic, false)?;
-    let mut earliest = OffsetLookup::at(EARLIEST, cluster.partitions());
-    earliest.find_all(&mut cluster)?;
-    let committed = offsets::committed(coordinator)?;
-    let positions = earliest.found.into_iter().map(|(partition, start)| {
-        let at = (stream.topic.to_owned(), partition);
-        let offset = committed.get(&at).map_or(start, |it| start.max(*it));
-        (at, offset)
-    });
-    let mut positions: BTreeMap<_, _> = positions.collect();
-    let unencodable = |error| Failure::failed(format!("{error:?}"));
-    let topics = subscription(&[stream.topic]).map_err(unencodable)?;
-    while (member.join(coordinator, topics.clone(), Duration::from_secs(10))?).is_none() {}
-    let all = [(stream.topic.to_owned(), cluster.partitions())];
-    let all = assignment(&all, None).map_err(unencodable)?;
-    member.sync(coordinator, [(member.member_id.clone(), all)].into())?;
+fn consume_as(member: &mut Membership, stream: &Stream, admin: &Admin) -> Result<(), Failure> {
+    let earliest = admin.offsets_at(stream.topic, EARLIEST)?;
+    let partitions = member.join()?;
+    let mut positions = member.committed()?;
+    for ((_, partition), start) in earliest {
+        let position = positions.entry(partition).or_default();
+        *position = start.max(*position);
+    }
+    positions.retain(|partition, _| partitions.contains(partition));
+    let mut config = ConsumerConfig::default();
+    config.fetch_wait = Duration::ZERO;
+    let mut consumer = Consumer::open(admin.leaders_of(stream.topic)?, config, &partitions)?;
     let started = Instant::now();
-    while member.heartbeat(coordinator)? == MemberStatus::Member {
+    while member.status()? == MemberStatus::Member {
         let second = started.elapsed().as_secs() % LAG_PERIOD_SECONDS;
         let is_slow = stream.is_slow && second < SLOW_SECONDS;
-        for ((_, partition), offset) in &mut positions {
-            // With a limit of 1 byte, a response has one batch.
-            let bytes_max = if is_slow { 1 } else { 1 << 20 };
-            *offset = fetch(&mut cluster, *partition, *offset, bytes_max)?;
+        // With a limit of 1 byte, a response has one batch, so each partition needs its own.
+        consumer.config.partition_bytes_max = if is_slow { 1 } else { 1 << 20 };
+        for partition in &partitions {
+            consumer.reassign(&[*partition], &positions);
+            consumer.poll(&mut |_, _| Ok(()))?;
+            positions.extend(&consumer.positions);
         }
-        member.commit(coordinator, positions.clone())?;
+        member.commit(&positions)?;
         thread::sleep(if is_slow { 2 * INTERVAL } else { INTERVAL });
     }
     Err(Failure::try_again("the group is rebalancing"))
-}
-
-/// Fetches from `offset`, and returns the offset after the response's batches.
-fn fetch(cluster: &mut Cluster, partition: i32, offset: i64, bytes: i32) -> Result<i64, Failure> {
-    let wanted = FetchPartition::default()
-        .with_partition(partition)
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(bytes);
-    let topic = FetchTopic::default().with_topic(TopicName(text(&cluster.topic)));
-    let request = FetchRequest::default().with_topics(vec![topic.with_partitions(vec![wanted])]);
-    let (_, reply) = leader(cluster, partition)?.call_at_most(&request, BY_NAME)?;
-    let mut next = offset;
-    for found in reply.responses.into_iter().flat_map(|it| it.partitions) {
-        check(found.error_code, None, &cluster.topic)?;
-        next = next.max(end_of(&found.records.unwrap_or_default()));
-    }
-    Ok(next)
-}
-
-/// Returns the offset after the last whole batch of `records`, or 0.
-fn end_of(mut records: &[u8]) -> i64 {
-    let mut end = 0;
-    while let Ok(header) = BatchHeader::parse(records)
-        && let Some(rest) = header.size().and_then(|size| records.get(size..))
-    {
-        (end, records) = (header.last_offset() + 1, rest);
-    }
-    end
-}
-
-fn leader(cluster: &mut Cluster, partition: i32) -> Result<&mut Client, Failure> {
-    let leader = cluster.by_leader(&[partition]).into_keys().next();
-    cluster.client(leader.unwrap_or(-1))
 }
 
 fn pick<'a>(random: &mut Random, choices: &[&'a str]) -> &'a str {

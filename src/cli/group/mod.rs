@@ -1,15 +1,9 @@
 //! `thalweg group`: lists, describes, resets and deletes groups of every type.
 //!
-//! `member` implements a group member for `consume --group`, with `heartbeat`, `shutdown` and
-//! `assignor`. `reset` changes committed offsets, and `description` prints a group of any type.
+//! `reset` changes committed offsets, and `description` prints a group of any type.
 
-mod assignor;
 mod description;
-mod heartbeat;
-pub mod member;
-pub mod offsets;
 mod reset;
-mod shutdown;
 
 use clap::Subcommand;
 use serde_json::json;

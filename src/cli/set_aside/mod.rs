@@ -11,11 +11,11 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::arguments::{Broker, Output};
-use super::client::{Client, address_of, check, shown, text};
 use super::table::Table;
 use super::{Failure, print_line};
 use thalweg_base::{NodeId, ShardId};
 use thalweg_client::admin::ADMIN_TIMEOUT_MS;
+use thalweg_client::{Client, Connector, address_of, shown, text};
 use thalweg_shard::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -90,26 +90,26 @@ fn parse_name(text: &str) -> Result<CopyName, String> {
 /// A copy and the node that has it.
 type Found = (NodeId, ListedCopy);
 
-pub fn run(command: &SetAside) -> Result<u8, Failure> {
+pub fn run(command: &SetAside, connector: &Connector) -> Result<u8, Failure> {
     match command {
-        SetAside::List { broker } => list(broker),
+        SetAside::List { broker } => list(broker, connector),
         SetAside::Restore { copy, to, broker } => {
-            let mut client = connect(broker, copy.node)?;
+            let mut client = connect(broker, connector, copy.node)?;
             let found = select(&copies_of(&mut client)?, *copy)?;
-            restore::run(&mut client, (*copy, &found), to.as_deref(), broker)
+            restore::run(&mut client, *copy, &found, to.as_deref(), broker)
         }
         SetAside::Delete {
             copies,
             execute,
             broker,
-        } => delete(copies, *execute, broker),
+        } => delete(copies, *execute, broker, connector),
     }
 }
 
-fn list(broker: &Broker) -> Result<u8, Failure> {
+fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
     let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-    let (_, cluster) = Client::connect(&broker.bootstrap_server)?.call(&request)?;
-    check(cluster.error_code, None, "the cluster")?;
+    let (_, cluster) = broker.connect(connector)?.call(&request)?;
+    connector.check(cluster.error_code, None, "the cluster")?;
     let brokers = cluster.brokers.iter();
     let nodes =
         BTreeMap::from_iter(brokers.filter_map(|it| Some((NodeId::named_by(it.broker_id.0)?, it))));
@@ -117,7 +117,7 @@ fn list(broker: &Broker) -> Result<u8, Failure> {
     for (node, it) in nodes {
         let client = match it.is_fenced {
             true => Err(Failure::failed("it is down")),
-            false => Client::connect_advertised(&address_of(it.host.as_str(), it.port)),
+            false => connector.connect_advertised(&address_of(it.host.as_str(), it.port)),
         };
         match client.and_then(|mut client| copies_of(&mut client)) {
             Ok(copies) => found.extend(copies.into_iter().map(|copy| (node, copy))),
@@ -145,11 +145,16 @@ fn list(broker: &Broker) -> Result<u8, Failure> {
 }
 
 /// Deletes the copies, once all of them are known to exist.
-fn delete(names: &[CopyName], execute: bool, broker: &Broker) -> Result<u8, Failure> {
+fn delete(
+    names: &[CopyName],
+    execute: bool,
+    broker: &Broker,
+    connector: &Connector,
+) -> Result<u8, Failure> {
     let (mut nodes, mut found) = (BTreeMap::new(), Vec::new());
     for name in names {
         if let Entry::Vacant(entry) = nodes.entry(name.node) {
-            let mut client = connect(broker, name.node)?;
+            let mut client = connect(broker, connector, name.node)?;
             entry.insert((copies_of(&mut client)?, client));
         }
         let copy = (name.node, select(&nodes[&name.node].0, *name)?);
@@ -189,11 +194,13 @@ fn delete_one(client: &mut Client, copy: &ListedCopy) -> Result<(), Failure> {
         .with_timeout_ms(ADMIN_TIMEOUT_MS);
     let (_, reply) = client.call(&request)?;
     let mut results = reply.topics.iter().flat_map(|topic| &topic.partitions);
-    results.try_for_each(|it| check(it.error_code, None, &shown(&copy.topic)))
+    results.try_for_each(|it| client.check(it.error_code, None, &shown(&copy.topic)))
 }
 
-fn connect(broker: &Broker, node: NodeId) -> Result<Client, Failure> {
-    Client::connect(&broker.bootstrap_server)?.connect_other(|_| node.broker_id())
+fn connect(broker: &Broker, connector: &Connector, node: NodeId) -> Result<Client, Failure> {
+    broker
+        .connect(connector)?
+        .connect_other(|_| node.broker_id())
 }
 
 /// Returns all copies of the client's node.

@@ -11,18 +11,15 @@ use serde_json::json;
 
 use super::CopyName;
 use crate::arguments::{Broker, Output};
-use crate::client::{Client, check, shown, text};
-use crate::cluster::Cluster;
-use crate::consume::fetch::whole_batches;
-use crate::produce::{Outgoing, send_records};
 use crate::{Failure, print_line};
 use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_client::consumer::whole_batches;
+use thalweg_client::{Client, Producer, ProducerConfig, ProducerRecord, requests, shown};
 use thalweg_shard::set_aside::{ListedCopy, encode_tag};
 use thalweg_wire::ErrorCode;
-use thalweg_wire::batch::{BatchHeader, Marker, NewRecord, Record, records};
+use thalweg_wire::batch::{BatchHeader, Marker, Record, records};
 use thalweg_wire::codes::SET_ASIDE;
-use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
-use thalweg_wire::messages::{BrokerId, FetchRequest, TopicName};
+use thalweg_wire::messages::FetchRequest;
 
 /// The bytes of one fetch, whose records are produced together.
 const FETCH_BYTES: i32 = 256 << 10;
@@ -57,54 +54,11 @@ struct Counts {
     undecided: usize,
 }
 
-/// A record on its way to the partition that it is restored to.
-struct Restored {
-    record: Record,
-    headers: Vec<(String, Option<Vec<u8>>)>,
-    partition: i32,
-}
-
-impl Restored {
-    fn of(record: Record, partition: i32) -> Self {
-        let header = |(key, value): &(Bytes, Option<Bytes>)| {
-            let key = String::from_utf8_lossy(key).into_owned();
-            (key, value.as_deref().map(<[u8]>::to_vec))
-        };
-        Self {
-            headers: record.headers.iter().map(header).collect(),
-            record,
-            partition,
-        }
-    }
-}
-
-impl Outgoing for Restored {
-    fn name(&self) -> String {
-        format!("the record at offset {}", self.record.offset)
-    }
-
-    fn record(&self, _now_ms: i64) -> NewRecord<'_> {
-        NewRecord {
-            timestamp: self.record.timestamp,
-            key: self.record.key.as_deref(),
-            value: self.record.value.as_deref(),
-            headers: &[],
-        }
-    }
-
-    fn headers(&self) -> &[(String, Option<Vec<u8>>)] {
-        &self.headers
-    }
-
-    fn partition(&self) -> Option<i32> {
-        Some(self.partition)
-    }
-}
-
 /// Restores a copy that the node of `client` has. Returns 1 if it has damaged records.
 pub fn run(
     client: &mut Client,
-    (name, copy): (CopyName, &ListedCopy),
+    name: CopyName,
+    copy: &ListedCopy,
     to: Option<&str>,
     broker: &Broker,
 ) -> Result<u8, Failure> {
@@ -114,8 +68,11 @@ pub fn run(
         )));
     }
     let topic = to.unwrap_or(&copy.topic);
-    let mut cluster = Cluster::connect(&broker.bootstrap_server, topic, false)?;
+    let cluster = broker.admin(client.connector()).leaders_of(topic)?;
     let partition = copy.partition as i32 % cluster.partitions().len().max(1) as i32;
+    let mut config = ProducerConfig::default();
+    config.record_noun = "the record at offset";
+    let mut producer = Producer::new(cluster, config);
     let mut markers = BTreeMap::new();
     let damaged = read(client, copy, |batches| {
         for (header, batch) in batches.iter().filter(|(header, _)| header.is_control()) {
@@ -127,9 +84,9 @@ pub fn run(
     let (outcomes, mut counts) = (Outcomes { markers, damaged }, Counts::default());
     let damaged = read(client, copy, |batches| {
         let records = select(batches, copy.start_offset, &outcomes, &mut counts)?;
-        let records = Vec::from_iter(records.into_iter().map(|it| Restored::of(it, partition)));
+        let records = Vec::from_iter(records.into_iter().map(|it| restored(it, partition)));
         if !records.is_empty() {
-            send_records(&mut cluster, &records)?;
+            producer.send(&records)?;
         }
         counts.restored += records.len();
         Ok(())
@@ -139,8 +96,20 @@ pub fn run(
         failure.message += &format!("; at least {restored} records were restored before that");
         failure
     })?;
-    report((name, topic, partition), &counts, damaged.len(), broker)?;
+    report(name, topic, partition, &counts, damaged.len(), broker)?;
     Ok(u8::from(!damaged.is_empty()))
+}
+
+fn restored(record: Record, partition: i32) -> ProducerRecord {
+    let (key, value) = (record.key.map(Vec::from), record.value.map(Vec::from));
+    let mut restored = ProducerRecord::new(record.offset as u64, key, value);
+    for (name, value) in record.headers {
+        let name = String::from_utf8_lossy(&name).into_owned();
+        restored.headers.push((name, value.map(Vec::from)));
+    }
+    restored.partition = Some(partition);
+    restored.timestamp_ms = Some(record.timestamp);
+    restored
 }
 
 /// Returns the records from `start` on that a `read_committed` consumer would get.
@@ -179,13 +148,13 @@ fn read(
     let (mut next, mut damaged) = (copy.start_offset, BTreeSet::new());
     while next < copy.end_offset {
         let (_, reply) = client.call(&fetch_request(copy, next))?;
-        check(reply.error_code, None, &shown(&copy.topic))?;
+        client.check(reply.error_code, None, &shown(&copy.topic))?;
         let data = reply.responses.iter().flat_map(|it| &it.partitions).next();
         let data = data.ok_or_else(|| Failure::failed("the node's response lacks the copy"))?;
         if data.error_code == ErrorCode::CorruptMessage.code() {
             damaged.insert(next);
         } else {
-            check(data.error_code, None, &shown(&copy.topic))?;
+            client.check(data.error_code, None, &shown(&copy.topic))?;
         }
         let batches = Vec::from_iter(whole_batches(data));
         each(&batches)?;
@@ -198,25 +167,17 @@ fn read(
 }
 
 fn fetch_request(copy: &ListedCopy, from: i64) -> FetchRequest {
-    let partition = FetchPartition::default()
-        .with_partition(copy.partition as i32)
-        .with_current_leader_epoch(-1)
-        .with_fetch_offset(from)
-        .with_partition_max_bytes(FETCH_BYTES)
-        .with_unknown_tagged_field(SET_ASIDE, encode_tag(&copy.address));
-    let topic = FetchTopic::default()
-        .with_topic(TopicName(text(&copy.topic)))
-        .with_topic_id(copy.topic_id)
-        .with_partitions(vec![partition]);
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_max_bytes(FETCH_BYTES)
-        .with_session_epoch(-1)
-        .with_topics(vec![topic])
+    let position = [(copy.partition as i32, from)];
+    let mut request = requests::fetch(&copy.topic, copy.topic_id, position, FETCH_BYTES);
+    let tags = &mut request.topics[0].partitions[0].unknown_tagged_fields;
+    tags.insert(SET_ASIDE, encode_tag(&copy.address));
+    request.with_max_bytes(FETCH_BYTES)
 }
 
 fn report(
-    (name, topic, partition): (CopyName, &str, i32),
+    name: CopyName,
+    topic: &str,
+    partition: i32,
     counts: &Counts,
     damaged: usize,
     broker: &Broker,

@@ -16,22 +16,16 @@ mod tests;
 
 use clap::Args;
 
-use thalweg_admin::ResourceKind;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::MetadataResponse;
 use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use thalweg_wire::messages::{
-    DescribeConfigsRequest, MetadataRequest, MetadataResponse, TopicName,
-};
 
 use super::arguments::{Broker, Output};
-use super::client::{Client, check, shown, text};
 use super::{Failure, hint, print_line};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
-use thalweg_client::compat::installed;
+use thalweg_client::{Client, Connector, metadata_request, shown};
 use thalweg_server::values::byte_count::parse_bytes;
 
 /// Flags of `cluster verify`.
@@ -54,8 +48,8 @@ fn parse_rate(text: &str) -> Result<u64, String> {
     }
 }
 
-pub fn run(options: &Verify) -> Result<u8, Failure> {
-    let mut client = Client::connect(&options.broker.bootstrap_server)?;
+pub fn run(options: &Verify, connector: &Connector) -> Result<u8, Failure> {
+    let mut client = options.broker.connect(connector)?;
     if options.topics.is_empty() {
         check_sees_all_topics(&mut client)?;
     }
@@ -64,7 +58,7 @@ pub fn run(options: &Verify) -> Result<u8, Failure> {
         servers: &options.broker.bootstrap_server,
         report: Report::new(client.node_numbers()),
         client,
-        nodes: Nodes::new(&metadata, options.rate),
+        nodes: Nodes::new(connector, &metadata, options.rate),
     };
     hint("Reading every replica; --rate sets how fast.");
     let ends = run.nodes.ends(&metadata.topics);
@@ -90,16 +84,13 @@ fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
     Err(Failure::usage(format!(
         "some topics may be hidden; name the topics with --topic, or get ACLs for the topic '*': \
          {}",
-        installed().missing_acl()
+        client.connector().missing_acl()
     )))
 }
 
 fn fetch_metadata(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
-    let named =
-        |name: &String| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
-    let request = MetadataRequest::default()
-        .with_topics((!topics.is_empty()).then(|| topics.iter().map(named).collect()))
-        .with_allow_auto_topic_creation(false);
+    let mut request = metadata_request(topics);
+    request.topics.take_if(|it| it.is_empty());
     Ok(client.call(&request)?.1)
 }
 
@@ -108,7 +99,7 @@ fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, 
     let mut metadata = fetch_metadata(client, topics)?;
     for topic in &mut metadata.topics {
         // Exit code 1 is reserved for replicas that differ.
-        let checked = check(topic.error_code, None, &shown(name_of(topic)));
+        let checked = client.check(topic.error_code, None, &shown(name_of(topic)));
         checked.map_err(|failure| {
             if failure.is_retriable() {
                 failure
@@ -190,7 +181,7 @@ impl Run<'_> {
 
     fn client(&mut self) -> Result<&mut Client, Failure> {
         if !self.client.is_open() {
-            self.client = Client::connect(self.servers)?;
+            self.client = self.client.connector().connect(self.servers)?;
         }
         Ok(&mut self.client)
     }
@@ -218,19 +209,16 @@ impl Run<'_> {
 
     /// True if `cleanup.policy` of the topic includes `compact`.
     fn is_compacted(&mut self, topic: &str) -> Result<bool, Failure> {
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(ResourceKind::Topic as i8)
-            .with_resource_name(text(topic))
-            .with_configuration_keys(Some(vec![text("cleanup.policy")]));
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let (_, response) = self.client()?.call(&request)?;
+        let client = self.client()?;
+        let results = client.topic_configs([topic].into_iter(), &["cleanup.policy"])?;
         let mut policies = Vec::new();
-        for result in &response.results {
-            let allowed = installed().check_allowed(result.error_code, topic);
+        for result in &results {
+            let allowed = client.connector().check_allowed(result.error_code, topic);
             allowed.map_err(|failure| Failure::usage(failure.message))?;
             // A topic that was deleted in the meantime is reported when it is read.
             if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
-                let checked = check(result.error_code, result.error_message.as_deref(), topic);
+                let checked =
+                    client.check(result.error_code, result.error_message.as_deref(), topic);
                 checked.map_err(|failure| Failure::try_again(failure.message))?;
             }
             policies.extend(result.configs.iter().filter_map(|it| it.value.as_ref()));

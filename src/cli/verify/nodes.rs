@@ -10,17 +10,13 @@ use kafka_protocol::protocol::Request;
 
 use super::compare::{Kind, Read};
 use super::name_of;
-use crate::client::{Client, address_of, text};
 use thalweg_base::NodeId;
-use thalweg_client::admin::partition_stats::list_offsets_request;
-use thalweg_client::compat::installed;
-use thalweg_client::{EARLIEST, LATEST};
+use thalweg_client::{Client, Connector, EARLIEST, LATEST, address_of, requests};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
-use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::MetadataResponse;
 use thalweg_wire::messages::fetch_response::PartitionData;
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{FetchRequest, MetadataResponse, TopicName};
 
 /// The newest version of Fetch that has the replica id as a plain field (KIP-903).
 const VERSION_MAX: i16 = 14;
@@ -56,6 +52,7 @@ impl Ends {
 /// Connections to the nodes, by broker id.
 #[derive(Debug)]
 pub struct Nodes {
+    connector: Connector,
     addresses: BTreeMap<i32, String>,
     clients: BTreeMap<i32, Client>,
     /// The error of each unreachable node. Such nodes are not retried, as each attempt may take
@@ -70,10 +67,11 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    pub fn new(metadata: &MetadataResponse, rate: u64) -> Self {
+    pub fn new(connector: &Connector, metadata: &MetadataResponse, rate: u64) -> Self {
         let brokers = metadata.brokers.iter();
         let addresses = brokers.map(|it| (it.node_id.0, address_of(it.host.as_str(), it.port)));
         Self {
+            connector: connector.clone(),
             addresses: addresses.collect(),
             clients: BTreeMap::new(),
             unreachable: BTreeMap::new(),
@@ -152,7 +150,7 @@ impl Nodes {
                         .to_owned()
                 }
                 Some(ErrorCode::TopicAuthorizationFailed) => {
-                    return Read::Stopped(Kind::Unavailable(installed().missing_acl()));
+                    return Read::Stopped(Kind::Unavailable(self.connector.missing_acl()));
                 }
                 Some(code) => format!("the node answers {code}"),
                 None => format!("the node answers with error {}", data.error_code),
@@ -172,20 +170,9 @@ impl Nodes {
     ) -> Result<PartitionData, String> {
         // At a low rate, a tenth of a second's worth at a time.
         let bytes_max = (self.rate / 10).clamp(1, FETCH_BYTES_MAX) as i32;
-        let partition = FetchPartition::default()
-            .with_partition(index)
-            .with_current_leader_epoch(-1)
-            .with_fetch_offset(from)
-            .with_partition_max_bytes(bytes_max);
-        let topic = FetchTopic::default()
-            .with_topic(TopicName(text(name_of(topic))))
-            .with_topic_id(topic.topic_id)
-            .with_partitions(vec![partition]);
-        let request = FetchRequest::default()
+        let request = requests::fetch(name_of(topic), topic.topic_id, [(index, from)], bytes_max)
             .with_replica_id(DEBUGGING_REPLICA_ID.into())
-            .with_max_bytes(bytes_max)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic]);
+            .with_max_bytes(bytes_max);
         std::thread::sleep(self.next_fetch.saturating_duration_since(Instant::now()));
         let sent = Instant::now();
         let topics = self.call(node, &request)?.responses.into_iter();
@@ -209,9 +196,8 @@ impl Nodes {
         partitions: &[(&str, i32)],
         timestamp: i64,
     ) -> Vec<(String, i32, i64)> {
-        let named = partitions.iter().map(|it| (TopicName(text(it.0)), it.1));
-        let request = list_offsets_request(&named.collect::<Vec<_>>(), timestamp)
-            .with_replica_id(DEBUGGING_REPLICA_ID.into());
+        let wanted = partitions.iter().map(|it| (it.0, it.1, timestamp));
+        let request = requests::list_offsets(wanted).with_replica_id(DEBUGGING_REPLICA_ID.into());
         let mut found = Vec::new();
         for topic in self
             .call(node, &request)
@@ -246,7 +232,8 @@ impl Nodes {
         let first = || NodeId::named_by(node).and_then(|it| self.addresses.get(&it.broker_id()));
         let address = self.addresses.get(&node).or_else(first);
         let address = address.ok_or("the node is missing from the cluster")?;
-        Client::connect_advertised(address).map_err(|failure| cause(&failure.message))
+        let client = self.connector.connect_advertised(address);
+        client.map_err(|failure| cause(&failure.message))
     }
 }
 

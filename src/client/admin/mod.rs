@@ -61,7 +61,8 @@ impl Admin {
         Cluster::open(&self.connector, &self.servers, topic, false)
     }
 
-    fn coordinator(&self, kind: KeyType, key: &str) -> Result<Coordinator, Failure> {
+    /// Connects to the coordinator of a group or a transactional id.
+    pub fn coordinator(&self, kind: KeyType, key: &str) -> Result<Coordinator, Failure> {
         Coordinator::open(&self.connector, &self.servers, kind, key)
     }
 

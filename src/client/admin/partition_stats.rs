@@ -8,14 +8,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Partition, by_topic};
-use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, address_of};
+use crate::{Client, Connector, EARLIEST, LATEST, NEWEST, address_of, requests};
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
-use thalweg_wire::messages::{
-    BrokerId, DescribeLogDirsRequest, ListOffsetsRequest, MetadataResponse,
-};
+use thalweg_wire::messages::{BrokerId, DescribeLogDirsRequest, MetadataResponse};
 
 /// A frozen node accepts connections and stays in the metadata until it is fenced, so a new
 /// connection gets only this long, plus twice the time that the command has taken so far.
@@ -128,26 +125,9 @@ pub(super) fn by_leader(metadata: &MetadataResponse) -> BTreeMap<String, Vec<Par
     led
 }
 
-/// Builds a ListOffsets request for `timestamp`. The partitions of a topic must be adjacent.
-pub fn list_offsets_request(partitions: &[Partition], timestamp: i64) -> ListOffsetsRequest {
-    let partition = |index| {
-        ListOffsetsPartition::default()
-            .with_partition_index(index)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(timestamp)
-    };
-    let topics = by_topic(partitions).map(|(name, indexes)| {
-        ListOffsetsTopic::default()
-            .with_name(name)
-            .with_partitions(indexes.into_iter().map(partition).collect())
-    });
-    ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_topics(topics.collect())
-}
-
 fn list_offsets(client: &mut Client, partitions: &[Partition], timestamp: i64) -> Figures {
-    let request = list_offsets_request(partitions, timestamp);
+    let request =
+        requests::list_offsets(partitions.iter().map(|it| (it.0.as_str(), it.1, timestamp)));
     let mut offsets = Figures::new();
     let response = try_call(client, &request, NEWEST).unwrap_or_default();
     for topic in response.topics {

@@ -10,12 +10,9 @@ use bytes::Bytes;
 
 use super::page::{Entry, Page};
 use crate::Failure;
-use crate::arguments::IsolationLevel;
-use crate::client::check;
-use crate::cluster::{Cluster, Round};
-use crate::consume::aborted::Aborted;
-use crate::consume::fetch::{fetch_request, whole_batches};
-use crate::group::offsets::{EARLIEST, LATEST, OffsetLookup};
+use thalweg_client::consumer::{Aborted, whole_batches};
+use thalweg_client::offsets::{IsolationLevel, OffsetLookup};
+use thalweg_client::{Cluster, EARLIEST, LATEST, Round, requests};
 use thalweg_server::machine::memory::decompressed_bytes_max;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BatchError, Record, records};
@@ -169,13 +166,16 @@ impl Scanner {
     ) -> Result<Option<FetchResponse>, Failure> {
         let share = (FETCH_BYTES / ranges.len()).clamp(PARTITION_BYTES_MIN, PARTITION_BYTES_MAX);
         let positions = partitions.iter().map(|it| (*it, ranges[it].start));
-        let request = fetch_request(&self.cluster, positions, share as i32)
+        let (topic, topic_id) = (&self.cluster.topic, self.cluster.topic_id);
+        let request = requests::fetch(topic, topic_id, positions, share as i32)
+            .with_min_bytes(1)
             .with_max_bytes(FETCH_BYTES as i32)
             .with_max_wait_ms(FETCH_WAIT_MS)
             .with_isolation_level(self.isolation as i8);
         let reply = self.cluster.client(leader).and_then(|it| it.call(&request));
-        let topic = &self.cluster.topic;
-        let reply = reply.and_then(|(_, it)| check(it.error_code, None, topic).map(|()| it));
+        let (connector, topic) = (self.cluster.connector(), &self.cluster.topic);
+        let reply =
+            reply.and_then(|(_, it)| connector.check(it.error_code, None, topic).map(|()| it));
         let reply = Round::default().note(reply)?;
         if reply.is_none() {
             self.mark_leaderless(partitions.iter().copied());
@@ -237,7 +237,7 @@ impl Scanner {
             return Ok(());
         }
         let what = format!("{} at offset {}", self.cluster.topic, range.start);
-        match check(code, None, &what) {
+        match self.cluster.connector().check(code, None, &what) {
             Err(failure) if is_out_of_range || error.is_some_and(ErrorCode::is_retriable) => {
                 self.unavailable.insert(partition, failure.message);
                 Ok(())

@@ -5,8 +5,7 @@ use super::page::{Keep, Page};
 use super::query::{Query, Start};
 use super::scanner::{Ranges, Scanner, Sink};
 use crate::Failure;
-use crate::cluster::Cluster;
-use thalweg_client::{EARLIEST, LATEST};
+use thalweg_client::{Cluster, EARLIEST, LATEST};
 use thalweg_console::api::ApiError;
 
 /// Each attempt of `keep_newest` reads this many times as many offsets as the one before.

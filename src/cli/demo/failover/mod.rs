@@ -1,15 +1,12 @@
 //! `thalweg demo --nodes 3`: kills the broker that leads the most partitions under load, then
 //! verifies every acknowledged record.
 //!
-//! `nodes` starts the brokers, `route` finds a partition's leader, `producer` writes numbered
-//! records, `reader` reads them back into a `tally`, and `pace` computes gaps and throughput. Start
-//! reading at `run`.
+//! `nodes` starts the brokers, `clients` writes numbered records and reads them back into a
+//! `tally`, and `pace` computes gaps and throughput. Start reading at `run`.
 
+mod clients;
 mod nodes;
 mod pace;
-mod producer;
-mod reader;
-mod route;
 mod tally;
 
 use std::path::Path;
@@ -19,9 +16,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::arguments::{Broker, Demo, Output, Topic};
-use crate::retry::RetryPolicy;
 use crate::{Failure, hint, print_line, program, topic};
 use thalweg_base::ByteCount;
+use thalweg_client::{Connector, RetryPolicy};
 use thalweg_runtime::probe;
 use thalweg_runtime::real::Stopper;
 
@@ -29,7 +26,6 @@ use super::report::Report;
 use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free, showcase};
 use nodes::{Nodes, StartedNode};
 use pace::{Ack, Pace};
-use producer::Producer;
 use tally::Verdict;
 
 const TOPIC: &str = "survivor";
@@ -101,7 +97,7 @@ fn run_scenario(
     let (acks, killed) = load(&servers, nodes, &mut started, length, printer)?;
     describe(&broker, printer)?;
     printer.print("\nReading back what was written.\n")?;
-    let verdict = reader::read_back(&servers, &acks)?;
+    let verdict = clients::read_back(&servers, &acks)?;
     let pace = Pace::new(&acks, killed);
     let report = report(&pace, &verdict);
     match options.output {
@@ -160,7 +156,7 @@ fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result
     // Right after the last broker registers, the replica sets may not exist yet, and topic creation
     // fails with a non-retriable error. Retry anyway.
     let mut retry = RetryPolicy::new(CREATION_TIMEOUT);
-    while let Err(failure) = crate::compat::topic::run(&create) {
+    while let Err(failure) = topic::run(&create, &Connector::plaintext()) {
         retry.wait(failure)?;
     }
     nodes::await_replicas(servers)?;
@@ -170,7 +166,7 @@ fn create_topic(servers: &[String], broker: &Broker, printer: Printer) -> Result
 /// Prints each partition's leader and ISR.
 fn describe(broker: &Broker, printer: Printer) -> Result<(), Failure> {
     printer.print(&format!("\n$ thalweg topic describe {TOPIC}\n"))?;
-    topic::describe_partitions(TOPIC, broker, &thalweg_client::Connector::plaintext())
+    topic::describe_partitions(TOPIC, broker, &Connector::plaintext())
 }
 
 type Acks = Vec<Vec<Ack>>;
@@ -189,7 +185,7 @@ fn load(
     let producers = (0..PARTITIONS).map(|partition| {
         let (servers, is_over) = (servers.to_vec(), is_over.clone());
         thread::spawn(move || {
-            let written = Producer::new(servers, partition).and_then(|it| it.run(&is_over));
+            let written = clients::write(&servers, partition, &is_over);
             if written.is_err() {
                 is_over.store(true, Ordering::Relaxed);
             }

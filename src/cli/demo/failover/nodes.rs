@@ -6,11 +6,9 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::Failure;
-use crate::client::Client;
 use crate::demo::Printer;
 use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
-use crate::retry::with_retries;
-use thalweg_client::{Leaders, metadata_request};
+use thalweg_client::{Connector, Leaders, RetryPolicy};
 use thalweg_runtime::probe;
 use thalweg_wire::messages::MetadataResponse;
 
@@ -152,16 +150,16 @@ impl StartedNode {
 }
 
 /// Fetches the metadata of the brokers and the demo topic.
-pub fn fetch_metadata(client: &mut Client) -> Result<MetadataResponse, Failure> {
-    let request = metadata_request([TOPIC]);
-    client.call(&request).map(|(_, reply)| reply)
+fn fetch_metadata(servers: &str) -> Result<MetadataResponse, Failure> {
+    let mut client = Connector::plaintext().connect(servers)?;
+    client.metadata(Some(TOPIC))
 }
 
 /// Waits until every broker's metadata lists all brokers.
 pub fn await_all(servers: &[String]) -> Result<(), Failure> {
     for server in servers {
-        with_retries(|| {
-            let metadata = fetch_metadata(&mut Client::connect(server)?)?.brokers.len();
+        RetryPolicy::default().run(|| {
+            let metadata = fetch_metadata(server)?.brokers.len();
             if metadata == servers.len() {
                 Ok(())
             } else {
@@ -177,8 +175,8 @@ pub fn await_all(servers: &[String]) -> Result<(), Failure> {
 
 /// Waits until every broker is in the ISR of every partition.
 pub fn await_replicas(servers: &[String]) -> Result<(), Failure> {
-    with_retries(|| {
-        let metadata = fetch_metadata(&mut Client::connect(&servers.join(","))?)?;
+    RetryPolicy::default().run(|| {
+        let metadata = fetch_metadata(&servers.join(","))?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let mut whole = partitions.filter(|one| one.isr_nodes.len() == servers.len());
         if whole.by_ref().count() == super::PARTITIONS as usize {
@@ -199,7 +197,7 @@ pub struct BusiestLeader {
 
 /// Returns the broker that leads the most partitions. Ties go to the controller, the worst case.
 pub fn busiest_leader(servers: &[String]) -> Result<BusiestLeader, Failure> {
-    let metadata = fetch_metadata(&mut Client::connect(&servers.join(","))?)?;
+    let metadata = fetch_metadata(&servers.join(","))?;
     let leaders = Leaders::of_topic(&metadata);
     let all: Vec<i32> = leaders.partitions.keys().copied().collect();
     let led = leaders.by_leader(&all);

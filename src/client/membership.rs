@@ -1,19 +1,19 @@
-//! A consumer group member for `consume --group`, using the classic protocol.
+//! A consumer's membership in a group, which sends the requests of `member`.
 //!
 //! It subscribes to one topic and heartbeats in the background (`heartbeat`, KIP-62). As group
 //! leader it assigns the topics of all members (`assignor`).
 
+mod assignor;
+mod heartbeat;
+
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::assignor::{Partitions, by_range, partitions_of};
-use super::heartbeat::HeartbeatThread;
-use super::offsets;
-use super::shutdown::ShutdownHook;
-use crate::Failure;
-use crate::cluster::METADATA_AGE_MAX;
-use crate::coordinator::Coordinator;
-use thalweg_client::member::{ByMember, GroupMember, MemberStatus};
+use crate::member::{self, ByMember, GroupMember, MemberStatus};
+use crate::{Coordinator, Failure, METADATA_AGE_MAX, lock};
+use assignor::{Partitions, by_range, partitions_of};
+use heartbeat::HeartbeatThread;
 use thalweg_wire::WireError;
 use thalweg_wire::membership::{assignment, partitions_in, subscription, topics_in};
 
@@ -21,51 +21,45 @@ const REBALANCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of consecutive join attempts that end in another rebalance.
 const JOINS_MAX: u32 = 100;
 
-/// A member that has joined a consumer group.
-pub struct Member {
+/// A member of a consumer group. The caller joins again whenever the status is `Rebalance`.
+#[derive(Debug)]
+pub struct Membership {
     coordinator: Coordinator,
     topic: String,
     member: GroupMember,
-    /// The partitions assigned to this member.
-    pub partitions: Vec<i32>,
+    /// A copy of `member` as of its latest JoinGroup, with which any thread can leave.
+    joined: Arc<Mutex<GroupMember>>,
     /// The heartbeat thread; `None` while joining.
     heartbeat: Option<HeartbeatThread>,
     /// The partitions that this member distributed as group leader; empty if it is not the leader.
     assigned: Partitions,
     /// When the partition counts were last checked for changes.
     refreshed_at: Instant,
-    shutdown: ShutdownHook,
 }
 
-impl Member {
-    /// Joins `group`, subscribing to `topic`. `servers` is a comma-separated broker list. From then
-    /// on, a signal leaves the group before the process exits.
-    pub fn join(servers: &str, group: &str, topic: &str) -> Result<Self, Failure> {
-        let coordinator = Coordinator::connect(servers, group)?;
-        let mut member = Self {
-            shutdown: ShutdownHook::start(coordinator.another())?,
+impl Membership {
+    /// Creates a member that subscribes to `topic`, and has not joined yet.
+    pub fn new(coordinator: Coordinator, topic: &str) -> Self {
+        Self {
             coordinator,
             topic: topic.to_owned(),
             member: GroupMember::nobody(),
-            partitions: Vec::new(),
+            joined: Arc::new(Mutex::new(GroupMember::nobody())),
             heartbeat: None,
             assigned: Partitions::new(),
             refreshed_at: Instant::now(),
-        };
-        member.rejoin()?;
-        Ok(member)
+        }
     }
 
-    /// Joins the next generation and restarts the heartbeats.
-    pub fn rejoin(&mut self) -> Result<(), Failure> {
+    /// Joins the next generation and restarts the heartbeats. Returns the assigned partitions.
+    pub fn join(&mut self) -> Result<Vec<i32>, Failure> {
         self.heartbeat = None;
         let mut was_unavailable = false;
         for _ in 0..JOINS_MAX {
             if let Some(partitions) = self.join_once()? {
-                self.partitions = partitions;
                 let coordinator = self.coordinator.another();
                 self.heartbeat = Some(HeartbeatThread::start(coordinator, self.member.clone()));
-                return Ok(());
+                return Ok(partitions);
             }
             was_unavailable = self.coordinator.take_unavailable();
         }
@@ -84,7 +78,7 @@ impl Member {
         let joined = self
             .member
             .join(&mut self.coordinator, topics, REBALANCE_TIMEOUT)?;
-        self.shutdown.set_member(&self.member);
+        lock(&self.joined).clone_from(&self.member);
         let Some(subscriptions) = joined else {
             return Ok(None);
         };
@@ -130,7 +124,7 @@ impl Member {
     }
 
     /// Returns whether the member must rejoin, because of a heartbeat response or new partitions.
-    pub fn standing(&mut self) -> Result<MemberStatus, Failure> {
+    pub fn status(&mut self) -> Result<MemberStatus, Failure> {
         let heartbeat = self.heartbeat.as_ref();
         let ended = heartbeat.and_then(|heartbeat| heartbeat.ended.try_recv().ok());
         if let Some(member) = ended.transpose()? {
@@ -147,29 +141,36 @@ impl Member {
 
     /// Returns the group's committed offsets for the subscribed topic, by partition.
     pub fn committed(&mut self) -> Result<BTreeMap<i32, i64>, Failure> {
-        let all = offsets::committed(&mut self.coordinator)?.into_iter();
+        let all = member::committed(&mut self.coordinator, None)?.into_iter();
         let of_topic = all.filter(|((topic, _), _)| *topic == self.topic);
         Ok(of_topic
             .map(|((_, number), offset)| (number, offset))
             .collect())
     }
 
+    /// Commits `offsets`, by partition. If the status is `Rebalance`, they were not stored.
     pub fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<MemberStatus, Failure> {
         let named = |(partition, offset): (&i32, &i64)| ((self.topic.clone(), *partition), *offset);
         let offsets = offsets.iter().map(named);
         self.member.commit(&mut self.coordinator, offsets)
     }
 
-    /// Returns true if a signal has requested shutdown.
-    pub fn is_to_end(&self) -> bool {
-        self.shutdown.is_requested()
+    /// Leaves the group to trigger an immediate rebalance. If that fails, the session expires.
+    pub fn leave(mut self) {
+        leave(&self.joined, &mut self.coordinator);
     }
 
-    /// Leaves the group to trigger an immediate rebalance, then exits if a signal was received.
-    pub fn leave(mut self) {
-        self.shutdown.leave(&mut self.coordinator);
-        self.shutdown.end_by_signal();
+    /// Returns a function with which another thread can `leave` while this one is blocked.
+    pub fn leave_handle(&self) -> impl FnOnce() + Send + use<> {
+        let (joined, mut coordinator) = (self.joined.clone(), self.coordinator.another());
+        move || leave(&joined, &mut coordinator)
     }
+}
+
+fn leave(joined: &Mutex<GroupMember>, coordinator: &mut Coordinator) {
+    // Release the lock, since the response may be slow.
+    let mut member = lock(joined).clone();
+    member.leave(coordinator);
 }
 
 fn encode_failure(error: WireError) -> Failure {

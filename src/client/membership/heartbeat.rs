@@ -4,9 +4,8 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use crate::Failure;
-use crate::coordinator::Coordinator;
-use thalweg_client::member::{GroupMember, MemberStatus};
+use crate::member::{GroupMember, MemberStatus};
+use crate::{Coordinator, Failure};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 

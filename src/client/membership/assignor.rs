@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::Failure;
-use crate::client::NEWEST;
-use crate::coordinator::Coordinator;
-use thalweg_client::metadata_request;
+use crate::{Coordinator, Failure, NEWEST, metadata_request};
 use thalweg_wire::membership::ranges;
 
 /// The partitions of each topic; empty for a topic that does not exist.

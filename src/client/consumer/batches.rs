@@ -1,5 +1,5 @@
-//! Filters out batches of aborted transactions. A Fetch response includes them, along with the
-//! first offset of each aborted transaction; the client must skip them.
+//! The batches of a Fetch response. It includes those of aborted transactions, along with the first
+//! offset of each such transaction; the client must skip them.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,16 @@ use bytes::Bytes;
 
 use thalweg_wire::batch::{BatchHeader, Marker};
 use thalweg_wire::messages::fetch_response::{AbortedTransaction, PartitionData};
+
+/// Returns a partition's batches, without a last one that the byte limit has cut.
+pub fn whole_batches(data: &PartitionData) -> impl Iterator<Item = (BatchHeader, Bytes)> {
+    let mut bytes = data.records.clone().unwrap_or_default();
+    std::iter::from_fn(move || {
+        let header = BatchHeader::parse(&bytes).ok()?;
+        let size = header.size().filter(|size| *size <= bytes.len())?;
+        Some((header, bytes.split_to(size)))
+    })
+}
 
 /// Tracks a partition's aborted transactions while its batches are read in order.
 #[derive(Debug)]

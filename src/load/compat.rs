@@ -1,0 +1,36 @@
+//! The released entry points, which pass the process-wide identity to those that take one.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::admin::Admin;
+use super::{LoadError, Observer, Outcome, Plan, WindowScope, run_as};
+use thalweg_client::compat::installed;
+
+/// Runs `plan` with the installed `ClientSecurity`, and verifies the records. An error means that
+/// the run produced no outcome.
+pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, LoadError> {
+    run_with_scope(plan, WindowScope::Leader, observer)
+}
+
+/// Runs `plan` with the given window scope. With `WindowScope::Producer`, a broker gets the same
+/// load however many broker ids it lists.
+pub fn run_with_scope(
+    plan: &Plan,
+    scope: WindowScope,
+    observer: &mut dyn Observer,
+) -> Result<Outcome, LoadError> {
+    run_as(plan, scope, &installed(), observer)
+}
+
+impl Admin {
+    /// Connects with the installed `ClientSecurity`.
+    pub fn connect(address: SocketAddr) -> Result<Self, LoadError> {
+        Self::connect_as(address, &installed())
+    }
+
+    /// Connects like `connect`, with `timeout` for the connection and for each response.
+    pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<Self, LoadError> {
+        Self::open(address, &installed(), timeout)
+    }
+}
