@@ -5,6 +5,8 @@
 
 #[path = "tidy/blocking.rs"]
 mod blocking;
+#[path = "tidy/identity.rs"]
+mod identity;
 #[path = "tidy/internals.rs"]
 mod internals;
 #[path = "tidy/manual.rs"]

@@ -1,3 +1,5 @@
+mod identities;
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
