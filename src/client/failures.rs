@@ -10,7 +10,7 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::awaited::Awaited;
 
 impl Connector {
-    /// Converts a non-zero error code into a failure with its name, the broker's message and a hint.
+    /// Turns a non-zero error code into a failure with its name, the broker's message and a hint.
     pub fn check(&self, code: i16, message: Option<&str>, what: &str) -> Result<(), Failure> {
         match code {
             0 => Ok(()),

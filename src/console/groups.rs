@@ -140,39 +140,22 @@ impl Groups {
             if self.labels.contains(name) {
                 let labels = label("group", name);
                 statuses.push((with_status(&labels, group.status), 1));
-                rows.push((labels, u64::from(group.members), *rebalances));
+                rows.push((labels, (u64::from(group.members), *rebalances)));
             } else {
                 overflow_members += u64::from(group.members);
                 *overflow.entry(group.status).or_insert(0_u64) += 1;
             }
         }
         if !overflow.is_empty() || self.overflow_rebalances > 0 {
-            rows.push((
-                OVERFLOW.to_owned(),
-                overflow_members,
-                self.overflow_rebalances,
-            ));
+            let counts = (overflow_members, self.overflow_rebalances);
+            rows.push((OVERFLOW.to_owned(), counts));
         }
-        statuses.extend(
-            overflow
-                .iter()
-                .map(|(it, count)| (with_status(OVERFLOW, *it), *count)),
-        );
-        add_samples(
-            out,
-            &MEMBERS,
-            rows.iter().map(|(labels, it, _)| (labels, it)),
-        );
-        add_samples(
-            out,
-            &REBALANCES,
-            rows.iter().map(|(labels, _, it)| (labels, it)),
-        );
-        add_samples(
-            out,
-            &STATUS,
-            statuses.iter().map(|(labels, it)| (labels, it)),
-        );
+        for (status, count) in overflow {
+            statuses.push((with_status(OVERFLOW, status), count));
+        }
+        add_samples(out, &MEMBERS, &rows, |(members, _)| Some(*members));
+        add_samples(out, &REBALANCES, &rows, |(_, rebalances)| Some(*rebalances));
+        add_samples(out, &STATUS, &statuses, |count| Some(*count));
     }
 
     /// Renders the lags. The overflow has the largest lag in seconds, so that alerts still fire.
@@ -184,7 +167,7 @@ impl Groups {
                 let seconds = lag_seconds(lag.records, lag.oldest, lag.measured_at.unwrap_or(now));
                 if self.lag_labels.contains(&(name.clone(), lag.topic.clone())) {
                     let labels = format!("{},{}", label("group", name), label("topic", &lag.topic));
-                    rows.push((labels, lag.records, seconds));
+                    rows.push((labels, (lag.records, seconds)));
                 } else {
                     let (records, largest) = overflow.unwrap_or((0, None));
                     let largest = seconds.into_iter().chain(largest).reduce(f64::max);
@@ -192,16 +175,9 @@ impl Groups {
                 }
             }
         }
-        rows.extend(overflow.map(|(records, seconds)| (OVERFLOW.to_owned(), records, seconds)));
-        add_samples(
-            out,
-            &LAG_RECORDS,
-            rows.iter().map(|(labels, it, _)| (labels, it)),
-        );
-        let known = rows
-            .iter()
-            .filter_map(|(labels, _, seconds)| Some((labels, (*seconds)?)));
-        add_samples(out, &LAG_SECONDS, known);
+        rows.extend(overflow.map(|lag| (OVERFLOW.to_owned(), lag)));
+        add_samples(out, &LAG_RECORDS, &rows, |(records, _)| Some(*records));
+        add_samples(out, &LAG_SECONDS, &rows, |(_, seconds)| *seconds);
     }
 }
 

@@ -41,15 +41,19 @@ pub(super) fn add_header(out: &mut String, metric: &Metric) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
-/// Appends a metric's header and its samples, each with its labels.
-pub(super) fn add_samples<'a>(
+/// Appends a metric's header, and a sample for each row that has a `value`. A row starts with its
+/// labels.
+pub(super) fn add_samples<T, V: Display>(
     out: &mut String,
     metric: &Metric,
-    samples: impl Iterator<Item = (&'a String, impl Display)>,
+    rows: &[(String, T)],
+    value: impl Fn(&T) -> Option<V>,
 ) {
     add_header(out, metric);
-    for (labels, value) in samples {
-        let _ = writeln!(out, "{}{{{labels}}} {value}", metric.name);
+    for (labels, row) in rows {
+        if let Some(value) = value(row) {
+            let _ = writeln!(out, "{}{{{labels}}} {value}", metric.name);
+        }
     }
 }
 

@@ -135,28 +135,18 @@ impl Topics {
         let mut overflow_bytes = None;
         for (name, topic) in &self.topics {
             if self.labels.contains(name) {
-                rows.push((label("topic", name), topic.counts, topic.stored_bytes()));
+                rows.push((label("topic", name), (topic.counts, topic.stored_bytes())));
             } else {
                 *overflow_bytes.get_or_insert(0) += topic.stored_bytes();
             }
         }
         if overflow_bytes.is_some() || self.overflow != TopicCounts::default() {
-            rows.push((
-                OVERFLOW.to_owned(),
-                self.overflow,
-                overflow_bytes.unwrap_or(0),
-            ));
+            let bytes = overflow_bytes.unwrap_or(0);
+            rows.push((OVERFLOW.to_owned(), (self.overflow, bytes)));
         }
         for (metric, value) in &COUNTERS {
-            let samples = rows
-                .iter()
-                .map(|(labels, counts, _)| (labels, value(counts)));
-            add_samples(out, metric, samples);
+            add_samples(out, metric, &rows, |(counts, _)| Some(value(counts)));
         }
-        add_samples(
-            out,
-            &STORED,
-            rows.iter().map(|(labels, _, bytes)| (labels, bytes)),
-        );
+        add_samples(out, &STORED, &rows, |(_, bytes)| Some(*bytes));
     }
 }

@@ -70,8 +70,8 @@ impl Admin {
         self.connector.check(code, message, what)
     }
 
-    /// Sends `request` to the bootstrap server at `max_version` or lower. Resends it to the controller
-    /// if `code_of` returns `NOT_CONTROLLER`, as in ZooKeeper-based clusters.
+    /// Sends `request` to the bootstrap server at `max_version` or lower. Resends it to the
+    /// controller if `code_of` returns `NOT_CONTROLLER`, as in ZooKeeper-based clusters.
     fn call_controller<R: Request>(
         &self,
 

@@ -62,7 +62,7 @@ impl Admin {
     /// Returns a group's members, and its position in each partition.
     pub fn describe_group(&self, group: &str) -> Result<(GroupDescription, Positions), Failure> {
         let mut coordinator = self.coordinator(KeyType::Group, group)?;
-        let found = describe_any(&mut coordinator, group)?;
+        let found = describe_any(&mut coordinator)?;
         let mut positions = if found.is_shared {
             shares::positions(&mut coordinator)?
         } else {
@@ -121,19 +121,19 @@ pub fn topics_of<'a>(partitions: impl Iterator<Item = &'a PartitionOf>) -> Vec<&
 
 /// Describes a group, trying each type: classic, consumer (KIP-848), streams (KIP-1071) and share
 /// (KIP-932).
-fn describe_any(coordinator: &mut Coordinator, group: &str) -> Result<GroupDescription, Failure> {
+fn describe_any(coordinator: &mut Coordinator) -> Result<GroupDescription, Failure> {
     for kind in [classic, consumer, streams::described, shares::described] {
-        if let Some(found) = kind(coordinator, group)? {
+        if let Some(found) = kind(coordinator)? {
             return Ok(found);
         }
     }
-    Err(unknown(group))
+    Err(Failure::failed(format!(
+        "there is no group {}; 'thalweg group list' shows the existing groups",
+        shown(&coordinator.group_id())
+    )))
 }
 
-fn classic(
-    coordinator: &mut Coordinator,
-    group: &str,
-) -> Result<Option<GroupDescription>, Failure> {
+fn classic(coordinator: &mut Coordinator) -> Result<Option<GroupDescription>, Failure> {
     let request = DescribeGroupsRequest::default().with_groups(vec![coordinator.group_id()]);
     let reply = coordinator.call(&request, NEWEST, |reply| {
         reply.groups.first().map_or(0, |group| group.error_code)
@@ -145,7 +145,7 @@ fn classic(
         return Ok(None);
     };
     let message = found.error_message.as_deref();
-    coordinator.check(found.error_code, message, &shown(group))?;
+    coordinator.check(found.error_code, message, &shown(&coordinator.group_id()))?;
     Ok(Some(GroupDescription {
         kind: "classic",
         state: found.group_state.to_string(),
@@ -155,19 +155,13 @@ fn classic(
     }))
 }
 
-fn consumer(
-    coordinator: &mut Coordinator,
-    group: &str,
-) -> Result<Option<GroupDescription>, Failure> {
+fn consumer(coordinator: &mut Coordinator) -> Result<Option<GroupDescription>, Failure> {
     let request =
         ConsumerGroupDescribeRequest::default().with_group_ids(vec![coordinator.group_id()]);
-    let found = find(
-        coordinator,
-        group,
-        &request,
-        |reply| &reply.groups,
-        |it| (it.error_code, it.error_message.as_deref()),
-    )?;
+    let found = find(coordinator, &request, |reply| {
+        let found = reply.groups.first()?;
+        Some((found, found.error_code, found.error_message.as_deref()))
+    })?;
     Ok(found.map(|found| GroupDescription {
         kind: "consumer",
         state: found.group_state.to_string(),
@@ -189,28 +183,23 @@ fn consumer(
 }
 
 /// Sends a describe request for a non-classic group. Returns `None` if no such group exists.
+/// `group_of` returns the group in a response, with its error code and message.
 fn find<R: Request, G: Clone>(
     coordinator: &mut Coordinator,
-    group: &str,
     request: &R,
-    groups: fn(&R::Response) -> &Vec<G>,
-    error: fn(&G) -> (i16, Option<&str>),
+    group_of: impl Fn(&R::Response) -> Option<(&G, i16, Option<&str>)>,
 ) -> Result<Option<G>, Failure> {
     // A broker that does not support the API has no groups of that type.
     if !coordinator.supports::<R>()? {
         return Ok(None);
     }
-    let reply = coordinator.call(request, NEWEST, |reply| {
-        groups(reply).first().map_or(0, |found| error(found).0)
-    })?;
-    let found = groups(&reply).first().cloned();
+    let reply = coordinator.call(request, NEWEST, |it| group_of(it).map_or(0, |it| it.1))?;
     let absent = ErrorCode::GroupIdNotFound.code();
-    let Some(found) = found.filter(|found| error(found).0 != absent) else {
+    let Some((found, code, message)) = group_of(&reply).filter(|it| it.1 != absent) else {
         return Ok(None);
     };
-    let (code, message) = error(&found);
-    coordinator.check(code, message, &shown(group))?;
-    Ok(Some(found))
+    coordinator.check(code, message, &shown(&coordinator.group_id()))?;
+    Ok(Some(found.clone()))
 }
 
 /// Flattens a per-topic assignment into topic-partition pairs.
@@ -220,13 +209,6 @@ fn flatten<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> V
         numbers.map(move |number| (name.0.to_string(), *number))
     });
     partitions.collect()
-}
-
-fn unknown(group: &str) -> Failure {
-    Failure::failed(format!(
-        "there is no group {}; 'thalweg group list' shows the existing groups",
-        shown(group)
-    ))
 }
 
 fn classic_member(member: &DescribedGroupMember) -> Member {

@@ -50,7 +50,7 @@ impl Admin {
         let named = (reset.topic != ALL_TOPICS).then(|| reset.parse_topic());
         let named = named.transpose()?;
         let mut coordinator = self.coordinator(KeyType::Group, reset.group)?;
-        let is_shared = shares::described(&mut coordinator, reset.group)?.is_some();
+        let is_shared = shares::described(&mut coordinator)?.is_some();
         let current = if is_shared {
             let positions = shares::positions(&mut coordinator)?.into_iter();
             let starts = positions.filter_map(|(at, position)| Some((at, position.offset?)));

@@ -12,16 +12,12 @@ use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe, La
 /// Describes a share group, or returns `None` if there is none of that name.
 pub(super) fn described(
     coordinator: &mut Coordinator,
-    group: &str,
 ) -> Result<Option<GroupDescription>, Failure> {
     let request = ShareGroupDescribeRequest::default().with_group_ids(vec![coordinator.group_id()]);
-    let found = find(
-        coordinator,
-        group,
-        &request,
-        |reply| &reply.groups,
-        |it| (it.error_code, it.error_message.as_deref()),
-    )?;
+    let found = find(coordinator, &request, |reply| {
+        let found = reply.groups.first()?;
+        Some((found, found.error_code, found.error_message.as_deref()))
+    })?;
     Ok(found.map(|found| GroupDescription {
         kind: "share",
         state: found.group_state.to_string(),

@@ -7,19 +7,15 @@ use thalweg_wire::streams::{DescribedMember, DescribedSubtopology, StreamsGroupD
 /// Describes a streams group, or returns `None` if there is none of that name.
 pub(super) fn described(
     coordinator: &mut Coordinator,
-    group: &str,
 ) -> Result<Option<GroupDescription>, Failure> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![coordinator.group_id().0],
         ..StreamsGroupDescribeRequest::default()
     };
-    let Some(found) = find(
-        coordinator,
-        group,
-        &request,
-        |reply| &reply.groups,
-        |it| (it.error_code, it.error_message.as_deref()),
-    )?
+    let Some(found) = find(coordinator, &request, |reply| {
+        let found = reply.groups.first()?;
+        Some((found, found.error_code, found.error_message.as_deref()))
+    })?
     else {
         return Ok(None);
     };

@@ -221,7 +221,8 @@ impl Status {
         let (_, cluster) = client.call(&request)?;
         let message = cluster.error_message.as_deref();
         client.check(cluster.error_code, message, "the cluster")?;
-        // A user who may not list them may see no topics either, and so a healthy cluster.
+        // A user who may not list them may see no topics either, and every cluster would look
+        // healthy.
         let listed = assignments::list(client)?;
         let reply = client.metadata(None)?;
         let minimums = minimums(client, &reply.topics)?;

@@ -50,8 +50,8 @@ impl TransactionInfo {
 impl Admin {
     /// Returns all transactional ids, followed by the hanging transactions.
     pub fn list_transactions(&self) -> Result<Vec<TransactionInfo>, Failure> {
-        // List open transactions both before and after querying the coordinators, so that one that is
-        // just starting or ending is not mistaken for hanging.
+        // List open transactions both before and after querying the coordinators, so that one that
+        // is just starting or ending is not mistaken for hanging.
         let open = hanging::open(self)?;
         let mut found = self.coordinated()?;
         let mut unknown = hanging::unknown(open, &found);
