@@ -56,7 +56,7 @@ const MODULES: &[(&str, &str)] = &[
     ),
     ("client", "base wire access tls"),
     ("load", "base wire client"),
-    ("console", "base access tls runtime client"),
+    ("console", "base wire access tls runtime client"),
     (
         "server",
         "base wire access tls runtime glommio journal log cluster admin shard client console",

@@ -212,6 +212,7 @@ impl GroupCoordinator for Coordinator {
         self.call(request, max_version, code_of)
     }
 
+    /// Names no user in a denial; `check_code` does.
     fn check(code: i16, _: &'static str, what: &str) -> Result<(), Failure> {
         Connector::plaintext().check(code, None, what)
     }

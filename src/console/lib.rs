@@ -1,12 +1,13 @@
 //! Console: the web console with its JSON API, metrics and health checks, on threads of their own.
 //!
 //! Knows: HTTP, sessions, the Prometheus text format, the readings and reports that shards publish.
-//! Must not know: the internals of other modules; how a reading is computed; Kafka's requests.
-//! May use: `base`, `access`, `tls`, `runtime` (its published readings), `client`. Used by: `cli`.
+//! Must not know: the internals of other modules; how a reading is computed.
+//! May use: `base`, `wire`, `access`, `tls`, `runtime` (its published readings), `client`.
+//! Used by: `server`, `cli`.
 //!
 //! `figures` holds in memory what the shards and the other nodes report, `web` has the pages, and
-//! `server` serves both. All else goes through a `Backend`, which `cli` implements with the Kafka
-//! protocol, as the user who is logged in.
+//! `server` serves both. All else goes through `backend`, which speaks the Kafka protocol as the
+//! user who is logged in.
 //!
 //! `/metrics` reports every shard's readings, and what the `collector` has summed by topic, group
 //! and request stage. `/slowest` lists the slowest requests. `/livez` fails while a core is
@@ -15,6 +16,7 @@
 //! Start reading at `api`, then `server`.
 
 pub mod api;
+mod backend;
 mod collector;
 mod figures;
 mod groups;
@@ -33,6 +35,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thalweg_base::{NodeId, Reading};
 use thalweg_runtime::real::Stats;
 
+pub use backend::{ClientTlsSource, ConsoleListener, KafkaBackend};
 pub use figures::Figures;
 pub use server::{
     Backend, ConsoleConfig, Endpoint, Grant, TlsSource, login_required, serve_console,

@@ -9,10 +9,12 @@ const CRATES: [&str; 5] = ["client", "load", "console", "server", "cli"];
 /// What sets or uses the process-wide identity, or could hold another implicit one.
 const IMPLICIT: &str = "compat:: .install() ClientSecurity::install ClientSecurity::installed \
     Connection::open Client::connect Client::connect_advertised Client::awaited Cluster::connect \
-    Coordinator::connect Coordinator::of_transactions .is_served( thread_local!";
+    Coordinator::connect Coordinator::of_transactions .is_served( thread_local! \
+    thalweg_load::run run_with_scope Admin::connect Admin::connect_within";
 
 fn is_implicit(line: &str) -> bool {
-    IMPLICIT.split_whitespace().any(|it| has_word(line, it))
+    // A re-export only keeps a released path.
+    !line.starts_with("pub use ") && IMPLICIT.split_whitespace().any(|it| has_word(line, it))
 }
 
 #[test]

@@ -12,8 +12,9 @@ use thalweg_runtime::real::Stats;
 use thalweg_shard::Addresses;
 
 use super::DEFAULT_ADDRESS;
-use super::backend::KafkaBackend;
 use crate::Failure;
+use thalweg_console::KafkaBackend;
+use thalweg_server::machine::memory::decompressed_bytes_max;
 use thalweg_server::security::Security;
 use thalweg_server::settings::Settings;
 
@@ -43,8 +44,8 @@ impl Servers {
         clients: &Addresses,
         metrics: Option<TcpListener>,
     ) -> Result<Self, Failure> {
-        let listener = security.console_listener(&clients.listeners);
-        let backend = listener.map(|it| Arc::new(KafkaBackend::new(it, clients.ports)));
+        let listener = security.console_listener(&clients.listeners, clients.ports);
+        let backend = listener.map(|it| Arc::new(KafkaBackend::new(it, decompressed_bytes_max)));
         let mut taken = own_addresses(settings, clients);
         taken.extend(metrics.iter().flat_map(TcpListener::local_addr));
         let metrics = metrics.map(|socket| secure_metrics(settings, socket, &backend));
@@ -102,7 +103,7 @@ impl Servers {
         let at = HostPort::parse(text, "--console")?;
         let address = at.resolve_own("--console")?[0];
         let is_remote = !address.ip().is_loopback();
-        let tls = backend.listener.server_tls().filter(|_| is_remote);
+        let tls = backend.listener.server_tls.clone().filter(|_| is_remote);
         let risk = match (backend.requires_login(), &tls) {
             (false, _) => Some("has no login"),
             (true, None) => Some("would receive passwords without TLS"),
@@ -126,8 +127,7 @@ impl Servers {
                  HOST:PORT, or use --console off"
             ))
         })?;
-        let advertised = backend.listener.listener.advertised.as_ref();
-        (self.hosts).extend(advertised.map(|it| it.host.to_string()));
+        self.hosts.extend(backend.listener.advertised_host.clone());
         self.hosts.extend(at.concrete_host());
         self.open(Endpoint { socket, tls }, backend);
         (self.remarks).extend(risk.map(|it| format!("other machines reach it, and it {it}")));
@@ -137,7 +137,7 @@ impl Servers {
     fn open(&mut self, endpoint: Endpoint, backend: Arc<KafkaBackend>) {
         let listener = &backend.listener;
         if backend.requires_login() {
-            let name = &listener.listener.name;
+            let name = &listener.name;
             (self.remarks).push(format!("log in as a SCRAM user of listener {name}"));
         } else if listener.authorizer.is_some() {
             (self.remarks).push("no login: it has the rights of User:ANONYMOUS".to_owned());
@@ -214,7 +214,7 @@ fn secure_metrics(
         return Err(refusal("it needs a listener with SCRAM, and there is none"));
     }
     let is_remote = !socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
-    let tls = backend.listener.server_tls().filter(|_| is_remote);
+    let tls = backend.listener.server_tls.clone().filter(|_| is_remote);
     if is_remote && tls.is_none() && !settings.metrics_allow_remote {
         return Err(refusal(
             "other machines would send passwords without TLS; use localhost, give the broker a \

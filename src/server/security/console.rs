@@ -4,11 +4,12 @@
 //! authenticates its clients, the console needs a login, even if another listener is PLAINTEXT: a
 //! firewall may guard that one. The console never presents the broker's certificate as its own.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
-use thalweg_access::acl::AuthorizerConfig;
 use thalweg_access::sasl::{Mechanism, ScramMechanism};
-use thalweg_console::TlsSource;
+use thalweg_client::address_of;
+use thalweg_console::{ClientTlsSource, ConsoleListener, TlsSource};
 use thalweg_shard::Listener;
 use thalweg_tls::ServerTls;
 use thalweg_tls::rustls::ClientConfig;
@@ -16,23 +17,16 @@ use thalweg_tls::rustls::ClientConfig;
 use super::Security;
 use super::certificates::Certificates;
 
-/// The listener that the console uses, and how.
-pub struct ConsoleListener {
-    pub listener: Listener,
-    /// The mechanisms to try, in order. Empty if there is no login.
-    pub mechanisms: Vec<ScramMechanism>,
-    pub authorizer: Option<AuthorizerConfig>,
-    certificates: Option<Arc<Certificates>>,
-    /// The last result of `client_tls`, with the certificate that it trusts.
-    client: Mutex<Option<(Arc<ServerTls>, Arc<ClientConfig>)>>,
-}
-
 impl Security {
-    /// Chooses among the bound `listeners`.
+    /// Chooses among the bound `listeners`, each of which has `ports` consecutive ports.
     ///
     /// # Errors
     /// Why none is suitable.
-    pub fn console_listener(&self, listeners: &[Listener]) -> Result<ConsoleListener, String> {
+    pub fn console_listener(
+        &self,
+        listeners: &[Listener],
+        ports: u16,
+    ) -> Result<ConsoleListener, String> {
         if listeners.is_empty() {
             return Err("a separate controller has no listener for clients".to_owned());
         }
@@ -60,39 +54,55 @@ impl Security {
             "clients must authenticate, so it needs a login, and for that a listener with \
              SCRAM-SHA-512 or SCRAM-SHA-256 that requires no client certificate",
         )?;
-        Ok(ConsoleListener {
-            listener: chosen.clone(),
-            mechanisms: mechanisms(&chosen.name),
-            authorizer: self.config.authorizer.clone(),
-            certificates: certificates(&chosen.name).cloned(),
-            client: Mutex::default(),
-        })
+        let mut console = addresses_of(chosen, ports);
+        console.mechanisms = mechanisms(&chosen.name);
+        console.authorizer = self.config.authorizer.clone();
+        console.server_tls = certificates(&chosen.name).cloned().map(server_tls);
+        console.client_tls = certificates(&chosen.name).cloned().map(client_tls);
+        Ok(console)
     }
 }
 
-impl ConsoleListener {
-    /// Returns the listener's certificates for HTTPS, if it has TLS.
-    pub fn server_tls(&self) -> Option<TlsSource> {
-        let certificates = self.certificates.clone()?;
-        Some(Arc::new(move || certificates.current().config.clone()))
-    }
+fn addresses_of(listener: &Listener, ports: u16) -> ConsoleListener {
+    let local = |index| local_address(listener, index);
+    let advertised = listener.advertised.iter().flat_map(|it| {
+        let ports = (0..ports).zip(it.port..=u16::MAX);
+        ports.map(|(index, port)| (address_of(&it.host.to_string(), port), local(index)))
+    });
+    let mut console = ConsoleListener::default();
+    console.name = listener.name.to_string();
+    console.advertised_host = listener.advertised.as_ref().map(|it| it.host.to_string());
+    console.bootstrap = local(0);
+    console.local_addresses = Arc::new(advertised.collect());
+    console
+}
 
-    /// Returns the TLS configuration for connections to the listener, which follows reloads.
-    pub fn client_tls(&self) -> Result<Option<Arc<ClientConfig>>, String> {
-        let Some(certificates) = &self.certificates else {
-            return Ok(None);
-        };
+/// Returns the address at which this process reaches the listener's port number `index`.
+fn local_address(listener: &Listener, index: u16) -> String {
+    let ip = match listener.bound.first() {
+        Some(ip) if !ip.is_unspecified() => *ip,
+        Some(IpAddr::V6(_)) => Ipv6Addr::LOCALHOST.into(),
+        _ => Ipv4Addr::LOCALHOST.into(),
+    };
+    SocketAddr::new(ip, listener.port + index).to_string()
+}
+
+fn server_tls(certificates: Arc<Certificates>) -> TlsSource {
+    Arc::new(move || certificates.current().config.clone())
+}
+
+fn client_tls(certificates: Arc<Certificates>) -> ClientTlsSource {
+    // The last result, with the certificate that it trusts.
+    let cached = Mutex::new(None::<(Arc<ServerTls>, Arc<ClientConfig>)>);
+    Box::new(move || {
         let current = certificates.current();
-        let mut cached = self.client.lock().expect("no holder panics");
-        if !cached
-            .as_ref()
-            .is_some_and(|it| Arc::ptr_eq(&it.0, &current))
-        {
-            let client = certificates
-                .settings
-                .client_of_listener(&current.certificate);
-            *cached = Some((current, client.map_err(|error| error.to_string())?));
+        let mut cached = cached.lock().expect("no holder panics");
+        if let Some((_, client)) = cached.as_ref().filter(|it| Arc::ptr_eq(&it.0, &current)) {
+            return Ok(Arc::clone(client));
         }
-        Ok(cached.as_ref().map(|it| it.1.clone()))
-    }
+        let client = (certificates.settings).client_of_listener(&current.certificate);
+        let client = client.map_err(|error| error.to_string())?;
+        *cached = Some((current, Arc::clone(&client)));
+        Ok(client)
+    })
 }

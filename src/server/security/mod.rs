@@ -41,7 +41,6 @@ use certificates::Certificates;
 use keys::Keys;
 
 pub use certificates::{CertificateCheck, check_certificates};
-pub use console::ConsoleListener;
 
 const AUDIT_FILE: &str = "audit.log.file";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use thalweg_console::api::ApiError;
+use crate::api::ApiError;
 
 use super::api_error;
 use super::body::{Body, exact, integer, invalid};

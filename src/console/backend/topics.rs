@@ -4,12 +4,12 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use thalweg_console::api::ApiError;
+use crate::api::ApiError;
 use thalweg_wire::messages::BrokerId;
 
 use super::api_error;
 use super::body::{Body, exact};
-use crate::Failure;
+use thalweg_base::failure::Failure;
 use thalweg_client::admin::TopicCounts;
 use thalweg_client::admin::configs::{ConfigResource, DEFAULT_SOURCE};
 use thalweg_client::admin::partition_stats::Logs;

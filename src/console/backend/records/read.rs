@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::DecompressionLimit;
 use super::cursor::Cursor;
 use super::encode::{self, Content};
 use super::filter::Filter;
@@ -9,11 +10,11 @@ use super::page::{Keep, Page};
 use super::query::{Format, Query, Start};
 use super::scanner::{Ranges, Scanner, Sink};
 use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after};
-use crate::Failure;
-use crate::console::api_error;
+use crate::api::{ApiError, ApiResponse};
+use crate::backend::api_error;
+use thalweg_base::failure::Failure;
 use thalweg_client::Admin;
 use thalweg_client::EARLIEST;
-use thalweg_console::api::{ApiError, ApiResponse};
 use thalweg_wire::batch::Record;
 
 struct Outcome {
@@ -24,11 +25,16 @@ struct Outcome {
     remaining: u64,
 }
 
-pub fn respond(query: &Query, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
+pub fn respond(
+    query: &Query,
+    admin: &Admin,
+    topic: &str,
+    limit: DecompressionLimit,
+) -> Result<ApiResponse, ApiError> {
     let filter = query.criteria.compile()?;
     let cluster = admin.leaders_of(topic).map_err(api_error)?;
     let mut cursor = cursor_of(query, &cluster)?;
-    let mut scanner = Scanner::new(cluster, query.isolation, query.time_max());
+    let mut scanner = Scanner::new(cluster, query, limit);
     let outcome = read(query, &filter, &mut cursor, &mut scanner).map_err(api_error)?;
     let is_complete = outcome.remaining == 0 && scanner.unavailable.is_empty();
     if query.format != Format::Json {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
+use crate::api::ApiError;
 use thalweg_client::EARLIEST;
-use thalweg_console::api::ApiError;
 
 /// The most partitions of one read. It bounds the length of a cursor.
 pub const PARTITIONS_MAX: usize = 1_024;

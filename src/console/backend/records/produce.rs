@@ -6,10 +6,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value, json};
 
-use crate::console::api_error;
+use crate::api::{ApiError, ApiResponse};
+use crate::backend::api_error;
 use thalweg_client::Admin;
 use thalweg_client::producer::{ProducerPool, ProducerRecord};
-use thalweg_console::api::{ApiError, ApiResponse};
 
 const RECORDS_MAX: usize = 10_000;
 const RECORD_FIELDS: &[&str] = &["key", "value", "headers", "partition", "timestamp_ms"];
@@ -77,10 +77,10 @@ fn record_of(index: u64, record: &Value) -> Result<ProducerRecord, String> {
 }
 
 /// Refuses unknown fields: a record with a misspelt `value` would be a tombstone.
-fn check_fields(object: &Value, known: &[&str]) -> Result<(), String> {
-    let expected = || format!("expected an object with {}", known.join(", "));
+fn check_fields(object: &Value, allowed: &[&str]) -> Result<(), String> {
+    let expected = || format!("expected an object with {}", allowed.join(", "));
     let mut names = object.as_object().map(Map::keys).ok_or_else(expected)?;
-    match names.find(|name| !known.contains(&name.as_str())) {
+    match names.find(|name| !allowed.contains(&name.as_str())) {
         Some(name) => Err(format!("field {name} is unknown; {}", expected())),
         None => Ok(()),
     }

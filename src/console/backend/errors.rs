@@ -1,11 +1,11 @@
 //! Turns the failures of the Kafka client into the errors of the API.
 
+use crate::api::ApiError;
 use thalweg_base::failure::{CONFIG, TRY_AGAIN};
 use thalweg_client::LOGIN_FAILED;
-use thalweg_console::api::ApiError;
 use thalweg_wire::ErrorCode;
 
-use crate::Failure;
+use thalweg_base::failure::Failure;
 
 /// The errors of the broker that are no plain 400.
 const STATUSES: [(ErrorCode, u16, &str); 9] = [
@@ -25,7 +25,7 @@ const STATUSES: [(ErrorCode, u16, &str); 9] = [
 pub(crate) fn api_error(failure: Failure) -> ApiError {
     let Failure { message, code } = failure;
     match code {
-        CONFIG if message.contains(LOGIN_FAILED) => return thalweg_console::login_required(),
+        CONFIG if message.contains(LOGIN_FAILED) => return crate::login_required(),
         CONFIG | TRY_AGAIN => return ApiError::unavailable(message),
         _ => {}
     }

@@ -40,8 +40,8 @@ impl Drop for Slot<'_> {
 mod tests {
     use super::super::{SEARCHES, respond};
     use super::*;
+    use crate::api::ApiRequest;
     use thalweg_client::{Admin, Connector};
-    use thalweg_console::api::ApiRequest;
 
     #[test]
     fn a_third_search_is_refused_until_one_has_ended() {
@@ -51,7 +51,7 @@ mod tests {
                 query: [(name.to_owned(), value.to_owned())].into(),
                 ..ApiRequest::default()
             };
-            respond(&request, &admin, "t").unwrap_err().status == 429
+            respond(&request, &admin, "t", |_| 0).unwrap_err().status == 429
         };
         let [first, second] = [(); 2].map(|()| SEARCHES.acquire(Duration::ZERO));
         assert!(first.is_some() && second.is_some());

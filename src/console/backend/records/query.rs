@@ -4,12 +4,10 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::ValueEnum;
-
 use super::cursor::Cursor;
 use super::filter::Criteria;
-use crate::arguments::IsolationLevel;
-use thalweg_console::api::{ApiError, ApiRequest};
+use crate::api::{ApiError, ApiRequest};
+use thalweg_client::offsets::IsolationLevel;
 
 const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 1_000;
@@ -145,11 +143,12 @@ fn within(
 }
 
 fn isolation(request: &ApiRequest) -> Result<IsolationLevel, ApiError> {
-    let Some(name) = request.query.get("isolation") else {
-        return Ok(IsolationLevel::ReadCommitted);
-    };
     let choices = "parameter isolation: it must be read_committed or read_uncommitted";
-    IsolationLevel::from_str(name, false).map_err(|_| ApiError::bad_request(choices))
+    match request.query.get("isolation").map(String::as_str) {
+        None | Some("read_committed") => Ok(IsolationLevel::ReadCommitted),
+        Some("read_uncommitted") => Ok(IsolationLevel::ReadUncommitted),
+        Some(_) => Err(ApiError::bad_request(choices)),
+    }
 }
 
 impl FromStr for Start {

@@ -7,7 +7,7 @@ use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 
 use super::field;
-use thalweg_console::api::{ApiError, ApiRequest};
+use crate::api::{ApiError, ApiRequest};
 use thalweg_wire::batch::Record;
 
 const CRITERION_BYTES_MAX: usize = 1_024;

@@ -19,20 +19,28 @@ mod starts;
 use std::thread;
 use std::time::Duration;
 
+use crate::api::{ApiError, ApiRequest, ApiResponse, Method};
 use query::Query;
 use slots::Slots;
 use thalweg_client::Admin;
-use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Method};
 
 /// The searches and exports that may run at a time, for all users together.
 static SEARCHES: Slots = Slots::new(2);
 /// How long a search waits for a slot. A filtered tail holds one for a moment each second.
 const SLOT_WAIT: Duration = Duration::from_secs(1);
 
+/// Returns the limit on the decompressed size of a batch, which depends on the broker's memory.
+pub type DecompressionLimit = fn(batch: &[u8]) -> usize;
+
 /// Answers a request for `topics/TOPIC/records`. It blocks for up to the 30 s of a search.
-pub fn respond(request: &ApiRequest, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
+pub fn respond(
+    request: &ApiRequest,
+    admin: &Admin,
+    topic: &str,
+    limit: DecompressionLimit,
+) -> Result<ApiResponse, ApiError> {
     match request.method {
-        Method::Get => get(&Query::parse(request)?, admin, topic),
+        Method::Get => get(&Query::parse(request)?, admin, topic, limit),
         Method::Post if !request.query.is_empty() => Err(ApiError::bad_request(
             "a POST takes no parameters; each record may have a field partition",
         )),
@@ -41,7 +49,12 @@ pub fn respond(request: &ApiRequest, admin: &Admin, topic: &str) -> Result<ApiRe
     }
 }
 
-fn get(query: &Query, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiError> {
+fn get(
+    query: &Query,
+    admin: &Admin,
+    topic: &str,
+    limit: DecompressionLimit,
+) -> Result<ApiResponse, ApiError> {
     let busy = || {
         let message = "two searches or exports are running: try again when one has ended";
         ApiError::new(429, "too_many_searches", message)
@@ -55,7 +68,7 @@ fn get(query: &Query, admin: &Admin, topic: &str) -> Result<ApiResponse, ApiErro
         let builder = thread::Builder::new().name("console-read".to_owned());
         let thread = builder.spawn_scoped(scope, || {
             thalweg_runtime::lower_priority();
-            read::respond(query, admin, topic)
+            read::respond(query, admin, topic, limit)
         });
         let no_thread = |error| ApiError::unavailable(format!("cannot start a thread: {error}"));
         let ended = thread.map_err(no_thread)?.join();

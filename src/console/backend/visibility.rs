@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use crate::Failure;
+use crate::api::Visibility;
 use thalweg_access::acl::Operation;
+use thalweg_base::failure::Failure;
 use thalweg_client::{Client, Connector, address_of};
-use thalweg_console::api::Visibility;
 use thalweg_wire::messages::{DescribeClusterRequest, ListGroupsRequest, MetadataResponse};
 
 /// A frozen node hides its groups, but must not delay the user's other figures.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::page::Entry;
 use super::query::Format;
-use thalweg_console::api::ApiResponse;
+use crate::api::ApiResponse;
 use thalweg_wire::batch::Record;
 
 const KEY_BYTES_MAX: usize = 64 << 10;

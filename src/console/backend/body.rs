@@ -4,8 +4,8 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
+use crate::api::ApiError;
 use thalweg_base::Quoted;
-use thalweg_console::api::ApiError;
 
 /// The limit of the Kafka protocol's strings.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
@@ -21,14 +21,14 @@ impl Body {
         }
     }
 
-    /// Rejects other fields than `known`. A misspelled `topic` would reset all of a group's topics.
-    pub fn allow_only(&self, known: &[&str]) -> Result<(), ApiError> {
-        match self.0.keys().find(|it| !known.contains(&it.as_str())) {
+    /// Rejects other fields than `allowed`. A misspelled `topic` would reset all of a group's topics.
+    pub fn allow_only(&self, allowed: &[&str]) -> Result<(), ApiError> {
+        match self.0.keys().find(|it| !allowed.contains(&it.as_str())) {
             None => Ok(()),
             Some(field) => Err(ApiError::bad_request(format!(
                 "unknown field {}; there are {}",
                 Quoted(field),
-                known.join(", ")
+                allowed.join(", ")
             ))),
         }
     }

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::DecompressionLimit;
 use super::page::{Entry, Page};
-use crate::Failure;
+use super::query::Query;
+use thalweg_base::failure::Failure;
 use thalweg_client::consumer::{Aborted, whole_batches};
 use thalweg_client::offsets::{IsolationLevel, OffsetLookup};
 use thalweg_client::{Cluster, EARLIEST, LATEST, Round, requests};
-use thalweg_server::machine::memory::decompressed_bytes_max;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BatchError, Record, records};
 use thalweg_wire::messages::FetchResponse;
@@ -47,6 +48,7 @@ pub struct Sink<'a, T> {
 pub struct Scanner {
     cluster: Cluster,
     isolation: IsolationLevel,
+    decompression_limit: DecompressionLimit,
     started: Instant,
     /// The time from `started` after which a scan ends.
     pub time_max: Duration,
@@ -60,12 +62,13 @@ pub struct Scanner {
 }
 
 impl Scanner {
-    pub fn new(cluster: Cluster, isolation: IsolationLevel, time_max: Duration) -> Self {
+    pub fn new(cluster: Cluster, query: &Query, limit: DecompressionLimit) -> Self {
         Self {
             cluster,
-            isolation,
+            isolation: query.isolation,
+            decompression_limit: limit,
             started: Instant::now(),
-            time_max,
+            time_max: query.time_max(),
             scanned_records: 0,
             scanned_bytes: 0,
             unavailable: BTreeMap::new(),
@@ -284,7 +287,7 @@ impl Scanner {
         range: &mut Range<i64>,
         sink: &mut Sink<'_, T>,
     ) -> Result<bool, BatchError> {
-        for record in records(batch, decompressed_bytes_max(batch))? {
+        for record in records(batch, (self.decompression_limit)(batch))? {
             let record = record?;
             self.scanned_bytes += size_of_record(&record) as u64;
             // A batch is fetched whole even when the range begins or ends inside it.

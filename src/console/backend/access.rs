@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
+use crate::api::ApiError;
 use thalweg_access::Secret;
 use thalweg_access::acl::{
     Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
 };
 use thalweg_access::sasl::ITERATIONS;
-use thalweg_console::api::ApiError;
 use thalweg_wire::ErrorCode;
 
 use super::api_error;

@@ -1,24 +1,37 @@
 //! Logs the console's users in to this node, and sends their requests to the brokers.
+//!
+//! The routes use the same `Admin` as the commands, so both report the same. Each gets it with the
+//! caller's identity, and has no other way to connect.
+
+mod cache;
+mod errors;
+mod visibility;
+
+mod access;
+mod body;
+mod groups;
+mod records;
+mod topics;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::api::{ApiError, ApiRequest, ApiResponse, Caller, Method, Visibility};
+use crate::{Backend, Grant, TlsSource, login_required};
+use body::{Body, checked_name};
+use cache::Cache;
+use errors::api_error;
+use records::DecompressionLimit;
 use thalweg_access::Secret;
+use thalweg_access::acl::AuthorizerConfig;
+use thalweg_access::sasl::ScramMechanism;
+use thalweg_base::failure::Failure;
 use thalweg_client::admin::status;
-use thalweg_client::{Admin, Client, ClientSecurity, Connector, Pool, address_of};
-use thalweg_console::api::{ApiError, ApiRequest, ApiResponse, Caller, Method, Visibility};
-use thalweg_console::{Backend, Grant, login_required};
-use thalweg_shard::Listener;
-
-use super::body::{Body, checked_name};
-use super::cache::Cache;
-use super::{access, api_error, groups, records, topics, visibility};
-use crate::Failure;
-use thalweg_server::security::ConsoleListener;
+use thalweg_client::{Admin, Client, ClientSecurity, Connector, Pool};
+use thalweg_tls::rustls::ClientConfig;
 
 /// The user of connections without a login, as in Kafka.
 const ANONYMOUS: &str = "ANONYMOUS";
@@ -28,12 +41,33 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct KafkaBackend {
-    pub listener: ConsoleListener,
+/// Returns the TLS configuration for connections to a listener. It is the same `Arc` until the
+/// listener's certificate is reloaded.
+pub type ClientTlsSource = Box<dyn Fn() -> Result<Arc<ClientConfig>, String> + Send + Sync>;
+
+/// The listener through which the console reaches the brokers.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct ConsoleListener {
+    pub name: String,
+    pub advertised_host: Option<String>,
     /// The listener's address for this process.
-    bootstrap: String,
+    pub bootstrap: String,
     /// The local address for each of this node's advertised addresses.
-    local_addresses: Arc<BTreeMap<String, String>>,
+    pub local_addresses: Arc<BTreeMap<String, String>>,
+    /// The mechanisms to try, in order. Empty if there is no login.
+    pub mechanisms: Vec<ScramMechanism>,
+    pub authorizer: Option<AuthorizerConfig>,
+    /// The listener's certificates for HTTPS, if it has TLS.
+    pub server_tls: Option<TlsSource>,
+    pub client_tls: Option<ClientTlsSource>,
+}
+
+/// The `Backend` that speaks the Kafka protocol.
+#[non_exhaustive]
+pub struct KafkaBackend {
+    pub listener: ConsoleListener,
+    decompression_limit: DecompressionLimit,
     pool: Arc<Pool>,
     visibilities: Cache<Arc<Visibility>>,
     clusters: Cache<Value>,
@@ -41,16 +75,9 @@ pub(super) struct KafkaBackend {
 }
 
 impl KafkaBackend {
-    /// `ports` is the number of consecutive ports that the listener has.
-    pub fn new(listener: ConsoleListener, ports: u16) -> Self {
-        let local = |index| local_address(&listener.listener, index);
-        let advertised = listener.listener.advertised.iter().flat_map(|it| {
-            let ports = (0..ports).zip(it.port..=u16::MAX);
-            ports.map(|(index, port)| (address_of(&it.host.to_string(), port), local(index)))
-        });
+    pub fn new(listener: ConsoleListener, decompression_limit: DecompressionLimit) -> Self {
         Self {
-            bootstrap: local(0),
-            local_addresses: Arc::new(advertised.collect()),
+            decompression_limit,
             pool: Arc::default(),
             listener,
             visibilities: Cache::new(Duration::from_secs(1)),
@@ -71,7 +98,7 @@ impl KafkaBackend {
         connector.config.timeout = REQUEST_TIMEOUT;
         connector.retry_timeout = RETRY_TIMEOUT;
         connector.pool = Some(Arc::clone(&self.pool));
-        connector.local_addresses = Arc::clone(&self.local_addresses);
+        connector.local_addresses = Arc::clone(&self.listener.local_addresses);
         connector
     }
 
@@ -83,9 +110,10 @@ impl KafkaBackend {
 
     /// Adds the listener's TLS to `security`. The result shares no connection with another caller.
     fn caller(&self, mut security: ClientSecurity) -> Result<Caller, ApiError> {
-        security.tls = self.listener.client_tls().map_err(ApiError::unavailable)?;
+        let tls = self.listener.client_tls.as_ref().map(|current| current());
+        security.tls = tls.transpose().map_err(ApiError::unavailable)?;
         Ok(Caller {
-            bootstrap: self.bootstrap.clone(),
+            bootstrap: self.listener.bootstrap.clone(),
             security: Arc::new(security),
         })
     }
@@ -149,7 +177,7 @@ impl Backend for KafkaBackend {
     fn anonymous(&self) -> Option<Caller> {
         // `authorize` adds TLS before the first connection.
         (!self.requires_login()).then(|| Caller {
-            bootstrap: self.bootstrap.clone(),
+            bootstrap: self.listener.bootstrap.clone(),
             security: Arc::default(),
         })
     }
@@ -187,7 +215,12 @@ impl Backend for KafkaBackend {
     fn respond(&self, request: &ApiRequest, caller: &Caller) -> Result<ApiResponse, ApiError> {
         let admin = &Admin::new(&self.connector(caller), &caller.bootstrap);
         if let ["topics", topic, "records"] = request.segments()[..] {
-            return records::respond(request, admin, checked_name(topic)?);
+            return records::respond(
+                request,
+                admin,
+                checked_name(topic)?,
+                self.decompression_limit,
+            );
         }
         let answer = self.route(request, caller, admin)?;
         if request.method != Method::Get && answer["executed"] != false {
@@ -208,14 +241,4 @@ impl Backend for KafkaBackend {
 
 fn user_of(caller: &Caller) -> &str {
     caller.security.user().unwrap_or(ANONYMOUS)
-}
-
-/// Returns the address at which this process reaches the listener's port number `index`.
-fn local_address(listener: &Listener, index: u16) -> String {
-    let ip = match listener.bound.first() {
-        Some(ip) if !ip.is_unspecified() => *ip,
-        Some(IpAddr::V6(_)) => Ipv6Addr::LOCALHOST.into(),
-        _ => Ipv4Addr::LOCALHOST.into(),
-    };
-    SocketAddr::new(ip, listener.port + index).to_string()
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::lock;
+use crate::lock;
 
 /// How long a result is kept for each partition or group in it: 14 s for 140,000. The broker then
 /// describes at most 10,000 a second for each key.

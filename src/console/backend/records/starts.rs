@@ -4,9 +4,9 @@ use super::cursor::{self, Cursor, PARTITIONS_MAX};
 use super::page::{Keep, Page};
 use super::query::{Query, Start};
 use super::scanner::{Ranges, Scanner, Sink};
-use crate::Failure;
+use crate::api::ApiError;
+use thalweg_base::failure::Failure;
 use thalweg_client::{Cluster, EARLIEST, LATEST};
-use thalweg_console::api::ApiError;
 
 /// Each attempt of `keep_newest` reads this many times as many offsets as the one before.
 const GROWTH: i64 = 8;
