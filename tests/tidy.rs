@@ -5,6 +5,8 @@
 
 #[path = "tidy/blocking.rs"]
 mod blocking;
+#[path = "tidy/functions.rs"]
+mod functions;
 #[path = "tidy/identity.rs"]
 mod identity;
 #[path = "tidy/internals.rs"]
@@ -26,6 +28,7 @@ use std::fs;
 
 const FILE_LINES_MAX: usize = 600;
 const LINE_CHARS_MAX: usize = 100;
+/// A function that is one flat `match` may be longer.
 const FUNCTION_LINES_MAX: usize = 60;
 /// The line limit of the event loop file, from its first `impl`. The loop must contain no logic.
 const EVENT_LOOP_LINES_MAX: usize = 99;
@@ -154,7 +157,8 @@ fn files_lines_and_functions_stay_short() {
             }
         }
         for (line, name, length) in source.functions() {
-            if length > FUNCTION_LINES_MAX {
+            let function = source.code.lines().skip(line - 1).take(length);
+            if length > FUNCTION_LINES_MAX && !functions::is_flat_match(function) {
                 violations.push(format!(
                     "{}:{line}: fn {name} has {length} lines",
                     source.path

@@ -108,16 +108,17 @@ impl Shard {
         let (controller, metadata) = opened.map(|it| (it.controller, it.metadata)).unzip();
         let mut random = Random::with_seed(boot.seed);
         let mut secrets = SecureRandom::new(boot.secret_seed);
+        let clients = Clients::new(&config, boot.pool.clone());
         let mut shard = Self {
             id: boot.shard,
             access: AccessControl::new(&config.security, &mut secrets),
             coordinators: open_coordinators(&config, random.fork(MEMBER_IDS)),
             lag: None,
             share_partitions: SharePartitionManager::new(config.shares),
-            turn: Turn::new(boot.shard, &config.shards, boot.now, (random, secrets)),
+            turn: Turn::new(boot.shard, &config.shards, boot.now, random, secrets),
             cluster: open_cluster_state(&boot, &config, controller.as_ref()),
-            clients: Clients::new(&config, boot.pool),
-            requests: Requests::new(&config.defaults),
+            requests: Requests::new(&config.defaults, &clients),
+            clients,
             replicas: ReplicaManager::new(journal, partitions),
             metadata: MetadataCopy::new(metadata, &config),
             controller,
@@ -186,7 +187,7 @@ fn open_controller(
         let log = open_quorum(boot, journal, partitions, config).map_err(ShardError::Metadata)?;
         let recovery = cluster.recovery.as_ref();
         let recovery = recovery.filter(|order| order.from == metadata_of(&log).cluster_id());
-        let log = apply_recovery(log, recovery, (&mut *boot, &mut *journal), config.node);
+        let log = apply_recovery(log, recovery, boot, journal, config.node);
         let log = log.map_err(ShardError::Metadata)?;
         if let Err(archive) = &log {
             check_rejoin(archive)?;
@@ -298,7 +299,8 @@ fn metadata_of(log: &Result<QuorumLog, MetadataLog>) -> &Metadata {
 fn apply_recovery(
     log: Result<QuorumLog, MetadataLog>,
     recovery: Option<&Recovery>,
-    (boot, journal): (&mut Boot<'_>, &mut Journal),
+    boot: &mut Boot<'_>,
+    journal: &mut Journal,
     node: NodeId,
 ) -> Result<Result<QuorumLog, MetadataLog>, MetadataError> {
     let Some(recovery) = recovery else {

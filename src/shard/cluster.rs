@@ -509,7 +509,7 @@ impl Shard {
             PeerMessage::Joined => peers.has_joined(from),
             PeerMessage::Summary(summary) => cluster.on_summary(from, &summary),
             PeerMessage::Request((token, part), request) => {
-                let local = self.turn.next_token();
+                let local = self.turn.next_token(request.token_owner());
                 pending.on_received(local, Requester::Peer(from, token));
                 self.on_peer_request((local, part), request);
             }

@@ -101,7 +101,8 @@ impl ListenerUpdates {
     /// Queues a proposal whose command at `index` changes the listeners.
     pub fn push(
         &mut self,
-        (from, token): (ShardId, Token),
+        from: ShardId,
+        token: Token,
         commands: Vec<Command>,
         index: usize,
         deadline: Option<Deadline>,
@@ -288,9 +289,9 @@ impl Shard {
                 Step::Propose(commands, deadline) => {
                     let token = (self.requests.calls).start(Call::ListenerUpdate, &mut self.turn);
                     if let Some(controller) = &mut self.controller {
-                        let sender = (self.id, token);
+                        let journal = &mut self.replicas.journal;
                         controller.set_time(self.turn.now.ticks);
-                        controller.propose(&mut self.replicas.journal, sender, commands, deadline);
+                        controller.propose(journal, self.id, token, commands, deadline);
                     }
                 }
                 Step::Respond(to, token, outcomes) => {

@@ -80,10 +80,9 @@ impl Machine for Shard {
                 connection,
                 peer,
                 local,
-            } => {
-                let ends = (peer, local);
-                self.clients.accepted(connection, ends, &mut self.turn);
-            }
+            } => self
+                .clients
+                .accepted(connection, peer, local, &mut self.turn),
             Event::Received {
                 connection,
                 block,
@@ -233,10 +232,9 @@ impl Shard {
                 count,
             } if cluster.early_clients.has(connection) => {
                 let missing = cluster.peers.awaited(self.turn.now);
-                let received = (block, count);
                 cluster
                     .early_clients
-                    .received(connection, received, || missing);
+                    .received(connection, block, count, || missing);
             }
             Event::Closed { connection, .. } if cluster.early_clients.has(connection) => {
                 cluster.early_clients.closed(connection);
@@ -335,7 +333,7 @@ impl Shard {
             let Some(frame) = self.clients.next_frame(id, is_busy, now) else {
                 break;
             };
-            self.dispatch(id, frame.bytes);
+            self.on_frame(id, frame.bytes);
             if !frame.has_more {
                 break;
             }

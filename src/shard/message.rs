@@ -40,6 +40,12 @@ pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartIndex(pub u32);
 
+/// The result for each partition that one shard owns.
+pub type Results<T> = Vec<(PartIndex, Result<T, LogError>)>;
+
+/// Identifies one part of a request among those of its sender.
+pub type RequestId = (Token, PartIndex);
+
 /// The `acks` mode of a Produce request, with its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckWait {
@@ -142,7 +148,7 @@ pub enum Message {
     },
     Produced {
         token: Token,
-        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
+        parts: Results<Appended>,
         took: thalweg_base::stages::AppendStages,
     },
 
@@ -152,7 +158,7 @@ pub enum Message {
     /// `Unwatch` comes first. `disk` is the time that the owner has waited for journal reads.
     Fetched {
         token: Token,
-        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
+        parts: Results<FetchedPart>,
         waits: bool,
         disk: Span,
     },
@@ -177,7 +183,7 @@ pub enum Message {
     /// The response to `Query`, sent once all deletions are durable or the deadline has passed.
     Queried {
         token: Token,
-        parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
+        parts: Results<QueryResult>,
     },
 
     /// A request to the group coordinator of this `__consumer_offsets` partition.
@@ -201,7 +207,7 @@ pub enum Message {
     /// A share group message.
     Share(ShareMessage),
     /// A request that shard 0 relays to a node that lacks the sender's shard, or its response.
-    Relay((Token, PartIndex), Box<RelayMessage>),
+    Relay(RequestId, Box<RelayMessage>),
     /// A message about a relayed link.
     Link(Box<LinkMessage>),
     /// A message about a move of replicas between two shards.

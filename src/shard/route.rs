@@ -1,9 +1,16 @@
 //! Sends messages between shards, and dispatches received ones to their handlers.
 
-use thalweg_base::ShardId;
+#![deny(clippy::wildcard_enum_match_arm)]
+#![deny(clippy::match_wildcard_for_single_variants)]
 
+use thalweg_base::stages::AppendStages;
+use thalweg_base::{ShardId, Span};
+use thalweg_log::{Appended, LogError};
+
+use super::coordinator::shares;
 use super::machine::Shard;
-use super::message::{AccessMessage, Message, ShareMessage, TxnMessage};
+use super::message::{AccessMessage, FetchedPart, Message, Results, ShareMessage, TxnMessage};
+use super::timers::{Token, TokenOwner};
 use thalweg_shares::ShareResponse;
 
 impl Shard {
@@ -42,13 +49,13 @@ impl Shard {
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),
             Message::Propose { token, commands } => {
-                self.proposal_received((from, token), commands, None)
+                self.proposal_received(from, token, commands, None)
             }
             Message::ProposeUntil {
                 token,
                 commands,
                 deadline,
-            } => self.proposal_received((from, token), commands, Some(deadline)),
+            } => self.proposal_received(from, token, commands, Some(deadline)),
             Message::Proposed { token, outcomes } => self.on_proposal_decided(token, outcomes),
             Message::Changes { changes } => self.changes_received(changes),
             Message::Applied { version } => self.applied(from, version),
@@ -60,7 +67,8 @@ impl Shard {
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(it) => self.clients.quota_message(it, &mut self.turn),
             Message::KnownClient(client) => self.clients.learn(client, &self.turn),
-            Message::Access(message) => self.on_access_message(message),
+            Message::Access(AccessMessage::QuotaUsage(usage)) => self.on_usage(&usage),
+            Message::Access(AccessMessage::LoginChecked(it)) => self.on_login_checked(it.0, it.1),
             Message::Offloaded(ended) => self.on_offload_done(*ended),
             Message::Compacted(worked) => self.replicas.compacted(*worked),
             Message::Migrate(migrating) => self.clients.connection_migrated(*migrating),
@@ -71,132 +79,159 @@ impl Shard {
                 parts,
                 wait,
             } => (self.replicas).produce((from, client), token, parts, wait, &mut self.turn),
-            Message::Produced { token, parts, took } => self.on_produced(token, parts, took),
+            Message::Produced { token, parts, took } => self.route_produced(token, parts, took),
             Message::Fetch { token, ask } => self.replicas.fetch(from, token, ask, &mut self.turn),
             Message::Fetched {
                 token,
                 parts,
                 waits,
                 disk,
-            } => self.on_fetched(from, token, parts, (waits, disk)),
+            } => self.route_fetched(from, token, parts, waits, disk),
+            Message::Woken { token } if token.owner() == TokenOwner::SharePartitions => {
+                self.share_partitions.on_log_advanced(token, &mut self.turn)
+            }
             Message::Woken { token } => self.on_fetch_woken(from, token),
             Message::Unwatch { token } => self.replicas.unwatch(from, token),
             Message::Changed { session, streams } => self.session_changed(from, session, streams),
             Message::EndWatch { session, stream } => self.replicas.end_watch(from, session, stream),
-            Message::Query { token, ask } => {
-                self.replicas.query((from, token), ask, &mut self.turn)
+            Message::Query { token, ask } => self.replicas.query(from, token, ask, &mut self.turn),
+            Message::Queried { token, parts } if token.owner() == TokenOwner::SharePartitions => {
+                (self.share_partitions).on_start_offset(
+                    token,
+                    parts,
+                    &self.replicas,
+                    &mut self.turn,
+                )
             }
             Message::Queried { token, parts } => self.on_queried(token, parts),
-            Message::Group { .. } | Message::Grouped { .. } => self.deliver_group(from, message),
-            Message::Relay(id, message) => self.on_relay(from, id, *message),
-            Message::Link(message) => self.on_link_message(from, *message),
-            Message::ShardMove(message) => self.on_shard_move_message(*message),
-            Message::Txn(message) => self.deliver_txn_message(from, message),
-            Message::Share(message) => self.deliver_share_message(from, message),
-        }
-    }
-
-    fn deliver_group(&mut self, from: ShardId, message: Message) {
-        match message {
             Message::Group {
                 token,
                 place,
                 partition,
-                ask: request,
+                ask,
                 topic_ids,
-            } => self.on_group_request((from, token, place), partition, *request, &topic_ids),
+            } => self.on_group_request(from, (token, place), partition, *ask, &topic_ids),
             Message::Grouped {
                 token,
                 place,
                 answer,
             } => self.on_group_response(token, place, *answer),
-            other => unreachable!("not a group's message: {other:?}"),
-        }
-    }
+            Message::Relay(id, message) => self.on_relay(from, id, *message),
+            Message::Link(message) => self.on_link_message(from, *message),
+            Message::ShardMove(message) => self.on_shard_move_message(*message),
 
-    fn on_access_message(&mut self, message: AccessMessage) {
-        match message {
-            AccessMessage::QuotaUsage(usage) => self.on_usage(&usage),
-            AccessMessage::LoginChecked(checked) => self.on_login_checked(checked.0, checked.1),
-        }
-    }
-
-    fn deliver_share_message(&mut self, from: ShardId, message: ShareMessage) {
-        let (replicas, turn) = (&self.replicas, &mut self.turn);
-        match message {
-            ShareMessage::Acquire { token, request } => {
-                self.share_partitions
-                    .on_request((from, token), *request, replicas, turn);
-            }
-            ShareMessage::Acquired {
-                token,
-                parts,
-                waits,
-            } => self.on_records_acquired(from, token, parts, waits),
-            ShareMessage::Woken { token } => self.on_share_owner_woken(from, token),
-            ShareMessage::Unwatch { token } => self.share_partitions.unwatch((from, token), turn),
-            ShareMessage::Route {
-                token,
-                place,
-                request,
-            } => self.route_share_request(token, place, *request),
-            ShareMessage::Request {
+            Message::Txn(TxnMessage::Request {
                 token,
                 place,
                 partition,
                 request,
-            } => {
-                let (origin, image) = ((from, token, place), self.metadata.image());
-                self.coordinators
-                    .shares
-                    .on_request(origin, partition, *request, image, turn);
-            }
-            ShareMessage::Response {
+                newest,
+            }) => self.on_txn_request(from, (token, place), partition, *request, newest),
+            Message::Txn(TxnMessage::Response {
                 token,
                 place,
                 response,
-            } => self.on_share_response(token, place, *response),
-            ShareMessage::EndOffsets {
+            }) => self.on_txn_response(token, place, *response),
+            Message::Txn(TxnMessage::Verify {
+                token,
+                request,
+                newest,
+            }) => self.verify_txn_partition(token, *request, newest),
+            Message::Txn(TxnMessage::WriteMarker { token, marker }) => {
+                self.send_txn_marker(token, &marker)
+            }
+
+            Message::Share(ShareMessage::Acquire { token, request }) => {
+                let (replicas, turn) = (&self.replicas, &mut self.turn);
+                (self.share_partitions).on_request((from, token), *request, replicas, turn);
+            }
+            Message::Share(ShareMessage::Acquired {
+                token,
+                parts,
+                waits,
+            }) => self.on_records_acquired(from, token, parts, waits),
+            Message::Share(ShareMessage::Woken { token }) => self.on_share_owner_woken(from, token),
+            Message::Share(ShareMessage::Unwatch { token }) => {
+                self.share_partitions.unwatch((from, token), &mut self.turn)
+            }
+            Message::Share(ShareMessage::Route {
+                token,
+                place,
+                request,
+            }) => self.route_share_request((token, place), *request),
+            Message::Share(ShareMessage::Request {
+                token,
+                place,
+                partition,
+                request,
+            }) => {
+                let (shares, image) = (&mut self.coordinators.shares, self.metadata.image());
+                let id = (token, place);
+                shares.on_request(from, id, partition, *request, image, &mut self.turn);
+            }
+            Message::Share(ShareMessage::Response {
+                token,
+                place,
+                response,
+            }) => self.on_share_response((token, place), *response),
+            Message::Share(ShareMessage::EndOffsets {
                 token,
                 place,
                 streams,
-            } => {
-                let ends = streams.into_iter();
-                let ends = ends.map(|stream| stream.and_then(|stream| replicas.end_of(stream)));
-                let response = Box::new(ShareResponse::Ends(ends.collect()));
-                let message = ShareMessage::Response {
-                    token,
-                    place,
-                    response,
-                };
-                turn.send(from, Message::Share(message));
+            }) => {
+                let ends = streams.into_iter().map(|it| self.replicas.end_of(it?));
+                let response = ShareResponse::Ends(ends.collect());
+                shares::respond(from, (token, place), response, &mut self.turn);
             }
-            ShareMessage::WriteDeadLetters { token, letters } => {
+            Message::Share(ShareMessage::WriteDeadLetters { token, letters }) => {
                 self.write_dead_letters(token, &letters)
             }
         }
     }
 
-    fn deliver_txn_message(&mut self, from: ShardId, message: TxnMessage) {
-        match message {
-            TxnMessage::Request {
-                token,
-                place,
-                partition,
-                request,
-                newest,
-            } => self.on_txn_request((from, token, place), partition, *request, newest),
-            TxnMessage::Response {
-                token,
-                place,
-                response,
-            } => self.on_txn_response(token, place, *response),
-            TxnMessage::Verify {
-                token,
-                request,
-                newest,
-            } => self.verify_txn_partition(token, *request, newest),
-            TxnMessage::WriteMarker { token, marker } => self.send_txn_marker(token, &marker),
+    /// Passes the results of an append to the owner of its token.
+    #[inline]
+    fn route_produced(&mut self, token: Token, parts: Results<Appended>, took: AppendStages) {
+        use TokenOwner::*;
+        let (coordinators, turn) = (&mut self.coordinators, &mut self.turn);
+        // The broker's own appends have one batch.
+        let result = || parts.first().ok_or(LogError::UnknownPartition)?.1.map(drop);
+        match token.owner() {
+            Call => self.on_produced(token, parts, took),
+            GroupCoordinator => coordinators.groups.on_appended(token, result(), turn),
+            TxnCoordinator => coordinators.transactions.on_appended(token, result(), turn),
+            ShareCoordinator => coordinators.shares.on_appended(token, result(), turn),
+            TxnMarker => self.on_marker_appended(token, result()),
+            DeadLetters => self.on_dead_letters_appended(token, result()),
+            SharePartitions | TxnVerification | Lag | Balancer | Peer => {
+                unreachable!("{:?} appends nothing", token.owner())
+            }
+        }
+    }
+
+    /// Passes the results of a read to the owner of its token.
+    #[inline]
+    fn route_fetched(
+        &mut self,
+        from: ShardId,
+        token: Token,
+        parts: Results<FetchedPart>,
+        waits: bool,
+        disk: Span,
+    ) {
+        use TokenOwner::*;
+        let (coordinators, shares) = (&mut self.coordinators, &mut self.share_partitions);
+        let turn = &mut self.turn;
+        match token.owner() {
+            Call => self.on_fetched(from, token, parts, waits, disk),
+            GroupCoordinator => coordinators.groups.on_slice_read(token, parts, turn),
+            TxnCoordinator => coordinators.transactions.on_slice_read(token, parts, turn),
+            ShareCoordinator => coordinators.shares.on_slice_read(token, parts, turn),
+            SharePartitions => shares.on_records_read(token, parts, waits, &self.replicas, turn),
+            DeadLetters => shares.on_dlq_source_read(token, &parts, turn),
+            TxnMarker | TxnVerification | Lag | Balancer | Peer => {
+                unreachable!("{:?} reads nothing", token.owner())
+            }
         }
     }
 }

@@ -390,21 +390,22 @@ impl Shard {
 
     /// Proposes any log reports that are due after a metadata change.
     pub(super) fn report_logs(&mut self) {
-        let logs = (&self.replicas.partitions, &self.replicas.journal);
-        let report = self.metadata.due_log_report(&self.config, logs, &self.turn);
+        let (partitions, journal) = (&self.replicas.partitions, &self.replicas.journal);
+        let report = (self.metadata).due_log_report(&self.config, partitions, journal, &self.turn);
         self.propose_detached(report);
     }
 
     /// Handles another shard's proposal on shard 0.
     pub(super) fn proposal_received(
         &mut self,
-        sender: (ShardId, Token),
+        from: ShardId,
+        token: Token,
         mut commands: Vec<Command>,
         deadline: Option<Deadline>,
     ) {
         if let Some(index) = self.listener_updates.find_update(&commands, &self.view()) {
             self.listener_updates
-                .push(sender, commands, index, deadline);
+                .push(from, token, commands, index, deadline);
             return self.run_listener_updates(None);
         }
         if !self.metadata.failed.is_empty() {
@@ -412,7 +413,7 @@ impl Shard {
         }
         if let Some(controller) = &mut self.controller {
             controller.set_time(self.turn.now.ticks);
-            controller.propose(&mut self.replicas.journal, sender, commands, deadline);
+            controller.propose(&mut self.replicas.journal, from, token, commands, deadline);
         }
     }
 

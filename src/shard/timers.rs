@@ -7,9 +7,56 @@ use thalweg_base::Ticks;
 use thalweg_runtime::ConnectionId;
 
 /// Correlates a message to another shard with its reply. Unique per sending shard while the process
-/// runs.
+/// runs. The low bits name its owner, so tokens sort in the order in which they were issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
+
+/// The part of a shard that gets the reply to a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenOwner {
+    /// A client's request or a proposal, which `api` keeps.
+    Call,
+    GroupCoordinator,
+    TxnCoordinator,
+    ShareCoordinator,
+    SharePartitions,
+    /// A batch of dead letters, of this shard or of another node.
+    DeadLetters,
+    /// A transaction marker, of this shard or of another node.
+    TxnMarker,
+    TxnVerification,
+    Lag,
+    Balancer,
+    /// Any other request that this shard serves or relays for another node or shard.
+    Peer,
+}
+
+impl Token {
+    const OWNER_BITS: u32 = 4;
+    /// The bits that a token may use: a sequence number of 48 bits, and the owner.
+    pub(crate) const BITS: u32 = 48 + Self::OWNER_BITS;
+
+    pub(crate) fn new(sequence: u64, owner: TokenOwner) -> Self {
+        Self(sequence << Self::OWNER_BITS | owner as u64)
+    }
+
+    #[inline]
+    pub(crate) fn owner(self) -> TokenOwner {
+        match self.0 % (1 << Self::OWNER_BITS) {
+            0 => TokenOwner::Call,
+            1 => TokenOwner::GroupCoordinator,
+            2 => TokenOwner::TxnCoordinator,
+            3 => TokenOwner::ShareCoordinator,
+            4 => TokenOwner::SharePartitions,
+            5 => TokenOwner::DeadLetters,
+            6 => TokenOwner::TxnMarker,
+            7 => TokenOwner::TxnVerification,
+            8 => TokenOwner::Lag,
+            9 => TokenOwner::Balancer,
+            _ => TokenOwner::Peer,
+        }
+    }
+}
 
 /// The kind of a timer. Timers are never cancelled; the handler checks whether work remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,6 +133,30 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tokens_name_their_owner_and_sort_by_sequence() {
+        use TokenOwner::*;
+        for owner in [
+            Call,
+            GroupCoordinator,
+            TxnCoordinator,
+            ShareCoordinator,
+            SharePartitions,
+            DeadLetters,
+            TxnMarker,
+            TxnVerification,
+            Lag,
+            Balancer,
+            Peer,
+        ] {
+            let token = Token::new(7, owner);
+
+            assert_eq!(token.owner(), owner);
+            assert!(Token::new(6, Peer) < token && token < Token::new(8, Call));
+            assert!(Token::new((1 << 48) - 1, owner).0 < 1 << Token::BITS);
+        }
+    }
 
     #[test]
     fn timers_come_in_the_order_of_their_times_and_never_early() {

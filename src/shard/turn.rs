@@ -7,7 +7,7 @@ use thalweg_cluster::Uuid;
 use thalweg_runtime::{Actions, Errand};
 
 use super::message::{Message, Outbox};
-use super::timers::{Timers, Token};
+use super::timers::{Timers, Token, TokenOwner};
 
 /// The event loop context passed to a shard's components. One instance lasts for all turns, so
 /// timers and tokens persist.
@@ -44,7 +44,7 @@ pub enum Progress {
 
 /// Derives the first token from the wall clock. Tokens also identify peer requests, and a peer may
 /// respond to a previous incarnation over the new link. Each millisecond has 2^20 tokens, and the
-/// result is below 2^47 because tokens must stay below 2^48.
+/// result is below 2^47 because sequence numbers must stay below 2^48.
 fn first_token(now: Now) -> u64 {
     (now.wall.0.unsigned_abs() % (1 << 27)) << 20
 }
@@ -55,7 +55,8 @@ impl Turn {
         shard_id: ShardId,
         shards: &[ShardId],
         now: Now,
-        (random, secrets): (Random, SecureRandom),
+        random: Random,
+        secrets: SecureRandom,
     ) -> Self {
         Self {
             shard_id,
@@ -112,10 +113,10 @@ impl Turn {
         }
     }
 
-    /// Returns a new unique token.
-    pub fn next_token(&mut self) -> Token {
+    /// Returns a new unique token, whose reply goes to `owner`.
+    pub fn next_token(&mut self, owner: TokenOwner) -> Token {
         self.last_token += 1;
-        Token(self.last_token)
+        Token::new(self.last_token, owner)
     }
 
     /// Generates a random topic id (a version 4 UUID).
@@ -137,13 +138,15 @@ mod tests {
     fn a_restarted_process_does_not_use_the_tokens_of_the_one_before() {
         let started_at = |ms: i64| {
             let (ticks, wall) = (Ticks(0), WallMs(1_760_000_000_000 + ms));
-            let random = (Random::with_seed(0), SecureRandom::new([0; 32]));
-            Turn::new(ShardId::ZERO, &[], Now { ticks, wall }, random)
+            let (random, secrets) = (Random::with_seed(0), SecureRandom::new([0; 32]));
+            Turn::new(ShardId::ZERO, &[], Now { ticks, wall }, random, secrets)
         };
         let mut first = started_at(0);
 
-        let last = (0..1_000_000).map(|_| first.next_token()).max();
+        let last = (0..1_000_000)
+            .map(|_| first.next_token(TokenOwner::Call))
+            .max();
 
-        assert!(Some(started_at(1).next_token()) > last);
+        assert!(Some(started_at(1).next_token(TokenOwner::Call)) > last);
     }
 }

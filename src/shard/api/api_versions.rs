@@ -40,7 +40,7 @@ impl Shard {
                 .then_some(ErrorCode::RebootstrapRequired),
         };
         let Some(error) = error else {
-            return self.dispatch_converted(id, earlier.frame, Some(version));
+            return self.decode_and_start(id, earlier.frame, Some(version));
         };
         match error_response(correlation_id, error) {
             Ok(reply) => self.clients.reply_at_once(id, reply),

@@ -9,11 +9,11 @@ use crate::api::groups::find_coordinator::FindCoordinatorCall;
 use crate::api::metadata::MetadataCall;
 use crate::api::metadata::members::MemberCall;
 use crate::api::metadata::removal_check::RemovalCheck;
-use crate::api::queries::QueryCall;
+use crate::api::queries::SentQuery;
 use crate::api::security::SecurityCall;
 use crate::api::shares::fetch::ShareCall;
 use crate::api::shares::groups::ShareGroupCall;
-use crate::api::topics::balance::{BalanceCall, BalanceCommandCall};
+use crate::api::topics::balance::BalanceCommandCall;
 use crate::api::topics::create_partitions::CreatePartitionsCall;
 use crate::api::topics::create_topics::CreateTopicsCall;
 use crate::api::topics::delete_topics::DeleteTopicsCall;
@@ -24,7 +24,7 @@ use crate::api::transactions::markers::MarkersCall;
 use crate::api::update_features;
 use crate::machine::Shard;
 use crate::message::{Message, Outcome, RequestContext};
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::MESH_CALLS_MAX;
 use thalweg_base::{IdMap, ShardId};
@@ -39,7 +39,7 @@ use super::produce::call::ProduceCall;
 pub enum Call {
     Produce(Box<ProduceCall>),
     Fetch(Box<FetchCall>),
-    Query(Box<QueryCall>),
+    Query(Box<SentQuery>),
     Metadata(Box<MetadataCall>),
     CreateTopics(Box<CreateTopicsCall>),
     DeleteTopics(Box<DeleteTopicsCall>),
@@ -116,7 +116,7 @@ impl Call {
     fn parts(&self) -> (usize, usize) {
         match self {
             Self::Fetch(call) => (call.part_count(), 0),
-            Self::Query(call) => (0, call.parts.len()),
+            Self::Query(sent) => (0, sent.call.parts.len()),
             _ => (0, 0),
         }
     }
@@ -138,7 +138,7 @@ pub struct Calls {
     /// UnregisterBroker requests that wait for an answer of their node, or for their next query.
     pub removal_checks: BTreeMap<Token, RemovalCheck>,
     /// Requests that wait for the controller's balancer.
-    pub balance: IdMap<Token, BalanceCall>,
+    pub balance: IdMap<Token, RequestContext>,
 }
 
 impl Calls {
@@ -152,7 +152,7 @@ impl Calls {
 
     /// Opens a call under a new token.
     pub fn start(&mut self, call: Call, turn: &mut Turn) -> Token {
-        let token = turn.next_token();
+        let token = turn.next_token(TokenOwner::Call);
         self.open(token, call);
         token
     }

@@ -50,7 +50,7 @@ impl Call {
             Self::Reassign(call) => Some(&call.context),
             Self::FindCoordinator(call) => Some(&call.context),
             Self::Member(call) => Some(&call.context),
-            Self::BalanceCommand(call) => Some(&call.balance.context),
+            Self::BalanceCommand(call) => Some(&call.context),
             Self::Features(context) => Some(context),
             Self::Security(call) => Some(&call.context),
             // The node's own commands name the state that they are based on, or are safe late.

@@ -81,11 +81,6 @@ const TOO_MANY_PRODUCERS: &str = "the broker's memory for idempotent producers i
 const TOO_MANY_ABORTED: &str = "the broker's memory for aborted transactions is used up: delete \
     the old records of this partition, or raise the broker's memory limit";
 
-fn out_of_order(expected: i32, found: i32) -> ApiError {
-    let message = format!("sequence number {found} instead of {expected}");
-    ApiError::new(ErrorCode::OutOfOrderSequenceNumber, message)
-}
-
 impl From<LogError> for ApiError {
     fn from(error: LogError) -> Self {
         use ErrorCode as Code;
@@ -101,7 +96,7 @@ impl From<LogError> for ApiError {
                 time,
                 earliest,
                 latest,
-            } => timestamp_out_of_range(time, [earliest, latest]).with_record(record),
+            } => timestamp_out_of_range(time, earliest, latest).with_record(record),
             LogError::ClaimsAppendTime => Self::new(
                 Code::InvalidTimestamp,
                 "timestamp type LogAppendTime is set by brokers only; produce with CreateTime",
@@ -120,113 +115,74 @@ impl From<LogError> for ApiError {
                 invalid_record(record, "is missing, beyond the batch's count, or malformed")
             }
             LogError::OutOfOrderSequence { expected, found }
-            | LogError::DuplicateSequence { expected, found } => out_of_order(expected, found),
+            | LogError::DuplicateSequence { expected, found } => Self::new(
+                Code::OutOfOrderSequenceNumber,
+                format!("sequence number {found} instead of {expected}"),
+            ),
             LogError::TooManyProducers => Self::new(Code::PolicyViolation, TOO_MANY_PRODUCERS),
             LogError::TooManyAbortedTransactions => {
                 Self::new(Code::PolicyViolation, TOO_MANY_ABORTED)
             }
-            LogError::InvalidProducerEpoch { .. }
-            | LogError::InvalidTransactionState
-            | LogError::NotOfTransaction
-            | LogError::InvalidMapping
-            | LogError::NotVerified
-            | LogError::CoordinatorFenced { .. } => transaction_error(&error),
+            LogError::InvalidProducerEpoch { current, found } => Self::new(
+                Code::InvalidProducerEpoch,
+                format!("producer epoch {found} is older than the current one, {current}"),
+            ),
+            LogError::CoordinatorFenced { current, found } => Self::new(
+                Code::TransactionCoordinatorFenced,
+                format!("coordinator epoch {found} is older than the last one, {current}"),
+            ),
+            LogError::InvalidMapping => Self::new(
+                Code::InvalidProducerIdMapping,
+                "the transactional id of the request has another producer id, or none",
+            ),
+            LogError::NotVerified => Self::new(
+                Code::NotEnoughReplicas,
+                "the transaction's coordinator did not answer whether the partition belongs to it",
+            ),
+            LogError::NotOfTransaction => Self::new(
+                Code::TransactionAbortable,
+                "the batch does not belong to its producer's ongoing transaction",
+            ),
+            LogError::InvalidTransactionState => Self::new(
+                Code::InvalidTxnState,
+                "the producer has an ongoing transaction, to which the batch does not belong",
+            ),
             LogError::OffsetOutOfRange { start, end } => Self::new(
                 Code::OffsetOutOfRange,
                 format!("offsets from {} to {} can be fetched", start.0, end.0),
             ),
-            LogError::EndNotKnown
-            | LogError::FencedLeaderEpoch { .. }
-            | LogError::UnknownLeaderEpoch { .. }
-            | LogError::EarlierBatchMissing
-            | LogError::NotLeader => leadership_error(&error),
-            LogError::TimedOut
-            | LogError::NotEnoughReplicas
-            | LogError::NotEnoughReplicasAfterAppend => replication_error(&error),
+            LogError::EarlierBatchMissing => Self::new(
+                Code::NotLeaderOrFollower,
+                "an earlier batch of the producer is missing; resend from the oldest one in flight",
+            ),
+            LogError::EndNotKnown => Self::new(
+                Code::OffsetNotAvailable,
+                "the partition has a new leader, whose high watermark has not caught up yet",
+            ),
+            LogError::FencedLeaderEpoch { .. } => Self::new(
+                Code::FencedLeaderEpoch,
+                "the leader epoch of the request is outdated; refresh the metadata",
+            ),
+            LogError::UnknownLeaderEpoch { .. } => Self::new(
+                Code::UnknownLeaderEpoch,
+                "the leader epoch of the request is newer than the broker's",
+            ),
+            LogError::NotLeader => Self::new(
+                Code::NotLeaderOrFollower,
+                "another node leads this partition now; refresh the metadata",
+            ),
+            LogError::NotEnoughReplicas => Self::new(Code::NotEnoughReplicas, UNDER_MIN_ISR),
+            LogError::NotEnoughReplicasAfterAppend => Self::new(
+                Code::NotEnoughReplicasAfterAppend,
+                UNDER_MIN_ISR_AFTER_APPEND,
+            ),
+            LogError::TimedOut => Self::new(Code::RequestTimedOut, TIMED_OUT),
             LogError::MetadataLost { .. } | LogError::RemovalUnproven => {
                 Self::code_only(Code::KafkaStorageError)
             }
             LogError::Journal(error) => error.into(),
         }
     }
-}
-
-/// Maps the errors of a write that too few replicas have acknowledged or could acknowledge.
-fn replication_error(error: &LogError) -> ApiError {
-    let (code, message) = match error {
-        LogError::NotEnoughReplicas => (ErrorCode::NotEnoughReplicas, UNDER_MIN_ISR),
-        LogError::NotEnoughReplicasAfterAppend => (
-            ErrorCode::NotEnoughReplicasAfterAppend,
-            UNDER_MIN_ISR_AFTER_APPEND,
-        ),
-        _ => (ErrorCode::RequestTimedOut, TIMED_OUT),
-    };
-    ApiError::new(code, message)
-}
-
-/// Maps fencing and transaction verification errors.
-fn transaction_error(error: &LogError) -> ApiError {
-    let (code, message) = match error {
-        LogError::InvalidProducerEpoch { current, found } => {
-            let message =
-                format!("producer epoch {found} is older than the current one, {current}");
-            return ApiError::new(ErrorCode::InvalidProducerEpoch, message);
-        }
-        LogError::CoordinatorFenced { current, found } => {
-            let message =
-                format!("coordinator epoch {found} is older than the last one, {current}");
-            return ApiError::new(ErrorCode::TransactionCoordinatorFenced, message);
-        }
-        LogError::InvalidMapping => (
-            ErrorCode::InvalidProducerIdMapping,
-            "the transactional id of the request has another producer id, or none",
-        ),
-        LogError::NotVerified => (
-            ErrorCode::NotEnoughReplicas,
-            "the transaction's coordinator did not answer whether the partition belongs to it",
-        ),
-        LogError::NotOfTransaction => (
-            ErrorCode::TransactionAbortable,
-            "the batch does not belong to its producer's ongoing transaction",
-        ),
-        _ => (
-            ErrorCode::InvalidTxnState,
-            "the producer has an ongoing transaction, to which the batch does not belong",
-        ),
-    };
-    ApiError::new(code, message)
-}
-
-/// Maps the errors that follow a leader change.
-fn leadership_error(error: &LogError) -> ApiError {
-    let (code, message) = match error {
-        LogError::EarlierBatchMissing => (
-            ErrorCode::NotLeaderOrFollower,
-            "an earlier batch of the producer is missing; resend from the oldest one in flight",
-        ),
-        LogError::EndNotKnown => (
-            ErrorCode::OffsetNotAvailable,
-            "the partition has a new leader, whose high watermark has not caught up yet",
-        ),
-        LogError::FencedLeaderEpoch { .. } => (
-            ErrorCode::FencedLeaderEpoch,
-            "the leader epoch of the request is outdated; refresh the metadata",
-        ),
-        LogError::UnknownLeaderEpoch { .. } => (
-            ErrorCode::UnknownLeaderEpoch,
-            "the leader epoch of the request is newer than the broker's",
-        ),
-        _ => (
-            ErrorCode::NotLeaderOrFollower,
-            "another node leads this partition now; refresh the metadata",
-        ),
-    };
-    ApiError::new(code, message)
-}
-
-fn invalid_record(record: u32, why: &str) -> ApiError {
-    let message = format!("record {record} {why}");
-    ApiError::new(ErrorCode::InvalidRecord, message).with_record(Some(record))
 }
 
 /// Returns the error for a batch that is too large to validate or recompress once decompressed.
@@ -240,12 +196,24 @@ fn decompressed_too_large(max: u64) -> ApiError {
 }
 
 /// Returns the error for a record timestamp outside the given inclusive range.
-fn timestamp_out_of_range(time: i64, [earliest, latest]: [i64; 2]) -> ApiError {
+fn timestamp_out_of_range(time: i64, earliest: i64, latest: i64) -> ApiError {
     let message = format!(
         "timestamp {time} is outside {earliest} to {latest}, the range that \
          message.timestamp.before.max.ms and message.timestamp.after.max.ms allow now"
     );
     ApiError::new(ErrorCode::InvalidTimestamp, message)
+}
+
+fn name_collision(name: &str, with: &str) -> ApiError {
+    let message = format!(
+        "topic name '{name}' collides with topic '{with}': '.' and '_' count as the same character"
+    );
+    ApiError::new(ErrorCode::InvalidTopicException, message)
+}
+
+fn invalid_record(record: u32, why: &str) -> ApiError {
+    let message = format!("record {record} {why}");
+    ApiError::new(ErrorCode::InvalidRecord, message).with_record(Some(record))
 }
 
 impl From<JournalError> for ApiError {
@@ -286,13 +254,6 @@ impl From<JournalError> for ApiError {
             ),
         }
     }
-}
-
-fn name_collision(name: &str, with: &str) -> ApiError {
-    let message = format!(
-        "topic name '{name}' collides with topic '{with}': '.' and '_' count as the same character"
-    );
-    ApiError::new(ErrorCode::InvalidTopicException, message)
 }
 
 const ID_TAKEN: &str = "the random topic id is in use already; try again";

@@ -12,7 +12,7 @@
 //!
 //! A new API needs a line in `wire::request` and `wire::versions`; a layout in
 //! `wire::guard::layouts`, which validates frames before they are decoded; a file here; a rule in
-//! `authorize`; and an arm in `handle_request`. Listing it in `ApiSet::ENGINE` enables it. Record
+//! `authorize`; and an arm in `dispatch`. Listing it in `ApiSet::ENGINE` enables it. Record
 //! its frames with `tests/golden/record.sh`, and add it to the lists in `tests/golden.rs`,
 //! `tests/wire_fuzz.rs` and `tests/hostile/mutated.rs`.
 
@@ -26,6 +26,7 @@ mod api_versions;
 pub mod authorize;
 mod configs;
 mod deadlines;
+mod dispatch;
 mod error;
 mod features;
 mod fields;
@@ -49,7 +50,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 
 use crate::api::authorize::{Amendment, RefusedTopics, Visibility};
-use crate::api::shares::request::SessionRequest;
 use crate::clients::Clients;
 use crate::connection::slots::Slot;
 use crate::machine::Shard;
@@ -70,15 +70,15 @@ const DECODER_PANICKED: &str = "decoding its request panicked";
 impl Shard {
     /// Decodes a frame and starts its request. If it cannot be decoded, the connection is closed
     /// after the outstanding replies.
-    pub(super) fn dispatch(&mut self, id: ConnectionId, frame: Bytes) {
+    pub(super) fn on_frame(&mut self, id: ConnectionId, frame: Bytes) {
         if self.config.security.listeners.is_empty() || self.admit_frame(id, &frame) {
-            self.dispatch_converted(id, frame, None);
+            self.decode_and_start(id, frame, None);
         }
     }
 
-    /// Decodes and dispatches a frame. `client_version` is the client's API version if the frame
+    /// Decodes and starts a request. `client_version` is the client's API version if the frame
     /// was converted from a version that has no decoder.
-    fn dispatch_converted(
+    fn decode_and_start(
         &mut self,
         id: ConnectionId,
         mut frame: Bytes,
@@ -117,10 +117,11 @@ impl Shard {
             Some(request) if is_produce_or_fetch(header.api) => {
                 self.handle_request(context, request, header.client_id);
             }
-            request => self.start_or_hold(context, (header, frame), request),
+            request => self.start_or_hold(context, header, frame, request),
         }
     }
 
+    /// Authorizes a decoded request, charges it to its quota and dispatches it.
     fn handle_request(
         &mut self,
         mut context: RequestContext,
@@ -139,140 +140,7 @@ impl Shard {
         if !self.metadata.access().quotas.is_empty() {
             self.charge_request(context, client_id.as_deref().unwrap_or_default());
         }
-        match request {
-            Request::Produce(request) => self.produce(context, request, refused),
-            Request::Fetch(request) => self.fetch(context, request),
-            Request::ListOffsets(request) => self.list_offsets(context, request),
-            Request::Metadata(request) => self.metadata(context, request, client_id),
-            Request::ApiVersions(request) => self.api_versions(context, request, client_id),
-            Request::CreateTopics(request) => self.create_topics(context, request),
-            Request::DeleteTopics(request) => self.delete_topics(context, request),
-            Request::InitProducerId(request) => {
-                self.init_producer_id(context, request, client_id);
-            }
-            Request::AddPartitionsToTxn(request) => self.add_partitions_to_txn(context, request),
-            Request::AddOffsetsToTxn(request) => self.add_offsets_to_txn(context, request),
-            Request::EndTxn(request) => self.end_txn(context, request),
-            Request::WriteTxnMarkers(request) => self.write_txn_markers(context, request),
-            Request::FindCoordinator(request) => self.find_coordinator(context, request),
-            Request::SyncGroup(request) => self.sync_group(context, request),
-            Request::ListGroups(request) => self.list_all_groups(context, request),
-            Request::DeleteGroups(request) => self.delete_all_groups(context, request),
-            Request::AlterConfigs(request) => self.alter_configs(context, request),
-            Request::IncrementalAlterConfigs(request) => {
-                self.incremental_alter_configs(context, request);
-            }
-            Request::CreatePartitions(request) => self.create_partitions(context, request),
-            Request::DeleteRecords(request) => self.delete_records(context, request),
-            Request::OffsetForLeaderEpoch(request) => {
-                self.offset_for_leader_epoch(context, request);
-            }
-            request => self.handle_group_request(context, request, client_id),
-        }
-    }
-
-    /// Dispatches admin requests. Split from `handle_request` for length only.
-    fn handle_admin_request(
-        &mut self,
-        context: RequestContext,
-        request: Request,
-        client_id: Option<StrBytes>,
-    ) {
-        match request {
-            Request::DescribeProducers(request) => self.describe_producers(context, request),
-            Request::DescribeTransactions(request) => self.describe_transactions(context, request),
-            Request::ListTransactions(request) => self.list_transactions(context, request),
-            Request::DescribeLogDirs(request) => self.describe_log_dirs(context, request),
-            Request::ElectLeaders(request) => self.elect_leaders(context, request),
-            Request::ListPartitionReassignments(it)
-                if topics::has_balance_request(&it.unknown_tagged_fields) =>
-            {
-                self.balance(context, &it.unknown_tagged_fields, false);
-            }
-            Request::AlterPartitionReassignments(it)
-                if topics::has_balance_request(&it.unknown_tagged_fields) =>
-            {
-                self.balance(context, &it.unknown_tagged_fields, true);
-            }
-            Request::AlterPartitionReassignments(request) => {
-                self.alter_partition_reassignments(context, request);
-            }
-            Request::UnregisterBroker(request) => self.unregister_broker(context, &request),
-            Request::AddRaftVoter(request) => self.add_raft_voter(context, &request),
-            Request::RemoveRaftVoter(request) => self.remove_raft_voter(context, &request),
-            Request::UpdateFeatures(request) => self.update_features(context, request),
-            request => self.handle_share_or_streams_request(context, request, client_id),
-        }
-    }
-
-    /// Dispatches the requests of share groups (KIP-932) and streams groups (KIP-1071).
-    fn handle_share_or_streams_request(
-        &mut self,
-        context: RequestContext,
-        request: Request,
-        client_id: Option<StrBytes>,
-    ) {
-        let lock = |group: &str| self.share_partitions.lock_duration(group);
-        let now = self.turn.now.ticks;
-        match request {
-            Request::ShareGroupHeartbeat(request) => {
-                self.share_group_heartbeat(context, request, client_id);
-            }
-            Request::ShareGroupDescribe(request) => self.share_group_describe(context, request),
-            Request::ShareFetch(request) => {
-                let request = SessionRequest::of_fetch(request, lock, now);
-                self.share_fetch(context, request);
-            }
-            Request::ShareAcknowledge(request) => {
-                let request = SessionRequest::of_acknowledge(request, lock, now);
-                self.share_fetch(context, request);
-            }
-            Request::DescribeShareGroupOffsets(request) => {
-                self.describe_share_group_offsets(context, request);
-            }
-            Request::AlterShareGroupOffsets(request) => {
-                self.alter_share_group_offsets(context, request);
-            }
-            Request::DeleteShareGroupOffsets(request) => {
-                self.delete_share_group_offsets(context, request);
-            }
-            Request::StreamsGroupHeartbeat(request) => {
-                self.streams_group_heartbeat(context, *request, client_id);
-            }
-            request => self.handle_security_request(context, request, client_id),
-        }
-    }
-
-    /// Responds to a request that changes nothing and waits for no other shard.
-    fn handle_read_only_request(&mut self, context: RequestContext, request: Request) {
-        let (view, to) = (&self.view(), context.to);
-        let frame = match request {
-            Request::DescribeCluster(it) => {
-                reply::encode(to, &metadata::describe_cluster(view, context, it))
-            }
-            Request::DescribeConfigs(it) => {
-                let pieces = configs::describe_configs(view, context, it);
-                return self.send_reply(context, pieces);
-            }
-            Request::ListConfigResources(it) => {
-                reply::encode(to, &configs::list_config_resources(view, context, it))
-            }
-            Request::DescribeTopicPartitions(it) => {
-                reply::encode(to, &metadata::describe_topic_partitions(view, context, it))
-            }
-            Request::DescribeQuorum(it) => {
-                reply::encode(to, &metadata::describe_quorum(view, context, it))
-            }
-            Request::ListPartitionReassignments(it) => {
-                reply::encode(to, &topics::list_partition_reassignments(view, it))
-            }
-            // `ApiSet` enables no other API.
-            other => {
-                let why = format!("{:?} requests are not supported", other.api());
-                return (self.clients.connections).refuse(context.connection, &why, true);
-            }
-        };
-        self.send_frame(context, frame);
+        self.dispatch(context, request, client_id, refused);
     }
 
     fn request_context(
@@ -308,7 +176,7 @@ impl Shard {
         };
         if old_admin::is_served(key, version) {
             return match old_admin::newer(frame) {
-                Ok(newer) => self.dispatch_converted(id, newer, Some(version)),
+                Ok(newer) => self.decode_and_start(id, newer, Some(version)),
                 Err(error) => self.clients.connections.refuse(id, &error, false),
             };
         }

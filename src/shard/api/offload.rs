@@ -39,7 +39,7 @@ impl Shard {
         held: usize,
         work: impl FnOnce() -> OffloadResult + Send + 'static,
     ) {
-        self.clients.connections.request_memory.reserve(held);
+        self.requests.offloaded.grow(held);
         self.turn.errands.push(Errand(Box::new(move || {
             let product = work();
             Message::Offloaded(Box::new(Offloaded {
@@ -56,12 +56,12 @@ impl Shard {
             held,
             product,
         } = ended;
-        self.clients.connections.request_memory.release(held);
+        self.requests.offloaded.shrink(held);
         match product {
             OffloadResult::Reply(frame) => self.send_reply(context, frame),
             OffloadResult::Batches(converted) => self.batches_converted(context, converted),
             OffloadResult::Request { client_id, decoded } => {
-                if self.clients.connections.get(context.connection).is_some() {
+                if !self.clients.is_gone(context.connection) {
                     self.handle_offloaded(context, client_id, decoded);
                 }
             }

@@ -3,13 +3,13 @@
 //! A shard has connections only to the shards of its own number. If the other node has fewer
 //! shards, the request is relayed by shard 0, which every node has.
 
-use super::calls::Call;
 use crate::machine::Shard;
-use crate::message::{Message, RelayMessage};
+use crate::message::{Message, RelayMessage, RequestId};
 use crate::partitions::unverified::VerificationError;
-use crate::peer_protocol::codec::{PeerMessage, RequestId};
+use crate::peer_protocol::codec::PeerMessage;
 use crate::peer_protocol::pending::Requester;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
+use crate::timers::TokenOwner;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::PartitionLocation;
 use thalweg_cluster::balance::BalanceResponse;
@@ -53,7 +53,7 @@ impl Shard {
     pub(crate) fn on_relay(&mut self, from: ShardId, id: RequestId, message: RelayMessage) {
         match message {
             RelayMessage::Request(to, request) => {
-                let token = self.turn.next_token();
+                let token = self.turn.next_token(TokenOwner::Peer);
                 if let Some(cluster) = &mut self.cluster {
                     cluster
                         .pending
@@ -84,18 +84,16 @@ impl Shard {
             }
             PeerRequest::Verify { request, newest } => {
                 let key = request.id().map_or("", |id| id);
-                if let Ok(coordinator) = self.view().local_coordinator(TRANSACTIONS_TOPIC, key) {
-                    return self.send_to_txn_coordinator(id, coordinator, request, newest);
+                let coordinator = self.view().local_coordinator(TRANSACTIONS_TOPIC, key);
+                if let Ok((shard, partition)) = coordinator {
+                    return self.send_to_txn_coordinator(id, shard, partition, request, newest);
                 }
             }
             PeerRequest::Share(request) => {
                 let key = request.group().map_or("", |group| group);
-                if let Some(at) = self
-                    .metadata
-                    .coordinator_partition(SHARES_TOPIC, key)
-                    .filter(is_led)
-                {
-                    return self.send_to_share_coordinator(id, (at.shard, at.partition), request);
+                let at = self.metadata.coordinator_partition(SHARES_TOPIC, key);
+                if let Some(at) = at.filter(is_led) {
+                    return self.send_to_share_coordinator(id, at.shard, at.partition, request);
                 }
             }
             PeerRequest::DeadLetters {
@@ -123,7 +121,8 @@ impl Shard {
 
     /// Routes a response to its requester: another node, another shard, or a part of this shard.
     /// A response that nothing waits for is dropped.
-    pub(crate) fn complete_request(&mut self, (token, part): RequestId, response: PeerResponse) {
+    pub(crate) fn complete_request(&mut self, id: RequestId, response: PeerResponse) {
+        let (token, part) = id;
         let turn = &mut self.turn;
         if let Some(cluster) = &mut self.cluster
             && let Some(requester) = cluster.pending.take_requester(token)
@@ -151,22 +150,22 @@ impl Shard {
                 let result = VerificationError::decode(code);
                 self.replicas.verified(token, result, turn);
             }
-            PeerResponse::Share(response) => {
-                if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
-                    return self.on_share_group_response(token, part, response);
+            PeerResponse::Share(response) => match token.owner() {
+                TokenOwner::Call => self.on_share_group_response(token, part, response),
+                TokenOwner::DeadLetters => {
+                    self.share_partitions.on_dlq_written(token, &response, turn)
                 }
-                self.share_partitions
-                    .on_response(token, response, &self.replicas, turn);
-            }
+                _ => (self.share_partitions).on_response(token, response, &self.replicas, turn),
+            },
             PeerResponse::Balance(response) => self.on_balance_response(token, response),
             PeerResponse::Backlogs(backlogs) => {
                 if let Some(lag) = &mut self.lag {
-                    lag.on_response((token, part), backlogs, turn);
+                    lag.on_response(id, backlogs, turn);
                 }
             }
             PeerResponse::Changes(changes) => {
                 if let Some(lag) = &mut self.lag {
-                    lag.on_changes((token, part), changes, turn);
+                    lag.on_changes(id, changes, turn);
                 }
             }
         }
@@ -189,5 +188,16 @@ fn refusal_of(request: &PeerRequest) -> PeerResponse {
         PeerRequest::Balance(_) => PeerResponse::Balance(BalanceResponse::Unavailable),
         PeerRequest::Backlogs(..) => PeerResponse::Backlogs(Vec::new()),
         PeerRequest::Changes(..) => PeerResponse::Changes(None),
+    }
+}
+
+impl PeerRequest {
+    /// Returns the owner of the token under which this node serves the request.
+    pub(crate) fn token_owner(&self) -> TokenOwner {
+        match self {
+            Self::WriteMarker { .. } => TokenOwner::TxnMarker,
+            Self::DeadLetters { .. } => TokenOwner::DeadLetters,
+            _ => TokenOwner::Peer,
+        }
     }
 }

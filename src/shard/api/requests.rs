@@ -1,8 +1,11 @@
 //! A shard's request handling state that outlives a turn.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use crate::clients::Clients;
 use crate::config::Defaults;
+use crate::connection::reservation::Reservation;
 use crate::connection::slots::Slot;
 use crate::message::LoginReply;
 use crate::metrics::requests::RequestMetrics;
@@ -10,7 +13,7 @@ use crate::metrics::topic_traffic::TopicTraffic;
 use crate::timers::Token;
 use crate::workarounds::disconnect::Disconnects;
 use thalweg_access::sasl::Mechanism;
-use thalweg_base::Ticks;
+use thalweg_base::{LogThrottle, Ticks};
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::ApiSet;
 
@@ -25,7 +28,6 @@ use super::metadata::cache::MetadataCache;
 use super::metadata::held::HeldMetadata;
 use super::produce::call::ProduceCall;
 use super::produce::conversions::WaitingConversions;
-use super::shares::dead_letters::DeadLetterWrites;
 
 #[derive(Debug)]
 pub struct Requests {
@@ -41,13 +43,16 @@ pub struct Requests {
     pub large: LargeResponses,
     /// Batches to be stored in another codec.
     pub conversions: WaitingConversions,
+    /// The request memory of all work that runs on another thread.
+    pub offloaded: Reservation,
     /// Rejected Produce requests that wait for the new leader to take over, with their deadlines.
     pub refusals: Vec<(Ticks, Box<ProduceCall>)>,
     /// Metadata requests that wait until the leaders are certain.
     pub held_metadata: Vec<HeldMetadata>,
     /// Connections that are closed so that their clients send a Metadata request.
     pub disconnects: Disconnects,
-    pub dead_letters: DeadLetterWrites,
+    /// The throttle of each share group for warnings about dropped dead letters.
+    pub dead_letter_warnings: BTreeMap<Arc<str>, LogThrottle>,
     pub producer_ids: ProducerIds,
     pub metadata_cache: MetadataCache,
     pub metrics: RequestMetrics,
@@ -61,7 +66,7 @@ pub struct Requests {
 
 impl Requests {
     /// Creates empty state, with the limits of `defaults`.
-    pub fn new(defaults: &Defaults) -> Self {
+    pub fn new(defaults: &Defaults, clients: &Clients) -> Self {
         let mut sessions = Sessions::new(defaults.fetch_sessions);
         sessions.partitions_max = defaults.memory.session_partitions;
         Self {
@@ -71,11 +76,12 @@ impl Requests {
             redirects: Redirects::default(),
             long: LongWork::default(),
             large: LargeResponses::default(),
-            conversions: WaitingConversions::default(),
+            conversions: WaitingConversions::new(clients.reserve_request(0)),
+            offloaded: clients.reserve_request(0),
             refusals: Vec::new(),
             held_metadata: Vec::new(),
             disconnects: Disconnects::default(),
-            dead_letters: DeadLetterWrites::default(),
+            dead_letter_warnings: BTreeMap::new(),
             producer_ids: ProducerIds::default(),
             metadata_cache: MetadataCache::default(),
             metrics: RequestMetrics::default(),

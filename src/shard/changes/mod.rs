@@ -129,7 +129,7 @@ impl Shard {
         }
         self.replicas.note_in_history(self.id, topic, *what, first);
         let (image, turn) = (self.metadata.image(), &mut self.turn);
-        (self.coordinators).on_topic_change((topic, *what), &self.replicas, image, turn);
+        (self.coordinators).on_topic_change(topic, *what, &self.replicas, image, turn);
         Progress::Complete
     }
 

@@ -79,8 +79,8 @@ impl Shard {
         };
         let (coordinators, turn) = (&mut self.coordinators, &mut self.turn);
         coordinators.follow_leaders(after, is_kept, turn);
-        for change in topic_changes(before, after) {
-            coordinators.on_topic_change(change, &self.replicas, Some(after), turn);
+        for (topic, change) in topic_changes(before, after) {
+            coordinators.on_topic_change(topic, change, &self.replicas, Some(after), turn);
         }
     }
 }

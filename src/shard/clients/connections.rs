@@ -114,8 +114,14 @@ impl Connections {
             // The listener was closed in the meantime.
             return self.closes.push((id, true));
         };
-        let advertised = (listener.id, addresses.endpoint(listener, peer, local));
-        let mut connection = Connection::new(peer, advertised, now, self.limits.frame_bytes_max);
+        let endpoint = addresses.endpoint(listener, peer, local);
+        let mut connection = Connection::new(
+            peer,
+            listener.id,
+            endpoint,
+            now,
+            self.limits.frame_bytes_max,
+        );
         let (send_bytes_max, _) = self.reply_memory.progress_min();
         connection.outbound.send_bytes_max = send_bytes_max.as_usize();
         self.map.insert(id, connection);
@@ -164,7 +170,7 @@ impl Connections {
                 stats.clients.note(id, &mut timings.client);
                 stats.on_sent(timings, now);
             }
-            self.reply_memory.release(bytes);
+            self.reply_memory.release_response(bytes);
             touch(&mut self.touched, id, connection);
         }
     }
@@ -184,9 +190,9 @@ impl Connections {
             stats.clients.on_removed(id, &mut timings.client);
         }
         self.request_memory
-            .release(std::mem::take(&mut connection.reserved_bytes));
+            .charge_buffer(std::mem::take(&mut connection.reserved_bytes), 0);
         self.reply_memory
-            .release(std::mem::take(&mut connection.unsent_bytes));
+            .release_response(std::mem::take(&mut connection.unsent_bytes));
         if let Some((frame, _)) = connection.partial_frame.take() {
             self.request_memory.end_frame(frame);
         }
@@ -216,7 +222,7 @@ impl Connections {
             return;
         };
         let held = connection.inbound.held();
-        self.request_memory.reserve(held);
+        self.request_memory.charge_buffer(0, held);
         let whole = connection.inbound.has_whole_frame();
         self.map.insert(id, connection.migrated(now, held));
         timers.set(now + self.check_interval(), Timer::Connection(id));
@@ -242,7 +248,7 @@ impl Connections {
     }
 
     /// Closes a connection for the reason `why`, which is logged. Outstanding replies are still
-    /// sent, unless `batch_lines`.
+    /// sent, unless `at_once`.
     pub fn refuse(&mut self, id: ConnectionId, why: &dyn std::fmt::Display, at_once: bool) {
         let Some(connection) = self.map.get_mut(&id) else {
             return;

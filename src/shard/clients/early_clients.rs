@@ -72,7 +72,8 @@ impl EarlyClients {
     pub fn received(
         &mut self,
         id: ConnectionId,
-        (block, count): (Block, usize),
+        block: Block,
+        count: usize,
         awaited: impl FnOnce() -> Vec<Awaited>,
     ) {
         let Some(client) = self.all.get_mut(&id) else {

@@ -30,6 +30,7 @@ use crate::config::ShardConfig;
 use crate::config::layout::Layout;
 use crate::config::security::SecurityConfig;
 use crate::connection::QuotaKey;
+use crate::connection::reservation::Reservation;
 use crate::connection::view::View;
 use crate::turn::Turn;
 use thalweg_admin::InForce;
@@ -105,7 +106,8 @@ impl Clients {
     pub fn accepted(
         &mut self,
         id: ConnectionId,
-        (peer, local): (SocketAddr, SocketAddr),
+        peer: SocketAddr,
+        local: SocketAddr,
         turn: &mut Turn,
     ) {
         let (now, timers) = (turn.now.ticks, &mut turn.timers);
@@ -146,6 +148,16 @@ impl Clients {
                 connection.draining = true;
             }
         }
+    }
+
+    /// Returns whether a connection has closed or migrated, so that responses to it are dropped.
+    pub fn is_gone(&self, id: ConnectionId) -> bool {
+        self.connections.get(id).is_none()
+    }
+
+    /// Charges `bytes` to the memory for requests.
+    pub fn reserve_request(&self, bytes: usize) -> Reservation {
+        self.connections.request_memory.reserve(bytes)
     }
 
     /// Returns the total number of bytes received from clients.

@@ -87,8 +87,7 @@ impl Clients {
             return self.account_login(id, held);
         }
         let before = std::mem::replace(&mut connection.reserved_bytes, held);
-        self.connections.request_memory.release(before);
-        self.connections.request_memory.reserve(held);
+        self.connections.request_memory.charge_buffer(before, held);
     }
 
     /// Moves the requests after the one just decoded to a smaller buffer, for a long pause. Returns
@@ -275,8 +274,7 @@ impl Clients {
             return self.login_memory.set(id, held);
         }
         let before = std::mem::replace(&mut connection.reserved_bytes, held);
-        self.connections.request_memory.release(before);
-        self.connections.request_memory.reserve(held);
+        self.connections.request_memory.charge_buffer(before, held);
     }
 
     fn with(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::connection::reservation::{Reservation, ReservedTotal};
 use crate::timers::Token;
 use thalweg_base::limits::{REPLY_BYTES_MIN, REPLY_MEMORY_SHARE, SEND_BYTES_MAX};
 use thalweg_base::{ByteCount, Span, Ticks};
@@ -35,7 +36,10 @@ const STALL_CHECK_WAIT: Span = Span::millis(100);
 #[derive(Debug)]
 pub struct ReplyMemory {
     limit: u64,
-    reserved: u64,
+    /// The reservations of fetches in flight.
+    reads: ReservedTotal,
+    /// The queued responses. Connections move between threads, so they cannot hold a `Reservation`.
+    unsent: u64,
     /// The reserved bytes from which `is_tight` holds.
     tight_from: u64,
     /// The fetches that wait for memory, each with the end of its wait.
@@ -71,7 +75,8 @@ impl ReplyMemory {
     pub fn new(limit: ByteCount) -> Self {
         Self {
             limit: limit.0,
-            reserved: 0,
+            reads: ReservedTotal::default(),
+            unsent: 0,
             tight_from: if limit < SMALL_LIMIT { 0 } else { limit.0 },
             waiting: VecDeque::new(),
             is_holding: false,
@@ -93,29 +98,24 @@ impl ReplyMemory {
     /// Returns how many of `wanted` bytes a fetch may reserve. `REPLY_BYTES_MIN` is available even
     /// beyond the limit, so that every admitted fetch makes progress.
     pub fn grant(&self, wanted: usize) -> usize {
-        let share = self.limit.saturating_sub(self.reserved) / REPLY_MEMORY_SHARE;
+        let share = self.limit.saturating_sub(self.reserved()) / REPLY_MEMORY_SHARE;
         let share = ByteCount(share).max(REPLY_BYTES_MIN);
         wanted.min(share.as_usize())
     }
 
-    pub fn reserve(&mut self, bytes: usize) {
-        self.reserved += bytes as u64;
-    }
-
-    pub fn release(&mut self, bytes: usize) {
-        assert!(self.reserved >= bytes as u64, "more released than reserved");
-        self.reserved -= bytes as u64;
+    pub fn reserve(&self, bytes: usize) -> Reservation {
+        self.reads.reserve(bytes)
     }
 
     pub fn reserved(&self) -> u64 {
-        self.reserved
+        self.reads.bytes() + self.unsent
     }
 
     /// Returns whether a read must check `must_wait`, and reserve the largest batch that it could
     /// return: a fetch gets its first batch whatever its grant is (KIP-74).
     #[inline]
     pub fn is_tight(&self) -> bool {
-        self.reserved >= self.tight_from || !self.waiting.is_empty()
+        self.reserved() >= self.tight_from || !self.waiting.is_empty()
     }
 
     /// Returns whether a fetch that holds no memory must `wait` before it reads.
@@ -124,7 +124,7 @@ impl ReplyMemory {
     }
 
     pub fn is_full(&self) -> bool {
-        self.reserved >= self.limit.saturating_add(self.limit / 2)
+        self.reserved() >= self.limit.saturating_add(self.limit / 2)
     }
 
     /// Queues a fetch, which `take_resumed` returns later.
@@ -197,13 +197,19 @@ impl ReplyMemory {
     #[inline]
     pub fn reserve_response(&mut self, pieces: Vec<Bytes>, bytes: usize) -> Vec<Bytes> {
         let must_copy =
-            self.tight_from == 0 && bytes > REPLY_BYTES_MIN.as_usize() && self.reserved > 0;
-        self.reserve(bytes);
+            self.tight_from == 0 && bytes > REPLY_BYTES_MIN.as_usize() && self.reserved() > 0;
+        self.unsent += bytes as u64;
         if must_copy {
             copy(&pieces, bytes)
         } else {
             pieces
         }
+    }
+
+    /// Releases bytes of responses that were sent, or whose connection has closed.
+    pub fn release_response(&mut self, bytes: usize) {
+        assert!(self.unsent >= bytes as u64, "more released than reserved");
+        self.unsent -= bytes as u64;
     }
 }
 

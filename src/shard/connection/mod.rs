@@ -13,6 +13,7 @@ pub mod client_library;
 pub mod client_row;
 pub mod context;
 pub mod request_memory;
+pub mod reservation;
 pub mod share_sessions;
 pub mod slots;
 pub mod timings;
@@ -182,7 +183,8 @@ pub enum Timeout {
 impl Connection {
     pub fn new(
         peer: SocketAddr,
-        (listener, endpoint): (ListenerId, Endpoint),
+        listener: ListenerId,
+        endpoint: Endpoint,
         now: Ticks,
         frame_bytes_max: ByteCount,
     ) -> Self {
@@ -395,9 +397,9 @@ mod tests {
     use super::*;
 
     fn opened() -> Connection {
-        let at = (ListenerId(0), Endpoint::new("localhost", 9092));
+        let endpoint = Endpoint::new("localhost", 9092);
         let peer = SocketAddr::from(([127, 0, 0, 1], 50_000));
-        Connection::new(peer, at, Ticks(0), ByteCount::mib(1))
+        Connection::new(peer, ListenerId(0), endpoint, Ticks(0), ByteCount::mib(1))
     }
 
     #[test]

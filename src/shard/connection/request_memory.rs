@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::connection::reservation::{Reservation, ReservedTotal};
 use thalweg_base::ByteCount;
 use thalweg_framing::FrameSize;
 use thalweg_runtime::ConnectionId;
@@ -14,9 +15,11 @@ use thalweg_runtime::ConnectionId;
 #[derive(Debug)]
 pub struct RequestMemory {
     limit: u64,
-    reserved: u64,
-    /// The part of `reserved` that Produce requests in flight hold.
-    produced: u64,
+    /// The receive buffers. Connections move between threads, so they cannot hold a `Reservation`.
+    buffers: u64,
+    /// The Produce requests in flight.
+    produced: ReservedTotal,
+    other: ReservedTotal,
     next_frame: u64,
     /// Connections with a partial frame, oldest frame first.
     partial: BTreeMap<u64, ConnectionId>,
@@ -34,8 +37,9 @@ impl RequestMemory {
     pub fn new(limit: ByteCount) -> Self {
         Self {
             limit: limit.0,
-            reserved: 0,
-            produced: 0,
+            buffers: 0,
+            produced: ReservedTotal::default(),
+            other: ReservedTotal::default(),
             next_frame: 0,
             partial: BTreeMap::new(),
             waiting: Default::default(),
@@ -44,26 +48,22 @@ impl RequestMemory {
     }
 
     pub fn reserved(&self) -> u64 {
-        self.reserved
+        self.buffers + self.produced.bytes() + self.other.bytes()
     }
 
-    pub fn reserve(&mut self, bytes: usize) {
-        self.reserved += bytes as u64;
+    pub fn reserve(&self, bytes: usize) -> Reservation {
+        self.other.reserve(bytes)
     }
 
-    pub fn release(&mut self, bytes: usize) {
-        assert!(self.reserved >= bytes as u64, "more released than reserved");
-        self.reserved -= bytes as u64;
+    pub fn reserve_produce(&self, bytes: usize) -> Reservation {
+        self.produced.reserve(bytes)
     }
 
-    pub fn reserve_produce(&mut self, bytes: usize) {
-        self.reserve(bytes);
-        self.produced += bytes as u64;
-    }
-
-    pub fn release_produce(&mut self, bytes: usize) {
-        self.release(bytes);
-        self.produced -= bytes as u64;
+    /// Changes what a connection's receive buffer is charged from `before` to `after` bytes.
+    #[inline]
+    pub fn charge_buffer(&mut self, before: usize, after: usize) {
+        assert!(self.buffers >= before as u64, "more released than reserved");
+        self.buffers = self.buffers - before as u64 + after as u64;
     }
 
     /// Starts tracking a partially received frame.
@@ -92,8 +92,8 @@ impl RequestMemory {
 
     fn has_capacity(&self, size: FrameSize) -> bool {
         match size {
-            FrameSize::Small => self.reserved < self.limit,
-            FrameSize::Large => self.reserved < self.limit - self.limit / 4,
+            FrameSize::Small => self.reserved() < self.limit,
+            FrameSize::Large => self.reserved() < self.limit - self.limit / 4,
         }
     }
 
@@ -115,7 +115,7 @@ impl RequestMemory {
     /// Returns the connection of the oldest partial frame, if that may exceed the limit.
     fn oldest(&self) -> Option<ConnectionId> {
         let (_, id) = self.partial.first_key_value()?;
-        (self.produced < self.limit).then_some(*id)
+        (self.produced.bytes() < self.limit).then_some(*id)
     }
 
     /// Dequeues the next waiting connection for which memory is available.
@@ -154,7 +154,7 @@ mod tests {
         let (old, new) = (ConnectionId(1), ConnectionId(2));
         let frame = memory.begin_frame(old);
         memory.begin_frame(new);
-        memory.reserve(100);
+        let mut held = memory.reserve(100);
 
         assert!(memory.may_receive(old, FrameSize::Small));
         assert!(!memory.may_receive(new, FrameSize::Small));
@@ -163,7 +163,7 @@ mod tests {
         memory.end_frame(frame);
         assert_eq!(memory.take_resumed(), Some(new));
         assert!(!memory.may_receive(old, FrameSize::Small));
-        memory.release(1);
+        held.shrink(1);
         assert_eq!(memory.take_resumed(), Some(old));
     }
 
@@ -172,13 +172,13 @@ mod tests {
         let mut memory = RequestMemory::new(ByteCount(100));
         let id = ConnectionId(1);
         memory.begin_frame(id);
-        memory.reserve(50);
-        memory.reserve_produce(100);
+        let _other = memory.reserve(50);
+        let mut held = memory.reserve_produce(100);
 
         assert!(!memory.may_receive(id, FrameSize::Small));
         assert_eq!(memory.take_resumed(), None);
 
-        memory.release_produce(1);
+        held.shrink(1);
         assert_eq!(memory.take_resumed(), Some(id));
     }
 
@@ -186,12 +186,12 @@ mod tests {
     fn a_quarter_is_kept_for_small_frames() {
         let mut memory = RequestMemory::new(ByteCount(100));
         memory.begin_frame(ConnectionId(1));
-        memory.reserve(75);
+        let mut held = memory.reserve(75);
 
         assert!(!memory.may_receive(ConnectionId(2), FrameSize::Large));
         assert!(memory.may_receive(ConnectionId(3), FrameSize::Small));
         assert_eq!(memory.take_resumed(), None);
-        memory.release(1);
+        held.shrink(1);
         assert_eq!(memory.take_resumed(), Some(ConnectionId(2)));
         assert!(!memory.is_short());
     }

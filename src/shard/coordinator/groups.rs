@@ -1,15 +1,16 @@
 //! The group coordinator of a shard: performs the writes and sends the replies that `groups`
 //! decides.
 
-use crate::message::{Message, PartIndex, TransactionOf, Verification};
+use crate::message::{Message, PartIndex, RequestId, TransactionOf, Verification};
 use crate::partitions::ReplicaManager;
-use crate::timers::{Timer, Token};
+use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Now, ShardId, Ticks, WallMs};
 use thalweg_cluster::{Metadata, Topic};
 use thalweg_groups::{
-    Caller, Effects, GroupConfig, GroupError, GroupRequest, Groups, OFFSETS_TOPIC, WriteId,
+    Caller, Effects, GroupConfig, GroupError, GroupRequest, GroupResponse, Groups, OFFSETS_TOPIC,
+    WriteId,
 };
 use thalweg_journal::JournalError;
 use thalweg_log::{Decided, LogError};
@@ -47,16 +48,14 @@ impl GroupCoordinator {
     /// Handles a request from any shard for a group coordinated here.
     pub fn on_request(
         &mut self,
-        (from, token, part_index): (ShardId, Token, PartIndex),
+        shard: ShardId,
+        id: RequestId,
         partition: u32,
         request: GroupRequest,
         turn: &mut Turn,
     ) {
-        let caller = Caller {
-            shard: from,
-            token: token.0,
-            part: part_index.0,
-        };
+        let (Token(token), PartIndex(part)) = id;
+        let caller = Caller { shard, token, part };
         self.run(turn, |state, now, out| {
             state.groups.handle(caller, partition, request, now, out)
         });
@@ -112,6 +111,7 @@ impl StateMachine for GroupState {
     const TOPIC: &str = OFFSETS_TOPIC;
     const LOAD_TIMER: Timer = Timer::GroupLoad;
     const WAKE_TIMER: Timer = Timer::Groups;
+    const TOKEN_OWNER: TokenOwner = TokenOwner::GroupCoordinator;
     type Effects = Effects;
 
     fn open(&mut self, partition: u32) {
@@ -183,12 +183,8 @@ impl StateMachine for GroupState {
                     "delete unused groups, lower offsets.retention.minutes",
                 );
             }
-            let message = Message::Grouped {
-                token: Token(caller.token),
-                place: PartIndex(caller.part),
-                answer: Box::new(response),
-            };
-            turn.send(caller.shard, message);
+            let id = (Token(caller.token), PartIndex(caller.part));
+            respond(caller.shard, id, response, turn);
         }
         coordinator.set_alarm(turn);
     }
@@ -240,4 +236,13 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::NotEnoughReplicasAfterAppend
         | LogError::Journal(JournalError::Full | JournalError::Busy) => GroupError::NotAvailable,
     }
+}
+
+pub fn respond(to: ShardId, id: RequestId, response: GroupResponse, turn: &mut Turn) {
+    let message = Message::Grouped {
+        token: id.0,
+        place: id.1,
+        answer: Box::new(response),
+    };
+    turn.send(to, message);
 }

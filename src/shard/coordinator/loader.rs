@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::message::{FetchPart, FetchedPart, Message, PartIndex, ShardFetch};
+use crate::message::{FetchPart, FetchedPart, Message, PartIndex, Results, ShardFetch};
 use crate::partitions::ReplicaManager;
-use crate::timers::{Timer, Token};
+use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::{BATCH_BYTES_MAX, GROUP_LOAD_BYTES};
 use thalweg_base::{IdMap, Span};
@@ -30,6 +30,7 @@ pub struct Loader {
     topic: &'static str,
     /// The timer that triggers the next read.
     timer: Timer,
+    token_owner: TokenOwner,
     pub streams: BTreeMap<u32, StreamId>,
     /// The end offset of each partition when its loading finished.
     ends: BTreeMap<u32, Offset>,
@@ -70,10 +71,11 @@ pub enum LogEntry {
 pub struct Undecodable;
 
 impl Loader {
-    pub fn new(topic: &'static str, timer: Timer) -> Self {
+    pub fn new(topic: &'static str, timer: Timer, token_owner: TokenOwner) -> Self {
         Self {
             topic,
             timer,
+            token_owner,
             streams: BTreeMap::new(),
             ends: BTreeMap::new(),
             loading: VecDeque::new(),
@@ -199,7 +201,7 @@ impl Loader {
             watch: None,
             is_in_rack: false,
         };
-        let token = turn.next_token();
+        let token = turn.next_token(self.token_owner);
         self.reads.insert(token, partition);
         turn.send(
             turn.shard_id,
@@ -210,16 +212,11 @@ impl Loader {
         );
     }
 
-    /// Returns true if `token` belongs to one of this loader's reads.
-    pub fn awaits(&self, token: Token) -> bool {
-        self.reads.contains_key(&token)
-    }
-
     /// Handles a read result and schedules the next read. Returns the slice on success.
     pub fn on_slice_read(
         &mut self,
         token: Token,
-        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
+        parts: Results<FetchedPart>,
         turn: &mut Turn,
     ) -> Option<Slice> {
         let partition = self.reads.remove(&token)?;

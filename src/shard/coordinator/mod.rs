@@ -65,7 +65,8 @@ impl Coordinators {
     /// Handles a topic change that has been applied to `metadata`.
     pub fn on_topic_change(
         &mut self,
-        (topic, what): (&Topic, TopicChange),
+        topic: &Topic,
+        what: TopicChange,
         replicas: &ReplicaManager,
         metadata: Option<&Metadata>,
         turn: &mut Turn,

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::message::{FetchedPart, Message, PartIndex, ProducePart, TransactionOf};
+use crate::message::{FetchedPart, Message, PartIndex, ProducePart, Results, TransactionOf};
 use crate::partitions::ReplicaManager;
-use crate::timers::{Timer, Token};
+use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::{IdMap, Now, Ticks};
 use thalweg_cluster::{Metadata, PartitionLocation, Topic};
@@ -19,6 +19,7 @@ pub trait StateMachine: Sized {
     const TOPIC: &str;
     const LOAD_TIMER: Timer;
     const WAKE_TIMER: Timer;
+    const TOKEN_OWNER: TokenOwner;
     /// The output of an operation, such as records to append and responses to send.
     type Effects: Default;
 
@@ -61,7 +62,7 @@ impl<M: StateMachine> Coordinator<M> {
     pub(super) fn with_state(state: M) -> Self {
         Self {
             state,
-            log: Loader::new(M::TOPIC, M::LOAD_TIMER),
+            log: Loader::new(M::TOPIC, M::LOAD_TIMER, M::TOKEN_OWNER),
             writes: IdMap::default(),
             alarm: Alarm::new(M::WAKE_TIMER),
         }
@@ -111,14 +112,9 @@ impl<M: StateMachine> Coordinator<M> {
             batch,
             unverified: transaction.map(|(.., unverified)| Box::new(unverified)),
         };
-        let token = turn.next_token();
+        let token = turn.next_token(M::TOKEN_OWNER);
         self.writes.insert(token, id);
         turn.send(turn.shard_id, Message::internal_produce(token, vec![part]));
-    }
-
-    /// Returns true if `token` belongs to a read or an append of this coordinator.
-    pub fn awaits(&self, token: Token) -> bool {
-        self.writes.contains_key(&token) || self.log.awaits(token)
     }
 
     /// Completes an append that is durable or has failed.
@@ -189,12 +185,7 @@ impl<M: StateMachine> Coordinator<M> {
     }
 
     /// Replays a slice that `load` has read.
-    pub fn on_slice_read(
-        &mut self,
-        token: Token,
-        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
-        turn: &mut Turn,
-    ) {
+    pub fn on_slice_read(&mut self, token: Token, parts: Results<FetchedPart>, turn: &mut Turn) {
         if let Some(slice) = self.log.on_slice_read(token, parts, turn) {
             let replay = |entry| self.state.replay(slice.partition, entry, turn.now);
             self.log.replay(&slice, replay);

@@ -1,13 +1,14 @@
 //! The share coordinator of a shard: performs the writes and sends the responses of `shares`.
 
-use crate::message::{Message, PartIndex, ShareMessage};
-use crate::timers::{Timer, Token};
+use crate::message::{Message, PartIndex, RequestId, ShareMessage};
+use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::{ByteCount, Now, ShardId, Ticks};
 use thalweg_cluster::{Metadata, Uuid};
 use thalweg_log::LogError;
 use thalweg_shares::{
-    Caller, Effects, SHARES_TOPIC, ShareConfig, ShareError, ShareGroups, ShareRequest, WriteId,
+    Caller, Effects, SHARES_TOPIC, ShareConfig, ShareError, ShareGroups, ShareRequest,
+    ShareResponse, WriteId,
 };
 
 use super::loader::{LogEntry, Undecodable};
@@ -26,17 +27,15 @@ impl ShareCoordinator {
     /// Handles a request from any shard for a share group coordinated here.
     pub fn on_request(
         &mut self,
-        (from, token, part_index): (ShardId, Token, PartIndex),
+        shard: ShardId,
+        id: RequestId,
         partition: u32,
         request: ShareRequest,
         metadata: Option<&Metadata>,
         turn: &mut Turn,
     ) {
-        let caller = Caller {
-            shard: from,
-            token: token.0,
-            part: part_index.0,
-        };
+        let (Token(token), PartIndex(part)) = id;
+        let caller = Caller { shard, token, part };
         let topics = |name: &str| {
             let topic = metadata?.topic(name)?;
             Some((topic.id, topic.partition_count()))
@@ -61,6 +60,7 @@ impl StateMachine for ShareGroups {
     const TOPIC: &str = SHARES_TOPIC;
     const LOAD_TIMER: Timer = Timer::ShareLoad;
     const WAKE_TIMER: Timer = Timer::ShareGroups;
+    const TOKEN_OWNER: TokenOwner = TokenOwner::ShareCoordinator;
     type Effects = Effects;
 
     fn open(&mut self, partition: u32) {
@@ -108,12 +108,17 @@ impl StateMachine for ShareGroups {
             coordinator.append(write.id.0, write.partition, records, None, turn);
         }
         for (caller, response) in effects.answers {
-            let message = ShareMessage::Response {
-                token: Token(caller.token),
-                place: PartIndex(caller.part),
-                response: Box::new(response),
-            };
-            turn.send(caller.shard, Message::Share(message));
+            let id = (Token(caller.token), PartIndex(caller.part));
+            respond(caller.shard, id, response, turn);
         }
     }
+}
+
+pub fn respond(to: ShardId, id: RequestId, response: ShareResponse, turn: &mut Turn) {
+    let message = ShareMessage::Response {
+        token: id.0,
+        place: id.1,
+        response: Box::new(response),
+    };
+    turn.send(to, Message::Share(message));
 }

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::message::{Message, PartIndex, TxnMessage};
-use crate::timers::{Timer, Token};
+use crate::message::{Message, PartIndex, RequestId, TxnMessage};
+use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::{ByteCount, Now, ShardId, Span, Ticks, WallMs};
 use thalweg_cluster::Metadata;
@@ -56,16 +56,15 @@ impl TransactionCoordinator {
     /// true if the id's partition has replicas on other nodes.
     pub fn on_request(
         &mut self,
-        (from, token, part_index): (ShardId, Token, PartIndex),
-        (partition, is_replicated): (u32, bool),
+        shard: ShardId,
+        id: RequestId,
+        partition: u32,
+        is_replicated: bool,
         request: TxnRequest,
         turn: &mut Turn,
     ) {
-        let caller = Caller {
-            shard: from,
-            token: token.0,
-            part: part_index.0,
-        };
+        let (Token(token), PartIndex(part)) = id;
+        let caller = Caller { shard, token, part };
         self.run(turn, |state, now, out| {
             state.txns.set_replicated(partition, is_replicated);
             state.txns.handle(caller, partition, request, now, out);
@@ -102,6 +101,7 @@ impl StateMachine for TxnState {
     const TOPIC: &str = TRANSACTIONS_TOPIC;
     const LOAD_TIMER: Timer = Timer::TransactionLoad;
     const WAKE_TIMER: Timer = Timer::Transactions;
+    const TOKEN_OWNER: TokenOwner = TokenOwner::TxnCoordinator;
     type Effects = Effects;
 
     fn open(&mut self, partition: u32) {
@@ -161,26 +161,26 @@ impl StateMachine for TxnState {
         for marker in effects.marks {
             let key = (marker.id.clone(), marker.place.clone());
             if state.in_flight.insert(key) {
-                let token = turn.next_token();
-                let sent = Box::new(marker.clone());
-                state.markers.insert(token, marker);
-                turn.send(
-                    turn.shard_id,
-                    Message::Txn(TxnMessage::WriteMarker {
-                        token,
-                        marker: sent,
-                    }),
-                );
+                let token = turn.next_token(TokenOwner::TxnMarker);
+                state.markers.insert(token, marker.clone());
+                let marker = Box::new(marker);
+                let message = TxnMessage::WriteMarker { token, marker };
+                turn.send(turn.shard_id, Message::Txn(message));
             }
         }
         for (caller, response) in effects.answers {
-            let message = TxnMessage::Response {
-                token: Token(caller.token),
-                place: PartIndex(caller.part),
-                response: Box::new(response),
-            };
-            turn.send(caller.shard, Message::Txn(message));
+            let id = (Token(caller.token), PartIndex(caller.part));
+            respond(caller.shard, id, response, turn);
         }
         coordinator.set_alarm(turn);
     }
+}
+
+pub fn respond(to: ShardId, id: RequestId, response: TxnResponse, turn: &mut Turn) {
+    let message = TxnMessage::Response {
+        token: id.0,
+        place: id.1,
+        response: Box::new(response),
+    };
+    turn.send(to, Message::Txn(message));
 }

@@ -251,7 +251,8 @@ impl Controller {
     pub fn propose(
         &mut self,
         journal: &mut Journal,
-        (from, token): (ShardId, Token),
+        from: ShardId,
+        token: Token,
         commands: Vec<Command>,
         deadline: Option<Deadline>,
     ) {

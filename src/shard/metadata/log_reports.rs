@@ -45,7 +45,8 @@ impl MetadataCopy {
     pub fn due_log_report(
         &mut self,
         config: &ShardConfig,
-        (partitions, journal): (&Partitions, &Journal),
+        partitions: &Partitions,
+        journal: &Journal,
         turn: &Turn,
     ) -> Option<Command> {
         let (state, image) = (&mut self.log_reports, self.image.as_ref()?);
@@ -57,8 +58,8 @@ impl MetadataCopy {
         if image.has_report_of(&mark) {
             state.started.on_reported();
         }
-        let logs = (partitions, journal.flushed());
-        let reports = state.due((mark.node, mark.shard), image, logs, turn.now.ticks)?;
+        let (flushed, now) = (journal.flushed(), turn.now.ticks);
+        let reports = state.due(mark.node, mark.shard, image, partitions, flushed, now)?;
         let ((reports, details), started) = (reports.into_iter().unzip(), state.started.group.0);
         let has_details =
             image.supports(MetadataVersion::LastCopy) && !is_planted("elections compare only sums");
@@ -128,9 +129,11 @@ impl LogReports {
     /// no proposal is due.
     fn due(
         &mut self,
-        (node, shard): (NodeId, ShardId),
+        node: NodeId,
+        shard: ShardId,
         metadata: &Metadata,
-        (partitions, flushed): (&Partitions, Sequence),
+        partitions: &Partitions,
+        flushed: Sequence,
         now: Ticks,
     ) -> Option<Vec<(LogReport, LogDetail)>> {
         if !metadata.is_live(node) {
@@ -156,7 +159,7 @@ impl LogReports {
             };
             (report, detail)
         };
-        let unreported = self.unreported(&sets, (metadata, node), now).into_iter();
+        let unreported = self.unreported(&sets, metadata, node, now).into_iter();
         let reports = Vec::from_iter(unreported.map(report));
         let has_shrunk = self.has_isr_shrunk(&sets);
         let is_due = self.sent.is_none_or(|(sent, at)| {
@@ -181,7 +184,8 @@ impl LogReports {
     fn unreported<'a>(
         &mut self,
         sets: &[&'a ReplicaSet],
-        (metadata, node): (&Metadata, NodeId),
+        metadata: &Metadata,
+        node: NodeId,
         now: Ticks,
     ) -> Vec<&'a ReplicaSet> {
         let before = std::mem::take(&mut self.pending);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::message::{Message, Outbox, PartIndex, QueryResult};
+use crate::message::{Message, Outbox, PartIndex, QueryResult, Results};
 use crate::timers::Token;
 use thalweg_base::stages::AppendStages;
 use thalweg_base::{IdMap, ShardId, Ticks};
@@ -43,8 +43,8 @@ impl PendingReply {
 /// The results, in reply to `Message::Produce` or `Message::Query`.
 #[derive(Debug)]
 enum Parts {
-    Produced(Vec<(PartIndex, Result<Appended, LogError>)>),
-    Queried(Vec<(PartIndex, Result<QueryResult, LogError>)>),
+    Produced(Results<Appended>),
+    Queried(Results<QueryResult>),
 }
 
 impl Parts {
@@ -87,23 +87,19 @@ impl Acks {
     }
 
     /// Opens a pending reply to `Message::Produce`.
-    pub fn open(&mut self, reply_to: (ShardId, Token), parts: usize, until: Ticks) -> ReplyId {
-        self.open_with(reply_to, Parts::Produced(Vec::with_capacity(parts)), until)
+    pub fn open(&mut self, to: ShardId, token: Token, parts: usize, until: Ticks) -> ReplyId {
+        self.open_with(to, token, Parts::Produced(Vec::with_capacity(parts)), until)
     }
 
     /// Opens a pending reply to `Message::Query`.
-    pub fn open_query(
-        &mut self,
-        reply_to: (ShardId, Token),
-        parts: usize,
-        until: Ticks,
-    ) -> ReplyId {
-        self.open_with(reply_to, Parts::Queried(Vec::with_capacity(parts)), until)
+    pub fn open_query(&mut self, to: ShardId, token: Token, parts: usize, until: Ticks) -> ReplyId {
+        self.open_with(to, token, Parts::Queried(Vec::with_capacity(parts)), until)
     }
 
     fn open_with(
         &mut self,
-        (requester, token): (ShardId, Token),
+        requester: ShardId,
+        token: Token,
         parts: Parts,
         until: Ticks,
     ) -> ReplyId {
@@ -336,7 +332,7 @@ mod tests {
     #[test]
     fn a_reply_is_sent_when_its_last_part_is_durable_and_not_before() {
         let (mut acks, mut out) = (Acks::default(), Outbox::new());
-        let id = acks.open((ShardId(1), Token(9)), 2, Ticks::MAX);
+        let id = acks.open(ShardId(1), Token(9), 2, Ticks::MAX);
         let first = acks.next_token();
         acks.add(id, PartIndex(0), appended(5), true);
         let second = acks.next_token();
@@ -361,7 +357,7 @@ mod tests {
     fn an_expired_request_gets_a_timeout_and_no_second_reply() {
         let (mut acks, mut out) = (Acks::default(), Outbox::new());
         let (late, patient) = (Ticks(10), Ticks(20));
-        let ids = [late, patient].map(|until| acks.open((ShardId(1), Token(until.0)), 1, until));
+        let ids = [late, patient].map(|until| acks.open(ShardId(1), Token(until.0), 1, until));
         let tokens = ids.map(|id| {
             let token = acks.next_token();
             acks.add(id, PartIndex(0), appended(5), true);

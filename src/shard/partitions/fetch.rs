@@ -38,13 +38,14 @@ impl ReplicaManager {
         let mut first = params.parts.iter().all(|part| part.ask.first_whole);
         let mut found = 0;
         let watch = params.watch.map(|session| watch_token(requester, session));
-        for (index, part) in params.parts.into_iter().enumerate() {
-            let part_index = part.place;
+        for (index, mut part) in params.parts.into_iter().enumerate() {
             let share = (batches_left / parts_left).max(FETCH_BATCHES_MIN);
             let batches_max = share.min(batches_left);
             parts_left -= 1;
-            let limits = (left, batches_max);
-            let state = self.start_read(id, index, part, limits, first, params.is_in_rack);
+            part.ask.bytes_max = part.ask.bytes_max.min(ByteCount(left));
+            part.ask.first_whole = first;
+            let limit = if left == 0 && !first { 0 } else { batches_max };
+            let state = self.start_read(id, index, part, limit, params.is_in_rack);
             let (result, taken) = match state {
                 ReadState::Done(result) => {
                     let batches = result.as_ref().map_or(0, |part| part.batches.len());
@@ -67,7 +68,7 @@ impl ReplicaManager {
             }
             left = left.saturating_sub(taken);
             first &= taken == 0;
-            pending.parts.push((part_index, result));
+            pending.parts.push((part.place, result));
         }
         pending.waits = self.wait_for_more(&pending, params.wait, found);
         if pending.missing == 0 {
@@ -92,9 +93,9 @@ impl ReplicaManager {
             Some(ReadFor::Fetch {
                 fetch: pending,
                 index,
-                aborted,
+                aborted: (aborted, until),
             }) => {
-                self.fetch_read_finished(pending, index, aborted, done, turn);
+                self.fetch_read_finished(pending, index, aborted, until, done, turn);
             }
             Some(ReadFor::Offset(query)) => {
                 self.search_finished(*query, done, &mut turn.outbox);
@@ -109,13 +110,10 @@ impl ReplicaManager {
         id: PendingFetchId,
         index: usize,
         part: FetchPart,
-        (left, batches_max): (u64, usize),
-        first: bool,
+        batches_max: usize,
         is_in_rack: bool,
     ) -> ReadState {
-        let mut params = part.ask;
-        params.bytes_max = ByteCount(params.bytes_max.0.min(left));
-        params.first_whole = first;
+        let params = part.ask;
         let planned = if is_in_rack {
             self.partitions.plan_replica_read(part.stream, &params)
         } else {
@@ -133,7 +131,7 @@ impl ReplicaManager {
             batches: Vec::new(),
             aborted: Vec::new(),
         };
-        if (left == 0 || batches_max == 0) && !first {
+        if batches_max == 0 && !params.first_whole {
             return ReadState::Done(Ok(fetched));
         }
         let token = self.reads.next_read();
@@ -213,14 +211,16 @@ impl ReplicaManager {
         &mut self,
         id: PendingFetchId,
         index: usize,
-        aborted: (usize, Offset),
+        aborted: usize,
+        until: Offset,
         done: ReadDone,
         turn: &mut Turn,
     ) {
         let Some(pending) = self.reads.fetches.get(&id) else {
             return;
         };
-        let has_forgotten = |plan| self.partitions.count_aborted(plan, Some(aborted.1)) != aborted;
+        let has_forgotten =
+            |plan| self.partitions.count_aborted(plan, Some(until)) != (aborted, until);
         let read = match (done.result, &pending.parts[index].1) {
             // Retention, compaction or a deletion has removed aborted transactions during the read.
             // Their records would pass for committed ones, so the client is to fetch again.

@@ -375,8 +375,8 @@ impl ReplicaManager {
 
 /// Packs the requesting shard and its token into the id of a delayed fetch's wait.
 fn wait_token(requester: ShardId, token: Token) -> FetchToken {
-    assert!(token.0 < 1 << 48, "tokens have run out");
-    FetchToken(u64::from(requester.0) << 48 | token.0)
+    assert!(token.0 < 1 << Token::BITS, "tokens have run out");
+    FetchToken(u64::from(requester.0) << Token::BITS | token.0)
 }
 
 /// Packs a fetch session's shard and session id into the id of its watch.
@@ -390,6 +390,6 @@ fn watcher_of(token: WatchToken) -> (ShardId, i32) {
 }
 
 fn requester_of(token: FetchToken) -> (ShardId, Token) {
-    let requester = ShardId((token.0 >> 48) as u16);
-    (requester, Token(token.0 & ((1 << 48) - 1)))
+    let requester = ShardId((token.0 >> Token::BITS) as u16);
+    (requester, Token(token.0 & ((1 << Token::BITS) - 1)))
 }

@@ -65,7 +65,7 @@ impl ReplicaManager {
             _ => None,
         };
         let pending = PendingProduce {
-            reply: self.acks.open((origin.0, token), parts.len(), latest),
+            reply: self.acks.open(origin.0, token, parts.len(), latest),
             origin,
             parts: parts.into(),
             wait,

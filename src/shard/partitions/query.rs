@@ -27,11 +27,9 @@ pub struct PendingQueries {
 impl ReplicaManager {
     /// Answers the queries in order. If the journal is too busy for a deletion, that and the
     /// queries after it are retried in the next turn.
-    pub fn query(&mut self, reply_to: (ShardId, Token), request: ShardQuery, turn: &mut Turn) {
+    pub fn query(&mut self, from: ShardId, token: Token, request: ShardQuery, turn: &mut Turn) {
         let pending = PendingQueries {
-            reply: self
-                .acks
-                .open_query(reply_to, request.parts.len(), request.until),
+            reply: (self.acks).open_query(from, token, request.parts.len(), request.until),
             parts: request.parts.into(),
         };
         // Queue behind earlier requests, which new queries could otherwise starve.

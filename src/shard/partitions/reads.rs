@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use crate::message::{FetchedPart, PartIndex};
+use crate::message::{FetchedPart, Results};
 use crate::timers::Token;
 use thalweg_base::{ShardId, Ticks};
 use thalweg_journal::ReadToken;
-use thalweg_log::{LogError, Offset, OffsetSearch};
+use thalweg_log::{Offset, OffsetSearch};
 
 use super::acks::ReplyId;
 
@@ -19,7 +19,7 @@ pub struct PendingFetchId(u64);
 pub struct PendingFetch<P> {
     pub requester: ShardId,
     pub token: Token,
-    pub parts: Vec<(PartIndex, Result<P, LogError>)>,
+    pub parts: Results<P>,
     /// The number of partitions still being read.
     pub missing: usize,
     /// Whether the fetch has also registered a wait, so that `Woken` will follow.

@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 
 use crate::message::{Message, ProducePart, TxnMessage, Verification};
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_log::LogError;
 use thalweg_txn::{Producer, TxnRequest};
@@ -165,7 +165,7 @@ impl ReplicaManager {
                 place: partition,
             }
         });
-        let token = turn.next_token();
+        let token = turn.next_token(TokenOwner::TxnVerification);
         turn.send(
             turn.shard_id,
             Message::Txn(TxnMessage::Verify {

@@ -12,7 +12,7 @@ use super::backlogs::{
     put_backlogs, put_changes, put_queries, take_backlogs, take_changes, take_queries,
 };
 use super::request::{PeerRequest, PeerResponse};
-use crate::message::PartIndex;
+use crate::message::{PartIndex, RequestId};
 use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_base::limits::SUMMARY_BYTES_MAX;
@@ -22,9 +22,6 @@ use thalweg_peers::kind::*;
 use thalweg_replication::Frame;
 use thalweg_txn::{Producer, TxnRequest};
 use thalweg_wire::batch::Marker;
-
-/// Identifies a request among those of its sender. For transactions the part index is 0.
-pub type RequestId = (Token, PartIndex);
 
 /// A message between the shards with the same number on two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +121,8 @@ fn has_part_index(kind: u8) -> bool {
     kind >= SHARE_REQUEST
 }
 
-fn header(kind: u8, (token, part): RequestId) -> Vec<u8> {
+fn header(kind: u8, id: RequestId) -> Vec<u8> {
+    let (token, part) = id;
     let mut frame = vec![kind];
     frame.put_u64(token.0);
     if has_part_index(kind) {

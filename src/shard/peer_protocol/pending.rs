@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
-use super::codec::RequestId;
 use super::request::PeerResponse;
+use crate::message::RequestId;
 use crate::timers::Token;
 use thalweg_base::{NodeId, ShardId};
 

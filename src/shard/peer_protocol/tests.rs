@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::codec::{MalformedFrame, PeerMessage, RequestId};
+use super::codec::{MalformedFrame, PeerMessage};
 use super::pending::{PendingRequests, Requester};
 use super::request::{PeerRequest, PeerResponse};
-use crate::message::PartIndex;
+use crate::message::{PartIndex, RequestId};
 use crate::timers::Token;
 use thalweg_base::limits::SUMMARY_BYTES_MAX;
 use thalweg_base::{NodeId, ShardId, WallMs};

@@ -102,7 +102,7 @@ impl Shard {
             ShardMoveMessage::Store(job, part) => {
                 let (replicas, turn) = (&mut self.replicas, &mut self.turn);
                 let target = self.shard_moves.target.as_mut();
-                if target.is_some_and(|it| it.store(&job, &part, (replicas, &self.config), turn)) {
+                if target.is_some_and(|it| it.store(&job, &part, replicas, &self.config, turn)) {
                     // A rollback of this disk to before the copy must be recognised.
                     self.metadata.log_reports.note_truncation(&replicas.journal);
                 }

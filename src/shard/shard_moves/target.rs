@@ -54,7 +54,8 @@ impl Target {
         &mut self,
         job: &Arc<Job>,
         part: &CopyPart,
-        (replicas, config): (&mut ReplicaManager, &ShardConfig),
+        replicas: &mut ReplicaManager,
+        config: &ShardConfig,
         turn: &mut Turn,
     ) -> bool {
         if !Arc::ptr_eq(job, &self.job) {

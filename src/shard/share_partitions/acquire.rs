@@ -1,8 +1,8 @@
 //! Reads records from the log and acquires them for a share group member.
 
-use crate::message::{AcquireError, FetchPart, FetchedPart, Message, PartIndex, ShardFetch, Wait};
+use crate::message::{AcquireError, FetchPart, FetchedPart, Message, Results, ShardFetch, Wait};
 use crate::partitions::ReplicaManager;
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::SHARE_READ_BYTES;
 use thalweg_journal::Slice;
@@ -73,7 +73,7 @@ impl SharePartitionManager {
             watch: None,
             is_in_rack: false,
         };
-        let token = turn.next_token();
+        let token = turn.next_token(TokenOwner::SharePartitions);
         fetch.read = Some(token);
         self.reads.insert(token, caller);
         let message = Message::Fetch {
@@ -83,24 +83,19 @@ impl SharePartitionManager {
         turn.send(turn.shard_id, message);
     }
 
-    /// Returns true if `token` belongs to a share fetch read or a dead-letter write.
-    pub fn awaits(&self, token: Token) -> bool {
-        self.reads.contains_key(&token) || self.dlq_writes.contains_key(&token)
-    }
-
     /// Acquires records from a completed log read and advances the fetch.
     pub fn on_records_read(
         &mut self,
         token: Token,
-        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
+        parts: Results<FetchedPart>,
         waits: bool,
         replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
-        if self.dlq_writes.contains_key(&token) {
-            return self.on_dlq_source_read(token, &parts, turn);
-        }
         let Some(caller) = self.reads.get(&token).copied() else {
+            if waits {
+                turn.send(turn.shard_id, Message::Unwatch { token });
+            }
             return;
         };
         let Some(mut fetch) = self.fetches.remove(&caller) else {

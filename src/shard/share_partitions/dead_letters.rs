@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use crate::message::{
-    DeadLetterBatch, DeadLetterRecord, FetchPart, FetchedPart, Message, PartIndex, ShardFetch,
+    DeadLetterBatch, DeadLetterRecord, FetchPart, FetchedPart, Message, Results, ShardFetch,
     ShareMessage,
 };
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::SHARE_READ_BYTES;
 use thalweg_base::{Span, Ticks};
-use thalweg_log::{FetchParams, Isolation, LogError, Offset};
+use thalweg_log::{FetchParams, Isolation, Offset};
 use thalweg_shares::{ArchivingRange, ShareResponse};
 use thalweg_wire::batch::records;
 
@@ -60,7 +60,7 @@ impl SharePartitionManager {
         };
         range.last = range.last.min(range.first + LETTERS_MAX - 1);
         let copies = config.copies;
-        let token = turn.next_token();
+        let token = turn.next_token(TokenOwner::DeadLetters);
         state.dlq.in_flight = Some((token, range));
         self.dlq_writes.insert(token, key.clone());
         if !copies {
@@ -95,10 +95,10 @@ impl SharePartitionManager {
     }
 
     /// Sends dead letters once the original records are read.
-    pub(super) fn on_dlq_source_read(
+    pub fn on_dlq_source_read(
         &mut self,
         token: Token,
-        parts: &[(PartIndex, Result<FetchedPart, LogError>)],
+        parts: &Results<FetchedPart>,
         turn: &mut Turn,
     ) {
         let Some(key) = self.dlq_writes.get(&token).cloned() else {
@@ -149,12 +149,7 @@ impl SharePartitionManager {
     }
 
     /// Archives the records after a dead-letter write, or schedules a retry.
-    pub(super) fn on_dlq_written(
-        &mut self,
-        token: Token,
-        response: &ShareResponse,
-        turn: &mut Turn,
-    ) {
+    pub fn on_dlq_written(&mut self, token: Token, response: &ShareResponse, turn: &mut Turn) {
         let Some(key) = self.dlq_writes.remove(&token) else {
             return;
         };

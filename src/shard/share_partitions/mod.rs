@@ -218,7 +218,7 @@ impl SharePartitionManager {
         turn.send(caller.0, Message::Share(message));
     }
 
-    /// Handles a coordinator response or a dead-letter result.
+    /// Handles a coordinator response.
     pub fn on_response(
         &mut self,
         token: Token,
@@ -226,9 +226,6 @@ impl SharePartitionManager {
         replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {
-        if self.dlq_writes.contains_key(&token) {
-            return self.on_dlq_written(token, &response, turn);
-        }
         let Some(key) = self.requests.remove(&token) else {
             return;
         };

@@ -1,11 +1,11 @@
 //! Start offset lookup by timestamp, for `share.auto.offset.reset=by_duration`.
 
 use crate::message::{
-    AcquireError, ListOffsetsQuery, Message, PartIndex, PartitionQuery, QueryPart, QueryResult,
+    AcquireError, ListOffsetsQuery, Message, PartitionQuery, QueryPart, QueryResult, Results,
     ShardQuery,
 };
 use crate::partitions::ReplicaManager;
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_log::{Isolation, LogError, Offset, OffsetFound, OffsetSpec};
 use thalweg_shares::Saved;
@@ -15,7 +15,7 @@ use super::{COORDINATOR_WAIT, Key, SharePartitionManager, part_index};
 impl SharePartitionManager {
     /// Queries the log for a group's start offset. The result goes to `on_start_offset`.
     pub(super) fn query_start_offset(&mut self, key: &Key, spec: OffsetSpec, turn: &mut Turn) {
-        let token = turn.next_token();
+        let token = turn.next_token(TokenOwner::SharePartitions);
         if let Some(state) = self.partitions.get_mut(key) {
             state.in_flight = Some(token);
         }
@@ -47,7 +47,7 @@ impl SharePartitionManager {
     pub fn on_start_offset(
         &mut self,
         token: Token,
-        parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
+        parts: Results<QueryResult>,
         replicas: &ReplicaManager,
         turn: &mut Turn,
     ) {

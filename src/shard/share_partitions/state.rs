@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::message::{AcquirePart, Message, ShareMessage};
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::Ticks;
 use thalweg_log::{LeaderEpoch, Offset};
@@ -226,7 +226,7 @@ impl SharePartitionManager {
             return;
         };
         if let Some(request) = state.next_request(&key.0) {
-            let token = turn.next_token();
+            let token = turn.next_token(TokenOwner::SharePartitions);
             state.in_flight = Some(token);
             self.requests.insert(token, key.clone());
             let message = ShareMessage::Route {

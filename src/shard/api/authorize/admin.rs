@@ -59,7 +59,8 @@ pub fn describe_configs(check: &mut Check<'_>, request: &mut DescribeConfigsRequ
 /// their topic needs permission to write it.
 fn alteration_denial<'a>(
     check: &mut Check<'_>,
-    (resource_type, name): (i8, &str),
+    resource_type: i8,
+    name: &str,
     configs: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
 ) -> Option<ApiError> {
     let of_resource = check.denial(on_config(AlterConfigs, resource_type, name));
@@ -76,7 +77,7 @@ pub fn alter_configs(check: &mut Check<'_>, request: &mut AlterConfigsRequest) -
             .configs
             .iter()
             .map(|config| (&config.name, &config.value));
-        let error = alteration_denial(check, (it.resource_type, &it.resource_name), configs)?;
+        let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
         let result = alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(it.resource_type)
             .with_resource_name(it.resource_name.clone());
@@ -94,7 +95,7 @@ pub fn incremental_alter_configs(
             .configs
             .iter()
             .map(|config| (&config.name, &config.value));
-        let error = alteration_denial(check, (it.resource_type, &it.resource_name), configs)?;
+        let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
         let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(it.resource_type)
             .with_resource_name(it.resource_name.clone());

@@ -120,7 +120,8 @@ impl<'a> Check<'a> {
     pub fn new(
         context: RequestContext,
         connection: &'a mut Connection,
-        (metadata, version): (&'a MetadataCopy, u64),
+        metadata: &'a MetadataCopy,
+        version: u64,
         is_audited: bool,
     ) -> Self {
         Self {

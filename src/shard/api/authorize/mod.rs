@@ -58,12 +58,12 @@ impl Shard {
         if connection.access.caller.is_none() && !is_audited {
             return Some(RefusedTopics::default());
         }
-        let state = (&self.metadata, self.access.version);
-        let mut check = Check::new(context, connection, state, is_audited);
+        let version = self.access.version;
+        let mut check = Check::new(context, connection, &self.metadata, version, is_audited);
         check.creates_topics = self.config.defaults.auto_create_topics;
         let verdict = decide(&mut check, request);
-        let events = check.into_events();
-        self.report_decisions(events);
+        let (events, omitted) = check.into_events();
+        self.report_decisions(events, omitted);
         match verdict {
             Verdict::Allow => {}
             Verdict::Produce(refused) => return Some(refused),
@@ -85,11 +85,11 @@ impl Shard {
         let Some(connection) = self.clients.connections.get_mut(context.connection) else {
             return false;
         };
-        let state = (&self.metadata, self.access.version);
-        let mut check = Check::new(context, connection, state, false);
+        let version = self.access.version;
+        let mut check = Check::new(context, connection, &self.metadata, version, false);
         let denial = check.denial_unless(Create.on_cluster(), Create.on_topic(topic));
-        let events = check.into_events();
-        self.report_decisions(events);
+        let (events, omitted) = check.into_events();
+        self.report_decisions(events, omitted);
         denial.is_none()
     }
 
@@ -109,7 +109,7 @@ impl Shard {
     }
 
     /// Counts, logs and audits the result of `Check::into_events`.
-    fn report_decisions(&mut self, (events, omitted): (Vec<AuditEvent>, u64)) {
+    fn report_decisions(&mut self, events: Vec<AuditEvent>, omitted: u64) {
         self.access.counts.denials += omitted;
         if let Some(sink) = self.config.security.audit.as_ref().filter(|_| omitted > 0) {
             sink.record_lost(omitted);
@@ -159,94 +159,108 @@ fn is_admin(api: ApiKey) -> bool {
     )
 }
 
-/// Declares `decide` from one rule per API. There is deliberately no default rule.
-macro_rules! rules {
-    ($check:ident, $request:ident; $($($api:ident)|+ => $rule:expr,)*) => {
-        #[allow(unused_variables, reason = "some rules do not depend on the request")]
-        fn decide($check: &mut Check<'_>, request: &mut Request) -> Verdict {
-            match request {
-                $($(Request::$api($request) => $rule,)+)*
-            }
+/// Applies the rule of the request's API. There is deliberately no default rule.
+#[deny(clippy::wildcard_enum_match_arm)]
+#[deny(clippy::match_wildcard_for_single_variants)]
+fn decide(check: &mut Check<'_>, request: &mut Request) -> Verdict {
+    match request {
+        Request::ApiVersions(_) | Request::SaslHandshake(_) | Request::SaslAuthenticate(_) => {
+            Verdict::Allow
         }
-    };
-}
+        Request::CreateDelegationToken(_) | Request::RenewDelegationToken(_) => Verdict::Allow,
+        Request::ExpireDelegationToken(_) | Request::DescribeDelegationToken(_) => Verdict::Allow,
 
-rules! {
-    check, it;
-    ApiVersions | SaslHandshake | SaslAuthenticate => Verdict::Allow,
-    CreateDelegationToken | RenewDelegationToken => Verdict::Allow,
-    ExpireDelegationToken | DescribeDelegationToken => Verdict::Allow,
+        Request::Produce(it) => records::produce(check, it),
+        Request::Fetch(it) => records::fetch(check, it),
+        Request::ShareFetch(it) => records::share_fetch(check, it),
+        Request::ShareAcknowledge(it) => records::share_acknowledge(check, it),
+        Request::ListOffsets(it) => records::list_offsets(check, it),
+        Request::OffsetForLeaderEpoch(it) => records::offset_for_leader_epoch(check, it),
+        Request::DeleteRecords(it) => records::delete_records(check, it),
+        Request::DescribeProducers(it) => records::describe_producers(check, it),
 
-    Produce => records::produce(check, it),
-    Fetch => records::fetch(check, it),
-    ShareFetch => records::share_fetch(check, it),
-    ShareAcknowledge => records::share_acknowledge(check, it),
-    ListOffsets => records::list_offsets(check, it),
-    OffsetForLeaderEpoch => records::offset_for_leader_epoch(check, it),
-    DeleteRecords => records::delete_records(check, it),
-    DescribeProducers => records::describe_producers(check, it),
+        Request::Metadata(it) => topics::metadata(check, it),
+        Request::DescribeTopicPartitions(it) => topics::describe_topic_partitions(check, it),
+        Request::CreateTopics(it) => topics::create_topics(check, it),
+        Request::DeleteTopics(it) => topics::delete_topics(check, it),
+        Request::CreatePartitions(it) => topics::create_partitions(check, it),
 
-    Metadata => topics::metadata(check, it),
-    DescribeTopicPartitions => topics::describe_topic_partitions(check, it),
-    CreateTopics => topics::create_topics(check, it),
-    DeleteTopics => topics::delete_topics(check, it),
-    CreatePartitions => topics::create_partitions(check, it),
+        Request::FindCoordinator(it) => groups::find_coordinator(check, it),
+        Request::JoinGroup(it) => whole!(check, Read.on_group(&it.group_id), JoinGroupResponse),
+        Request::SyncGroup(it) => whole!(check, Read.on_group(&it.group_id), SyncGroupResponse),
+        Request::Heartbeat(it) => whole!(check, Read.on_group(&it.group_id), HeartbeatResponse),
+        Request::LeaveGroup(it) => whole!(check, Read.on_group(&it.group_id), LeaveGroupResponse),
+        Request::ConsumerGroupHeartbeat(it) => groups::consumer_heartbeat(check, it),
+        Request::ShareGroupHeartbeat(it) => groups::share_heartbeat(check, it),
+        Request::StreamsGroupHeartbeat(it) => groups::streams_heartbeat(check, it),
+        Request::DescribeGroups(it) => groups::describe_groups(check, it),
+        Request::ConsumerGroupDescribe(it) => groups::describe_consumer_groups(check, it),
+        Request::ShareGroupDescribe(it) => groups::describe_share_groups(check, it),
+        Request::StreamsGroupDescribe(it) => groups::describe_streams_groups(check, it),
+        Request::ListGroups(_) => groups::list_groups(check),
+        Request::DeleteGroups(it) => groups::delete_groups(check, it),
 
-    FindCoordinator => groups::find_coordinator(check, it),
-    JoinGroup => whole!(check, Read.on_group(&it.group_id), JoinGroupResponse),
-    SyncGroup => whole!(check, Read.on_group(&it.group_id), SyncGroupResponse),
-    Heartbeat => whole!(check, Read.on_group(&it.group_id), HeartbeatResponse),
-    LeaveGroup => whole!(check, Read.on_group(&it.group_id), LeaveGroupResponse),
-    ConsumerGroupHeartbeat => groups::consumer_heartbeat(check, it),
-    ShareGroupHeartbeat => groups::share_heartbeat(check, it),
-    StreamsGroupHeartbeat => groups::streams_heartbeat(check, it),
-    DescribeGroups => groups::describe_groups(check, it),
-    ConsumerGroupDescribe => groups::describe_consumer_groups(check, it),
-    ShareGroupDescribe => groups::describe_share_groups(check, it),
-    StreamsGroupDescribe => groups::describe_streams_groups(check, it),
-    ListGroups => groups::list_groups(check),
-    DeleteGroups => groups::delete_groups(check, it),
+        Request::OffsetCommit(it) => offsets::offset_commit(check, it),
+        Request::TxnOffsetCommit(it) => offsets::txn_offset_commit(check, it),
+        Request::OffsetFetch(it) => offsets::offset_fetch(check, it),
+        Request::OffsetDelete(it) => offsets::offset_delete(check, it),
+        Request::DescribeShareGroupOffsets(it) => offsets::describe_share_offsets(check, it),
+        Request::AlterShareGroupOffsets(it) => offsets::alter_share_offsets(check, it),
+        Request::DeleteShareGroupOffsets(it) => offsets::delete_share_offsets(check, it),
 
-    OffsetCommit => offsets::offset_commit(check, it),
-    TxnOffsetCommit => offsets::txn_offset_commit(check, it),
-    OffsetFetch => offsets::offset_fetch(check, it),
-    OffsetDelete => offsets::offset_delete(check, it),
-    DescribeShareGroupOffsets => offsets::describe_share_offsets(check, it),
-    AlterShareGroupOffsets => offsets::alter_share_offsets(check, it),
-    DeleteShareGroupOffsets => offsets::delete_share_offsets(check, it),
+        Request::InitProducerId(it) => transactions::init_producer_id(check, it),
+        Request::AddPartitionsToTxn(it) => transactions::add_partitions(check, it),
+        Request::AddOffsetsToTxn(it) => transactions::add_offsets(check, it),
+        Request::EndTxn(it) => transactions::end_txn(check, it),
+        Request::WriteTxnMarkers(it) => transactions::write_markers(check, it),
+        Request::DescribeTransactions(it) => transactions::describe(check, it),
+        Request::ListTransactions(_) => transactions::list(check),
 
-    InitProducerId => transactions::init_producer_id(check, it),
-    AddPartitionsToTxn => transactions::add_partitions(check, it),
-    AddOffsetsToTxn => transactions::add_offsets(check, it),
-    EndTxn => transactions::end_txn(check, it),
-    WriteTxnMarkers => transactions::write_markers(check, it),
-    DescribeTransactions => transactions::describe(check, it),
-    ListTransactions => transactions::list(check),
+        Request::DescribeCluster(it) => admin::describe_cluster(check, it),
+        Request::DescribeConfigs(it) => admin::describe_configs(check, it),
+        Request::AlterConfigs(it) => admin::alter_configs(check, it),
+        Request::IncrementalAlterConfigs(it) => admin::incremental_alter_configs(check, it),
+        Request::ListConfigResources(_) => whole!(
+            check,
+            DescribeConfigs.on_cluster(),
+            ListConfigResourcesResponse
+        ),
+        Request::DescribeLogDirs(_) => admin::describe_log_dirs(check),
+        Request::DescribeQuorum(_) => {
+            whole!(check, Describe.on_cluster(), DescribeQuorumResponse, +)
+        }
+        Request::UnregisterBroker(_) => {
+            whole!(check, Alter.on_cluster(), UnregisterBrokerResponse, +)
+        }
+        Request::AddRaftVoter(_) => whole!(check, Alter.on_cluster(), AddRaftVoterResponse, +),
+        Request::RemoveRaftVoter(_) => {
+            whole!(check, Alter.on_cluster(), RemoveRaftVoterResponse, +)
+        }
+        Request::ElectLeaders(it) => admin::elect_leaders(check, it),
+        Request::UpdateFeatures(_) => whole!(check, Alter.on_cluster(), UpdateFeaturesResponse, +),
+        Request::AlterPartitionReassignments(it) => admin::alter_reassignments(check, it),
+        Request::ListPartitionReassignments(_) => {
+            whole!(check, Describe.on_cluster(), ListPartitionReassignmentsResponse, +)
+        }
 
-    DescribeCluster => admin::describe_cluster(check, it),
-    DescribeConfigs => admin::describe_configs(check, it),
-    AlterConfigs => admin::alter_configs(check, it),
-    IncrementalAlterConfigs => admin::incremental_alter_configs(check, it),
-    ListConfigResources => whole!(check, DescribeConfigs.on_cluster(), ListConfigResourcesResponse),
-    DescribeLogDirs => admin::describe_log_dirs(check),
-    DescribeQuorum => whole!(check, Describe.on_cluster(), DescribeQuorumResponse, +),
-    UnregisterBroker => whole!(check, Alter.on_cluster(), UnregisterBrokerResponse, +),
-    AddRaftVoter => whole!(check, Alter.on_cluster(), AddRaftVoterResponse, +),
-    RemoveRaftVoter => whole!(check, Alter.on_cluster(), RemoveRaftVoterResponse, +),
-    ElectLeaders => admin::elect_leaders(check, it),
-    UpdateFeatures => whole!(check, Alter.on_cluster(), UpdateFeaturesResponse, +),
-    AlterPartitionReassignments => admin::alter_reassignments(check, it),
-    ListPartitionReassignments =>
-        whole!(check, Describe.on_cluster(), ListPartitionReassignmentsResponse, +),
-
-    DescribeAcls => whole!(check, Describe.on_cluster(), DescribeAclsResponse, +),
-    CreateAcls => check.whole(Alter.on_cluster(), |error| refusal::create_acls(it, &error)),
-    DeleteAcls => check.whole(Alter.on_cluster(), |error| refusal::delete_acls(it, &error)),
-    DescribeUserScramCredentials =>
-        check.whole(Describe.on_cluster(), |error| refusal::describe_users(it, error)),
-    AlterUserScramCredentials =>
-        check.whole(Alter.on_cluster(), |error| refusal::alter_users(it, &error)),
-    DescribeClientQuotas => check.whole(DescribeConfigs.on_cluster(), refusal::describe_quotas),
-    AlterClientQuotas =>
-        check.whole(AlterConfigs.on_cluster(), |error| refusal::alter_quotas(it, &error)),
+        Request::DescribeAcls(_) => whole!(check, Describe.on_cluster(), DescribeAclsResponse, +),
+        Request::CreateAcls(it) => {
+            check.whole(Alter.on_cluster(), |error| refusal::create_acls(it, &error))
+        }
+        Request::DeleteAcls(it) => {
+            check.whole(Alter.on_cluster(), |error| refusal::delete_acls(it, &error))
+        }
+        Request::DescribeUserScramCredentials(it) => check.whole(Describe.on_cluster(), |error| {
+            refusal::describe_users(it, error)
+        }),
+        Request::AlterUserScramCredentials(it) => {
+            check.whole(Alter.on_cluster(), |error| refusal::alter_users(it, &error))
+        }
+        Request::DescribeClientQuotas(_) => {
+            check.whole(DescribeConfigs.on_cluster(), refusal::describe_quotas)
+        }
+        Request::AlterClientQuotas(it) => check.whole(AlterConfigs.on_cluster(), |error| {
+            refusal::alter_quotas(it, &error)
+        }),
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::api::error::ApiError;
+use crate::connection::reservation::Reservation;
 use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use thalweg_access::acl::{Operation, Permissions};
@@ -47,8 +48,10 @@ pub struct FetchCall {
     pub unread: Unread,
     /// The totals over all partition results.
     pub found: FetchTotals,
-    /// Bytes reserved in `ReplyMemory`, for batches that were read or may still be returned.
-    pub reserved: usize,
+    /// The reply memory for batches that were read or may still be returned.
+    pub reserved: Reservation,
+    /// The memory of the request, while it is parsed over several turns.
+    pub request_memory: Option<Reservation>,
     /// The owners whose next read waits for memory.
     pub(super) paused: Vec<ShardId>,
     /// Whether the wait for memory has expired, so that no records are read.
@@ -133,7 +136,7 @@ pub struct OwnerFetch {
     /// The number of `parts` already requested from the shard.
     sent: usize,
     pub answered: bool,
-    /// Reply memory reserved for the shard's outstanding read.
+    /// The part of `FetchCall::reserved` for the shard's outstanding read.
     pub reserved: usize,
     /// Whether the shard has registered a wait and will send `Woken`.
     pub waits: bool,

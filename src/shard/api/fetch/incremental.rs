@@ -78,8 +78,8 @@ impl Shard {
                 Ok(cursor)
             }
             _ if !is_callers => Err(ErrorCode::FetchSessionIdNotFound),
-            epoch => self
-                .resume_session(context.connection, (id, epoch), by_id, request)
+            _ => self
+                .resume_session(context.connection, id, by_id, request)
                 .map(Some),
         }
     }
@@ -119,11 +119,11 @@ impl Shard {
     fn resume_session(
         &mut self,
         client: ConnectionId,
-        (id, epoch): (SessionId, i32),
+        id: SessionId,
         by_id: bool,
         request: &FetchRequest,
     ) -> Result<SessionCursor, ErrorCode> {
-        let now = self.turn.now.ticks;
+        let (epoch, now) = (request.session_epoch, self.turn.now.ticks);
         let session = self.requests.sessions.resume(id, epoch, by_id, now)?;
         // An unchanged partition is not read again, so it would never report a revoked permission.
         if std::mem::replace(&mut session.access_version, self.access.version)

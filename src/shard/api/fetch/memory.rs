@@ -35,7 +35,7 @@ impl Shard {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return false;
         };
-        if call.reserved > 0 || call.is_out_of_memory {
+        if call.reserved.bytes() > 0 || call.is_out_of_memory {
             return false;
         }
         if call.paused.is_empty() {

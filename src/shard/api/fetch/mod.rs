@@ -26,9 +26,9 @@ use crate::api::queries::PARTS_PER_REQUEST;
 use crate::clients::Clients;
 use crate::connection::Connection;
 use crate::machine::Shard;
-use crate::message::{FetchedPart, Message, PartIndex, RequestContext, ShardFetch, Wait};
+use crate::message::{FetchedPart, Message, PartIndex, RequestContext, Results, ShardFetch, Wait};
 use crate::metadata::MetadataCopy;
-use crate::timers::{Timer, Token};
+use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
@@ -88,7 +88,8 @@ impl Shard {
             requested,
             unread: Unread::of(request, is_incremental),
             found: FetchTotals::default(),
-            reserved: 0,
+            reserved: self.clients.connections.reply_memory.reserve(0),
+            request_memory: None,
             paused: Vec::new(),
             is_out_of_memory: false,
             owners: BTreeMap::new(),
@@ -127,7 +128,7 @@ impl Shard {
 
     /// Registers the fetch as in flight and sends the first read to each owning shard.
     fn start_fetch(&mut self, mut call: FetchCall, may_wait: bool) {
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         let id = call.context.connection;
         let owners: Vec<ShardId> = call.owners.keys().copied().collect();
         self.note_routed(id, owners.iter().copied());
@@ -177,7 +178,7 @@ impl Shard {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
-        let memory = &mut self.clients.connections.reply_memory;
+        let memory = &self.clients.connections.reply_memory;
         let grant = memory.grant(call.bytes_max);
         // As in Kafka, `min_bytes` is capped at the maximum response size.
         call.bytes_min = call.bytes_min.min(grant);
@@ -209,9 +210,7 @@ impl Shard {
             bytes = bytes.max(first_batch_max(&call.topics, &call.parts, &parts, metadata));
         }
         let before = std::mem::replace(&mut state.reserved, bytes);
-        call.reserved = call.reserved + bytes - before;
-        memory.release(before);
-        memory.reserve(bytes);
+        call.reserved.resize_part(before, bytes);
         state.answered = false;
         call.time_read(&mut self.clients, now);
         let locations = call.session_streams(&parts);
@@ -224,7 +223,7 @@ impl Shard {
         };
         if let Some(session) = watch.and_then(|id| self.requests.sessions.get_mut(id)) {
             for (part, stream) in &locations {
-                session.set_location(*part, (owner, *stream));
+                session.set_location(*part, owner, *stream);
             }
         }
         self.turn.send_fetch(owner, token, request);
@@ -235,8 +234,9 @@ impl Shard {
         &mut self,
         from: ShardId,
         token: Token,
-        mut parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
-        (waits, disk): (bool, Span),
+        mut parts: Results<FetchedPart>,
+        waits: bool,
+        disk: Span,
     ) {
         let mut call = self.requests.calls.get_mut(token);
         if matches!(&call, Some(Call::Fetch(it)) if matches!(it.rack, ClientRack::Remote(_))) {
@@ -244,9 +244,12 @@ impl Shard {
             call = self.requests.calls.get_mut(token);
         }
         let Some(Call::Fetch(call)) = call else {
-            return self.on_internal_fetched(from, token, parts, waits);
+            if waits {
+                self.turn.send(from, Message::Unwatch { token });
+            }
+            return;
         };
-        call.time_result(&mut self.clients, (from, disk), &parts, self.turn.now.ticks);
+        call.time_result(&mut self.clients, from, disk, &parts, self.turn.now.ticks);
         let mut damaged = Vec::new();
         let before = call.found.bytes;
         for (part_index, outcome) in parts {
@@ -259,11 +262,8 @@ impl Shard {
         let Some(state) = call.owners.get_mut(&from) else {
             return;
         };
-        let received = call.found.bytes;
         let released = before + std::mem::take(&mut state.reserved);
-        call.reserved = call.reserved + received - released;
-        self.clients.connections.reply_memory.reserve(received);
-        self.clients.connections.reply_memory.release(released);
+        call.reserved.resize_part(released, call.found.bytes);
         state.answered = true;
         state.waits |= waits;
         for ((name, id), partition, error) in damaged {
@@ -279,43 +279,10 @@ impl Shard {
         self.continue_fetch(token);
     }
 
-    /// Routes the results of an internal fetch to the share partition or coordinator that awaits
-    /// them, if any.
-    fn on_internal_fetched(
-        &mut self,
-        from: ShardId,
-        token: Token,
-        parts: Vec<(PartIndex, Result<FetchedPart, LogError>)>,
-        waits: bool,
-    ) {
-        let turn = &mut self.turn;
-        if self.share_partitions.awaits(token) {
-            return (self.share_partitions).on_records_read(
-                token,
-                parts,
-                waits,
-                &self.replicas,
-                turn,
-            );
-        }
-        if waits {
-            turn.send(from, Message::Unwatch { token });
-        }
-        if self.coordinators.transactions.awaits(token) {
-            self.coordinators
-                .transactions
-                .on_slice_read(token, parts, turn);
-        } else if self.coordinators.shares.awaits(token) {
-            self.coordinators.shares.on_slice_read(token, parts, turn);
-        } else {
-            self.coordinators.groups.on_slice_read(token, parts, turn);
-        }
-    }
-
     /// Reads again from an owning shard that has reported new records for a delayed fetch.
     pub(crate) fn on_fetch_woken(&mut self, from: ShardId, token: Token) {
         let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) else {
-            return self.share_partitions.on_log_advanced(token, &mut self.turn);
+            return;
         };
         let Some(state) = call.owners.get_mut(&from) else {
             return;
@@ -463,7 +430,8 @@ impl FetchCall {
     fn time_result(
         &mut self,
         clients: &mut Clients,
-        (from, disk): (ShardId, Span),
+        from: ShardId,
+        disk: Span,
         parts: &[(PartIndex, Result<FetchedPart, LogError>)],
         now: Ticks,
     ) {

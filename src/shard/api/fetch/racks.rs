@@ -114,11 +114,11 @@ impl Shard {
             let (part, plan) = (&call.parts[part_index.0 as usize], fetched.plan);
             let (name, id) = &call.topics[part.topic];
             let view = self.view();
-            let location = view.location_of((name, *id), part.index);
+            let location = view.location_of(name, *id, part.index);
             let follower = location.and_then(|it| view.follower_in(&rack.name, it, client));
             let Some(follower) = follower else { continue };
             if rack.redirected.contains_key(&plan.stream)
-                || (self.requests.redirects).try_redirect((client, plan.stream), now)
+                || (self.requests.redirects).try_redirect(client, plan.stream, now)
                 || is_planted("a leader always redirects")
             {
                 rack.redirected.insert(plan.stream, (follower, plan));
@@ -141,12 +141,12 @@ impl BrokerView<'_> {
     ) -> Vec<i32> {
         let mut preferred = Vec::new();
         for topic in &mut reply.topics {
-            let name = (topic.name.as_str(), Uuid::from_bytes(topic.id));
+            let (name, id) = (topic.name.as_str(), Uuid::from_bytes(topic.id));
             let mut replica_for = |partition: &mut PartitionReply| {
                 if partition.error == ErrorCode::None {
                     return None;
                 }
-                let location = self.location_of(name, partition.index)?;
+                let location = self.location_of(name, id, partition.index)?;
                 let node = match rack {
                     ClientRack::Unused => None,
                     ClientRack::Local => self.return_to_leader(location, partition),
@@ -191,7 +191,7 @@ impl BrokerView<'_> {
         }
     }
 
-    fn location_of(&self, (name, id): (&str, Uuid), index: i32) -> Option<PartitionLocation> {
+    fn location_of(&self, name: &str, id: Uuid, index: i32) -> Option<PartitionLocation> {
         let topic = self.metadata.find_topic(name, id).ok()?;
         self.metadata.find_partition(topic, index).ok()
     }

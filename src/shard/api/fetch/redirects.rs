@@ -36,12 +36,12 @@ pub struct Redirects {
 
 impl Redirects {
     /// Returns whether to send this consumer of a partition to a follower now, and records that.
-    pub fn try_redirect(&mut self, consumer: (ConnectionId, StreamId), now: Ticks) -> bool {
+    pub fn try_redirect(&mut self, client: ConnectionId, stream: StreamId, now: Ticks) -> bool {
         if now >= self.sweep_at {
             self.recent.retain(|_, it| it.expires > now);
             self.sweep_at = now + RETURN_WINDOW;
         }
-        let recent = self.recent.get_mut(&consumer);
+        let recent = self.recent.get_mut(&(client, stream));
         if let Some(redirect) = recent.filter(|it| it.expires > now) {
             if !std::mem::replace(&mut redirect.has_returned, true) {
                 redirect.expires = now + LEADER_SERVES;
@@ -55,7 +55,7 @@ impl Redirects {
             has_returned: false,
             expires: now + RETURN_WINDOW,
         };
-        self.recent.insert(consumer, redirect);
+        self.recent.insert((client, stream), redirect);
         true
     }
 }
@@ -66,7 +66,7 @@ mod tests {
 
     fn redirects_at(redirects: &mut Redirects, stream: u64, seconds: u64) -> bool {
         let now = Ticks(0) + Span::seconds(seconds);
-        redirects.try_redirect((ConnectionId(1), StreamId(stream)), now)
+        redirects.try_redirect(ConnectionId(1), StreamId(stream), now)
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::vec;
 use bytes::Bytes;
 
 use crate::api::error::ApiError;
+use crate::connection::reservation::Reservation;
 use crate::message::{FetchedPart, RequestContext};
 use thalweg_cluster::Uuid;
 use thalweg_log::{Aborted, Isolation};
@@ -23,8 +24,8 @@ use super::sessions::{PartitionSummary, Session, SessionId};
 #[derive(Debug)]
 pub struct ReplyBuilder {
     pub context: RequestContext,
-    /// Bytes that the fetch has reserved in `ReplyMemory`.
-    pub reserved: usize,
+    /// The reply memory of the batches, until `finish`. The connection is then charged for them.
+    _reserved: Reservation,
     pub rack: ClientRack,
     committed: bool,
     /// Record bytes that still fit into the response.
@@ -58,7 +59,7 @@ impl ReplyBuilder {
         };
         Self {
             context: call.context,
-            reserved: call.reserved,
+            _reserved: call.reserved,
             rack: call.rack,
             committed: call.isolation == Isolation::ReadCommitted,
             left: call.bytes_max,

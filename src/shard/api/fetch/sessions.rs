@@ -203,7 +203,8 @@ impl Session {
     }
 
     /// Records the shard and stream that a partition is about to be read from.
-    pub fn set_location(&mut self, part: PartId, location: (ShardId, StreamId)) {
+    pub fn set_location(&mut self, part: PartId, owner: ShardId, stream: StreamId) {
+        let location = (owner, stream);
         let Some(cached) = self.parts.get_mut(part) else {
             return;
         };
@@ -215,7 +216,7 @@ impl Session {
             self.by_stream.remove(&before);
         }
         self.by_stream.insert(location, part);
-        self.owners.insert(location.0);
+        self.owners.insert(owner);
     }
 
     /// Queues the partitions of changed streams for the next fetch, and returns them.

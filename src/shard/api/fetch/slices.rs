@@ -105,19 +105,13 @@ impl Shard {
         let Some(Call::Fetch(mut call)) = self.requests.calls.close(token) else {
             return;
         };
-        if self
-            .clients
-            .connections
-            .get(call.context.connection)
-            .is_none()
-        {
-            return self.abandon_fetch(token, &call);
+        if self.clients.is_gone(call.context.connection) {
+            return self.abandon_fetch(token, *call);
         }
         if !call.has_unsent() {
-            let was_read = call.unread.is_empty();
             let added = self.add_partitions(&mut call);
-            if !was_read && (call.unread.is_empty() || added.is_err()) {
-                call.release_request(&mut self.clients);
+            if (call.unread.is_empty() || added.is_err()) && call.request_memory.take().is_some() {
+                self.clients.resume_decoding(call.context.connection);
             }
             if let Err(error) = added {
                 self.clients.forget_waiting(call.context.connection, token);
@@ -136,12 +130,9 @@ impl Shard {
     }
 
     /// Releases the memory, waits and session of a fetch whose client has disconnected.
-    fn abandon_fetch(&mut self, token: Token, call: &FetchCall) {
-        if !call.unread.is_empty() {
-            call.release_request(&mut self.clients);
-        }
-        self.clients.connections.reply_memory.release(call.reserved);
+    fn abandon_fetch(&mut self, token: Token, call: FetchCall) {
         call.end_watches(&mut self.turn, token);
+        drop(call.reserved);
         if let Some(cursor) = &call.session {
             self.end_session(cursor.id);
         }
@@ -169,17 +160,8 @@ impl Shard {
 
     /// Assembles the next slice of a reply, and sends the reply if that was the last.
     pub(super) fn continue_fetch_reply(&mut self, mut reply: ReplyBuilder) {
-        if self
-            .clients
-            .connections
-            .get(reply.context.connection)
-            .is_none()
-        {
-            return self
-                .clients
-                .connections
-                .reply_memory
-                .release(reply.reserved);
+        if self.clients.is_gone(reply.context.connection) {
+            return;
         }
         let session = reply
             .session()
@@ -190,11 +172,6 @@ impl Shard {
             return self.requests.long.fetches.0.push_back(reply);
         }
         let context = reply.context;
-        // From here on, the response's bytes are charged to the connection.
-        self.clients
-            .connections
-            .reply_memory
-            .release(reply.reserved);
         let rack = std::mem::take(&mut reply.rack);
         let mut reply = reply.finish();
         let preferred = match rack {
@@ -266,21 +243,9 @@ impl FetchCall {
     }
 
     /// Reserves memory and pauses the connection while the request is parsed over several turns.
-    pub(super) fn hold_request(&self, clients: &mut Clients) {
-        let bytes = held_bytes(self);
-        clients.connections.request_memory.reserve(bytes);
+    pub(super) fn hold_request(&mut self, clients: &mut Clients) {
+        let bytes = self.requested * (size_of::<FetchPartition>() + size_of::<Part>());
+        self.request_memory = Some(clients.reserve_request(bytes));
         clients.hold_decoding(self.context.connection);
     }
-
-    /// Releases the request's memory and resumes its connection, undoing `hold_request`.
-    fn release_request(&self, clients: &mut Clients) {
-        let bytes = held_bytes(self);
-        clients.connections.request_memory.release(bytes);
-        clients.resume_decoding(self.context.connection);
-    }
-}
-
-/// Returns the memory that a request takes while it is parsed in slices.
-fn held_bytes(call: &FetchCall) -> usize {
-    call.requested * (size_of::<FetchPartition>() + size_of::<Part>())
 }

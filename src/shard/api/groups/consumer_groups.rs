@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api::fields::GROUP_OPERATIONS;
+use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_access::acl::{Operation, Permissions};
@@ -21,7 +22,7 @@ use thalweg_wire::messages::{
 };
 use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
 
-use super::{Converted, Described, ReplyKind, code, owned, owned_or_null, text};
+use super::{Described, ReplyKind, code, owned, owned_or_null, text};
 
 /// The first version in which clients generate their member ids (KIP-1082).
 const CLIENT_MEMBER_ID_SINCE: i16 = 1;
@@ -29,42 +30,56 @@ const CLIENT_MEMBER_ID_SINCE: i16 = 1;
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-pub(super) fn consumer_group_heartbeat(
-    view: &BrokerView<'_>,
-    context: RequestContext,
-    request: ConsumerGroupHeartbeatRequest,
-    client_id: Option<StrBytes>,
-) -> Converted {
-    let topics = request.subscribed_topic_names.as_ref();
-    let topics = topics.map(|names| names.iter().map(|name| owned(&name.0)).collect());
-    let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
-        let mut partitions = Partitions::new();
-        for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-            let numbers = partitions.entry(topic.topic_id).or_default();
-            numbers.extend(&topic.partitions);
-        }
-        partitions
-    });
-    let routed = ConsumerHeartbeat {
-        group: owned(&request.group_id.0),
-        member: owned(&request.member_id),
-        epoch: request.member_epoch,
-        instance: owned_or_null(request.instance_id.as_ref()),
-        rack: owned_or_null(request.rack_id.as_ref()),
-        client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
-        client_host: view.clients.client_host(context.connection),
-        rebalance_timeout_ms: request.rebalance_timeout_ms,
-        topics,
-        pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
-        visible: describable_topics(view, context),
-        assignor: owned_or_null(request.server_assignor.as_ref()),
-        owned: owned_partitions,
-        names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
-    };
-    (
-        ReplyKind::ConsumerHeartbeat,
-        vec![GroupRequest::Beat(Box::new(routed))],
-    )
+impl Shard {
+    pub(crate) fn consumer_heartbeat(
+        &mut self,
+        context: RequestContext,
+        request: ConsumerGroupHeartbeatRequest,
+        client_id: Option<StrBytes>,
+    ) {
+        let topics = request.subscribed_topic_names.as_ref();
+        let topics = topics.map(|names| names.iter().map(|name| owned(&name.0)).collect());
+        let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
+            let mut partitions = Partitions::new();
+            for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+                let numbers = partitions.entry(topic.topic_id).or_default();
+                numbers.extend(&topic.partitions);
+            }
+            partitions
+        });
+        let routed = ConsumerHeartbeat {
+            group: owned(&request.group_id.0),
+            member: owned(&request.member_id),
+            epoch: request.member_epoch,
+            instance: owned_or_null(request.instance_id.as_ref()),
+            rack: owned_or_null(request.rack_id.as_ref()),
+            client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
+            client_host: self.clients.client_host(context.connection),
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            topics,
+            pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
+            visible: describable_topics(&self.view(), context),
+            assignor: owned_or_null(request.server_assignor.as_ref()),
+            owned: owned_partitions,
+            names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
+        };
+        self.route_group_requests(
+            context,
+            ReplyKind::ConsumerHeartbeat,
+            vec![GroupRequest::Beat(Box::new(routed))],
+        );
+    }
+
+    pub(crate) fn consumer_group_describe(
+        &mut self,
+        context: RequestContext,
+        request: ConsumerGroupDescribeRequest,
+    ) {
+        let groups = request.group_ids.iter().map(|group| &group.0);
+        let described = Described::new(groups, request.include_authorized_operations);
+        let requests = described.requests(|group| GroupRequest::DescribeConsumers { group });
+        self.route_group_requests(context, ReplyKind::DescribeConsumers(described), requests);
+    }
 }
 
 /// Returns the topics that a regular expression of this client may match.
@@ -75,13 +90,6 @@ fn describable_topics(view: &BrokerView<'_>, context: RequestContext) -> TopicFi
     }
     let acls = view.metadata.access().acls.clone();
     TopicFilter::new(move |name| permissions.allow(&acls, Operation::Describe.on_topic(name)))
-}
-
-pub(super) fn consumer_group_describe(request: ConsumerGroupDescribeRequest) -> Converted {
-    let groups = request.group_ids.iter().map(|group| &group.0);
-    let described = Described::new(groups, request.include_authorized_operations);
-    let requests = described.requests(|group| GroupRequest::DescribeConsumers { group });
-    (ReplyKind::DescribeConsumers(described), requests)
 }
 
 pub(super) fn heartbeat_reply(

@@ -16,7 +16,7 @@ use thalweg_wire::messages::list_groups_response::ListedGroup;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-use super::{Converted, Described, ReplyKind, code, code_of, owned, text};
+use super::{Described, ReplyKind, code, code_of, owned, text};
 
 /// From this version on an unknown group is an error, with a message. Before, it is reported as a
 /// dead group.
@@ -65,13 +65,17 @@ impl Shard {
         groups.extend(shares.removed);
         self.route_group_requests(context, ReplyKind::Delete(groups, shares.failed), requests);
     }
-}
 
-pub(super) fn describe_groups(request: DescribeGroupsRequest) -> Converted {
-    let groups = request.groups.iter().map(|group| &group.0);
-    let described = Described::new(groups, request.include_authorized_operations);
-    let requests = described.requests(|group| GroupRequest::Describe { group });
-    (ReplyKind::Describe(described), requests)
+    pub(crate) fn describe_groups(
+        &mut self,
+        context: RequestContext,
+        request: DescribeGroupsRequest,
+    ) {
+        let groups = request.groups.iter().map(|group| &group.0);
+        let described = Described::new(groups, request.include_authorized_operations);
+        let requests = described.requests(|group| GroupRequest::Describe { group });
+        self.route_group_requests(context, ReplyKind::Describe(described), requests);
+    }
 }
 
 pub(super) fn describe_reply(

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_groups::request::{
@@ -14,7 +13,7 @@ use thalweg_wire::messages::leave_group_response::MemberResponse;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
 
-use super::{Converted, ReplyKind, code, code_of, owned, owned_or_null, text};
+use super::{ReplyKind, code, code_of, owned, owned_or_null, text};
 
 /// From this version on a new member must join again with the id that it was given (KIP-394).
 const MEMBER_ID_SINCE: i16 = 4;
@@ -67,66 +66,74 @@ impl Shard {
             vec![GroupRequest::Sync(Box::new(routed))],
         );
     }
-}
 
-pub(super) fn join_group(
-    clients: &Clients,
-    context: RequestContext,
-    request: JoinGroupRequest,
-    client_id: Option<StrBytes>,
-) -> Converted {
-    let version = context.to.version;
-    let rebalance_timeout_ms = match version {
-        0 => request.session_timeout_ms,
-        _ => request.rebalance_timeout_ms,
-    };
-    let protocols = request.protocols.iter();
-    let routed = JoinRequest {
-        group: owned(&request.group_id.0),
-        member: owned(&request.member_id),
-        instance: owned_or_null(request.group_instance_id.as_ref()),
-        client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
-        client_host: clients.client_host(context.connection),
-        session_timeout_ms: request.session_timeout_ms,
-        rebalance_timeout_ms,
-        protocol_type: owned(&request.protocol_type),
-        protocols: protocols
-            .map(|entry| (owned(&entry.name), Bytes::copy_from_slice(&entry.metadata)))
-            .collect(),
-        takes_member_id: version >= MEMBER_ID_SINCE,
-        skips_assignment: version >= SKIP_SINCE,
-    };
-    (ReplyKind::Join, vec![GroupRequest::Join(Box::new(routed))])
-}
+    pub(crate) fn join_group(
+        &mut self,
+        context: RequestContext,
+        request: JoinGroupRequest,
+        client_id: Option<StrBytes>,
+    ) {
+        let version = context.to.version;
+        let rebalance_timeout_ms = match version {
+            0 => request.session_timeout_ms,
+            _ => request.rebalance_timeout_ms,
+        };
+        let protocols = request.protocols.iter();
+        let routed = JoinRequest {
+            group: owned(&request.group_id.0),
+            member: owned(&request.member_id),
+            instance: owned_or_null(request.group_instance_id.as_ref()),
+            client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
+            client_host: self.clients.client_host(context.connection),
+            session_timeout_ms: request.session_timeout_ms,
+            rebalance_timeout_ms,
+            protocol_type: owned(&request.protocol_type),
+            protocols: protocols
+                .map(|entry| (owned(&entry.name), Bytes::copy_from_slice(&entry.metadata)))
+                .collect(),
+            takes_member_id: version >= MEMBER_ID_SINCE,
+            skips_assignment: version >= SKIP_SINCE,
+        };
+        self.route_group_requests(
+            context,
+            ReplyKind::Join,
+            vec![GroupRequest::Join(Box::new(routed))],
+        );
+    }
 
-pub(super) fn heartbeat(request: HeartbeatRequest) -> Converted {
-    let routed = MemberRef {
-        group: owned(&request.group_id.0),
-        member: owned(&request.member_id),
-        instance: owned_or_null(request.group_instance_id.as_ref()),
-        generation: request.generation_id,
-    };
-    (ReplyKind::Heartbeat, vec![GroupRequest::Heartbeat(routed)])
-}
+    pub(crate) fn heartbeat(&mut self, context: RequestContext, request: HeartbeatRequest) {
+        let routed = MemberRef {
+            group: owned(&request.group_id.0),
+            member: owned(&request.member_id),
+            instance: owned_or_null(request.group_instance_id.as_ref()),
+            generation: request.generation_id,
+        };
+        self.route_group_requests(
+            context,
+            ReplyKind::Heartbeat,
+            vec![GroupRequest::Heartbeat(routed)],
+        );
+    }
 
-pub(super) fn leave_group(context: RequestContext, request: LeaveGroupRequest) -> Converted {
-    let leavers: Leavers = if context.to.version >= LEAVERS_SINCE {
-        let members = request.members.into_iter();
-        members
-            .map(|one| (one.member_id, one.group_instance_id))
-            .collect()
-    } else {
-        vec![(request.member_id, None)]
-    };
-    let members = leavers.iter().map(|(member, instance)| Leaver {
-        member: owned(member),
-        instance: owned_or_null(instance.as_ref()),
-    });
-    let routed = GroupRequest::Leave {
-        group: owned(&request.group_id.0),
-        members: members.collect(),
-    };
-    (ReplyKind::Leave(leavers), vec![routed])
+    pub(crate) fn leave_group(&mut self, context: RequestContext, request: LeaveGroupRequest) {
+        let leavers: Leavers = if context.to.version >= LEAVERS_SINCE {
+            let members = request.members.into_iter();
+            members
+                .map(|one| (one.member_id, one.group_instance_id))
+                .collect()
+        } else {
+            vec![(request.member_id, None)]
+        };
+        let members = leavers.iter().map(|(member, instance)| Leaver {
+            member: owned(member),
+            instance: owned_or_null(instance.as_ref()),
+        });
+        let routed = GroupRequest::Leave {
+            group: owned(&request.group_id.0),
+            members: members.collect(),
+        };
+        self.route_group_requests(context, ReplyKind::Leave(leavers), vec![routed]);
+    }
 }
 
 pub(super) fn join_reply(

@@ -22,7 +22,7 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, RequestContext};
+use crate::message::{Message, PartIndex, RequestContext, RequestId};
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::ShardId;
@@ -30,16 +30,13 @@ use thalweg_cluster::Uuid;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::list_groups_response::ListedGroup;
-use thalweg_wire::{ErrorCode, Request, StrBytes, WireError};
+use thalweg_wire::{ErrorCode, StrBytes, WireError};
 
 /// A group request that is waiting for coordinator responses.
 pub type GroupCall = CoordinatorCall<ReplyKind, GroupResponse>;
 
 /// The coordinator of a group: a shard, and its partition of `__consumer_offsets`.
 pub(crate) type Target = Result<(ShardId, u32), GroupError>;
-
-/// A converted wire request: the reply to build, and the requests to the coordinators.
-type Converted = (ReplyKind, Vec<GroupRequest>);
 
 /// The groups to describe, and whether the reply has `authorized_operations`.
 #[derive(Debug)]
@@ -92,41 +89,6 @@ impl GroupCall {
 }
 
 impl Shard {
-    /// Converts and routes the group requests that need no other step, and passes on the rest.
-    pub(super) fn handle_group_request(
-        &mut self,
-        context: RequestContext,
-        request: Request,
-        client_id: Option<StrBytes>,
-    ) {
-        let (clients, metadata) = (&self.clients, &self.metadata);
-        let (kind, requests) = match request {
-            Request::JoinGroup(request) => {
-                members::join_group(clients, context, request, client_id)
-            }
-            Request::Heartbeat(request) => members::heartbeat(request),
-            Request::LeaveGroup(request) => members::leave_group(context, request),
-            Request::OffsetCommit(request) => offsets::offset_commit(metadata, context, request),
-            Request::TxnOffsetCommit(request) => {
-                offsets::txn_offset_commit(metadata, context, request)
-            }
-            Request::OffsetDelete(request) => offsets::offset_delete(metadata, context, request),
-            Request::OffsetFetch(request) => offset_fetch::offset_fetch(metadata, context, request),
-            Request::DescribeGroups(request) => describe::describe_groups(request),
-            Request::ConsumerGroupHeartbeat(request) => {
-                consumer_groups::consumer_group_heartbeat(&self.view(), context, request, client_id)
-            }
-            Request::ConsumerGroupDescribe(request) => {
-                consumer_groups::consumer_group_describe(request)
-            }
-            Request::StreamsGroupDescribe(request) => {
-                streams_groups::streams_group_describe(request)
-            }
-            request => return self.handle_admin_request(context, request, client_id),
-        };
-        self.route_group_requests(context, kind, requests);
-    }
-
     /// Sends each request to the coordinator of its group.
     fn route_group_requests(
         &mut self,
@@ -175,28 +137,18 @@ impl Shard {
     /// deletion would be inherited by a recreated topic.
     pub(crate) fn on_group_request(
         &mut self,
-        (from, token, part_index): (ShardId, Token, PartIndex),
+        from: ShardId,
+        id: RequestId,
         partition: u32,
         request: GroupRequest,
         topic_ids: &[Uuid],
     ) {
-        if topic_ids
-            .iter()
-            .all(|id| self.metadata.find_topic("", *id).is_ok())
-        {
-            return (self.coordinators.groups).on_request(
-                (from, token, part_index),
-                partition,
-                request,
-                &mut self.turn,
-            );
+        let exists = |topic: &Uuid| self.metadata.find_topic("", *topic).is_ok();
+        if !topic_ids.iter().all(exists) {
+            let refusal = request.refused(GroupError::Loading);
+            return crate::coordinator::groups::respond(from, id, refusal, &mut self.turn);
         }
-        let message = Message::Grouped {
-            token,
-            place: part_index,
-            answer: Box::new(request.refused(GroupError::Loading)),
-        };
-        self.turn.send(from, message);
+        (self.coordinators.groups).on_request(from, id, partition, request, &mut self.turn);
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
 use thalweg_cluster::Metadata;
@@ -15,7 +16,7 @@ use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
 use super::offsets::{has_topic_ids, offsets_topic};
-use super::{Converted, ReplyKind, code, code_of, owned, text};
+use super::{ReplyKind, code, code_of, owned, text};
 
 /// From this version on OffsetFetch has several groups (KIP-709).
 const GROUPS_SINCE: i16 = 8;
@@ -38,48 +39,46 @@ pub struct GroupFetch {
     unknown_ids: Vec<(TopicName, Vec<i32>)>,
 }
 
-pub(super) fn offset_fetch(
-    metadata: &MetadataCopy,
-    context: RequestContext,
-    request: OffsetFetchRequest,
-) -> Converted {
-    let mut groups: Vec<GroupFetch> = if context.to.version >= GROUPS_SINCE {
-        let groups = request.groups.into_iter();
-        let fetch = |group: offset_fetch_request::OffsetFetchRequestGroup| GroupFetch {
-            group: group.group_id.0,
-            member: group.member_id.map(|id| (id, group.member_epoch)),
-            only_stable: request.require_stable,
-            topics: group.topics.map(|topics| {
-                let topics = topics.into_iter();
-                topics
-                    .map(|topic| (topic.name, topic.partition_indexes))
-                    .collect()
-            }),
-            ..GroupFetch::default()
+impl Shard {
+    pub(crate) fn offset_fetch(&mut self, context: RequestContext, request: OffsetFetchRequest) {
+        let mut groups: Vec<GroupFetch> = if context.to.version >= GROUPS_SINCE {
+            let groups = request.groups.into_iter();
+            let fetch = |group: offset_fetch_request::OffsetFetchRequestGroup| GroupFetch {
+                group: group.group_id.0,
+                member: group.member_id.map(|id| (id, group.member_epoch)),
+                only_stable: request.require_stable,
+                topics: group.topics.map(|topics| {
+                    let topics = topics.into_iter();
+                    topics
+                        .map(|topic| (topic.name, topic.partition_indexes))
+                        .collect()
+                }),
+                ..GroupFetch::default()
+            };
+            groups.map(fetch).collect()
+        } else {
+            vec![GroupFetch {
+                group: request.group_id.0,
+                member: None,
+                only_stable: request.require_stable,
+                topics: request.topics.map(|topics| {
+                    let topics = topics.into_iter();
+                    topics
+                        .map(|topic| (topic.name, topic.partition_indexes))
+                        .collect()
+                }),
+                ..GroupFetch::default()
+            }]
         };
-        groups.map(fetch).collect()
-    } else {
-        vec![GroupFetch {
-            group: request.group_id.0,
-            member: None,
-            only_stable: request.require_stable,
-            topics: request.topics.map(|topics| {
-                let topics = topics.into_iter();
-                topics
-                    .map(|topic| (topic.name, topic.partition_indexes))
-                    .collect()
-            }),
-            ..GroupFetch::default()
-        }]
-    };
-    // Deduplicate requests for all offsets of a group, which could otherwise exhaust memory.
-    let mut whole = BTreeSet::new();
-    groups.retain(|fetch| fetch.topics.is_some() || whole.insert(fetch.group.clone()));
-    if has_topic_ids(context) {
-        (groups.iter_mut()).for_each(|fetch| resolve_topic_ids(metadata, context, fetch));
+        // Deduplicate requests for all offsets of a group, which could otherwise exhaust memory.
+        let mut whole = BTreeSet::new();
+        groups.retain(|fetch| fetch.topics.is_some() || whole.insert(fetch.group.clone()));
+        if has_topic_ids(context) {
+            (groups.iter_mut()).for_each(|fetch| resolve_topic_ids(&self.metadata, context, fetch));
+        }
+        let routed = groups.iter().map(to_group_request).collect();
+        self.route_group_requests(context, ReplyKind::Fetch(groups), routed);
     }
-    let routed = groups.iter().map(to_group_request).collect();
-    (ReplyKind::Fetch(groups), routed)
 }
 
 /// Replaces the topic ids of a request with names, and sets aside those that no topic has.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
 use thalweg_cluster::{Topic, Uuid};
@@ -22,7 +23,7 @@ use thalweg_wire::messages::txn_offset_commit_response::{
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
 
-use super::{Converted, ReplyKind, code, code_of, owned, owned_or_null};
+use super::{ReplyKind, code, code_of, owned, owned_or_null};
 
 /// Before this version a generation of an unknown group is ILLEGAL_GENERATION (KIP-848).
 const NO_GROUP_SINCE: i16 = 9;
@@ -45,103 +46,97 @@ struct PartitionCommit {
     metadata: Option<StrBytes>,
 }
 
-pub(super) fn offset_commit(
-    metadata: &MetadataCopy,
-    context: RequestContext,
-    request: OffsetCommitRequest,
-) -> Converted {
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
-            index: entry.partition_index,
-            offset: entry.committed_offset,
-            leader_epoch: entry.committed_leader_epoch,
-            metadata: entry.committed_metadata,
+impl Shard {
+    pub(crate) fn offset_commit(&mut self, context: RequestContext, request: OffsetCommitRequest) {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
+                index: entry.partition_index,
+                offset: entry.committed_offset,
+                leader_epoch: entry.committed_leader_epoch,
+                metadata: entry.committed_metadata,
+            });
+            (topic.name, partitions)
         });
-        (topic.name, partitions)
-    });
-    let (checked, offsets) = check_commits(metadata, context, topics);
-    let is_empty = offsets.is_empty();
-    let retention = request.retention_time_ms;
-    let routed = GroupRequest::Commit(CommitRequest {
-        member: MemberRef {
+        let (checked, offsets) = check_commits(&self.metadata, context, topics);
+        let is_empty = offsets.is_empty();
+        let retention = request.retention_time_ms;
+        let routed = GroupRequest::Commit(CommitRequest {
+            member: MemberRef {
+                group: owned(&request.group_id.0),
+                member: owned(&request.member_id),
+                instance: owned_or_null(request.group_instance_id.as_ref()),
+                generation: request.generation_id_or_member_epoch,
+            },
+            knows_epochs: context.to.version >= EPOCHS_SINCE,
+            retention_ms: (retention != NO_RETENTION).then_some(retention),
+            held_by: None,
+            offsets,
+        });
+        // No valid partition is left, so no coordinator is needed.
+        let requests = if is_empty { Vec::new() } else { vec![routed] };
+        self.route_group_requests(context, ReplyKind::Commit(checked), requests);
+    }
+
+    pub(crate) fn txn_offset_commit(
+        &mut self,
+        context: RequestContext,
+        request: TxnOffsetCommitRequest,
+    ) {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
+                index: entry.partition_index,
+                offset: entry.committed_offset,
+                leader_epoch: entry.committed_leader_epoch,
+                metadata: entry.committed_metadata,
+            });
+            (topic.name, partitions)
+        });
+        let (checked, offsets) = check_commits(&self.metadata, context, topics);
+        let is_empty = offsets.is_empty();
+        let member = MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             instance: owned_or_null(request.group_instance_id.as_ref()),
-            generation: request.generation_id_or_member_epoch,
-        },
-        knows_epochs: context.to.version >= EPOCHS_SINCE,
-        retention_ms: (retention != NO_RETENTION).then_some(retention),
-        held_by: None,
-        offsets,
-    });
-    // No valid partition is left, so no coordinator is needed.
-    let requests = if is_empty { Vec::new() } else { vec![routed] };
-    (ReplyKind::Commit(checked), requests)
-}
-
-pub(super) fn txn_offset_commit(
-    metadata: &MetadataCopy,
-    context: RequestContext,
-    request: TxnOffsetCommitRequest,
-) -> Converted {
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|entry| PartitionCommit {
-            index: entry.partition_index,
-            offset: entry.committed_offset,
-            leader_epoch: entry.committed_leader_epoch,
-            metadata: entry.committed_metadata,
+            generation: request.generation_id,
+        };
+        let routed = GroupRequest::Commit(CommitRequest {
+            member,
+            knows_epochs: true,
+            retention_ms: None,
+            held_by: Some(TxnProducer {
+                producer: request.producer_id.0,
+                epoch: request.producer_epoch,
+                id: request.transactional_id.as_str().into(),
+                joins: context.to.version > ABORTABLE_SINCE,
+            }),
+            offsets,
         });
-        (topic.name, partitions)
-    });
-    let (checked, offsets) = check_commits(metadata, context, topics);
-    let is_empty = offsets.is_empty();
-    let member = MemberRef {
-        group: owned(&request.group_id.0),
-        member: owned(&request.member_id),
-        instance: owned_or_null(request.group_instance_id.as_ref()),
-        generation: request.generation_id,
-    };
-    let routed = GroupRequest::Commit(CommitRequest {
-        member,
-        knows_epochs: true,
-        retention_ms: None,
-        held_by: Some(TxnProducer {
-            producer: request.producer_id.0,
-            epoch: request.producer_epoch,
-            id: request.transactional_id.as_str().into(),
-            joins: context.to.version > ABORTABLE_SINCE,
-        }),
-        offsets,
-    });
-    let requests = if is_empty { Vec::new() } else { vec![routed] };
-    (ReplyKind::CommitInTransaction(checked), requests)
-}
-
-pub(super) fn offset_delete(
-    metadata: &MetadataCopy,
-    context: RequestContext,
-    request: OffsetDeleteRequest,
-) -> Converted {
-    let (mut shown, mut keys) = (CheckedTopics::new(), Vec::new());
-    for topic in request.topics {
-        let found = offsets_topic(metadata, context, &topic.name);
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for entry in topic.partitions {
-            let index = entry.partition_index;
-            let key = found.and_then(|found| offset_key(metadata, found, index));
-            partitions.push((index, key.as_ref().err().copied()));
-            keys.extend(key);
-        }
-        shown.push((topic.name, partitions));
+        let requests = if is_empty { Vec::new() } else { vec![routed] };
+        self.route_group_requests(context, ReplyKind::CommitInTransaction(checked), requests);
     }
-    let is_empty = keys.is_empty();
-    let group = owned(&request.group_id.0);
-    let routed = GroupRequest::DeleteOffsets {
-        group,
-        places: keys,
-    };
-    let requests = if is_empty { Vec::new() } else { vec![routed] };
-    (ReplyKind::DeleteOffsets(shown), requests)
+
+    pub(crate) fn offset_delete(&mut self, context: RequestContext, request: OffsetDeleteRequest) {
+        let (mut shown, mut keys) = (CheckedTopics::new(), Vec::new());
+        for topic in request.topics {
+            let found = offsets_topic(&self.metadata, context, &topic.name);
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for entry in topic.partitions {
+                let index = entry.partition_index;
+                let key = found.and_then(|found| offset_key(&self.metadata, found, index));
+                partitions.push((index, key.as_ref().err().copied()));
+                keys.extend(key);
+            }
+            shown.push((topic.name, partitions));
+        }
+        let is_empty = keys.is_empty();
+        let group = owned(&request.group_id.0);
+        let routed = GroupRequest::DeleteOffsets {
+            group,
+            places: keys,
+        };
+        let requests = if is_empty { Vec::new() } else { vec![routed] };
+        self.route_group_requests(context, ReplyKind::DeleteOffsets(shown), requests);
+    }
 }
 
 /// Splits a commit into errors for unknown partitions and offsets for the coordinator.

@@ -29,10 +29,10 @@ use thalweg_wire::streams::{
 };
 use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
 
-use super::{Converted, Described, ReplyKind, code, owned, owned_or_null, text};
+use super::{Described, ReplyKind, code, owned, owned_or_null, text};
 
 impl Shard {
-    pub(in crate::api) fn streams_group_heartbeat(
+    pub(in crate::api) fn streams_heartbeat(
         &mut self,
         context: RequestContext,
         request: StreamsGroupHeartbeatRequest,
@@ -137,13 +137,17 @@ impl Shard {
         }
         response
     }
-}
 
-pub(super) fn streams_group_describe(request: StreamsGroupDescribeRequest) -> Converted {
-    let groups = request.group_ids.iter();
-    let described = Described::new(groups, request.include_authorized_operations);
-    let requests = described.requests(|group| GroupRequest::DescribeStreams { group });
-    (ReplyKind::DescribeStreams(described), requests)
+    pub(crate) fn streams_group_describe(
+        &mut self,
+        context: RequestContext,
+        request: StreamsGroupDescribeRequest,
+    ) {
+        let groups = request.group_ids.iter();
+        let described = Described::new(groups, request.include_authorized_operations);
+        let requests = described.requests(|group| GroupRequest::DescribeStreams { group });
+        self.route_group_requests(context, ReplyKind::DescribeStreams(described), requests);
+    }
 }
 
 fn topology(requested: &wire::Topology) -> Result<Topology, GroupError> {
@@ -253,7 +257,8 @@ fn task_ids(tasks: &Tasks) -> Vec<wire::TaskIds> {
     grouped.collect()
 }
 
-fn endpoint((host, port): &Endpoint) -> wire::Endpoint {
+fn endpoint(endpoint: &Endpoint) -> wire::Endpoint {
+    let (host, port) = endpoint;
     wire::Endpoint {
         host: text(host),
         port: *port,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
@@ -63,6 +64,8 @@ struct HeldRequest {
     entries: usize,
     /// The memory of the body, and of the connection's later requests.
     bytes: usize,
+    /// The request memory of the body.
+    reserved: Reservation,
 }
 
 impl LargeResponses {
@@ -106,7 +109,8 @@ impl Shard {
     pub(super) fn start_or_hold(
         &mut self,
         context: RequestContext,
-        (header, body): (RequestHeader, Bytes),
+        header: RequestHeader,
+        body: Bytes,
         request: Option<Request>,
     ) {
         if self.clients.connections.reply_memory.is_full() {
@@ -117,11 +121,11 @@ impl Shard {
         let entries = estimated_entries(&self.metadata, &header, request.as_ref());
         if entries > SMALL_ENTRIES_MAX {
             if !self.requests.large.held.is_empty() || !self.may_start_large() {
-                return self.hold_request(context, (header, &body), entries, request.is_some());
+                return self.hold_request(context, header, &body, entries, request.is_some());
             }
             self.count_in_flight(context);
         }
-        self.start_request(context, (header, body), request);
+        self.start_request(context, header, body, request);
     }
 
     /// Handles the response to a request other than Produce and Fetch.
@@ -147,15 +151,16 @@ impl Shard {
         for _ in 0..STARTED_PER_TURN_MAX {
             let first = self.requests.large.order.first().map(|(_, _, id)| *id);
             let first = first.filter(|_| self.may_start_large());
-            let Some(held) = first.and_then(|id| self.take_held(id)) else {
+            let Some(held) = first.and_then(|id| self.requests.large.remove(id)) else {
                 break;
             };
+            drop(held.reserved);
             self.clients.resume_decoding(held.context.connection);
             self.count_in_flight(held.context);
             // A short body was decoded before it was held, so this does not fail.
             let decode = || request::decode(&held.header, held.body.clone()).ok();
             let request = held.is_short.then(decode).flatten();
-            self.start_request(held.context, (held.header, held.body), request);
+            self.start_request(held.context, held.header, held.body, request);
             if self.clients.budget.is_spent() {
                 break;
             }
@@ -170,13 +175,14 @@ impl Shard {
 
     /// Drops the held request of a closed connection.
     pub(crate) fn drop_held_request(&mut self, id: ConnectionId) {
-        self.take_held(id);
+        self.requests.large.remove(id);
     }
 
     fn start_request(
         &mut self,
         context: RequestContext,
-        (header, body): (RequestHeader, Bytes),
+        header: RequestHeader,
+        body: Bytes,
         request: Option<Request>,
     ) {
         if has_large_response(header.api) {
@@ -209,13 +215,13 @@ impl Shard {
     fn hold_request(
         &mut self,
         context: RequestContext,
-        (mut header, body): (RequestHeader, &[u8]),
+        mut header: RequestHeader,
+        body: &[u8],
         entries: usize,
         is_short: bool,
     ) {
         self.clients.hold_decoding(context.connection);
         let later_bytes = self.clients.shrink_inbound(context.connection);
-        self.clients.connections.request_memory.reserve(body.len());
         let copy = |text: StrBytes| StrBytes::from_string(text.to_string());
         header.client_id = header.client_id.map(copy);
         let id_bytes = header.client_id.as_ref().map_or(0, |it| it.len());
@@ -226,21 +232,15 @@ impl Shard {
             is_short,
             entries,
             bytes: body.len() + id_bytes + later_bytes,
+            reserved: self.clients.reserve_request(body.len()),
         });
         // Producers need the other half of the request memory.
         while let Some(id) = self.requests.large.excess(self.config.request_memory) {
-            self.take_held(id);
+            self.requests.large.remove(id);
             let why = "too many requests wait for the memory of responses (request.memory.bytes)";
             self.clients.connections.refuse(id, &why, true);
         }
         self.poll_held_requests();
-    }
-
-    fn take_held(&mut self, id: ConnectionId) -> Option<HeldRequest> {
-        let held = self.requests.large.remove(id)?;
-        let memory = &mut self.clients.connections.request_memory;
-        memory.release(held.body.len());
-        Some(held)
     }
 
     /// Makes the shard wake up soon, to close stalled connections and to `resume_held_requests`.

@@ -29,58 +29,55 @@ pub fn describe_cluster(
 ) -> DescribeClusterResponse {
     let id = view.config.node.broker_id();
     let mut response = DescribeClusterResponse::default().with_controller_id((-1).into());
-    match request.endpoint_type {
-        BROKERS => {
-            response.cluster_id = view.cluster_id();
-            response.controller_id = id.into();
-            if request.include_cluster_authorized_operations {
-                response.cluster_authorized_operations = CLUSTER_OPERATIONS;
-            }
-            let mut brokers = view.brokers(context.connection, false);
-            if request.include_fenced_brokers {
-                brokers.extend(view.missing_brokers(context.connection));
-                let never_seen = view.never_seen();
-                if !never_seen.is_empty() {
-                    let tags = &mut response.unknown_tagged_fields;
-                    tags.insert(AWAITED_TAG, Awaited::encode(&never_seen));
-                }
-            }
-            if request
-                .unknown_tagged_fields
-                .contains_key(&WITH_CONTROLLERS)
-            {
-                brokers.extend(view.controllers());
-            }
-            if view.metadata.quorum.is_stalled {
-                (response.unknown_tagged_fields).insert(METADATA_STALLED, Bytes::new());
-            }
-            let missed = &view.metadata.quorum.missed;
-            let is_fenced = |node| {
-                missed.contains(&node)
-                    || view.cluster_metadata().is_some_and(|it| !it.is_live(node))
-            };
-            let brokers = brokers.into_iter().map(|(id, endpoint)| {
-                DescribeClusterBroker::default()
-                    .with_is_fenced(NodeId::of_broker(id).is_some_and(is_fenced))
-                    .with_broker_id(id.into())
-                    .with_host(endpoint.host)
-                    .with_port(i32::from(endpoint.port))
-                    .with_rack(view.rack_of(id))
-                    .with_unknown_tagged_fields(tags_of(view, id))
-            });
-            response.brokers = brokers.collect();
-            if request.unknown_tagged_fields.contains_key(&SHARD_COUNT) {
-                add_shard_counts(view, &mut response.brokers);
-            }
+    let kind = request.endpoint_type;
+    if kind != BROKERS {
+        response.error_code = match kind {
+            CONTROLLERS => ErrorCode::MismatchedEndpointType.code(),
+            _ => ErrorCode::UnsupportedEndpointType.code(),
+        };
+        let message = format!("endpoint type {kind} is not supported by brokers");
+        response.error_message = Some(StrBytes::from_string(message));
+        return response;
+    }
+    response.cluster_id = view.cluster_id();
+    response.controller_id = id.into();
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    let mut brokers = view.brokers(context.connection, false);
+    if request.include_fenced_brokers {
+        brokers.extend(view.missing_brokers(context.connection));
+        let never_seen = view.never_seen();
+        if !never_seen.is_empty() {
+            let tags = &mut response.unknown_tagged_fields;
+            tags.insert(AWAITED_TAG, Awaited::encode(&never_seen));
         }
-        other => {
-            response.error_code = match other {
-                CONTROLLERS => ErrorCode::MismatchedEndpointType.code(),
-                _ => ErrorCode::UnsupportedEndpointType.code(),
-            };
-            let message = format!("endpoint type {other} is not supported by brokers");
-            response.error_message = Some(StrBytes::from_string(message));
-        }
+    }
+    if request
+        .unknown_tagged_fields
+        .contains_key(&WITH_CONTROLLERS)
+    {
+        brokers.extend(view.controllers());
+    }
+    if view.metadata.quorum.is_stalled {
+        (response.unknown_tagged_fields).insert(METADATA_STALLED, Bytes::new());
+    }
+    let missed = &view.metadata.quorum.missed;
+    let is_fenced = |node| {
+        missed.contains(&node) || view.cluster_metadata().is_some_and(|it| !it.is_live(node))
+    };
+    let brokers = brokers.into_iter().map(|(id, endpoint)| {
+        DescribeClusterBroker::default()
+            .with_is_fenced(NodeId::of_broker(id).is_some_and(is_fenced))
+            .with_broker_id(id.into())
+            .with_host(endpoint.host)
+            .with_port(i32::from(endpoint.port))
+            .with_rack(view.rack_of(id))
+            .with_unknown_tagged_fields(tags_of(view, id))
+    });
+    response.brokers = brokers.collect();
+    if request.unknown_tagged_fields.contains_key(&SHARD_COUNT) {
+        add_shard_counts(view, &mut response.brokers);
     }
     response
 }

@@ -7,6 +7,7 @@
 use super::members::MemberCall;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
+use crate::timers::TokenOwner;
 use thalweg_base::{NodeId, ShardId, is_planted};
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
 use thalweg_cluster::{Metadata, MetadataVersion, NodeState};
@@ -51,7 +52,7 @@ impl Shard {
             is_sent: true,
             has_replicas,
         };
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         self.requests.calls.removal_checks.insert(token, check);
         self.send_balance_request(node, token, BalanceRequest::Stored(shard));
     }
@@ -82,7 +83,7 @@ impl Shard {
             check.has_replicas = true;
         }
         check.is_sent = false;
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         self.requests.calls.removal_checks.insert(token, check);
     }
 

@@ -146,7 +146,7 @@ impl Shard {
             && let Some(mut first) = self.requests.long.full_replies.0.pop_front()
         {
             let waiting = &mut first.contexts;
-            waiting.retain(|context| self.clients.connections.get(context.connection).is_some());
+            waiting.retain(|context| !self.clients.is_gone(context.connection));
             if !waiting.is_empty() {
                 self.continue_reply(first, &mut left);
             }

@@ -6,6 +6,7 @@ use std::vec;
 use crate::api::authorize::RefusedTopics;
 use crate::api::error::ApiError;
 use crate::clients::Clients;
+use crate::connection::reservation::Reservation;
 use crate::connection::slots::Slot;
 use crate::message::{AckWait, PartIndex, RequestContext};
 use thalweg_base::Ticks;
@@ -29,6 +30,8 @@ pub struct ProduceCall {
     pub missing: usize,
     /// The batches not yet forwarded to their owners.
     pub unread: Unread,
+    /// The memory of the request, whose batches are slices of its frame.
+    pub _reserved: Reservation,
 }
 
 impl ProduceCall {

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::api::calls::Call;
+use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{Conversions, OffloadResult, RequestContext};
 use crate::timers::Token;
@@ -19,25 +20,33 @@ use super::call::ProduceCall;
 use super::{Slice, push_batch, send_to_owners};
 
 /// The queue and memory accounting of batch recompression.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct WaitingConversions {
     /// Requests that await recompression, served round-robin, one job at a time.
     waiting: VecDeque<(RequestContext, Conversions)>,
     /// The number of jobs handed to the worker thread.
     in_flight: usize,
-    /// The total size of recompressed batches that are not appended yet.
-    converted_bytes: usize,
+    /// The request memory of recompressed batches that are not appended yet.
+    converted: Reservation,
 }
 
 impl WaitingConversions {
+    pub fn new(converted: Reservation) -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            in_flight: 0,
+            converted,
+        }
+    }
+
     #[cfg(feature = "testing")]
     pub fn held(&self) -> usize {
-        self.converted_bytes + self.in_flight + self.waiting.len()
+        self.converted.bytes() + self.in_flight + self.waiting.len()
     }
 
     /// Dequeues the next recompression job, if the memory and concurrency limits allow.
     fn start_next(&mut self, bytes_max: ByteCount) -> Option<(RequestContext, Conversions)> {
-        let is_full = self.converted_bytes >= bytes_max.as_usize();
+        let is_full = self.converted.bytes() >= bytes_max.as_usize();
         if is_full || self.in_flight >= CONVERSIONS_MAX {
             return None;
         }
@@ -85,21 +94,15 @@ impl Shard {
         for (part_index, error) in converted.refused.drain(..) {
             call.parts[part_index.0 as usize].outcome = Some(Err(error.into()));
         }
-        let mut converted_bytes = 0;
         for (part_index, bytes) in converted.made.drain(..) {
             call.parts[part_index.0 as usize].converted_bytes = bytes;
-            converted_bytes += bytes;
+            // Charge the new batch to request memory, for backpressure.
+            self.requests.conversions.converted.grow(bytes);
         }
         let by_owner = std::mem::take(&mut converted.ready);
         call.missing += by_owner.len();
         let wait = call.unread.wait;
         send_to_owners(&mut self.turn, token, context.connection, by_owner, wait);
-        // Charge the new batches to request memory, for backpressure.
-        self.clients
-            .connections
-            .request_memory
-            .reserve(converted_bytes);
-        self.requests.conversions.converted_bytes += converted_bytes;
         if converted.waiting.is_empty() {
             self.slice_converted(token);
         } else {
@@ -128,8 +131,7 @@ impl Shard {
 
     /// Releases the memory of recompressed batches that were appended or rejected.
     pub(super) fn release_converted(&mut self, bytes: usize) {
-        self.clients.connections.request_memory.release(bytes);
-        self.requests.conversions.converted_bytes -= bytes;
+        self.requests.conversions.converted.shrink(bytes);
         self.start_conversions();
     }
 }

@@ -18,11 +18,11 @@ use crate::api::leader_hints::add_produce_leader_hints;
 use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{
-    AckWait, Message, PartIndex, PartsByShard, ProducePart, RequestContext, TransactionOf,
+    AckWait, Message, PartIndex, PartsByShard, ProducePart, RequestContext, Results, TransactionOf,
     Verification,
 };
 use crate::metadata::MetadataCopy;
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use crate::view::BrokerView;
 use crate::workarounds::Workaround;
@@ -88,12 +88,14 @@ impl Shard {
         let until = self.turn.now.ticks + timeout;
         let topics = request.topic_data.iter();
         let part_count = topics.map(|topic| topic.partition_data.len()).sum();
+        let memory = &self.clients.connections.request_memory;
         let call = Box::new(ProduceCall {
             context,
             timed_slot,
             topics: Vec::with_capacity(request.topic_data.len()),
             parts: Vec::with_capacity(part_count),
             missing: 0,
+            _reserved: memory.reserve_produce(context.bytes),
             unread: Unread {
                 acks: request.acks,
                 refused,
@@ -107,11 +109,7 @@ impl Shard {
                 partitions: Vec::new().into_iter(),
             },
         });
-        self.clients
-            .connections
-            .request_memory
-            .reserve_produce(context.bytes);
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         let first = true;
         self.forward_slice(token, call, first);
     }
@@ -162,13 +160,13 @@ impl Shard {
     pub(crate) fn on_produced(
         &mut self,
         token: Token,
-        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
+        parts: Results<Appended>,
         stages: AppendStages,
     ) {
         let call = match self.requests.calls.get_mut(token) {
             Some(Call::Produce(call)) => call,
             Some(Call::Markers(_)) => return self.on_markers_written(token, parts),
-            _ => return self.on_internal_append(token, parts),
+            _ => return,
         };
         let mut converted_bytes = 0;
         let knows_abortable = call.context.to.version >= ABORTABLE_SINCE;
@@ -206,10 +204,6 @@ impl Shard {
     }
 
     pub(super) fn reply_to_produce(&mut self, call: &ProduceCall) {
-        self.clients
-            .connections
-            .request_memory
-            .release_produce(call.context.bytes);
         if let Some(traffic) = &mut self.requests.topic_traffic {
             let client = self.clients.client_row(call.context.connection);
             traffic.count_produce(&self.metadata, call, client);

@@ -71,7 +71,7 @@ impl Shard {
         while self.requests.calls.queried_parts() <= QUERIED_PARTITIONS_MAX
             && let Some(context) = self.requests.calls.waiting_log_dirs.pop_front()
         {
-            if self.clients.connections.get(context.connection).is_some() {
+            if !self.clients.is_gone(context.connection) {
                 let request = DescribeLogDirsRequest::default().with_topics(None);
                 self.describe_log_dirs(context, request);
             }

@@ -15,16 +15,16 @@ use std::collections::BTreeMap;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{
     Message, OffloadResult, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext,
-    ShardQuery,
+    Results, ShardQuery,
 };
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_base::{ShardId, Ticks};
-use thalweg_log::LogError;
 use thalweg_wire::messages::TopicName;
 
 /// The number of partitions that cost as much CPU time as one small request.
@@ -64,8 +64,16 @@ pub struct QueryCall {
     pub until: Ticks,
     /// Whether followers serve this query too (`DEBUGGING_REPLICA_ID`).
     pub any_replica: bool,
-    missing: usize,
     by_owner: BTreeMap<ShardId, Vec<QueryPart>>,
+}
+
+/// A query that was sent to the owners. Unlike this, a `QueryCall` may go to another thread.
+#[derive(Debug)]
+pub struct SentQuery {
+    pub call: QueryCall,
+    /// The number of owners that have not responded.
+    missing: usize,
+    reserved: Reservation,
 }
 
 /// One partition of a query.
@@ -97,7 +105,6 @@ impl QueryCall {
             pauses_connection: false,
             until: Ticks::MAX,
             any_replica: false,
-            missing: 0,
             by_owner: BTreeMap::new(),
         }
     }
@@ -111,11 +118,6 @@ impl QueryCall {
     /// Returns the expected memory of the fully built query plus its decoded request.
     pub(super) fn expected_bytes(&self) -> usize {
         self.parts.capacity() * (PART_BYTES + DECODED_BYTES)
-    }
-
-    /// Returns the query's memory while it is in flight.
-    fn bytes(&self) -> usize {
-        self.parts.len() * PART_BYTES
     }
 
     /// Maps each partition's result with `to_response`, grouped by topic in request order. All
@@ -178,54 +180,37 @@ impl QueryCall {
 impl Shard {
     pub(super) fn query(&mut self, mut call: QueryCall) {
         let by_owner = std::mem::take(&mut call.by_owner);
-        call.missing = by_owner.len();
         self.clients.budget.requests += call.parts.len() / PARTS_PER_REQUEST;
         if by_owner.is_empty() {
             return self.complete_query(call);
         }
-        self.clients
-            .connections
-            .request_memory
-            .reserve(call.bytes());
-        let (token, until) = (self.turn.next_token(), call.until);
-        self.requests.calls.open(token, Call::Query(Box::new(call)));
+        let until = call.until;
+        let sent = Call::Query(Box::new(SentQuery {
+            missing: by_owner.len(),
+            reserved: self.clients.reserve_request(call.parts.len() * PART_BYTES),
+            call,
+        }));
+        let token = self.requests.calls.start(sent, &mut self.turn);
         for (shard, parts) in by_owner {
-            let request = ShardQuery { parts, until };
-            self.turn.send(
-                shard,
-                Message::Query {
-                    token,
-                    ask: request,
-                },
-            );
+            let ask = ShardQuery { parts, until };
+            self.turn.send(shard, Message::Query { token, ask });
         }
     }
 
     /// Handles an owning shard's query results, and responds once all owners have replied.
-    pub(crate) fn on_queried(
-        &mut self,
-        token: Token,
-        parts: Vec<(PartIndex, Result<QueryResult, LogError>)>,
-    ) {
-        let Some(Call::Query(call)) = self.requests.calls.get_mut(token) else {
-            let (replicas, turn) = (&self.replicas, &mut self.turn);
-            return self
-                .share_partitions
-                .on_start_offset(token, parts, replicas, turn);
+    pub(crate) fn on_queried(&mut self, token: Token, parts: Results<QueryResult>) {
+        let Some(Call::Query(sent)) = self.requests.calls.get_mut(token) else {
+            return;
         };
         for (part_index, outcome) in parts {
-            call.parts[part_index.0 as usize].outcome = Some(outcome.map_err(ApiError::from));
+            sent.call.parts[part_index.0 as usize].outcome = Some(outcome.map_err(ApiError::from));
         }
-        call.missing -= 1;
-        if call.missing > 0 {
-            return;
-        }
-        if let Some(Call::Query(call)) = self.requests.calls.close(token) {
-            self.clients
-                .connections
-                .request_memory
-                .release(call.bytes());
-            self.complete_query(*call);
+        sent.missing -= 1;
+        if sent.missing == 0
+            && let Some(Call::Query(sent)) = self.requests.calls.close(token)
+        {
+            drop(sent.reserved);
+            self.complete_query(sent.call);
             self.continue_log_dirs();
             self.after_brief_call();
         }

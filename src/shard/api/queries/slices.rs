@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use crate::api::error::ApiError;
+use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::PartitionQuery;
 use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
@@ -30,8 +31,8 @@ type QueryItems = Box<dyn Iterator<Item = QueryItem> + Send>;
 struct LongQuery {
     call: QueryCall,
     items: QueryItems,
-    /// The request memory reserved for this query; 0 until it outlasts its first slice.
-    held: usize,
+    /// The request memory of the query, once it has outlasted its first slice.
+    reserved: Option<Reservation>,
 }
 
 /// Queries that continue in later turns, round-robin. Their connections are paused meanwhile.
@@ -62,18 +63,16 @@ impl Shard {
         self.resolve_query_slice(LongQuery {
             call,
             items: Box::new(items),
-            held: 0,
+            reserved: None,
         });
     }
 
     /// Reads the next slice of the next query.
     pub(crate) fn continue_long_queries(&mut self) {
-        let Some(long) = self.requests.long.queries.0.pop_front() else {
-            return;
-        };
-        match self.clients.connections.get(long.call.context.connection) {
-            Some(_) => self.resolve_query_slice(long),
-            None => self.clients.connections.request_memory.release(long.held),
+        if let Some(long) = self.requests.long.queries.0.pop_front()
+            && !self.clients.is_gone(long.call.context.connection)
+        {
+            self.resolve_query_slice(long);
         }
     }
 
@@ -94,16 +93,15 @@ impl Shard {
                     call.part(index, found);
                 }
                 None => {
-                    self.clients.connections.request_memory.release(long.held);
-                    call.pauses_connection = long.held > 0;
+                    call.pauses_connection = long.reserved.take().is_some();
                     self.note_routed(call.context.connection, call.owners());
                     return self.query(long.call);
                 }
             }
         }
-        if long.held == 0 {
-            long.held = long.call.context.bytes + long.call.expected_bytes();
-            self.clients.connections.request_memory.reserve(long.held);
+        if long.reserved.is_none() {
+            let bytes = long.call.context.bytes + long.call.expected_bytes();
+            long.reserved = Some(self.clients.reserve_request(bytes));
             self.clients.hold_decoding(long.call.context.connection);
         }
         self.requests.long.queries.0.push_back(long);

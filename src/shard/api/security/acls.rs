@@ -32,7 +32,7 @@ impl Shard {
         Err(ApiError::new(ErrorCode::SecurityDisabled, message))
     }
 
-    pub(super) fn describe_acls(&self, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+    pub(crate) fn describe_acls(&self, request: &DescribeAclsRequest) -> DescribeAclsResponse {
         let filter = DeleteAclsFilter::default()
             .with_resource_type_filter(request.resource_type_filter)
             .with_resource_name_filter(request.resource_name_filter.clone())
@@ -70,7 +70,7 @@ impl Shard {
         response.with_resources(resources.collect())
     }
 
-    pub(super) fn create_acls(&mut self, context: RequestContext, request: &CreateAclsRequest) {
+    pub(crate) fn create_acls(&mut self, context: RequestContext, request: &CreateAclsRequest) {
         if let Err(error) = self.require_authorizer() {
             return self.respond(context, &refusal::create_acls(request, &error));
         }
@@ -87,7 +87,7 @@ impl Shard {
         });
     }
 
-    pub(super) fn delete_acls(&mut self, context: RequestContext, request: &DeleteAclsRequest) {
+    pub(crate) fn delete_acls(&mut self, context: RequestContext, request: &DeleteAclsRequest) {
         if let Err(error) = self.require_authorizer() {
             return self.respond(context, &refusal::delete_acls(request, &error));
         }

@@ -11,7 +11,7 @@ use crate::connection::access::{LoginStage, SaslLogin, SaslSession};
 use crate::connection::slots::Slot;
 use crate::machine::Shard;
 use crate::message::{AccessMessage, LoginReply, Message, RequestContext};
-use crate::timers::{Timer, Token};
+use crate::timers::{Timer, Token, TokenOwner};
 use thalweg_access::Principal;
 use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_access::sasl::{Exchange, Failure, Identity, Mechanism, SlowResult, Step};
@@ -349,7 +349,7 @@ impl Shard {
         }
         self.clients.hold_decoding(id);
         self.end_fetches_of(id);
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         (self.requests.failed_logins).insert(token, (reply, mechanism));
         let at = self.turn.now.ticks + FAILURE_DELAY;
         self.turn.timers.set(at, Timer::FailedLogin(token));

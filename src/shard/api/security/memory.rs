@@ -7,6 +7,7 @@ use thalweg_base::ByteCount;
 use thalweg_cluster::Refusal;
 
 use crate::config::ShardConfig;
+use crate::connection::reservation::{Reservation, ReservedTotal};
 
 /// A shard's accounting of that memory.
 #[derive(Debug, Default)]
@@ -14,7 +15,7 @@ pub(super) struct AccessMemory {
     /// An upper bound of the stored entries' memory, so that they are counted only near the limit.
     stored_bytes_max: Option<u64>,
     /// The memory of the new entries in this shard's undecided proposals.
-    proposed_bytes: u64,
+    proposed: ReservedTotal,
 }
 
 impl AccessMemory {
@@ -25,18 +26,17 @@ impl AccessMemory {
         self.stored_bytes_max = limited.map(|(bytes, change)| bytes + estimate.of_change(change));
     }
 
-    /// Reserves memory for the new entries of `commands`, and returns the bytes to `release` once
-    /// they are decided.
+    /// Reserves memory for the new entries of `commands`, to be held until they are decided.
     pub(super) fn reserve(
         &mut self,
         commands: &[AccessCommand],
         state: &AccessState,
         config: &ShardConfig,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<Reservation, Refusal> {
         let estimate = MemoryEstimate::for_shards(config.shards.len());
         let new = commands.iter().map(|it| estimate.of_new_entries(it, state));
         let needed: u64 = new.sum();
-        let (limit, proposed) = (config.defaults.memory.access, self.proposed_bytes);
+        let (limit, proposed) = (config.defaults.memory.access, self.proposed.bytes());
         let free_beside = |stored: u64| limit.0.saturating_sub(stored + proposed);
         if needed > self.stored_bytes_max.map_or(0, free_beside) {
             let free = free_beside(*self.stored_bytes_max.insert(estimate.of_state(state)));
@@ -51,11 +51,6 @@ impl AccessMemory {
                 return Err(Refusal::NotPossible { why: why.into() });
             }
         }
-        self.proposed_bytes += needed;
-        Ok(needed)
-    }
-
-    pub(super) fn release(&mut self, bytes: u64) {
-        self.proposed_bytes -= bytes;
+        Ok(self.proposed.reserve(needed as usize))
     }
 }

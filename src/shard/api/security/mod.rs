@@ -8,22 +8,23 @@ mod acls;
 mod denials;
 mod login;
 mod memory;
-mod quotas;
+pub(super) mod quotas;
 mod throttle;
-mod tokens;
-mod users;
+pub(super) mod tokens;
+pub(super) mod users;
 
 use bytes::Bytes;
 
 use super::calls::Call;
 use super::error::ApiError;
+use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_access::{AccessCommand, Principal};
 use thalweg_cluster::{ChangeKind, Command};
 use thalweg_wire::reply::{self, Encodable};
-use thalweg_wire::{ErrorCode, Request, StrBytes, WireError};
+use thalweg_wire::{ErrorCode, StrBytes, WireError};
 
 type Finish = dyn FnOnce(&[Outcome]) -> Result<Bytes, WireError>;
 
@@ -33,7 +34,7 @@ pub struct SecurityCall {
     /// The audit event of a change, without its detail. The connection may be closed by then.
     event: AuditEvent,
     /// The memory that is reserved for the new entries.
-    reserved_bytes: u64,
+    reserved: Reservation,
     finish: Box<Finish>,
 }
 
@@ -44,46 +45,7 @@ impl std::fmt::Debug for SecurityCall {
 }
 
 impl Shard {
-    /// Dispatches the requests about logins, users, ACLs and quotas, and passes on the rest.
-    pub(super) fn handle_security_request(
-        &mut self,
-        context: RequestContext,
-        request: Request,
-        client_id: Option<StrBytes>,
-    ) {
-        let access = self.metadata.access();
-        match request {
-            Request::SaslHandshake(it) => self.sasl_handshake(context, it, client_id),
-            Request::SaslAuthenticate(it) => self.sasl_authenticate(context, &it),
-            Request::DescribeAcls(it) => self.respond(context, &self.describe_acls(&it)),
-            Request::CreateAcls(it) => self.create_acls(context, &it),
-            Request::DeleteAcls(it) => self.delete_acls(context, &it),
-            Request::DescribeUserScramCredentials(it) => {
-                self.respond(context, &users::describe(&self.users(), it));
-            }
-            Request::AlterUserScramCredentials(it) => self.alter_users(context, &it),
-            Request::DescribeClientQuotas(it) => {
-                self.respond(context, &quotas::describe(&access.quotas, &it));
-            }
-            Request::AlterClientQuotas(it) => self.alter_quotas(context, &it),
-            Request::CreateDelegationToken(it) => {
-                let response = tokens::create(&self.requester(context), it, context.to.version);
-                self.respond(context, &response);
-            }
-            Request::RenewDelegationToken(_) => {
-                self.respond(context, &tokens::renew(&self.requester(context)));
-            }
-            Request::ExpireDelegationToken(_) => {
-                self.respond(context, &tokens::expire(&self.requester(context)));
-            }
-            Request::DescribeDelegationToken(_) => {
-                self.respond(context, &tokens::describe(&self.requester(context)));
-            }
-            request => self.handle_read_only_request(context, request),
-        }
-    }
-
-    fn requester(&self, context: RequestContext) -> Principal {
+    pub(super) fn requester(&self, context: RequestContext) -> Principal {
         let connection = self.clients.connections.get(context.connection);
         connection.map_or_else(Principal::anonymous, |it| it.access.principal.clone())
     }
@@ -100,8 +62,8 @@ impl Shard {
             return self.respond(context, &finish(&[]));
         };
         let state = self.metadata.access();
-        let reserved_bytes = match self.access.memory.reserve(&commands, state, &self.config) {
-            Ok(bytes) => bytes,
+        let reserved = match self.access.memory.reserve(&commands, state, &self.config) {
+            Ok(reserved) => reserved,
             Err(refusal) => {
                 let outcomes: Vec<Outcome> = vec![Err(refusal); commands.len()];
                 return self.respond(context, &finish(&outcomes));
@@ -109,7 +71,7 @@ impl Shard {
         };
         let call = SecurityCall {
             context,
-            reserved_bytes,
+            reserved,
             event: AuditEvent {
                 event: AuditKind::Changed,
                 principal: Some(connection.access.principal.to_string()),
@@ -126,7 +88,7 @@ impl Shard {
     }
 
     pub(super) fn finish_security_call(&mut self, call: SecurityCall, outcomes: &[Outcome]) {
-        self.access.memory.release(call.reserved_bytes);
+        drop(call.reserved);
         let audited = outcomes
             .iter()
             .filter(|_| self.config.security.audit.is_some());

@@ -69,7 +69,7 @@ fn matches(filter: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
 }
 
 impl Shard {
-    pub(super) fn alter_quotas(
+    pub(crate) fn alter_quotas(
         &mut self,
         context: RequestContext,
         request: &AlterClientQuotasRequest,

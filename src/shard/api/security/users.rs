@@ -65,7 +65,7 @@ pub fn describe(
 }
 
 impl Shard {
-    pub(super) fn alter_users(
+    pub(crate) fn alter_users(
         &mut self,
         context: RequestContext,
         request: &AlterUserScramCredentialsRequest,

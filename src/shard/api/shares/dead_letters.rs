@@ -4,7 +4,6 @@
 //! letters are dropped with a warning in the same cases as in Kafka. Failed writes are retried
 //! until they succeed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +14,7 @@ use crate::message::{DeadLetterBatch, Message, PartIndex};
 use crate::peer_protocol::request::PeerRequest;
 use crate::timers::Token;
 use crate::view::BrokerView;
-use thalweg_base::{LogThrottle, Quoted, Span, Ticks};
+use thalweg_base::{Quoted, Span};
 use thalweg_cluster::{PartitionLocation, Topic, Uuid, check_topic_name};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
@@ -34,15 +33,6 @@ const CONFIGS: &[(&str, &str)] = &[
 
 /// The minimum interval between warnings about one group's dropped dead letters.
 const WARNING_INTERVAL: Span = Span::seconds(60);
-
-/// The state of one shard's dead-letter writes.
-#[derive(Debug, Default)]
-pub struct DeadLetterWrites {
-    /// The appends in flight to partitions that this node leads.
-    appending: BTreeSet<Token>,
-    /// The per-group throttle for warnings about dropped dead letters.
-    warnings: BTreeMap<Arc<str>, LogThrottle>,
-}
 
 /// The dead-letter partition and its maximum batch size.
 struct DlqTarget {
@@ -80,12 +70,11 @@ impl Shard {
             }
             Err(DlqError::Retriable) => Err(ShareError::NotAvailable),
             Err(DlqError::Permanent(reason)) => {
-                let writes = &mut self.requests.dead_letters;
-                writes.warn_dropped(&letters.group, &reason, self.turn.now.ticks);
+                self.warn_dropped(&letters.group, &reason);
                 Ok(())
             }
         };
-        self.on_share_response(token, PartIndex(0), ShareResponse::Done(result));
+        self.on_share_response((token, PartIndex(0)), ShareResponse::Done(result));
     }
 
     /// Sends the batch to the leader of the dead-letter partition, on this node or another.
@@ -109,35 +98,28 @@ impl Shard {
     ) {
         let Ok(batch) = CheckedBatch::of_broker(batch) else {
             let refused = ShareResponse::Done(Err(ShareError::NotAvailable));
-            return self.on_share_response(token, PartIndex(0), refused);
+            return self.on_share_response((token, PartIndex(0)), refused);
         };
-        self.requests.dead_letters.appending.insert(token);
         let message = Message::internal_batch(token, location.stream, batch);
         self.turn.send(location.shard, message);
     }
-}
 
-impl DeadLetterWrites {
-    /// Completes the dead-letter append of `token`, if there is one, and returns its response.
-    pub fn on_appended(
-        &mut self,
-        token: Token,
-        result: Result<(), LogError>,
-    ) -> Option<ShareResponse> {
-        self.appending.take(&token)?;
-        Some(ShareResponse::Done(match result {
-            Ok(()) => Ok(()),
+    /// Reports the result of `append_dlq_batch` to the share partition's leader.
+    pub(crate) fn on_dead_letters_appended(&mut self, token: Token, result: Result<(), LogError>) {
+        let result = match result {
             Err(error) if is_permanent(error) => {
                 thalweg_base::warn!(?error, "dead letters are dropped: their topic rejects them");
                 Ok(())
             }
-            Err(_) => Err(ShareError::NotAvailable),
-        }))
+            result => result.map_err(|_| ShareError::NotAvailable),
+        };
+        self.on_share_response((token, PartIndex(0)), ShareResponse::Done(result));
     }
 
-    fn warn_dropped(&mut self, group: &Arc<str>, reason: &str, now: Ticks) {
-        let throttle = self.warnings.entry(group.clone()).or_default();
-        if throttle.allow(now, WARNING_INTERVAL) {
+    fn warn_dropped(&mut self, group: &Arc<str>, reason: &str) {
+        let warnings = &mut self.requests.dead_letter_warnings;
+        let throttle = warnings.entry(group.clone()).or_default();
+        if throttle.allow(self.turn.now.ticks, WARNING_INTERVAL) {
             let group = Quoted(group);
             thalweg_base::warn!("dead letters of share group {group} are dropped: {reason}");
         }

@@ -14,6 +14,7 @@ use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::clients::reply_memory::ReplyMemory;
+use crate::connection::reservation::Reservation;
 use crate::connection::share_sessions::{
     FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession, ShareSessions,
 };
@@ -22,17 +23,19 @@ use crate::message::{
     AcquirePart, AcquireRequest, AcquiredPart, Message, PartIndex, RequestContext, ShareMessage,
 };
 use crate::metadata::MetadataCopy;
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::activity::TopicCounts;
 use thalweg_base::{ByteCount, ShardId, Ticks};
-use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_log::LeaderEpoch;
 use thalweg_runtime::ConnectionId;
 use thalweg_shares::Ack;
-use thalweg_wire::shares::{ShareAcknowledgeResponse, ShareFetchResponse};
+use thalweg_shares::request::TopicIdPartition;
+use thalweg_wire::shares::{
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+};
 use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, WireError, reply};
 
 use super::request::{Limits, SessionRequest};
@@ -47,7 +50,7 @@ pub struct ShareCall {
     pub(super) limits: Limits,
     pub(super) deadline: Ticks,
     /// The response memory that is reserved until all owners in flight have responded.
-    pub(super) reserved: usize,
+    pub(super) reserved: Reservation,
     /// Whether the call waits for response memory.
     pub(super) is_paused: bool,
     /// Owning shards that have yet to be queried.
@@ -157,7 +160,7 @@ impl ShareCall {
 
 #[derive(Debug)]
 pub(super) struct Part {
-    pub(super) id: (Uuid, i32),
+    pub(super) id: TopicIdPartition,
     pub(super) home: Option<(ShardId, StreamId, LeaderEpoch)>,
     acks: Vec<Ack>,
     /// Whether the acknowledgements have a result, or there are none.
@@ -176,7 +179,7 @@ impl SessionRequest {
         sessions: Option<&mut ShareSessions>,
         metadata: &MetadataCopy,
         turn: &mut Turn,
-    ) -> Result<Vec<(Uuid, i32)>, SessionError> {
+    ) -> Result<Vec<TopicIdPartition>, SessionError> {
         let sessions = sessions.ok_or(SessionError::NotFound)?;
         let is_new = self.epoch == INITIAL_EPOCH;
         if is_new && let Some(before) = sessions.begin(self.group.clone(), self.member.clone())? {
@@ -196,8 +199,9 @@ impl SessionRequest {
     fn into_call(
         mut self,
         context: RequestContext,
-        partitions: Vec<(Uuid, i32)>,
+        partitions: Vec<TopicIdPartition>,
         visible: Visibility<'_>,
+        reserved: Reservation,
     ) -> ShareCall {
         let mut parts = Vec::with_capacity(partitions.len() + self.acks.len());
         for id in partitions {
@@ -216,7 +220,7 @@ impl SessionRequest {
             parts,
             limits: self.limits,
             deadline: self.deadline,
-            reserved: 0,
+            reserved,
             is_paused: false,
             queued: owners.into_iter().collect(),
             in_flight: BTreeSet::new(),
@@ -226,8 +230,24 @@ impl SessionRequest {
 }
 
 impl Shard {
+    pub(crate) fn share_fetch(&mut self, context: RequestContext, request: ShareFetchRequest) {
+        let lock = |group: &str| self.share_partitions.lock_duration(group);
+        let request = SessionRequest::of_fetch(request, lock, self.turn.now.ticks);
+        self.start_share_call(context, request);
+    }
+
+    pub(crate) fn share_acknowledge(
+        &mut self,
+        context: RequestContext,
+        request: ShareAcknowledgeRequest,
+    ) {
+        let lock = |group: &str| self.share_partitions.lock_duration(group);
+        let request = SessionRequest::of_acknowledge(request, lock, self.turn.now.ticks);
+        self.start_share_call(context, request);
+    }
+
     /// Sends a fetch and its acknowledgements to the shards that own the partitions.
-    pub(in crate::api) fn share_fetch(
+    fn start_share_call(
         &mut self,
         context: RequestContext,
         request: Result<SessionRequest, ApiError>,
@@ -246,14 +266,16 @@ impl Shard {
             self.limit_share_sessions(id, &request, before)?;
             let ends = request.epoch == FINAL_EPOCH;
             let visible = self.view().visibility(id);
-            Ok((request.into_call(context, partitions, visible), ends))
+            let reserved = self.clients.connections.reply_memory.reserve(0);
+            let call = request.into_call(context, partitions, visible, reserved);
+            Ok((call, ends))
         });
         let (mut call, ends_session) = match started {
             Ok(started) => started,
             Err(error) => return self.send_frame(context, error_reply(context.to, error)),
         };
         self.note_routed(id, call.queued.iter().copied());
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         let client = self.clients.connections.get_mut(id);
         let client = client.filter(|it| !it.eof && !it.draining && it.migrate_to.is_none());
         match client.filter(|_| self.lifecycle.stopping.is_none() && call.deadline > now) {
@@ -331,8 +353,7 @@ impl Shard {
         if !call.in_flight.is_empty() || call.is_paused {
             return;
         }
-        let memory = &mut self.clients.connections.reply_memory;
-        memory.release(std::mem::take(&mut call.reserved));
+        call.reserved.shrink(call.reserved.bytes());
         if call.deadline > now && !call.parts.iter().any(Part::has_result) {
             return;
         }
@@ -345,16 +366,16 @@ impl Shard {
         }
         let client = call.context.connection;
         self.clients.forget_waiting(client, token);
-        if self.clients.connections.get(client).is_none() {
+        if self.clients.is_gone(client) {
             // The client disconnected, so release the records just acquired.
             let partitions = call.parts.iter().map(|part| part.id);
-            let member = (&call.group, &call.member);
-            return release_records(member, partitions, &self.metadata, &mut self.turn);
+            let (group, member) = (&call.group, &call.member);
+            return release_records(group, member, partitions, &self.metadata, &mut self.turn);
         }
         if let Some(traffic) = &mut self.requests.topic_traffic {
             for part in &call.parts {
                 let client = self.clients.client_row(client);
-                traffic.add(&self.metadata, ("", part.id.0), part.counts(), client);
+                traffic.add(&self.metadata, "", part.id.0, part.counts(), client);
             }
         }
         let lock = self.share_partitions.lock_duration(&call.group);
@@ -375,14 +396,15 @@ impl Shard {
 impl ShareSession {
     /// Releases the records that the member of an ended session has acquired.
     pub(super) fn release(&self, metadata: &MetadataCopy, turn: &mut Turn) {
-        release_records((&self.group, &self.member), self.all(), metadata, turn);
+        release_records(&self.group, &self.member, self.all(), metadata, turn);
     }
 }
 
 /// Releases all records that a member has acquired in these partitions.
 fn release_records(
-    (group, member): (&Arc<str>, &Arc<str>),
-    partitions: impl Iterator<Item = (Uuid, i32)>,
+    group: &Arc<str>,
+    member: &Arc<str>,
+    partitions: impl Iterator<Item = TopicIdPartition>,
     metadata: &MetadataCopy,
     turn: &mut Turn,
 ) {
@@ -405,7 +427,7 @@ fn release_records(
         }
     }
     for (owner, parts) in owners {
-        let token = turn.next_token();
+        let token = turn.next_token(TokenOwner::Call);
         let request = Box::new(AcquireRequest {
             group: group.clone(),
             member: member.clone(),
@@ -425,7 +447,7 @@ fn release_records(
 impl Part {
     fn new(
         visible: Visibility<'_>,
-        id: (Uuid, i32),
+        id: TopicIdPartition,
         acks: Option<Result<Vec<Ack>, ApiError>>,
         is_read: bool,
     ) -> Self {

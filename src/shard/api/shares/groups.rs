@@ -12,7 +12,7 @@ use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
 use crate::message::{PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use thalweg_base::Quoted;
 use thalweg_cluster::Uuid;
 use thalweg_shares::request::{
@@ -75,7 +75,7 @@ pub struct PendingLag {
 type Altered = (TopicName, Uuid, Vec<(i32, Option<ApiError>)>);
 
 impl Shard {
-    pub(in crate::api) fn share_group_heartbeat(
+    pub(in crate::api) fn share_heartbeat(
         &mut self,
         context: RequestContext,
         request: ShareGroupHeartbeatRequest,
@@ -131,7 +131,7 @@ impl Shard {
         self.route_share_requests(context, kind, requests);
     }
 
-    pub(in crate::api) fn alter_share_group_offsets(
+    pub(in crate::api) fn alter_share_offsets(
         &mut self,
         context: RequestContext,
         request: AlterShareGroupOffsetsRequest,
@@ -159,7 +159,7 @@ impl Shard {
         self.claim_share_group_id(context, ReplyKind::Alter(results), routed);
     }
 
-    pub(in crate::api) fn delete_share_group_offsets(
+    pub(in crate::api) fn delete_share_offsets(
         &mut self,
         context: RequestContext,
         request: DeleteShareGroupOffsetsRequest,
@@ -185,7 +185,7 @@ impl Shard {
     ) {
         let token = self.open_share_call(context, kind, requests.len());
         for (index, routed) in requests.into_iter().enumerate() {
-            self.route_share_request(token, PartIndex(index as u32), routed);
+            self.route_share_request((token, PartIndex(index as u32)), routed);
         }
     }
 
@@ -197,7 +197,7 @@ impl Shard {
         count: usize,
     ) -> Token {
         let call = ShareGroupCall::new(context, kind, count);
-        let token = self.turn.next_token();
+        let token = self.turn.next_token(TokenOwner::Call);
         match count {
             0 => self.finish_share_group_call(call),
             _ => {

@@ -26,12 +26,9 @@ impl Shard {
     ) {
         let homes = self.view().coordinator_shards(SHARES_TOPIC);
         let opened = self.open_share_call(context, ReplyKind::List(request), homes.len());
-        for (index, target) in homes.into_iter().enumerate() {
-            self.send_to_share_coordinator(
-                (opened, PartIndex(index as u32)),
-                target,
-                ShareRequest::List,
-            );
+        for (index, (shard, partition)) in homes.into_iter().enumerate() {
+            let id = (opened, PartIndex(index as u32));
+            self.send_to_share_coordinator(id, shard, partition, ShareRequest::List);
         }
     }
 

@@ -20,7 +20,7 @@ impl ShareCall {
     /// Queues the call if its next read must wait for memory. Returns whether it waits.
     pub(super) fn pause(&mut self, token: Token, memory: &mut ReplyMemory, now: Ticks) -> bool {
         let reads = self.limits.records > 0 && !self.queued.is_empty();
-        if !self.is_paused && reads && self.reserved == 0 && memory.must_wait() {
+        if !self.is_paused && reads && self.reserved.bytes() == 0 && memory.must_wait() {
             memory.wait(token, now);
             self.is_paused = true;
         }
@@ -31,7 +31,7 @@ impl ShareCall {
     pub(super) fn reserve_read(
         &mut self,
         owner: ShardId,
-        memory: &mut ReplyMemory,
+        memory: &ReplyMemory,
         metadata: &MetadataCopy,
     ) {
         if self.limits.records == 0 {
@@ -43,9 +43,7 @@ impl ShareCall {
             first_batch = first_batch.max(self.first_batch_max(owner, metadata));
         }
         let bytes = self.limits.bytes.min(SHARE_READ_BYTES.as_usize());
-        let bytes = bytes.max(first_batch);
-        memory.reserve(bytes);
-        self.reserved += bytes;
+        self.reserved.grow(bytes.max(first_batch));
     }
 
     /// Returns the largest `max.message.bytes` of the partitions that `owner` reads.

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use crate::api::error::ApiError;
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, RequestContext, ShareMessage};
+use crate::message::{Message, PartIndex, RequestContext, RequestId, ShareMessage};
 use crate::metadata::MetadataCopy;
 use crate::peer_protocol::request::PeerRequest;
-use crate::timers::Token;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{MetadataVersion, PartitionLocation, Uuid};
-use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse, request};
+use thalweg_shares::request::TopicIdPartition;
+use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse};
 use thalweg_wire::shares::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupOffsets,
     GroupToDescribe, Lag, PartitionOffsets, TopicOffsets, TopicToDescribe,
@@ -27,13 +27,13 @@ use super::groups::{PendingLag, ReplyKind, topic_name};
 const LAGS_SINCE: i16 = 1;
 
 /// A group's progress by partition, as reported by its coordinator.
-type GroupProgress = BTreeMap<request::TopicIdPartition, ShareProgress>;
+type GroupProgress = BTreeMap<TopicIdPartition, ShareProgress>;
 
 /// A partition's leader (`None` for this node) and owning shard.
 type Location = (Option<NodeId>, ShardId);
 
 impl Shard {
-    pub(in crate::api) fn describe_share_group_offsets(
+    pub(in crate::api) fn describe_share_offsets(
         &mut self,
         context: RequestContext,
         request: DescribeShareGroupOffsetsRequest,
@@ -77,7 +77,7 @@ impl Shard {
                 Some(leader) if may_query_peers => {
                     self.send_to_peer(leader, at, PeerRequest::EndOffsets(partitions))
                 }
-                Some(_) => self.on_share_response(at.0, at.1, ShareResponse::Ends(Vec::new())),
+                Some(_) => self.on_share_response(at, ShareResponse::Ends(Vec::new())),
                 None => self.query_local_end_offsets(at, &partitions),
             }
         }
@@ -86,8 +86,8 @@ impl Shard {
     /// Requests end offsets from a local shard. The result goes to `on_share_response`.
     pub(crate) fn query_local_end_offsets(
         &mut self,
-        (token, part_index): (Token, PartIndex),
-        partitions: &[request::TopicIdPartition],
+        id: RequestId,
+        partitions: &[TopicIdPartition],
     ) {
         let homes = partitions.iter().map(|at| {
             let home = partition_location(&self.metadata, *at);
@@ -95,13 +95,13 @@ impl Shard {
         });
         let homes: Vec<_> = homes.collect();
         let Some(shard) = homes.iter().flatten().next().map(|home| home.shard) else {
-            return self.on_share_response(token, part_index, ShareResponse::Ends(Vec::new()));
+            return self.on_share_response(id, ShareResponse::Ends(Vec::new()));
         };
         let streams = homes.into_iter();
         let streams = streams.map(|home| Some(home.filter(|home| home.shard == shard)?.stream));
         let message = ShareMessage::EndOffsets {
-            token,
-            place: part_index,
+            token: id.0,
+            place: id.1,
             streams: streams.collect(),
         };
         self.turn.send(shard, Message::Share(message));
@@ -201,7 +201,7 @@ fn offsets_of(
 }
 
 /// Returns where a partition is led, or `None` if it has no leader or was deleted.
-fn partition_home(metadata: &MetadataCopy, at: request::TopicIdPartition) -> Option<Location> {
+fn partition_home(metadata: &MetadataCopy, at: TopicIdPartition) -> Option<Location> {
     let location = partition_location(metadata, at)?;
     if metadata.is_led_here(location) {
         return Some((None, location.shard));
@@ -212,10 +212,8 @@ fn partition_home(metadata: &MetadataCopy, at: request::TopicIdPartition) -> Opt
 }
 
 /// Looks up a partition's placement by topic id and index.
-fn partition_location(
-    metadata: &MetadataCopy,
-    (topic, index): request::TopicIdPartition,
-) -> Option<PartitionLocation> {
+fn partition_location(metadata: &MetadataCopy, id: TopicIdPartition) -> Option<PartitionLocation> {
+    let (topic, index) = id;
     let topic = metadata.image()?.topic_by_id(topic)?;
     topic.partition(u32::try_from(index).ok()?)
 }

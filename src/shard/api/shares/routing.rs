@@ -3,20 +3,14 @@
 //! partition.
 
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, ShareMessage};
+use crate::message::{Message, RequestId, ShareMessage};
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
-use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
 
 impl Shard {
     /// Sends a request to the group's share coordinator. The result goes to `on_share_response`.
-    pub(crate) fn route_share_request(
-        &mut self,
-        token: Token,
-        part_index: PartIndex,
-        request: ShareRequest,
-    ) {
+    pub(crate) fn route_share_request(&mut self, id: RequestId, request: ShareRequest) {
         let group = request.group().map_or("", |group| group);
         let Some(home) = self.metadata.coordinator_partition(SHARES_TOPIC, group) else {
             // The first share group creates the topic. Until then, Describe can fail immediately.
@@ -26,28 +20,28 @@ impl Shard {
             } else {
                 ShareError::NotAvailable
             };
-            return self.on_share_response(token, part_index, request.refused(error));
+            return self.on_share_response(id, request.refused(error));
         };
         if self.metadata.is_led_here(home) {
-            let target = (home.shard, home.partition);
-            return self.send_to_share_coordinator((token, part_index), target, request);
+            return self.send_to_share_coordinator(id, home.shard, home.partition, request);
         }
-        self.send_to_leader(home, (token, part_index), PeerRequest::Share(request));
+        self.send_to_leader(home, id, PeerRequest::Share(request));
     }
 
     pub(crate) fn send_to_share_coordinator(
         &mut self,
-        (token, part_index): (Token, PartIndex),
-        (shard, partition): (ShardId, u32),
+        id: RequestId,
+        shard: ShardId,
+        partition: u32,
         request: ShareRequest,
     ) {
         if self.metadata.is_leaderless(shard) {
             let response = request.refused(ShareError::NotAvailable);
-            return self.on_share_response(token, part_index, response);
+            return self.on_share_response(id, response);
         }
         let message = ShareMessage::Request {
-            token,
-            place: part_index,
+            token: id.0,
+            place: id.1,
             partition,
             request: Box::new(request),
         };
@@ -55,12 +49,7 @@ impl Shard {
     }
 
     /// Routes a response to its origin: a client call, another shard or node, or a share partition.
-    pub(crate) fn on_share_response(
-        &mut self,
-        token: Token,
-        part_index: PartIndex,
-        response: ShareResponse,
-    ) {
-        self.complete_request((token, part_index), PeerResponse::Share(response));
+    pub(crate) fn on_share_response(&mut self, id: RequestId, response: ShareResponse) {
+        self.complete_request(id, PeerResponse::Share(response));
     }
 }

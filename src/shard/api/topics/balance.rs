@@ -11,44 +11,28 @@ use super::balancer;
 use crate::api::calls::Call;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
+use crate::timers::TokenOwner;
 use thalweg_base::is_planted;
 use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse, Hold, Report};
 use thalweg_cluster::{Command, MetadataVersion, Refusal};
+use thalweg_wire::ApiKey;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::{
     AlterPartitionReassignmentsResponse, ListPartitionReassignmentsResponse,
 };
 
-/// A request that waits for the controller.
-#[derive(Debug)]
-pub struct BalanceCall {
-    pub context: RequestContext,
-    /// Whether it came in an AlterPartitionReassignments.
-    may_alter: bool,
-}
-
 /// A request that changes the metadata or starts the balancer. It is proposed here, so that it has
 /// a deadline.
 #[derive(Debug)]
 pub struct BalanceCommandCall {
-    pub balance: BalanceCall,
+    pub context: RequestContext,
     command: Command,
 }
 
-pub fn has_balance_request(tags: &BTreeMap<i32, Bytes>) -> bool {
-    tags.contains_key(&BALANCE)
-}
-
 impl Shard {
-    pub(in crate::api) fn balance(
-        &mut self,
-        context: RequestContext,
-        tags: &BTreeMap<i32, Bytes>,
-        may_alter: bool,
-    ) {
-        let call = BalanceCall { context, may_alter };
-        let request = tags.get(&BALANCE).map(|it| serde_json::from_slice(it));
-        let request = request.and_then(Result::ok).filter(|it| match it {
+    pub(super) fn balance(&mut self, context: RequestContext, tag: &Bytes) {
+        let may_alter = context.to.api == ApiKey::AlterPartitionReassignments;
+        let request = serde_json::from_slice(tag).ok().filter(|it| match it {
             BalanceRequest::Plan(_) => true,
             BalanceRequest::Start | BalanceRequest::Cordon(_) | BalanceRequest::Uncordon(_) => {
                 may_alter
@@ -76,30 +60,30 @@ impl Shard {
                 refused("some nodes run a version that does not know this")
             }
             (Some(BalanceRequest::Cordon(node)), Some(true), _) => {
-                return self.propose_balance_command(call, BalanceCommand::Cordon(node));
+                return self.propose_balance_command(context, BalanceCommand::Cordon(node));
             }
             (Some(BalanceRequest::Uncordon(node)), Some(true), _) => {
-                return self.propose_balance_command(call, BalanceCommand::Uncordon(node));
+                return self.propose_balance_command(context, BalanceCommand::Uncordon(node));
             }
             (Some(BalanceRequest::Start), Some(true), _) if has_start_command => {
-                return self.propose_balance_command(call, BalanceCommand::Start);
+                return self.propose_balance_command(context, BalanceCommand::Start);
             }
             (Some(_), Some(true), None) => BalanceResponse::Unavailable,
             (Some(request), Some(true), Some(controller)) => {
-                let token = self.turn.next_token();
-                self.requests.calls.balance.insert(token, call);
+                let token = self.turn.next_token(TokenOwner::Call);
+                self.requests.calls.balance.insert(token, context);
                 return self.send_balance_request(controller, token, request);
             }
         };
-        self.respond_to_balance_call(call, &response);
+        self.respond_to_balance(context, &response);
     }
 
-    fn propose_balance_command(&mut self, balance: BalanceCall, command: BalanceCommand) {
+    fn propose_balance_command(&mut self, context: RequestContext, command: BalanceCommand) {
         let command = Command::Balance(command);
         let commands = vec![command.clone()];
         self.propose(
             commands,
-            Call::BalanceCommand(Box::new(BalanceCommandCall { balance, command })),
+            Call::BalanceCommand(Box::new(BalanceCommandCall { context, command })),
         );
     }
 
@@ -117,18 +101,18 @@ impl Shard {
             [Err(Refusal::NotPossible { why })] => BalanceResponse::Refused(why.to_string()),
             _ => BalanceResponse::Unavailable,
         };
-        self.respond_to_balance_call(call.balance, &response);
+        self.respond_to_balance(call.context, &response);
     }
 
-    pub(super) fn respond_to_balance_call(&mut self, call: BalanceCall, it: &BalanceResponse) {
+    pub(super) fn respond_to_balance(&mut self, context: RequestContext, it: &BalanceResponse) {
         let json = serde_json::to_vec(it).expect("a response is representable in JSON");
         let tags = BTreeMap::from([(BALANCE, json.into())]);
-        if call.may_alter {
+        if context.to.api == ApiKey::AlterPartitionReassignments {
             let response = AlterPartitionReassignmentsResponse::default().with_error_message(None);
-            self.respond(call.context, &response.with_unknown_tagged_fields(tags));
+            self.respond(context, &response.with_unknown_tagged_fields(tags));
         } else {
             let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
-            self.respond(call.context, &response.with_unknown_tagged_fields(tags));
+            self.respond(context, &response.with_unknown_tagged_fields(tags));
         }
     }
 }

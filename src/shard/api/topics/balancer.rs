@@ -11,10 +11,9 @@ use thalweg_cluster::balance::{
 use thalweg_cluster::{Command, QuorumLog, Refusal};
 
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, RelayMessage};
-use crate::peer_protocol::codec::RequestId;
+use crate::message::{Message, PartIndex, RelayMessage, RequestId};
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 
 impl Shard {
     /// Advances the balancer, if this node is the controller. Runs on each peer tick of shard 0.
@@ -60,7 +59,8 @@ impl Shard {
 
     fn query_sizes(&mut self) {
         while let Some(balancer) = self.cluster.as_mut().and_then(|it| it.balancer.as_mut())
-            && let Some((id, node, request)) = balancer.next_query(|| self.turn.next_token().0)
+            && let Some((id, node, request)) =
+                balancer.next_query(|| self.turn.next_token(TokenOwner::Balancer).0)
         {
             self.send_balance_request(node, Token(id), request);
         }
@@ -155,8 +155,8 @@ impl Shard {
 
     /// Takes the response to a client's request, to the check of a removal, or to a query of sizes.
     pub(crate) fn on_balance_response(&mut self, token: Token, response: BalanceResponse) {
-        if let Some(call) = self.requests.calls.balance.remove(&token) {
-            return self.respond_to_balance_call(call, &response);
+        if let Some(context) = self.requests.calls.balance.remove(&token) {
+            return self.respond_to_balance(context, &response);
         }
         if let Some(check) = self.requests.calls.removal_checks.remove(&token) {
             return self.on_removal_check_response(check, &response);

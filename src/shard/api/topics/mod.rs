@@ -9,6 +9,3 @@ pub mod elect_leaders;
 pub mod memory;
 pub mod reassignments;
 mod steps;
-
-pub use balance::has_balance_request;
-pub use reassignments::list_partition_reassignments;

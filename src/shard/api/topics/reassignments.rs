@@ -17,6 +17,7 @@ use thalweg_cluster::{
     Command, Metadata, MetadataVersion, PartitionLocation, Placement, ReassignedPartitions,
     Refusal, ReplicaSet, Replicas, Topic,
 };
+use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::alter_partition_reassignments_request::ReassignablePartition;
 use thalweg_wire::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -65,11 +66,25 @@ struct PartitionMove {
 }
 
 impl Shard {
-    pub(in crate::api) fn alter_partition_reassignments(
+    pub(in crate::api) fn list_reassignments(
+        &mut self,
+        context: RequestContext,
+        request: ListPartitionReassignmentsRequest,
+    ) {
+        match request.unknown_tagged_fields.get(&BALANCE) {
+            Some(tag) => self.balance(context, tag),
+            None => self.respond(context, &list_ongoing(&self.view(), request)),
+        }
+    }
+
+    pub(in crate::api) fn alter_reassignments(
         &mut self,
         context: RequestContext,
         request: AlterPartitionReassignmentsRequest,
     ) {
+        if let Some(tag) = request.unknown_tagged_fields.get(&BALANCE) {
+            return self.balance(context, tag);
+        }
         let (view, may_grow) = (self.view(), request.allow_replication_factor_change);
         let mut steps = Steps::default();
         let mut responses = Vec::with_capacity(request.topics.len());
@@ -102,11 +117,8 @@ impl Shard {
             if let (Ok(topic), Some(cluster)) = (found, view.placement_context()) {
                 plan.into_commands(cluster, topic, &mut steps);
             }
-            responses.push(
-                ReassignableTopicResponse::default()
-                    .with_partitions(results)
-                    .with_name(topic.name),
-            );
+            let result = ReassignableTopicResponse::default().with_name(topic.name);
+            responses.push(result.with_partitions(results));
         }
         let mut response = AlterPartitionReassignmentsResponse::default()
             .with_error_message(None)
@@ -201,7 +213,7 @@ impl TopicPlan {
     }
 }
 
-pub fn list_partition_reassignments(
+fn list_ongoing(
     view: &BrokerView<'_>,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, ProducePart, RequestContext};
+use crate::message::{Message, PartIndex, ProducePart, RequestContext, Results};
 use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_cluster::Uuid;
-use thalweg_log::{Appended, LogError};
+use thalweg_log::Appended;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::Marker;
 use thalweg_wire::messages::write_txn_markers_request::WritableTxnMarker;
@@ -87,11 +87,7 @@ impl Shard {
     }
 
     /// Records one shard's append results, and replies once all shards have responded.
-    pub(in crate::api) fn on_markers_written(
-        &mut self,
-        token: Token,
-        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
-    ) {
+    pub(in crate::api) fn on_markers_written(&mut self, token: Token, parts: Results<Appended>) {
         let Some(Call::Markers(call)) = self.requests.calls.get_mut(token) else {
             return;
         };

@@ -18,7 +18,7 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, RequestContext, TxnMessage};
+use crate::message::{Message, PartIndex, RequestContext, RequestId, TxnMessage};
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::ShardId;
@@ -190,22 +190,23 @@ impl Shard {
         }
         let call = Call::Transaction(Box::new(call));
         let token = self.requests.calls.start(call, &mut self.turn);
-        for (part_index, coordinator, routed) in routable {
-            self.send_to_txn_coordinator((token, part_index), coordinator, routed, None);
+        for (part_index, (shard, partition), routed) in routable {
+            self.send_to_txn_coordinator((token, part_index), shard, partition, routed, None);
         }
     }
 
     /// Sends a request to the coordinator on `shard`. The result goes to `on_txn_response`.
     pub(crate) fn send_to_txn_coordinator(
         &mut self,
-        (token, part_index): (Token, PartIndex),
-        (shard, partition): (ShardId, u32),
+        id: RequestId,
+        shard: ShardId,
+        partition: u32,
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
         let message = TxnMessage::Request {
-            token,
-            place: part_index,
+            token: id.0,
+            place: id.1,
             partition,
             request: Box::new(routed),
             newest,
@@ -218,29 +219,22 @@ impl Shard {
     /// deleted and writes no marker.
     pub(crate) fn on_txn_request(
         &mut self,
-        (from, token, part_index): (ShardId, Token, PartIndex),
+        from: ShardId,
+        id: RequestId,
         partition: u32,
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
-        if knows_partitions(&self.metadata, &routed, newest) {
-            let origin = (from, token, part_index);
-            let image = self.metadata.image();
-            let home = image.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
-            let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
-            return (self.coordinators.transactions).on_request(
-                origin,
-                (partition, is_replicated),
-                routed,
-                &mut self.turn,
-            );
+        let turn = &mut self.turn;
+        if !knows_partitions(&self.metadata, &routed, newest) {
+            let refusal = routed.refused(TxnError::Concurrent);
+            return crate::coordinator::transactions::respond(from, id, refusal, turn);
         }
-        let message = TxnMessage::Response {
-            token,
-            place: part_index,
-            response: Box::new(routed.refused(TxnError::Concurrent)),
-        };
-        self.turn.send(from, Message::Txn(message));
+        let image = self.metadata.image();
+        let home = image.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
+        let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
+        let coordinator = &mut self.coordinators.transactions;
+        coordinator.on_request(from, id, partition, is_replicated, routed, turn);
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.

@@ -7,7 +7,7 @@ use crate::partitions::unverified::VerificationError;
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
 use thalweg_cluster::{MetadataVersion, PartitionLocation};
 use thalweg_journal::StreamId;
-use thalweg_log::{Appended, LogError};
+use thalweg_log::LogError;
 use thalweg_txn::{TRANSACTIONS_TOPIC, TxnError, TxnMarker, TxnRequest, TxnResponse};
 use thalweg_wire::batch::Marker;
 
@@ -62,31 +62,11 @@ impl Shard {
         }
     }
 
-    /// Dispatches the append result of a broker-generated batch to the component that wrote it.
-    pub(crate) fn on_internal_append(
-        &mut self,
-        token: Token,
-        parts: Vec<(PartIndex, Result<Appended, LogError>)>,
-    ) {
-        let first = parts.into_iter().next();
-        let outcome = first.map_or(Err(LogError::UnknownPartition), |(_, it)| it);
-        let result = outcome.map(|_| ());
-        let turn = &mut self.turn;
-        if self.coordinators.groups.awaits(token) {
-            self.coordinators.groups.on_appended(token, result, turn);
-        } else if self.coordinators.transactions.awaits(token) {
-            self.coordinators
-                .transactions
-                .on_appended(token, result, turn);
-        } else if self.coordinators.shares.awaits(token) {
-            self.coordinators.shares.on_appended(token, result, turn);
-        } else if let Some(response) = self.requests.dead_letters.on_appended(token, result) {
-            self.on_share_response(token, PartIndex(0), response);
-        } else {
-            let is_done = is_marker_done(result);
-            let response = PeerResponse::MarkerWritten { is_done };
-            self.complete_request((token, PartIndex(0)), response);
-        }
+    /// Reports the result of `write_txn_marker` to the coordinator.
+    pub(crate) fn on_marker_appended(&mut self, token: Token, result: Result<(), LogError>) {
+        let is_done = is_marker_done(result);
+        let response = PeerResponse::MarkerWritten { is_done };
+        self.complete_request((token, PartIndex(0)), response);
     }
 
     /// Sends a partition's verification request to the transaction coordinator (KIP-890). `newest`
@@ -100,20 +80,12 @@ impl Shard {
         let id = request.id().map_or("", |id| id);
         let home = self.metadata.coordinator_partition(TRANSACTIONS_TOPIC, id);
         let Some(home) = home.filter(|home| !self.is_superseded(*home, &request, newest)) else {
-            return (self.replicas).verified(
-                token,
-                Err(VerificationError::Unavailable),
-                &mut self.turn,
-            );
+            let unavailable = Err(VerificationError::Unavailable);
+            return self.replicas.verified(token, unavailable, &mut self.turn);
         };
         if self.metadata.is_led_here(home) {
-            let coordinator = (home.shard, home.partition);
-            return self.send_to_txn_coordinator(
-                (token, PartIndex(0)),
-                coordinator,
-                request,
-                Some(newest),
-            );
+            let (id, newest) = ((token, PartIndex(0)), Some(newest));
+            return self.send_to_txn_coordinator(id, home.shard, home.partition, request, newest);
         }
         let image = self.metadata.image();
         let is_supported = image.is_some_and(|image| image.supports(MetadataVersion::Repair));

@@ -6,7 +6,7 @@ const START: Ticks = Ticks(0);
 /// Returns a budget of 8 MiB that is full, and for which fetches 1 and 2 wait.
 fn full() -> ReplyMemory {
     let mut memory = ReplyMemory::new(ByteCount::mib(8));
-    memory.reserve(12 * MIB);
+    memory.reserve_response(Vec::new(), 12 * MIB);
     memory.wait(Token(1), START);
     memory.wait(Token(2), START);
     memory
@@ -14,15 +14,10 @@ fn full() -> ReplyMemory {
 
 #[test]
 fn few_fetches_get_all_they_want_and_many_share_the_rest() {
-    let mut memory = ReplyMemory::new(ByteCount::mib(256));
+    let memory = ReplyMemory::new(ByteCount::mib(256));
     let wanted = 50 << 20;
-    let grants: Vec<usize> = (0..200)
-        .map(|_| {
-            let grant = memory.grant(wanted);
-            memory.reserve(grant);
-            grant
-        })
-        .collect();
+    let held = Vec::from_iter((0..200).map(|_| memory.reserve(memory.grant(wanted))));
+    let grants = Vec::from_iter(held.iter().map(Reservation::bytes));
 
     assert_eq!(grants[0], wanted);
     assert!(grants.is_sorted_by(|before, after| before >= after));
@@ -31,7 +26,7 @@ fn few_fetches_get_all_they_want_and_many_share_the_rest() {
     assert!(memory.reserved() <= bound, "{}", memory.reserved());
     assert!(memory.is_tight() && !memory.must_wait());
 
-    grants.iter().for_each(|grant| memory.release(*grant));
+    drop(held);
     assert_eq!(memory.grant(wanted), wanted);
     assert_eq!(memory.grant(10), 10);
     assert!(!memory.is_tight());
@@ -42,7 +37,7 @@ fn waiting_fetches_are_admitted_in_order_and_a_new_one_does_not_overtake_them() 
     let mut memory = full();
     assert_eq!(memory.take_resumed(START), None);
 
-    memory.release(MIB);
+    memory.release_response(MIB);
 
     assert!(memory.must_wait());
     assert_eq!(memory.wake_at(START), Some(START));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::message::PartIndex;
+use crate::message::RequestId;
 use crate::timers::Token;
 use thalweg_base::limits::{LAG_CHANGES_MAX, LAG_QUERY_TIMEOUT};
 use thalweg_base::{NodeId, ShardId, Ticks};
@@ -76,7 +76,7 @@ impl Changes {
     }
 
     /// Stores a response. One that comes after its poll has ended is dropped.
-    pub fn on_response(&mut self, id: (Token, PartIndex), changes: Option<ChangedStreams>) {
+    pub fn on_response(&mut self, id: RequestId, changes: Option<ChangedStreams>) {
         let poll = self.poll.as_mut().filter(|poll| poll.token == id.0);
         let leader = poll.and_then(|poll| poll.awaited.get_mut(id.1.0 as usize)?.take());
         let state = leader.and_then(|leader| self.leaders.get_mut(&leader));

@@ -199,7 +199,8 @@ impl TrackedGroup {
     /// Returns whether measuring the group would give the last result. `changes` must be complete.
     pub fn is_unchanged(
         &self,
-        (progress, metadata_version): (GroupProgress, u64),
+        progress: GroupProgress,
+        metadata_version: u64,
         changes: &Changes,
         now: Ticks,
     ) -> bool {

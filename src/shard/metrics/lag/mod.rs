@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 
 use crate::coordinator::Coordinators;
 use crate::coordinator::alarm::Alarm;
-use crate::message::PartIndex;
+use crate::message::RequestId;
 use crate::timers::{Timer, Token};
 use crate::turn::Turn;
 use crate::view::BrokerView;
@@ -120,12 +120,7 @@ impl LagMonitor {
     }
 
     /// Handles a leader's list of changed partitions.
-    pub fn on_changes(
-        &mut self,
-        id: (Token, PartIndex),
-        changes: Option<ChangedStreams>,
-        turn: &mut Turn,
-    ) {
+    pub fn on_changes(&mut self, id: RequestId, changes: Option<ChangedStreams>, turn: &mut Turn) {
         self.changes.on_response(id, changes);
         self.set_alarm(turn);
     }
@@ -133,8 +128,8 @@ impl LagMonitor {
     /// Collects the round's next slice, if it has one. The caller passes it to `on_sent`.
     pub fn next_slice(&self, view: &BrokerView<'_>, coordinators: &Coordinators) -> Option<Slice> {
         let cursor = self.cursor.clone()?;
-        let state = (&self.groups, &self.changes);
-        Some(Slice::collect(cursor, view, coordinators, state))
+        let (groups, changes) = (&self.groups, &self.changes);
+        Some(Slice::collect(cursor, view, coordinators, groups, changes))
     }
 
     /// Keeps a slice until it is applied. Its requests have `token`, and their index as the part.
@@ -148,12 +143,8 @@ impl LagMonitor {
     }
 
     /// Handles a leader's response. One that comes after its deadline is dropped.
-    pub fn on_response(
-        &mut self,
-        (token, request): (Token, PartIndex),
-        backlogs: Vec<Option<Backlog>>,
-        turn: &mut Turn,
-    ) {
+    pub fn on_response(&mut self, id: RequestId, backlogs: Vec<Option<Backlog>>, turn: &mut Turn) {
+        let (token, request) = id;
         if let Ok(index) = self.in_flight.binary_search_by_key(&token, |it| it.0) {
             self.in_flight[index].2.on_response(request, backlogs);
             self.set_alarm(turn);

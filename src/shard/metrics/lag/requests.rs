@@ -1,10 +1,9 @@
 //! Routes the requests of `lag` to the partitions' leaders, and answers them there.
 
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, RelayMessage};
-use crate::peer_protocol::codec::RequestId;
+use crate::message::{Message, PartIndex, RelayMessage, RequestId};
 use crate::peer_protocol::request::{PeerRequest, PeerResponse};
-use crate::timers::Token;
+use crate::timers::{Token, TokenOwner};
 use thalweg_base::limits::LAG_CHANGES_PER_LEADER_MAX;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::MetadataVersion;
@@ -25,7 +24,7 @@ impl Shard {
         let lag = self.lag.as_ref();
         let slice = lag.and_then(|lag| lag.next_slice(&self.view(), &self.coordinators));
         let Some(lag) = &mut self.lag else { return };
-        let (token, mut requests) = (self.turn.next_token(), Vec::new());
+        let (token, mut requests) = (self.turn.next_token(TokenOwner::Lag), Vec::new());
         if let Some(mut slice) = slice {
             for ((node, shard), queries) in std::mem::take(&mut slice.requests) {
                 requests.push((node, PeerRequest::Backlogs(shard, queries)));

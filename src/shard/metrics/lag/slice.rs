@@ -76,7 +76,8 @@ impl Slice {
         mut cursor: Cursor,
         view: &BrokerView<'_>,
         coordinators: &Coordinators,
-        (tracked, changes): (&TrackedGroups, &Changes),
+        tracked: &TrackedGroups,
+        changes: &Changes,
     ) -> Self {
         let Some(image) = view.metadata.image() else {
             return Self::default();
@@ -158,7 +159,7 @@ impl Collector<'_> {
         let unchanged = pairs.take_while(|((id, progress), (name, tracked))| {
             id == name
                 && share_group.is_none_or(|next| *id < next)
-                && progress.is_some_and(|it| tracked.is_unchanged((it, version), self.changes, now))
+                && progress.is_some_and(|it| tracked.is_unchanged(it, version, self.changes, now))
                 && self.view.local_coordinator(OFFSETS_TOPIC, id).is_ok()
         });
         let (count, ((last, _), _)) = (1..).zip(unchanged).last()?;
@@ -267,7 +268,7 @@ impl Collector<'_> {
             is_queried: false,
         };
         if let Some((leader, epoch)) = self.leader_of(location) {
-            self.find_backlog(&mut commit, (leader, epoch), is_compacted);
+            self.find_backlog(&mut commit, leader, epoch, is_compacted);
         }
         self.commits.push(commit);
     }
@@ -276,7 +277,8 @@ impl Collector<'_> {
     fn find_backlog(
         &mut self,
         commit: &mut Commit,
-        (leader, epoch): (Leader, LeaderEpoch),
+        leader: Leader,
+        epoch: LeaderEpoch,
         is_compacted: bool,
     ) {
         let (stream, offset) = (commit.stream, commit.offset);

@@ -106,7 +106,7 @@ impl TopicTraffic {
                 }
             }
             let (name, id) = &call.topics[parts[0].topic];
-            self.add(metadata, (name, *id), counts, client.as_deref_mut());
+            self.add(metadata, name, *id, counts, client.as_deref_mut());
         }
     }
 
@@ -131,7 +131,7 @@ impl TopicTraffic {
                 }
             }
             let id = Uuid::from_bytes(topic.id);
-            self.add(metadata, (&topic.name, id), counts, client.as_deref_mut());
+            self.add(metadata, &topic.name, id, counts, client.as_deref_mut());
         }
     }
 
@@ -140,7 +140,8 @@ impl TopicTraffic {
     pub fn add(
         &mut self,
         metadata: &MetadataCopy,
-        (name, id): (&str, Uuid),
+        name: &str,
+        id: Uuid,
         counts: TopicCounts,
         client: Option<&mut ClientRow>,
     ) {

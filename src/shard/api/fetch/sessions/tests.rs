@@ -116,7 +116,7 @@ fn a_change_requeues_a_partition_unless_it_was_forgotten() {
     let mut session = session_of(2);
     let location = |stream| (ShardId(1), StreamId(stream));
     for part in 0..2 {
-        session.set_location(slot(part), location(u64::from(part)));
+        session.set_location(slot(part), ShardId(1), StreamId(u64::from(part)));
         session.record_result(slot(part), NOTHING);
     }
 
@@ -133,13 +133,13 @@ fn a_change_requeues_a_partition_unless_it_was_forgotten() {
 fn a_partition_that_changed_after_its_read_stays_due() {
     let mut session = session_of(1);
     let location = (ShardId(1), StreamId(0));
-    session.set_location(slot(0), location);
+    session.set_location(slot(0), location.0, location.1);
 
     session.changed(location.0, &[location.1]);
     session.record_result(slot(0), NOTHING);
     assert_eq!(due(&session), [0]);
 
-    session.set_location(slot(0), location);
+    session.set_location(slot(0), location.0, location.1);
     session.record_result(slot(0), NOTHING);
     assert_eq!(due(&session), [0; 0]);
 }
