@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::api::calls::Proposer;
 use thalweg_base::liveness::{PEER_TICK, REJOIN_INTERVAL};
 use thalweg_base::{LogThrottle, NodeId, Now, ShardId, Span, Ticks};
 use thalweg_cluster::balance::Balancer;
@@ -24,7 +25,6 @@ use thalweg_replication::{
 };
 use thalweg_runtime::{Actions, BlockPool};
 
-use super::api::calls::Call;
 use super::clients::early_clients::EarlyClients;
 use super::config::ShardConfig;
 use super::health::{StorageStatus, log_refusal};
@@ -320,7 +320,7 @@ impl Shard {
         let mut commands = Vec::from_iter(has_role.then(|| self.view().role_command()));
         commands.push(Command::RegisterNode { node, shards });
         commands.extend(self.view().registration());
-        self.propose(commands, Call::Registration);
+        self.propose(commands, Proposer::Registration);
     }
 
     /// Registers this node again if it was fenced while running, after a lost link or a long pause.
@@ -534,7 +534,8 @@ impl Shard {
         let quorum = self.controller.as_mut().and_then(|it| it.quorum());
         cluster.replicate(&mut self.replicas, quorum, self.turn.now);
         for change in cluster.replicator.take_isr_changes() {
-            let (commands, call) = (vec![cluster.isr_command(change)], Call::Replicas(change));
+            let commands = vec![cluster.isr_command(change)];
+            let call = Proposer::Replicas(change);
             self.requests.calls.propose(commands, call, &mut self.turn);
         }
         if cluster.replicator.has_relayed() || !cluster.relayed_repairs.is_empty() {

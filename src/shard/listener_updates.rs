@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use crate::api::calls::Call;
+use crate::api::calls::{Call, Proposer};
 use crate::clients::listeners::Listeners;
 use crate::config::ShardConfig;
 use crate::config::address::{Addresses, Listener};
@@ -287,7 +287,8 @@ impl Shard {
         }) {
             match step {
                 Step::Propose(commands, deadline) => {
-                    let token = (self.requests.calls).start(Call::ListenerUpdate, &mut self.turn);
+                    let call = Call::Proposal(Proposer::ListenerUpdate);
+                    let token = self.requests.calls.start(call, &mut self.turn);
                     if let Some(controller) = &mut self.controller {
                         let journal = &mut self.replicas.journal;
                         controller.set_time(self.turn.now.ticks);

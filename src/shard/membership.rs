@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use crate::api::calls::Proposer;
 use thalweg_admin::replicas::replicate;
 use thalweg_base::{NodeId, Now, ShardId, Ticks, is_planted};
 use thalweg_cluster::roles::Role;
@@ -15,7 +16,6 @@ use thalweg_peers::{
 };
 use thalweg_wire::awaited::Awaited;
 
-use super::api::calls::Call;
 use super::clients::listeners::ListenState;
 use super::cluster::ClusterState;
 use super::machine::Shard;
@@ -195,7 +195,7 @@ impl Shard {
         (cluster.peers).answer_join(join, admission, self.turn.now.ticks);
         if let Some(node) = wanted {
             let reserve = Command::Roster(node, join.request.reservation());
-            self.propose_until(self.default_deadline(), vec![reserve], Call::Detached);
+            self.propose_until(self.default_deadline(), vec![reserve], Proposer::Detached);
         }
     }
 

@@ -115,7 +115,7 @@ impl Shard {
                 token,
                 place,
                 answer,
-            } => self.on_group_response(token, place, *answer),
+            } => self.on_group_response((token, place), *answer),
             Message::Relay(id, message) => self.on_relay(from, id, *message),
             Message::Link(message) => self.on_link_message(from, *message),
             Message::ShardMove(message) => self.on_shard_move_message(*message),
@@ -131,7 +131,7 @@ impl Shard {
                 token,
                 place,
                 response,
-            }) => self.on_txn_response(token, place, *response),
+            }) => self.on_txn_response((token, place), *response),
             Message::Txn(TxnMessage::Verify {
                 token,
                 request,

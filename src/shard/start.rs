@@ -1,7 +1,7 @@
 //! Every shard's copy of the metadata: received from shard 0 at start, kept up to date by its
 //! changes, and applied to the shard's partitions.
 
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::clients::listeners::ListenState;
 use crate::config::ShardConfig;
 use crate::metadata::MetadataCopy;
@@ -69,7 +69,7 @@ impl Shard {
         }
         let (node, shards) = (self.config.node, self.config.shards.clone());
         commands.push(Command::RegisterNode { node, shards });
-        self.propose(commands, Call::Registration);
+        self.propose(commands, Proposer::Registration);
     }
 
     /// Registers the node when the tail of the metadata log may be lost, once all shards have
@@ -221,7 +221,7 @@ impl Shard {
             // Only the founder has unreplicated partitions.
             return self.leaders_elected(&[]);
         }
-        self.propose(vec![Command::ElectLeaders { after }], Call::Election);
+        self.propose(vec![Command::ElectLeaders { after }], Proposer::Election);
     }
 
     /// Continues startup after every shard has applied the new leader epoch.
@@ -317,9 +317,9 @@ impl Shard {
             return Err(self.abort_start());
         }
         let all = metadata.topics().flat_map(|topic| topic.partitions());
-        for local in all.filter(|local| local.shard == self.id) {
-            if let Some(set) = local.set.filter(|_| self.metadata.holds(local)) {
-                replicas.partitions.enter_set(local.stream, set);
+        for location in all.filter(|it| it.shard == self.id) {
+            if let Some(set) = location.set.filter(|_| self.metadata.holds(location)) {
+                replicas.partitions.enter_set(location.stream, set);
             }
         }
         drop(wanted);
@@ -348,7 +348,7 @@ impl Shard {
     fn former_replicas(&self, metadata: &Metadata) -> Vec<StreamId> {
         let all = metadata.topics().flat_map(|topic| topic.partitions());
         let elsewhere = all.filter(|it| it.shard != self.id || !self.metadata.holds(*it));
-        let streams = elsewhere.map(|location| location.stream);
+        let streams = elsewhere.map(|it| it.stream);
         (streams.filter(|it| self.replicas.partitions.contains(*it))).collect()
     }
 
@@ -361,7 +361,7 @@ impl Shard {
         // next start must not trust it. This also advances the clock of a process that never runs
         // for a minute.
         if let Some(save) = self.replicas.retention.save(&self.turn) {
-            (self.requests.calls).propose(vec![save], Call::Detached, &mut self.turn);
+            (self.requests.calls).propose(vec![save], Proposer::Detached, &mut self.turn);
         }
         self.coordinators.open_all(image, &mut self.turn);
         // Unloads the groups of partitions that other nodes lead.

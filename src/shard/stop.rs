@@ -104,10 +104,7 @@ impl Shard {
             return;
         }
         let leads = self.has_leadership_to_transfer();
-        let leaving = self
-            .cluster
-            .as_mut()
-            .and_then(|cluster| cluster.leaving.as_mut());
+        let leaving = self.cluster.as_mut().and_then(|it| it.leaving.as_mut());
         if leaving.is_some_and(|leaving| leaving.may_stop(leads, self.turn.now.ticks)) {
             self.stop();
         }
@@ -205,10 +202,10 @@ impl Shard {
         if let Some(image) = self.metadata.image().filter(|_| self.cluster.is_some()) {
             let node = self.config.node;
             let all = image.topics().flat_map(|topic| topic.partitions());
-            let local = all.filter(|location| location.shard == self.id && location.set.is_some());
-            let local = local.filter(|location| image.holds(node, *location));
+            let local = all.filter(|it| it.shard == self.id && it.set.is_some());
+            let local = local.filter(|it| image.holds(node, *it));
             self.replicas
-                .checkpoint_high_watermarks(local.map(|location| location.stream));
+                .checkpoint_high_watermarks(local.map(|it| it.stream));
         }
         self.replicas.close();
     }

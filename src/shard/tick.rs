@@ -154,7 +154,7 @@ impl ReplicaManager {
         self.report_compaction(image, now.ticks);
         if let Some(clock) = self.retention.clock {
             let has_all = |set: SetId| {
-                let set = image.and_then(|image| image.set(set));
+                let set = image.and_then(|it| it.set(set));
                 set.is_some_and(|set| set.has_full_isr())
             };
             let time = clock.read(now);

@@ -2,11 +2,13 @@
 
 use thalweg_access::SecureRandom;
 use thalweg_base::random::Random;
-use thalweg_base::{Now, ShardId};
+use thalweg_base::{ByteCount, Now, ShardId};
 use thalweg_cluster::Uuid;
+use thalweg_journal::StreamId;
+use thalweg_log::{FetchParams, Isolation, Offset};
 use thalweg_runtime::{Actions, Errand};
 
-use super::message::{Message, Outbox};
+use super::message::{FetchPart, Message, Outbox, PartIndex, ShardFetch};
 use super::timers::{Timers, Token, TokenOwner};
 
 /// The event loop context passed to a shard's components. One instance lasts for all turns, so
@@ -81,6 +83,26 @@ impl Turn {
     /// Sends a message. One to this shard itself is handled before the current event ends.
     pub fn send(&mut self, shard: ShardId, message: Message) {
         self.outbox.push_back((shard, message));
+    }
+
+    /// Reads one of this shard's partitions for the broker itself, without waiting for new records.
+    pub fn read_log(&mut self, token: Token, stream: StreamId, from: Offset, bytes_max: ByteCount) {
+        let ask = FetchParams {
+            from,
+            leader_epoch: None,
+            isolation: Isolation::ReadUncommitted,
+            bytes_max,
+            first_whole: true,
+        };
+        let place = PartIndex(0);
+        let ask = ShardFetch {
+            parts: vec![FetchPart { place, stream, ask }],
+            bytes_max,
+            wait: None,
+            watch: None,
+            is_in_rack: false,
+        };
+        self.send(self.shard_id, Message::Fetch { token, ask });
     }
 
     /// Sends a message to every other shard.

@@ -109,7 +109,7 @@ fn is_expected_broker(view: &BrokerView<'_>, cluster_id: &[u8], node_id: i32) ->
     let is_here = node_id.checked_sub(view.config.node.broker_id());
     let is_here = is_here.is_some_and(|shard| (0..BROKER_IDS_PER_NODE).contains(&shard));
     let metadata = view.metadata.image();
-    is_here && metadata.is_none_or(|metadata| metadata.cluster_id().as_bytes() == cluster_id)
+    is_here && metadata.is_none_or(|it| it.cluster_id().as_bytes() == cluster_id)
 }
 
 fn error_response(correlation_id: i32, error: ErrorCode) -> Result<Bytes, WireError> {

@@ -40,6 +40,18 @@ pub enum Call {
     Produce(Box<ProduceCall>),
     Fetch(Box<FetchCall>),
     Query(Box<SentQuery>),
+    Group(Box<GroupCall>),
+    Transaction(Box<TransactionCall>),
+    Markers(Box<MarkersCall>),
+    /// A ShareFetch or ShareAcknowledge request.
+    Share(Box<ShareCall>),
+    ShareGroup(Box<ShareGroupCall>),
+    Proposal(Proposer),
+}
+
+/// What waits for the outcomes of metadata commands.
+#[derive(Debug)]
+pub enum Proposer {
     Metadata(Box<MetadataCall>),
     CreateTopics(Box<CreateTopicsCall>),
     DeleteTopics(Box<DeleteTopicsCall>),
@@ -48,12 +60,6 @@ pub enum Call {
     ElectLeaders(Box<ElectLeadersCall>),
     Reassign(Box<ReassignCall>),
     FindCoordinator(Box<FindCoordinatorCall>),
-    Group(Box<GroupCall>),
-    Transaction(Box<TransactionCall>),
-    Markers(Box<MarkersCall>),
-    /// A ShareFetch or ShareAcknowledge request.
-    Share(Box<ShareCall>),
-    ShareGroup(Box<ShareGroupCall>),
     /// The allocation of a block of producer ids by shard 0.
     ProducerIdBlock,
     /// The node's registration, at start.
@@ -86,29 +92,11 @@ impl Call {
             Self::Fetch(_) | Self::Share(_) => false,
             Self::Group(call) => !call.waits(),
             Self::Produce(_)
-            | Self::Metadata(_)
-            | Self::CreateTopics(_)
-            | Self::DeleteTopics(_)
-            | Self::CreatePartitions(_)
-            | Self::AlterConfigs(_)
-            | Self::ElectLeaders(_)
-            | Self::Reassign(_)
             | Self::Query(_)
-            | Self::FindCoordinator(_)
             | Self::Transaction(_)
             | Self::Markers(_)
             | Self::ShareGroup(_)
-            | Self::ProducerIdBlock
-            | Self::Registration
-            | Self::Election
-            | Self::Member(_)
-            | Self::BalanceCommand(_)
-            | Self::Features(_)
-            | Self::Security(_)
-            | Self::ListenerUpdate
-            | Self::Replicas(_)
-            | Self::ShardSwitch
-            | Self::Detached => true,
+            | Self::Proposal(_) => true,
         }
     }
 
@@ -158,7 +146,7 @@ impl Calls {
     }
 
     /// Proposes the node's own commands. `Shard::on_proposal_decided` gets the outcomes.
-    pub fn propose(&mut self, commands: Vec<Command>, call: Call, turn: &mut Turn) {
+    pub fn propose(&mut self, commands: Vec<Command>, call: Proposer, turn: &mut Turn) {
         self.propose_until(None, commands, call, turn);
     }
 
@@ -166,10 +154,10 @@ impl Calls {
         &mut self,
         deadline: Option<Deadline>,
         commands: Vec<Command>,
-        call: Call,
+        call: Proposer,
         turn: &mut Turn,
     ) {
-        let token = self.start(call, turn);
+        let token = self.start(Call::Proposal(call), turn);
         let message = match deadline {
             Some(deadline) => Message::ProposeUntil {
                 token,
@@ -226,89 +214,87 @@ impl Calls {
 
 impl Shard {
     /// Proposes commands to the controller, with the deadline of the call's request if it has one.
-    pub(crate) fn propose(&mut self, commands: Vec<Command>, call: Call) {
+    pub(crate) fn propose(&mut self, commands: Vec<Command>, call: Proposer) {
         let deadline = self.deadline_of(&call);
         (self.requests.calls).propose_until(deadline, commands, call, &mut self.turn);
     }
 
-    pub(crate) fn propose_until(&mut self, deadline: Deadline, commands: Vec<Command>, call: Call) {
+    pub(crate) fn propose_until(
+        &mut self,
+        deadline: Deadline,
+        commands: Vec<Command>,
+        call: Proposer,
+    ) {
         (self.requests.calls).propose_until(Some(deadline), commands, call, &mut self.turn);
     }
 
     /// Proposes each command on its own, and ignores the outcomes.
     pub(crate) fn propose_detached(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
-            self.propose(vec![command], Call::Detached);
+            self.propose(vec![command], Proposer::Detached);
         }
     }
 
     /// Proposes a switch of shards. `on_shard_switch_decided` gets the outcome.
     pub(crate) fn propose_shard_switch(&mut self, command: Command) {
-        self.propose(vec![command], Call::ShardSwitch);
+        self.propose(vec![command], Proposer::ShardSwitch);
     }
 
     /// Proposes topics or partitions, and before them the replica sets that they need.
-    pub(super) fn propose_placed(&mut self, commands: Vec<Command>, call: Call) {
+    pub(super) fn propose_placed(&mut self, commands: Vec<Command>, call: Proposer) {
         let view = self.view();
         let missing = commands.iter().filter_map(|one| view.missing_sets(one));
         let missing: Vec<Command> = missing.collect();
         let deadline = self.deadline_of(&call).unwrap_or(self.default_deadline());
         if !missing.is_empty() {
-            self.propose_until(deadline, missing, Call::Detached);
+            self.propose_until(deadline, missing, Proposer::Detached);
         }
         self.propose_until(deadline, commands, call);
     }
 
     /// Completes the call whose metadata proposal shard 0 has decided.
     pub(crate) fn on_proposal_decided(&mut self, token: Token, outcomes: Vec<Outcome>) {
-        match self.requests.calls.close(token) {
-            Some(Call::Registration) => self.registered(&outcomes),
-            Some(Call::Election) => self.leaders_elected(&outcomes),
-            Some(Call::Member(call)) => self.on_member_decided(*call, &outcomes),
-            Some(Call::BalanceCommand(call)) => self.on_balance_command_decided(*call, &outcomes),
-            Some(Call::Metadata(call)) => self.topics_auto_created(*call, &outcomes),
-            Some(Call::CreateTopics(call)) => {
+        let proposer = match self.requests.calls.close(token) {
+            Some(Call::Proposal(proposer)) => proposer,
+            Some(call) => unreachable!("{call:?} proposes nothing"),
+            None => Proposer::Detached,
+        };
+        match proposer {
+            Proposer::Registration => self.registered(&outcomes),
+            Proposer::Election => self.leaders_elected(&outcomes),
+            Proposer::Member(call) => self.on_member_decided(*call, &outcomes),
+            Proposer::BalanceCommand(call) => self.on_balance_command_decided(*call, &outcomes),
+            Proposer::Metadata(call) => self.topics_auto_created(*call, &outcomes),
+            Proposer::CreateTopics(call) => {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))
             }
-            Some(Call::DeleteTopics(call)) => self.respond(call.context, &call.finish(&outcomes)),
-            Some(Call::FindCoordinator(call)) => {
+            Proposer::DeleteTopics(call) => self.respond(call.context, &call.finish(&outcomes)),
+            Proposer::FindCoordinator(call) => {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))
             }
-            Some(Call::CreatePartitions(call)) => {
-                self.respond(call.context, &call.finish(&outcomes))
-            }
-            Some(Call::AlterConfigs(call)) => self.send_reply(call.context, call.finish(&outcomes)),
-            Some(Call::ElectLeaders(call)) => self.continue_election(call, &outcomes),
-            Some(Call::Reassign(call)) => self.continue_reassignment(call, &outcomes),
-            Some(Call::Features(context)) => {
+            Proposer::CreatePartitions(call) => self.respond(call.context, &call.finish(&outcomes)),
+            Proposer::AlterConfigs(call) => self.send_reply(call.context, call.finish(&outcomes)),
+            Proposer::ElectLeaders(call) => self.continue_election(call, &outcomes),
+            Proposer::Reassign(call) => self.continue_reassignment(call, &outcomes),
+            Proposer::Features(context) => {
                 self.respond(*context, &update_features::decided(&outcomes))
             }
-            Some(Call::Security(call)) => self.finish_security_call(*call, &outcomes),
-            Some(Call::ProducerIdBlock) => self.on_producer_id_block(&outcomes),
-            Some(Call::ListenerUpdate) => {
+            Proposer::Security(call) => self.finish_security_call(*call, &outcomes),
+            Proposer::ProducerIdBlock => self.on_producer_id_block(&outcomes),
+            Proposer::ListenerUpdate => {
                 let step =
                     (self.listener_updates).on_decided(outcomes, &mut self.clients.listeners);
                 self.run_listener_updates(step);
             }
-            Some(Call::Replicas(change)) => {
+            Proposer::Replicas(change) => {
                 if let Some(cluster) = &mut self.cluster
                     && outcomes.iter().any(Result::is_err)
                 {
                     cluster.replicator.on_isr_change_rejected(change);
                 }
             }
-            Some(Call::ShardSwitch) => self.on_shard_switch_decided(&outcomes),
-            Some(Call::Detached) | None => {}
-            Some(
-                call @ (Call::Produce(_)
-                | Call::Fetch(_)
-                | Call::Query(_)
-                | Call::Group(_)
-                | Call::Transaction(_)
-                | Call::Markers(_)
-                | Call::Share(_)
-                | Call::ShareGroup(_)),
-            ) => unreachable!("{call:?} proposes nothing"),
+            Proposer::ShardSwitch => self.on_shard_switch_decided(&outcomes),
+            Proposer::Detached => {}
         }
         self.after_brief_call();
     }

@@ -1,6 +1,6 @@
 //! The deadlines of the commands that clients' requests cause: see `thalweg_cluster::deadline`.
 
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_base::{Span, Ticks};
@@ -37,7 +37,7 @@ impl RequestContext {
     }
 }
 
-impl Call {
+impl Proposer {
     /// Returns the client's request for which the call proposes commands, if there is one.
     fn request(&self) -> Option<&RequestContext> {
         match self {
@@ -61,22 +61,13 @@ impl Call {
             | Self::Replicas(_)
             | Self::ShardSwitch
             | Self::Detached => None,
-            // These propose nothing.
-            Self::Produce(_)
-            | Self::Fetch(_)
-            | Self::Query(_)
-            | Self::Group(_)
-            | Self::Transaction(_)
-            | Self::Markers(_)
-            | Self::Share(_)
-            | Self::ShareGroup(_) => None,
         }
     }
 }
 
 impl Shard {
     /// Returns the deadline of a call's commands, or `None` if they are not a client's.
-    pub(super) fn deadline_of(&self, call: &Call) -> Option<Deadline> {
+    pub(super) fn deadline_of(&self, call: &Proposer) -> Option<Deadline> {
         let request = call.request()?;
         Some(self.deadline_since(request.since, request.timeout()))
     }

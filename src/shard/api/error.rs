@@ -23,8 +23,11 @@ pub struct ApiError {
 }
 
 impl ApiError {
+    /// Success, for responses that always have an error code.
+    pub const NONE: Self = Self::code_only(ErrorCode::None);
+
     /// Creates an error without a message.
-    pub fn code_only(code: ErrorCode) -> Self {
+    pub const fn code_only(code: ErrorCode) -> Self {
         Self {
             code,
             message: None,
@@ -36,6 +39,10 @@ impl ApiError {
     pub fn duplicate(what: impl Display) -> Self {
         let message = format!("the request names {what} more than once");
         Self::new(ErrorCode::InvalidRequest, message)
+    }
+
+    pub fn duplicate_topic(name: &str) -> Self {
+        Self::duplicate(format_args!("topic {}", Quoted(name)))
     }
 
     /// Creates the error for an unknown topic name.
@@ -209,6 +216,10 @@ fn name_collision(name: &str, with: &str) -> ApiError {
         "topic name '{name}' collides with topic '{with}': '.' and '_' count as the same character"
     );
     ApiError::new(ErrorCode::InvalidTopicException, message)
+}
+
+pub fn invalid_request(message: impl Into<StrBytes>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 fn invalid_record(record: u32, why: &str) -> ApiError {

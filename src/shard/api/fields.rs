@@ -2,37 +2,27 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use thalweg_log::{Isolation, LeaderEpoch};
-use thalweg_wire::StrBytes;
+use thalweg_wire::{StrBytes, WireError};
 
-/// One resource of a request.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Named<T> {
-    Once(T),
-    /// A duplicate. This is the first entry; the others are left out, so that the reply has one
-    /// result per name, as in Kafka.
-    Repeatedly(T),
-}
+/// The frame of a response.
+pub type Encoded = Result<Bytes, WireError>;
 
-/// Returns a request's resources in order, with one entry per name and duplicates marked.
-pub fn dedup_by_name<T>(resources: Vec<T>, name: impl Fn(&T) -> StrBytes) -> Vec<Named<T>> {
+/// Returns a request's resources in order, with one entry per name and whether it was
+/// repeated. A reply has one result per name, as in Kafka.
+pub fn dedup_by_name<T>(resources: Vec<T>, name: impl Fn(&T) -> StrBytes) -> Vec<(T, bool)> {
     let mut times = BTreeMap::<StrBytes, u32>::new();
     for resource in &resources {
         *times.entry(name(resource)).or_default() += 1;
     }
-    let mut unique = Vec::with_capacity(times.len());
-    for resource in resources {
-        match times.get_mut(&name(&resource)) {
-            Some(1) => unique.push(Named::Once(resource)),
-            Some(times @ 2..) => {
-                *times = 0;
-                unique.push(Named::Repeatedly(resource));
-            }
-            Some(0) | None => {}
-        }
-    }
-    unique
+    let unique = resources.into_iter().filter_map(|resource| {
+        let is_repeated = times.remove(&name(&resource))? > 1;
+        Some((resource, is_repeated))
+    });
+    unique.collect()
 }
 
 /// Parses a request's `isolation_level`.
@@ -46,6 +36,16 @@ pub fn isolation(level: i8) -> Isolation {
 /// Parses a request's `current_leader_epoch`: -1 is absent, lower values precede any epoch.
 pub fn leader_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch != -1).then_some(LeaderEpoch(epoch))
+}
+
+/// Copies a string of a request, so that long-lived state does not keep the receive buffer alive.
+pub fn owned(text: &StrBytes) -> Arc<str> {
+    text.as_str().into()
+}
+
+/// Copies a string for a response.
+pub fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }
 
 pub fn text_of(name: Cow<'static, str>) -> StrBytes {
@@ -67,7 +67,7 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-pub const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
+const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 pub const CLUSTER_OPERATIONS: i32 = CREATE
     | ALTER
     | DESCRIBE
@@ -75,6 +75,15 @@ pub const CLUSTER_OPERATIONS: i32 = CREATE
     | DESCRIBE_CONFIGS
     | ALTER_CONFIGS
     | IDEMPOTENT_WRITE;
+
+/// Returns the `authorized_operations` of a group, or the value for an omitted field.
+pub fn group_operations(is_requested: bool) -> i32 {
+    if is_requested {
+        GROUP_OPERATIONS
+    } else {
+        i32::MIN
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -86,9 +95,6 @@ mod tests {
             StrBytes::from_static_str(name)
         });
 
-        assert_eq!(
-            found,
-            [Named::Repeatedly("a"), Named::Once("b"), Named::Once("c")]
-        );
+        assert_eq!(found, [("a", true), ("b", false), ("c", false)]);
     }
 }

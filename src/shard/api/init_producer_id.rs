@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::api::calls::Proposer;
 use crate::clients::connections::Connections;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -16,7 +17,6 @@ use thalweg_txn::{Producer, TxnRequest};
 use thalweg_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use thalweg_wire::{ErrorCode, StrBytes};
 
-use super::calls::Call;
 use super::error::ApiError;
 use super::transactions::{ReplyKind, end_txn_reply};
 
@@ -114,7 +114,10 @@ impl Shard {
     fn assign_producer_ids(&mut self) {
         while !self.requests.producer_ids.waiting.is_empty() {
             let Some(id) = self.requests.producer_ids.block.next() else {
-                return self.propose(vec![Command::NextProducerIdBlock], Call::ProducerIdBlock);
+                return self.propose(
+                    vec![Command::NextProducerIdBlock],
+                    Proposer::ProducerIdBlock,
+                );
             };
             let Some(Waiting { context, routed }) = self.requests.producer_ids.waiting.pop_front()
             else {

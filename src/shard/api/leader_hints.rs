@@ -45,10 +45,8 @@ impl Shard {
         let mut refused = call.parts.iter().filter(|part| part.is_led_elsewhere());
         refused.any(|part| {
             let (name, id) = &call.topics[part.topic];
-            let topic = self.metadata.find_topic(name, *id).ok();
-            let location =
-                topic.and_then(|topic| self.metadata.find_partition(topic, part.index).ok());
-            let set = location.and_then(|location| location.set);
+            let location = self.metadata.locate(name, *id, part.index);
+            let set = location.and_then(|it| it.set);
             set.is_some_and(|set| cluster.replicator.awaits_leader(set))
         })
     }
@@ -106,8 +104,7 @@ fn leader_of(
     id: Uuid,
     index: i32,
 ) -> Option<LeaderAndEpoch> {
-    let topic = view.metadata.find_topic(name, id).ok()?;
-    let location = view.metadata.find_partition(topic, index).ok()?;
+    let location = view.metadata.locate(name, id, index)?;
     let seen = view.replica_view(location, view.sees_shards(client));
     (seen.leader >= 0).then_some(LeaderAndEpoch {
         broker_id: seen.leader,
@@ -129,13 +126,8 @@ pub(super) fn add_produce_leader_hints(
             if partition.error_code != ErrorCode::NotLeaderOrFollower.code() {
                 continue;
             }
-            if let Some(leader) = leader_of(
-                view,
-                connection,
-                &topic.name,
-                topic.topic_id,
-                partition.index,
-            ) {
+            let (name, id) = (&topic.name, topic.topic_id);
+            if let Some(leader) = leader_of(view, connection, name, id, partition.index) {
                 leaders.insert(leader.broker_id);
                 partition.current_leader = LeaderIdAndEpoch::default()
                     .with_leader_id(leader.broker_id.into())

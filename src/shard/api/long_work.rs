@@ -1,25 +1,26 @@
 //! Work that takes several turns, done in slices so that other requests are served in between.
 
 use crate::machine::Shard;
+use crate::timers::Token;
+use std::collections::VecDeque;
 
-use super::fetch::slices::LongFetches;
-use super::metadata::sliced::FullReplies;
-use super::produce::LongProduces;
-use super::queries::slices::LongQueries;
+use super::fetch::slices::LongFetch;
+use super::metadata::sliced::FullReply;
+use super::queries::slices::LongQuery;
 
-/// The queues of unfinished sliced work. Pending metadata changes are in `MetadataCopy`.
+/// The round-robin queues of sliced work. Pending metadata changes are in `MetadataCopy`.
 #[derive(Debug, Default)]
 pub struct LongWork {
     /// The index of the queue that `continue_long_work` served last.
     kind: usize,
     /// Metadata replies with many partitions.
-    pub full_replies: FullReplies,
+    pub full_replies: VecDeque<FullReply>,
     /// Produce requests that are too large to append in one turn.
-    pub produces: LongProduces,
+    pub produces: VecDeque<Token>,
     /// Fetches of too many partitions for one turn.
-    pub fetches: LongFetches,
+    pub fetches: VecDeque<LongFetch>,
     /// Queries about too many partitions for one turn.
-    pub queries: LongQueries,
+    pub queries: VecDeque<LongQuery>,
 }
 
 impl LongWork {
@@ -36,16 +37,13 @@ impl Shard {
     pub(crate) fn continue_long_work(&mut self) {
         const KINDS: usize = 5;
         for _ in 0..KINDS {
-            self.requests.long.kind = (self.requests.long.kind + 1) % KINDS;
-            match self.requests.long.kind {
-                0 if !self.requests.long.full_replies.is_empty() => {
-                    return self.continue_full_replies();
-                }
-                1 if !self.requests.long.produces.is_empty() => {
-                    return self.continue_long_produces();
-                }
-                2 if !self.requests.long.fetches.is_empty() => return self.continue_long_fetches(),
-                3 if !self.requests.long.queries.is_empty() => return self.continue_long_queries(),
+            let long = &mut self.requests.long;
+            long.kind = (long.kind + 1) % KINDS;
+            match long.kind {
+                0 if !long.full_replies.is_empty() => return self.continue_full_replies(),
+                1 if !long.produces.is_empty() => return self.continue_long_produces(),
+                2 if !long.fetches.is_empty() => return self.continue_long_fetches(),
+                3 if !long.queries.is_empty() => return self.continue_long_queries(),
                 4 if !self.metadata.changes.is_empty() => return self.continue_changes(),
                 _ => {}
             }

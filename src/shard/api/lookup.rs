@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::metadata::MetadataCopy;
-use thalweg_cluster::{Metadata, PartitionLocation, Topic};
+use thalweg_cluster::{Metadata, PartitionLocation, Topic, Uuid};
 use thalweg_log::LogError;
 use thalweg_wire::ErrorCode;
 
@@ -19,26 +19,22 @@ impl MetadataCopy {
 
     /// Finds a topic by name, for replies that have an error for each topic.
     pub fn topic_named(&self, name: &str) -> Result<&Arc<Topic>, ApiError> {
-        let topic = self.image().and_then(|image| image.topic(name));
+        let topic = self.image().and_then(|it| it.topic(name));
         topic.ok_or_else(|| ApiError::no_topic(name))
     }
 
     /// Finds a topic by id, or by name if the id is nil. The error message is static, because it
     /// may be needed for each of 200,000 partitions and the reply names the topic anyway.
-    pub fn find_topic(
-        &self,
-        name: &str,
-        id: thalweg_cluster::Uuid,
-    ) -> Result<&Arc<Topic>, ApiError> {
+    pub fn find_topic(&self, name: &str, id: Uuid) -> Result<&Arc<Topic>, ApiError> {
         let image = self.image();
         if id.is_nil() {
-            let topic = image.and_then(|metadata| metadata.topic(name));
+            let topic = image.and_then(|it| it.topic(name));
             return topic.ok_or_else(|| {
                 let message = "the topic does not exist";
                 ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
             });
         }
-        let topic = image.and_then(|metadata| metadata.topic_by_id(id));
+        let topic = image.and_then(|it| it.topic_by_id(id));
         topic.ok_or_else(|| {
             let message =
                 "no topic has this id; a topic that is deleted and created again gets a new one";
@@ -55,6 +51,12 @@ impl MetadataCopy {
             let message = "the topic has no partition of this number; they count from 0";
             ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
         })
+    }
+
+    /// Finds a partition by the id of its topic, or by the name if the id is nil.
+    pub fn locate(&self, name: &str, id: Uuid, index: i32) -> Option<PartitionLocation> {
+        let topic = self.find_topic(name, id).ok()?;
+        self.find_partition(topic, index).ok()
     }
 
     /// Finds a partition of a topic, and fails unless this node is its leader.

@@ -24,7 +24,7 @@ impl Shard {
         id: RequestId,
         request: PeerRequest,
     ) {
-        match self.metadata.image().and_then(|image| image.leader_of(of)) {
+        match self.metadata.image().and_then(|it| it.leader_of(of)) {
             Some((leader, _)) => self.send_to_peer(leader, id, request),
             None => self.complete_request(id, refusal_of(&request)),
         }
@@ -77,7 +77,7 @@ impl Shard {
                 partition,
                 marker,
             } => {
-                let at = image.and_then(|image| image.partition(&topic, partition));
+                let at = image.and_then(|it| it.partition(&topic, partition));
                 if let Some(at) = at.filter(is_led) {
                     return self.write_txn_marker(id.0, at, marker);
                 }
@@ -101,7 +101,7 @@ impl Shard {
                 partition,
                 batch,
             } => {
-                let at = image.and_then(|image| image.topic_by_id(topic)?.partition(partition));
+                let at = image.and_then(|it| it.topic_by_id(topic)?.partition(partition));
                 if let Some(at) = at.filter(is_led) {
                     return self.append_dlq_batch(id.0, at, batch);
                 }
@@ -151,7 +151,7 @@ impl Shard {
                 self.replicas.verified(token, result, turn);
             }
             PeerResponse::Share(response) => match token.owner() {
-                TokenOwner::Call => self.on_share_group_response(token, part, response),
+                TokenOwner::Call => self.on_share_group_response(id, response),
                 TokenOwner::DeadLetters => {
                     self.share_partitions.on_dlq_written(token, &response, turn)
                 }

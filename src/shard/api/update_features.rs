@@ -1,5 +1,6 @@
 //! UpdateFeatures 0-2 (KIP-584): sets feature levels (see `features`), either all or none.
 
+use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -9,7 +10,6 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::update_features_request::FeatureUpdateKey;
 use thalweg_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-use super::calls::Call;
 use super::error::ApiError;
 use super::features::{FEATURES, features};
 
@@ -37,7 +37,7 @@ impl Shard {
             Ok(edits) => {
                 let scope = FEATURES;
                 let command = Command::EditBrokerConfig { scope, edits };
-                self.propose(vec![command], Call::Features(Box::new(context)));
+                self.propose(vec![command], Proposer::Features(Box::new(context)));
             }
         }
     }
@@ -90,7 +90,7 @@ pub fn decided(outcomes: &[Outcome]) -> UpdateFeaturesResponse {
 }
 
 fn response(error: Option<ApiError>) -> UpdateFeaturesResponse {
-    let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
+    let error = error.unwrap_or(ApiError::NONE);
     UpdateFeaturesResponse::default()
         .with_error_code(error.code.code())
         .with_error_message(error.message)

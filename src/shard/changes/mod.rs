@@ -184,10 +184,7 @@ impl Shard {
 
     /// Applies a group's config overrides, regardless of the group's type and coordinator.
     fn configure_group(&mut self, group: &Arc<str>) {
-        let set = self
-            .metadata
-            .image()
-            .map(|image| image.group_overrides(group));
+        let set = self.metadata.image().map(|it| it.group_overrides(group));
         let broker = self.metadata.broker_config(&self.config);
         let set = set.filter(|set| !set.is_empty());
         let config =
@@ -244,10 +241,7 @@ impl Shard {
             if config == before.of(topic) {
                 continue;
             }
-            for location in topic
-                .partitions()
-                .filter(|location| location.shard == self.id)
-            {
+            for location in topic.partitions().filter(|it| it.shard == self.id) {
                 let epoch = self.metadata.epoch_of(location);
                 let partitions = &mut self.replicas.partitions;
                 partitions.configure(location.stream, epoch, config.clone());
@@ -285,7 +279,7 @@ impl ReplicaManager {
         let config = metadata.topic_configs.of(topic);
 
         let slice = topic.partitions_from(range.start);
-        let slice = slice.take_while(|location| location.partition < range.end);
+        let slice = slice.take_while(|it| it.partition < range.end);
         for location in slice {
             let stream = location.stream;
             let is_affected = match what {
@@ -339,7 +333,7 @@ impl ReplicaManager {
         match what {
             TopicChange::Created | TopicChange::Grown { .. } => {
                 let local = topic.partitions_from(first).filter(|it| it.shard == shard);
-                history.partitions_created(&topic.name, local.map(|location| location.stream));
+                history.partitions_created(&topic.name, local.map(|it| it.stream));
             }
             TopicChange::Deleted => history.topic_deleted(&topic.name),
             TopicChange::Configured | TopicChange::Replicated => {}

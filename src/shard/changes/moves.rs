@@ -23,14 +23,14 @@ impl Shard {
         let config = self.metadata.topic_configs.of(topic);
         let (partitions, journal) = (&mut self.replicas.partitions, &mut self.replicas.journal);
         let mut removed = Vec::new();
-        let keys: Vec<_> = match before.filter(|it| it.overrides == topic.overrides) {
+        let moved: Vec<_> = match before.filter(|it| it.overrides == topic.overrides) {
             Some(before) => topic
                 .moved_since(before)
                 .map(|(_, location)| location)
                 .collect(),
             None => topic.partitions().collect(),
         };
-        for location in keys {
+        for location in moved {
             let stream = location.stream;
             let is_here = location.shard == self.id && self.metadata.holds(location);
             if !is_here && (!partitions.contains(stream) || partitions.is_future(stream)) {

@@ -448,10 +448,7 @@ impl Connections {
 
     /// Touches all connections, at shutdown or when shard-wide back-pressure ends.
     pub fn touch_all(&mut self) {
-        let mut all: Vec<ConnectionId> = self.map.keys().copied().collect();
-        // Sorted, because the order of a hash map differs between runs and a simulation must not.
-        all.sort_unstable();
-        all.into_iter().for_each(|id| self.touch(id));
+        self.ids().into_iter().for_each(|id| self.touch(id));
     }
 
     /// Returns whether no connection has outstanding replies.
@@ -479,6 +476,7 @@ impl Connections {
         }
     }
 
+    /// Returns all ids, sorted: a simulation must not depend on the order of a hash map.
     pub fn ids(&self) -> Vec<ConnectionId> {
         let mut ids: Vec<ConnectionId> = self.map.keys().copied().collect();
         ids.sort_unstable();

@@ -33,7 +33,7 @@ const STALL_CHECK_WAIT: Span = Span::millis(100);
 /// The limit is that of requests, `request.memory.bytes`. A fetch is granted at most a share of
 /// what is free, so responses shrink first. Beyond the limit a fetch still gets one batch. At one
 /// and a half times the limit, fetches wait in FIFO order, and stalled connections are closed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ReplyMemory {
     limit: u64,
     /// The reservations of fetches in flight.
@@ -75,14 +75,8 @@ impl ReplyMemory {
     pub fn new(limit: ByteCount) -> Self {
         Self {
             limit: limit.0,
-            reads: ReservedTotal::default(),
-            unsent: 0,
             tight_from: if limit < SMALL_LIMIT { 0 } else { limit.0 },
-            waiting: VecDeque::new(),
-            is_holding: false,
-            next_stall_check: Ticks::default(),
-            expired_waits: 0,
-            closed_connections: 0,
+            ..Self::default()
         }
     }
 

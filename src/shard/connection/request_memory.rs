@@ -12,7 +12,7 @@ use thalweg_runtime::ConnectionId;
 /// frame keeps receiving, so there is no deadlock. Even that one waits while Produce requests hold
 /// all memory: they complete on their own, and a producer that is faster than the disk would add
 /// one request after another. Connections without a partial frame may still start a small receive.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RequestMemory {
     limit: u64,
     /// The receive buffers. Connections move between threads, so they cannot hold a `Reservation`.
@@ -37,13 +37,7 @@ impl RequestMemory {
     pub fn new(limit: ByteCount) -> Self {
         Self {
             limit: limit.0,
-            buffers: 0,
-            produced: ReservedTotal::default(),
-            other: ReservedTotal::default(),
-            next_frame: 0,
-            partial: BTreeMap::new(),
-            waiting: Default::default(),
-            is_waiting: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

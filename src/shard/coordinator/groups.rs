@@ -136,7 +136,7 @@ impl StateMachine for GroupState {
     }
 
     fn loaded(&mut self, partition: u32, metadata: Option<&Metadata>, now: Now, out: &mut Effects) {
-        let is_topic = |name: &str| metadata.is_some_and(|metadata| metadata.topic(name).is_some());
+        let is_topic = |name: &str| metadata.is_some_and(|it| it.topic(name).is_some());
         self.groups.loaded(partition, &is_topic, now, out);
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::message::{FetchPart, FetchedPart, Message, PartIndex, Results, ShardFetch};
+use crate::message::{FetchedPart, Results};
 use crate::partitions::ReplicaManager;
 use crate::timers::{Timer, Token, TokenOwner};
 use crate::turn::Turn;
@@ -13,7 +13,7 @@ use thalweg_base::limits::{BATCH_BYTES_MAX, GROUP_LOAD_BYTES};
 use thalweg_base::{IdMap, Span};
 use thalweg_cluster::{PartitionLocation, Topic};
 use thalweg_journal::{JournalError, StreamId};
-use thalweg_log::{FetchParams, Isolation, LogError, Offset};
+use thalweg_log::{LogError, Offset};
 use thalweg_wire::batch::{BatchHeader, Marker, records};
 
 /// The delay before a failed read is retried.
@@ -157,7 +157,9 @@ impl Loader {
             }
             let from = *self.positions.entry(partition).or_insert(facts.log_start);
             if from < facts.high_watermark {
-                self.read(partition, stream, from, turn);
+                let token = turn.next_token(self.token_owner);
+                self.reads.insert(token, partition);
+                turn.read_log(token, stream, from, GROUP_LOAD_BYTES);
             } else if facts.high_watermark < facts.end {
                 // A previous leader may have acknowledged the tail. Wait for the high watermark.
                 self.loading.rotate_left(1);
@@ -180,36 +182,6 @@ impl Loader {
         let (partition, _) = all.find(|(_, local)| **local == stream)?;
         let end = self.ends.get(partition)?;
         (record >= *end).then_some(*partition)
-    }
-
-    fn read(&mut self, partition: u32, stream: StreamId, from: Offset, turn: &mut Turn) {
-        let part = FetchPart {
-            place: PartIndex(0),
-            stream,
-            ask: FetchParams {
-                from,
-                leader_epoch: None,
-                isolation: Isolation::ReadUncommitted,
-                bytes_max: GROUP_LOAD_BYTES,
-                first_whole: true,
-            },
-        };
-        let request = ShardFetch {
-            parts: vec![part],
-            bytes_max: GROUP_LOAD_BYTES,
-            wait: None,
-            watch: None,
-            is_in_rack: false,
-        };
-        let token = turn.next_token(self.token_owner);
-        self.reads.insert(token, partition);
-        turn.send(
-            turn.shard_id,
-            Message::Fetch {
-                token,
-                ask: request,
-            },
-        );
     }
 
     /// Handles a read result and schedules the next read. Returns the slice on success.

@@ -138,7 +138,7 @@ impl MetadataCopy {
 
     /// Returns the leader epoch of one partition.
     pub fn epoch_of(&self, location: PartitionLocation) -> LeaderEpoch {
-        let leader = self.image().and_then(|image| image.leader_of(location));
+        let leader = self.image().and_then(|it| it.leader_of(location));
         leader.map_or(self.leader_epoch(), |(_, epoch)| epoch)
     }
 

@@ -254,7 +254,7 @@ impl Acks {
     /// Fails the write identified by `ack` if it is a client's. Internal writes wait indefinitely.
     pub fn refuse_client(&mut self, ack: AckToken, error: LogError, out: &mut Outbox) {
         let position = ack.0.checked_sub(self.first);
-        let waits = position.and_then(|position| self.waiting.get(position as usize)?.as_ref());
+        let waits = position.and_then(|it| self.waiting.get(it as usize)?.as_ref());
         let reply = waits.and_then(|(id, _)| self.replies.get(id));
         if reply.is_some_and(|reply| reply.until < Ticks::MAX) {
             self.failed(ack, error, out);

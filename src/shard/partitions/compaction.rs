@@ -59,7 +59,7 @@ impl ReplicaManager {
             let mut topics = metadata.into_iter().flat_map(Metadata::topics);
             let name = topics.find_map(|topic| {
                 let mut locations = topic.partitions();
-                let found = locations.find(|location| location.stream == round.task.stream)?;
+                let found = locations.find(|it| it.stream == round.task.stream)?;
                 Some(format!("{}-{}", topic.name, found.partition))
             });
             if let Some(offset) = round.too_large {

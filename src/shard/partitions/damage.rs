@@ -209,9 +209,8 @@ pub fn report_stray_records(shard: ShardId, stream: StreamId) {
 /// Logs, at startup, the partitions whose last complete replica was on this node's lost disk.
 pub fn report_lost_partitions(node: NodeId, metadata: &Metadata) {
     let locations = metadata.topics().flat_map(|topic| topic.partitions());
-    let lost =
-        locations.filter(|location| metadata.holds(node, *location) && metadata.is_lost(*location));
-    let lost: Vec<StreamId> = lost.map(|location| location.stream).collect();
+    let lost = locations.filter(|it| metadata.holds(node, *it) && metadata.is_lost(*it));
+    let lost: Vec<StreamId> = lost.map(|it| it.stream).collect();
     if !lost.is_empty()
         && let Some(partitions) = list(&lost, &names(metadata))
     {

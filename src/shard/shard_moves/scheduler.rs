@@ -74,7 +74,7 @@ impl Scheduler {
             is_deferred: &|stream| self.deferred.get(&stream).is_some_and(|it| now < it.1),
             partitions_max: self.partitions_max,
         };
-        let plan = metadata.map(|image| (image, image.plan_shard_move(node, &limits)));
+        let plan = metadata.map(|it| (it, it.plan_shard_move(node, &limits)));
         match plan {
             Some((_, ShardPlan::Even)) => {
                 thalweg_base::info!(moved = self.moved, "replicas are spread over all shards");

@@ -66,7 +66,7 @@ impl SharePartitionManager {
         if parts.is_empty() {
             return;
         }
-        let request = ShardFetch {
+        let ask = ShardFetch {
             parts,
             bytes_max,
             wait: fetch.request.waits.then_some(WAIT),
@@ -76,11 +76,7 @@ impl SharePartitionManager {
         let token = turn.next_token(TokenOwner::SharePartitions);
         fetch.read = Some(token);
         self.reads.insert(token, caller);
-        let message = Message::Fetch {
-            token,
-            ask: request,
-        };
-        turn.send(turn.shard_id, message);
+        turn.send(turn.shard_id, Message::Fetch { token, ask });
     }
 
     /// Acquires records from a completed log read and advances the fetch.

@@ -6,18 +6,17 @@
 use std::collections::BTreeMap;
 
 use crate::message::{
-    DeadLetterBatch, DeadLetterRecord, FetchPart, FetchedPart, Message, Results, ShardFetch,
-    ShareMessage,
+    DeadLetterBatch, DeadLetterRecord, FetchedPart, Message, Results, ShareMessage,
 };
 use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::SHARE_READ_BYTES;
 use thalweg_base::{Span, Ticks};
-use thalweg_log::{FetchParams, Isolation, Offset};
+use thalweg_log::Offset;
 use thalweg_shares::{ArchivingRange, ShareResponse};
 use thalweg_wire::batch::records;
 
-use super::{Key, SharePartitionManager, part_index};
+use super::{Key, SharePartitionManager};
 
 /// The maximum number of dead letters per batch.
 const LETTERS_MAX: i64 = 500;
@@ -66,32 +65,7 @@ impl SharePartitionManager {
         if !copies {
             return self.send_dead_letters(key, token, &BTreeMap::new(), turn);
         }
-        let request = FetchParams {
-            from: Offset(range.first),
-            leader_epoch: None,
-            isolation: Isolation::ReadUncommitted,
-            bytes_max: SHARE_READ_BYTES,
-            first_whole: true,
-        };
-        let part = FetchPart {
-            place: part_index(0),
-            stream: key.1,
-            ask: request,
-        };
-        let request = ShardFetch {
-            parts: vec![part],
-            bytes_max: SHARE_READ_BYTES,
-            wait: None,
-            watch: None,
-            is_in_rack: false,
-        };
-        turn.send(
-            turn.shard_id,
-            Message::Fetch {
-                token,
-                ask: request,
-            },
-        );
+        turn.read_log(token, key.1, Offset(range.first), SHARE_READ_BYTES);
     }
 
     /// Sends dead letters once the original records are read.

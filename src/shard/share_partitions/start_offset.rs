@@ -30,17 +30,11 @@ impl SharePartitionManager {
             stream: key.1,
             query,
         };
-        let request = ShardQuery {
+        let ask = ShardQuery {
             parts: vec![part],
             until: turn.now.ticks + COORDINATOR_WAIT,
         };
-        turn.send(
-            turn.shard_id,
-            Message::Query {
-                token,
-                ask: request,
-            },
-        );
+        turn.send(turn.shard_id, Message::Query { token, ask });
     }
 
     /// Initializes a share partition with the start offset found in the log.

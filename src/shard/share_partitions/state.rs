@@ -14,6 +14,7 @@ use super::dead_letters::DlqState;
 use super::{Key, SharePartitionManager, part_index};
 
 /// A share partition with its persistence progress and active members.
+#[derive(Default)]
 pub struct SharePartitionState {
     pub id: request::TopicIdPartition,
     epoch: LeaderEpoch,
@@ -45,18 +46,8 @@ impl SharePartitionState {
         Self {
             id: part.id,
             epoch: part.epoch,
-            state_epoch: 0,
-            partition: None,
-            version: 0,
-            persisted: 0,
-            persisting: 0,
             sent_start: -1,
-            ready_version: 0,
-            in_flight: None,
-            retry_at: None,
-            dlq: DlqState::default(),
-            releases: 0,
-            members: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

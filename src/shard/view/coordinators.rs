@@ -35,14 +35,12 @@ impl BrokerView<'_> {
     /// Returns each local shard that has partitions of an internal topic, with one of its
     /// partitions.
     pub fn coordinator_shards(&self, topic: &str) -> Vec<(ShardId, u32)> {
-        let topic = self.metadata.image().and_then(|image| image.topic(topic));
+        let topic = self.metadata.image().and_then(|it| it.topic(topic));
         let locations = topic.into_iter().flat_map(|topic| topic.partitions());
         // Another node may have more shards.
-        let locations = locations.filter(|location| self.config.shards.contains(&location.shard));
-        let locations = locations.filter(|location| !self.metadata.is_leaderless(location.shard));
-        let homes: BTreeMap<ShardId, u32> = locations
-            .map(|location| (location.shard, location.partition))
-            .collect();
+        let locations = locations.filter(|it| self.config.shards.contains(&it.shard));
+        let locations = locations.filter(|it| !self.metadata.is_leaderless(it.shard));
+        let homes: BTreeMap<ShardId, u32> = locations.map(|it| (it.shard, it.partition)).collect();
         homes.into_iter().collect()
     }
 

@@ -91,7 +91,7 @@ impl BrokerView<'_> {
     /// leader change is likely. A client that gets no leader retries soon, whereas one sent to a
     /// dead leader waits for seconds.
     pub fn is_suspected(&self, broker: i32) -> bool {
-        let peers = self.cluster.map(|cluster| &cluster.peers);
+        let peers = self.cluster.map(|it| &it.peers);
         let now = self.now.ticks;
         let contact = peers.and_then(|peers| peers.contact(NodeId::named_by(broker)?));
         contact.is_some_and(|contact| contact.is_suspected(now))

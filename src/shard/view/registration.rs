@@ -43,7 +43,7 @@ impl BrokerView<'_> {
     /// free space, listeners or supported metadata version.
     pub fn is_registration_outdated(&self) -> bool {
         let image = self.metadata.image();
-        let member = image.and_then(|image| image.member(self.config.node));
+        let member = image.and_then(|it| it.member(self.config.node));
         let (Some(cluster), Some(member)) = (self.cluster, member) else {
             return false;
         };

@@ -73,10 +73,7 @@ fn alteration_denial<'a>(
 
 pub fn alter_configs(check: &mut Check<'_>, request: &mut AlterConfigsRequest) -> Verdict {
     let refused = check.remove_denied(&mut request.resources, |check, it| {
-        let configs = it
-            .configs
-            .iter()
-            .map(|config| (&config.name, &config.value));
+        let configs = it.configs.iter().map(|it| (&it.name, &it.value));
         let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
         let result = alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(it.resource_type)
@@ -91,10 +88,7 @@ pub fn incremental_alter_configs(
     request: &mut IncrementalAlterConfigsRequest,
 ) -> Verdict {
     let refused = check.remove_denied(&mut request.resources, |check, it| {
-        let configs = it
-            .configs
-            .iter()
-            .map(|config| (&config.name, &config.value));
+        let configs = it.configs.iter().map(|it| (&it.name, &it.value));
         let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
         let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(it.resource_type)

@@ -172,8 +172,10 @@ fn decide(check: &mut Check<'_>, request: &mut Request) -> Verdict {
 
         Request::Produce(it) => records::produce(check, it),
         Request::Fetch(it) => records::fetch(check, it),
-        Request::ShareFetch(it) => records::share_fetch(check, it),
-        Request::ShareAcknowledge(it) => records::share_acknowledge(check, it),
+        Request::ShareFetch(it) => records::share_session(check, it.group_id.as_ref(), &it.topics),
+        Request::ShareAcknowledge(it) => {
+            records::share_session(check, it.group_id.as_ref(), &it.topics)
+        }
         Request::ListOffsets(it) => records::list_offsets(check, it),
         Request::OffsetForLeaderEpoch(it) => records::offset_for_leader_epoch(check, it),
         Request::DeleteRecords(it) => records::delete_records(check, it),

@@ -2,6 +2,7 @@
 
 use super::check::{Check, RefusedTopics, Verdict, topic_name};
 use crate::api::error::ApiError;
+use crate::api::shares::fetch::error_reply;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
 use thalweg_wire::messages::delete_records_response as deleted;
 use thalweg_wire::messages::describe_producers_response as producers;
@@ -9,7 +10,7 @@ use thalweg_wire::messages::list_offsets_response as listed;
 use thalweg_wire::messages::offset_for_leader_epoch_response as epochs;
 use thalweg_wire::messages::produce_request::TopicProduceData;
 use thalweg_wire::messages::*;
-use thalweg_wire::shares::{self, NamedTopic};
+use thalweg_wire::shares::NamedTopic;
 use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The most writable topics that a connection remembers, by name and by id each.
@@ -94,44 +95,24 @@ pub fn fetch(check: &mut Check<'_>, request: &FetchRequest) -> Verdict {
 
 /// Checks the group of a share session request, and reports the denials of its topics. The handler
 /// enforces those.
-fn share_session_denial(
+pub fn share_session(
     check: &mut Check<'_>,
     group: Option<&StrBytes>,
     topics: &[NamedTopic],
-) -> Option<ApiError> {
+) -> Verdict {
     // The handler rejects a request without a group.
-    let denial = check.denial(Read.on_group(group?));
-    for topic in topics.iter().filter(|_| denial.is_none()) {
+    let Some(group) = group else {
+        return Verdict::Allow;
+    };
+    if let Some(error) = check.denial(Read.on_group(group)) {
+        return Verdict::Respond(error_reply(check.context.to, error));
+    }
+    for topic in topics {
         if let Ok(topic) = check.metadata.find_topic("", topic.topic_id) {
             check.denial(Read.on_topic(&topic.name));
         }
     }
-    denial
-}
-
-pub fn share_fetch(check: &mut Check<'_>, request: &shares::ShareFetchRequest) -> Verdict {
-    match share_session_denial(check, request.group_id.as_ref(), &request.topics) {
-        None => Verdict::Allow,
-        Some(error) => check.respond(&shares::ShareFetchResponse {
-            error_code: error.code.code(),
-            error_message: error.message,
-            ..Default::default()
-        }),
-    }
-}
-
-pub fn share_acknowledge(
-    check: &mut Check<'_>,
-    request: &shares::ShareAcknowledgeRequest,
-) -> Verdict {
-    match share_session_denial(check, request.group_id.as_ref(), &request.topics) {
-        None => Verdict::Allow,
-        Some(error) => check.respond(&shares::ShareAcknowledgeResponse {
-            error_code: error.code.code(),
-            error_message: error.message,
-            ..Default::default()
-        }),
-    }
+    Verdict::Allow
 }
 
 const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();

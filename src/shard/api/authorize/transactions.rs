@@ -1,6 +1,8 @@
 //! The rules for producer ids and transactions.
 
 use super::check::{Check, Verdict};
+use crate::api::init_producer_id;
+use crate::api::transactions::markers;
 use thalweg_access::acl::Operation::{
     Alter, ClusterAction, Describe, IdempotentWrite, Read, Write,
 };
@@ -8,7 +10,6 @@ use thalweg_access::acl::ResourceType;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::add_partitions_to_txn_response as added;
 use thalweg_wire::messages::describe_transactions_response::TransactionState;
-use thalweg_wire::messages::write_txn_markers_response as markers;
 use thalweg_wire::messages::*;
 
 /// The first version of AddPartitionsToTxn, which is for brokers only (KIP-890).
@@ -20,11 +21,7 @@ pub fn init_producer_id(check: &mut Check<'_>, request: &InitProducerIdRequest) 
         None if may_write_some_topic(check) => return Verdict::Allow,
         None => IdempotentWrite.on_cluster(),
     };
-    let verdict = check.whole(action, |error| {
-        InitProducerIdResponse::default()
-            .with_error_code(error.code.code())
-            .with_producer_epoch(-1)
-    });
+    let verdict = check.whole(action, |error| init_producer_id::refusal(error.code));
     if request.transactional_id.is_none() {
         check.suggest("; Write on any topic is enough instead");
     }
@@ -96,22 +93,8 @@ pub fn write_markers(check: &mut Check<'_>, request: &WriteTxnMarkersRequest) ->
     let Some(error) = check.denial_unless(ClusterAction.on_cluster(), Alter.on_cluster()) else {
         return Verdict::Allow;
     };
-    let results = request.markers.iter().map(|marker| {
-        let topics = marker.topics.iter().map(|topic| {
-            let partitions = topic.partition_indexes.iter().map(|index| {
-                markers::WritableTxnMarkerPartitionResult::default()
-                    .with_partition_index(*index)
-                    .with_error_code(error.code.code())
-            });
-            markers::WritableTxnMarkerTopicResult::default()
-                .with_name(topic.name.clone())
-                .with_partitions(partitions.collect())
-        });
-        markers::WritableTxnMarkerResult::default()
-            .with_producer_id(marker.producer_id)
-            .with_topics(topics.collect())
-    });
-    check.respond(&WriteTxnMarkersResponse::default().with_markers(results.collect()))
+    let codes = std::iter::repeat(error.code);
+    check.respond(&markers::response(request.markers.clone(), codes))
 }
 
 pub fn describe(check: &mut Check<'_>, request: &mut DescribeTransactionsRequest) -> Verdict {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::loggers::change_loggers;
 use super::memory::ConfigMemory;
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
 use crate::config::ShardConfig;
 use crate::machine::Shard;
@@ -140,7 +140,7 @@ impl Shard {
         if commands.is_empty() {
             return self.send_reply(context, call.finish(&[]));
         }
-        self.propose(commands, Call::AlterConfigs(Box::new(call)));
+        self.propose(commands, Proposer::AlterConfigs(Box::new(call)));
     }
 }
 

@@ -57,7 +57,7 @@ pub struct FetchCall {
     /// Whether the wait for memory has expired, so that no records are read.
     pub(super) is_out_of_memory: bool,
     pub owners: BTreeMap<ShardId, OwnerFetch>,
-    /// Whether the fetch is queued in `LongFetches` to continue in a later turn.
+    /// Whether the fetch is queued in `LongWork` to continue in a later turn.
     pub(super) is_queued: bool,
     /// The longest wait of an owner for its disk, since the last time that all had answered.
     pub(super) longest_read: Span,
@@ -129,13 +129,14 @@ pub struct FetchTotals {
 }
 
 /// The part of a fetch that one shard serves.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OwnerFetch {
     /// The partitions to read from this shard. In a session, only those not yet requested.
     pub parts: Vec<FetchPart>,
     /// The number of `parts` already requested from the shard.
     sent: usize,
-    pub answered: bool,
+    /// Whether a read is outstanding.
+    pub is_reading: bool,
     /// The part of `FetchCall::reserved` for the shard's outstanding read.
     pub reserved: usize,
     /// Whether the shard has registered a wait and will send `Woken`.
@@ -176,14 +177,7 @@ impl FetchCall {
 
     /// Returns the fetch's state for one owning shard, creating it if needed.
     pub fn owner_mut(&mut self, owner: ShardId) -> &mut OwnerFetch {
-        self.owners.entry(owner).or_insert(OwnerFetch {
-            parts: Vec::new(),
-            sent: 0,
-            answered: true,
-            reserved: 0,
-            waits: false,
-            woken_early: false,
-        })
+        self.owners.entry(owner).or_default()
     }
 
     /// Returns the session's id and the stream of each of `parts`; empty without a session.
@@ -205,7 +199,7 @@ impl FetchCall {
 
     /// Returns true if no read is outstanding at any owning shard.
     pub fn is_idle(&self) -> bool {
-        self.owners.values().all(|state| state.answered)
+        self.owners.values().all(|state| !state.is_reading)
     }
 
     /// Returns true if some partitions have not been requested from their owner yet.

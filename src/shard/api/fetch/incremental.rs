@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::api::calls::Call;
-use crate::api::fields::leader_epoch;
+use crate::api::fields::{leader_epoch, text};
 use crate::machine::Shard;
 use crate::message::{FetchPart, Message, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
@@ -22,9 +22,9 @@ use thalweg_cluster::Uuid;
 use thalweg_journal::StreamId;
 use thalweg_log::{FetchParams, Offset};
 use thalweg_runtime::ConnectionId;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::fetch_request::FetchPartition;
 use thalweg_wire::messages::{FetchRequest, TopicName};
-use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::call::{FetchCall, Part, SessionCursor};
 use super::sessions::{Position, Session, SessionId, SessionTopic, Sessions};
@@ -185,14 +185,8 @@ impl Shard {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         for (owner, stream) in locations {
-            let session = id.0;
-            self.turn.send(
-                owner,
-                Message::EndWatch {
-                    session,
-                    stream: Some(stream),
-                },
-            );
+            let (session, stream) = (id.0, Some(stream));
+            self.turn.send(owner, Message::EndWatch { session, stream });
         }
         if is_over {
             // As in Kafka: the reply has no session any more.
@@ -211,14 +205,8 @@ impl Shard {
 
     fn unwatch_session(&mut self, id: SessionId, session: &Session) {
         for owner in session.watching_shards() {
-            let session = id.0;
-            self.turn.send(
-                owner,
-                Message::EndWatch {
-                    session,
-                    stream: None,
-                },
-            );
+            let (session, stream) = (id.0, None);
+            self.turn.send(owner, Message::EndWatch { session, stream });
         }
         // Without watches, nothing would wake the session's delayed fetches.
         self.end_waits(session.calls.clone());
@@ -261,7 +249,7 @@ fn owners_of(metadata: &MetadataCopy, request: &FetchRequest) -> impl Iterator<I
         let partitions = topic.partitions.iter();
         partitions.filter_map(move |one| {
             let location = metadata.led_partition(found?, one.partition).ok();
-            location.map(|location| location.shard)
+            location.map(|it| it.shard)
         })
     })
 }
@@ -330,7 +318,7 @@ impl FetchCall {
         let topic = match previous {
             Some(previous) if is_same(&topics[previous]) => previous,
             Some(_) | None => *cursor.topics.entry(part.topic.clone()).or_insert_with(|| {
-                let name = StrBytes::from_string(part.topic.name.to_string());
+                let name = text(&part.topic.name);
                 topics.push((TopicName(name), part.topic.id));
                 topics.len() - 1
             }),

@@ -42,7 +42,7 @@ impl Shard {
             memory.wait(token, self.turn.now.ticks);
         }
         call.paused.push(owner);
-        call.owner_mut(owner).answered = false;
+        call.owner_mut(owner).is_reading = true;
         true
     }
 

@@ -211,10 +211,10 @@ impl Shard {
         }
         let before = std::mem::replace(&mut state.reserved, bytes);
         call.reserved.resize_part(before, bytes);
-        state.answered = false;
+        state.is_reading = true;
         call.time_read(&mut self.clients, now);
         let locations = call.session_streams(&parts);
-        let request = ShardFetch {
+        let ask = ShardFetch {
             parts,
             bytes_max: ByteCount(offer as u64),
             wait,
@@ -226,7 +226,7 @@ impl Shard {
                 session.set_location(*part, owner, *stream);
             }
         }
-        self.turn.send_fetch(owner, token, request);
+        self.turn.send(owner, Message::Fetch { token, ask });
     }
 
     /// Handles the read results that an owning shard returns for a fetch.
@@ -264,7 +264,7 @@ impl Shard {
         };
         let released = before + std::mem::take(&mut state.reserved);
         call.reserved.resize_part(released, call.found.bytes);
-        state.answered = true;
+        state.is_reading = false;
         state.waits |= waits;
         for ((name, id), partition, error) in damaged {
             // From version 13 on a request has topic ids only.
@@ -288,7 +288,7 @@ impl Shard {
             return;
         };
         // Restarting at every wakeup could keep a large fetch from ever finishing.
-        if !state.answered || state.has_unsent() || !call.unread.is_empty() {
+        if state.is_reading || state.has_unsent() || !call.unread.is_empty() {
             state.woken_early = true;
             return;
         }
@@ -299,14 +299,14 @@ impl Shard {
 
     /// Handles a fetch's timer: completes the fetch at its deadline, or else rearms the timer.
     pub(crate) fn fetch_deadline(&mut self, token: Token) {
-        match self.requests.calls.get_mut(token) {
-            Some(Call::Fetch(call)) if call.deadline > self.turn.now.ticks => {
-                let deadline = call.deadline;
-                self.turn.set_fetch_timer(token, deadline);
-            }
-            Some(Call::Share(_)) => self.share_deadline(token),
-            _ => self.try_complete_fetch(token),
-        }
+        let now = self.turn.now.ticks;
+        let deadline = match self.requests.calls.get_mut(token) {
+            Some(Call::Fetch(call)) if call.deadline > now => call.deadline,
+            Some(Call::Share(call)) if call.deadline > now => call.deadline,
+            Some(Call::Share(_)) => return self.try_complete_share_call(token),
+            _ => return self.try_complete_fetch(token),
+        };
+        self.turn.set_fetch_timer(token, deadline);
     }
 
     /// Completes all delayed fetches at shutdown.
@@ -328,10 +328,10 @@ impl Shard {
         for token in fetches {
             match self.requests.calls.get_mut(token) {
                 Some(Call::Fetch(call)) => call.deadline = now,
-                Some(Call::Share(_)) => self.end_share_wait(token),
+                Some(Call::Share(call)) => call.deadline = now,
                 _ => {}
             }
-            self.try_complete_fetch(token);
+            self.fetch_deadline(token);
         }
     }
 
@@ -388,15 +388,6 @@ impl MetadataCopy {
 }
 
 impl Turn {
-    #[inline]
-    fn send_fetch(&mut self, owner: ShardId, token: Token, request: ShardFetch) {
-        let message = Message::Fetch {
-            token,
-            ask: request,
-        };
-        self.send(owner, message);
-    }
-
     /// Arms a fetch's timer, at most `FETCH_TIMER_MAX` ahead. Timers cannot be cancelled, so
     /// distant deadlines of completed fetches would otherwise pile up.
     pub(super) fn set_fetch_timer(&mut self, token: Token, deadline: Ticks) {
@@ -440,7 +431,7 @@ impl FetchCall {
         };
         self.longest_read = self.longest_read.max(disk);
         let mut owners = self.owners.iter();
-        if owners.all(|(owner, state)| state.answered || *owner == from) {
+        if owners.all(|(owner, state)| !state.is_reading || *owner == from) {
             timing.charge(Stage::Disk, std::mem::take(&mut self.longest_read), now);
         }
         let mut with_records = parts.iter();

@@ -114,7 +114,7 @@ impl Shard {
             let (part, plan) = (&call.parts[part_index.0 as usize], fetched.plan);
             let (name, id) = &call.topics[part.topic];
             let view = self.view();
-            let location = view.location_of(name, *id, part.index);
+            let location = view.metadata.locate(name, *id, part.index);
             let follower = location.and_then(|it| view.follower_in(&rack.name, it, client));
             let Some(follower) = follower else { continue };
             if rack.redirected.contains_key(&plan.stream)
@@ -146,7 +146,7 @@ impl BrokerView<'_> {
                 if partition.error == ErrorCode::None {
                     return None;
                 }
-                let location = self.location_of(name, id, partition.index)?;
+                let location = self.metadata.locate(name, id, partition.index)?;
                 let node = match rack {
                     ClientRack::Unused => None,
                     ClientRack::Local => self.return_to_leader(location, partition),
@@ -189,11 +189,6 @@ impl BrokerView<'_> {
             }
             _ => None,
         }
-    }
-
-    fn location_of(&self, name: &str, id: Uuid, index: i32) -> Option<PartitionLocation> {
-        let topic = self.metadata.find_topic(name, id).ok()?;
-        self.metadata.find_partition(topic, index).ok()
     }
 
     /// Returns a follower in `rack` that can serve a partition which this node leads. If there are

@@ -70,7 +70,7 @@ pub struct PartitionSummary {
 }
 
 /// An incremental fetch session (KIP-227).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Session {
     /// The `session_epoch` expected in the next request.
     pub next_epoch: i32,
@@ -103,18 +103,9 @@ impl Session {
         Self {
             next_epoch: 1,
             by_id,
-            client: None,
-            access_version: 0,
             created: now,
             last_used: now,
-            calls: Vec::new(),
-            parts: Slab::default(),
-            expected: 0,
-            by_name: BTreeMap::new(),
-            by_stream: IdMap::default(),
-            owners: BTreeSet::new(),
-            read_queue: BTreeMap::new(),
-            next_key: 0,
+            ..Self::default()
         }
     }
 

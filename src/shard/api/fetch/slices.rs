@@ -6,9 +6,8 @@
 //! next request is not decoded until this one is parsed, because an incremental fetch builds on its
 //! predecessor.
 
-use std::collections::VecDeque;
-
 use crate::api::calls::Call;
+use crate::api::fields::text;
 use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{FetchPart, PartIndex};
@@ -20,7 +19,7 @@ use thalweg_base::{ShardId, Ticks};
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::fetch_request::FetchPartition;
-use thalweg_wire::{ErrorCode, StrBytes, fetch_reply};
+use thalweg_wire::{ErrorCode, fetch_reply};
 
 use super::call::{FetchCall, Part};
 use super::incremental::{position_of, read_request};
@@ -28,27 +27,18 @@ use super::racks::ClientRack;
 use super::reply::ReplyBuilder;
 use super::unprocessed::{RequestItem, Unread};
 
-/// Fetches that continue in later turns, served round-robin.
-#[derive(Debug, Default)]
-pub struct LongFetches(VecDeque<LongFetch>);
-
+/// A fetch that continues in a later turn.
 #[derive(Debug)]
-enum LongFetch {
+pub enum LongFetch {
     /// A fetch with more partitions to request from their owners.
     Read(Token),
     Reply(Box<ReplyBuilder>),
 }
 
-impl LongFetches {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
 impl Shard {
     /// Runs one slice of the next queued fetch.
     pub(crate) fn continue_long_fetches(&mut self) {
-        match self.requests.long.fetches.0.pop_front() {
+        match self.requests.long.fetches.pop_front() {
             Some(LongFetch::Read(token)) => {
                 if let Some(Call::Fetch(call)) = self.requests.calls.get_mut(token) {
                     call.is_queued = false;
@@ -85,21 +75,13 @@ impl Shard {
         }
         if !call.is_queued {
             call.is_queued = true;
-            self.requests
-                .long
-                .fetches
-                .0
-                .push_back(LongFetch::Read(token));
+            self.requests.long.fetches.push_back(LongFetch::Read(token));
         }
     }
 
     /// Requests the next slice from the owners, unless a read is still outstanding.
     pub(super) fn read_next_slice(&mut self, token: Token) {
-        let is_idle = match self.requests.calls.get_mut(token) {
-            Some(Call::Fetch(call)) => call.is_idle(),
-            Some(_) | None => false,
-        };
-        if !is_idle {
+        if !matches!(self.requests.calls.get_mut(token), Some(Call::Fetch(it)) if it.is_idle()) {
             return;
         }
         let Some(Call::Fetch(mut call)) = self.requests.calls.close(token) else {
@@ -169,7 +151,7 @@ impl Shard {
         if !reply.add(session, FETCH_PARTITIONS_PER_TURN_MAX) {
             (self.clients).enter_stage(&reply.context, Stage::Queue, self.turn.now.ticks);
             let reply = LongFetch::Reply(Box::new(reply));
-            return self.requests.long.fetches.0.push_back(reply);
+            return self.requests.long.fetches.push_back(reply);
         }
         let context = reply.context;
         let rack = std::mem::take(&mut reply.rack);
@@ -198,7 +180,7 @@ impl FetchCall {
                     let name = if may_wait {
                         // Copy the name: a slice would pin the whole receive buffer during the
                         // wait.
-                        TopicName(StrBytes::from_string(name.to_string()))
+                        TopicName(text(&name))
                     } else {
                         name
                     };

@@ -33,9 +33,8 @@ impl Unread {
         forgotten.retain(|topic| is_incremental && topic.topic.len() <= TOPIC_NAME_BYTES_MAX);
         Self {
             topics: request.topics.into_iter(),
-            partitions: Vec::new().into_iter(),
             forgotten: forgotten.into_iter(),
-            forgotten_partitions: Vec::new().into_iter(),
+            ..Self::default()
         }
     }
 

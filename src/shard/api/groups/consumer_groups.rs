@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::api::fields::GROUP_OPERATIONS;
+use crate::api::fields::{Encoded, owned, text};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_access::acl::{Operation, Permissions};
-use thalweg_base::Quoted;
 use thalweg_cluster::Uuid;
 use thalweg_groups::request::{self, ConsumerHeartbeat, DescribedConsumer};
 use thalweg_groups::topics::{Partitions, TopicFilter};
@@ -20,9 +17,9 @@ use thalweg_wire::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, TopicName,
 };
-use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ReplyTo, StrBytes, reply};
 
-use super::{Described, ReplyKind, code, owned, owned_or_null, text};
+use super::{Described, ReplyKind, code, describe_error};
 
 /// The first version in which clients generate their member ids (KIP-1082).
 const CLIENT_MEMBER_ID_SINCE: i16 = 1;
@@ -51,23 +48,20 @@ impl Shard {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
             epoch: request.member_epoch,
-            instance: owned_or_null(request.instance_id.as_ref()),
-            rack: owned_or_null(request.rack_id.as_ref()),
-            client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
+            instance: request.instance_id.as_ref().map(owned),
+            rack: request.rack_id.as_ref().map(owned),
+            client_id: owned(&client_id.unwrap_or_default()),
             client_host: self.clients.client_host(context.connection),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             topics,
-            pattern: owned_or_null(request.subscribed_topic_regex.as_ref()),
+            pattern: request.subscribed_topic_regex.as_ref().map(owned),
             visible: describable_topics(&self.view(), context),
-            assignor: owned_or_null(request.server_assignor.as_ref()),
+            assignor: request.server_assignor.as_ref().map(owned),
             owned: owned_partitions,
             names_itself: context.to.version >= CLIENT_MEMBER_ID_SINCE,
         };
-        self.route_group_requests(
-            context,
-            ReplyKind::ConsumerHeartbeat,
-            vec![GroupRequest::Beat(Box::new(routed))],
-        );
+        let routed = GroupRequest::Beat(Box::new(routed));
+        self.route_group_requests(context, ReplyKind::ConsumerHeartbeat, vec![routed]);
     }
 
     pub(crate) fn consumer_group_describe(
@@ -92,11 +86,8 @@ fn describable_topics(view: &BrokerView<'_>, context: RequestContext) -> TopicFi
     TopicFilter::new(move |name| permissions.allow(&acls, Operation::Describe.on_topic(name)))
 }
 
-pub(super) fn heartbeat_reply(
-    to: ReplyTo,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let result = match responses.next() {
+pub(super) fn heartbeat_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
+    let result = match response {
         Some(GroupResponse::Beaten(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
@@ -126,7 +117,7 @@ pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
     responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let Described { groups, operations } = described;
     let groups = groups.iter().zip(responses).map(|(id, response)| {
         let entry = described::DescribedGroup::default().with_group_id(text(id).into());
@@ -135,29 +126,14 @@ pub(super) fn describe_reply(
             _ => Err(GroupError::NotAvailable),
         };
         match result {
-            Ok(group) => {
-                let mut entry = described_group(entry, group);
-                if operations {
-                    entry.authorized_operations = GROUP_OPERATIONS;
-                }
-                entry
-            }
+            Ok(group) => described_group(entry, group).with_authorized_operations(operations),
             Err(error) => entry
                 .with_error_code(code(error))
-                .with_error_message(Some(error_message(id, error))),
+                .with_error_message(Some(describe_error(id, "consumer", error))),
         }
     });
     let response = ConsumerGroupDescribeResponse::default().with_groups(groups.collect());
     reply::encode(to, &response)
-}
-
-/// Returns the error message, which the Java client shows if there is no such classic group either.
-fn error_message(id: &str, error: GroupError) -> StrBytes {
-    match error {
-        GroupError::GroupNotFound => format!("Group {} not found.", Quoted(id)).into(),
-        GroupError::OtherKind => format!("Group {} is not a consumer group.", Quoted(id)).into(),
-        other => StrBytes::from_static_str(other.message()),
-    }
 }
 
 fn described_group(
@@ -177,7 +153,7 @@ fn member(member: DescribedConsumer) -> described::Member {
     let topics = profile.topics.iter().map(|name| TopicName(text(name)));
     let pattern = profile
         .pattern
-        .as_ref()
+        .as_deref()
         .map_or_else(StrBytes::default, text);
     let kind = if profile.classic.is_some() {
         CLASSIC
@@ -186,8 +162,8 @@ fn member(member: DescribedConsumer) -> described::Member {
     };
     described::Member::default()
         .with_member_id(text(&member.member))
-        .with_instance_id(profile.instance.as_ref().map(text))
-        .with_rack_id(profile.rack.as_ref().map(text))
+        .with_instance_id(profile.instance.as_deref().map(text))
+        .with_rack_id(profile.rack.as_deref().map(text))
         .with_member_epoch(member.epoch)
         .with_client_id(text(&profile.client_id))
         .with_client_host(text(&profile.client_host))

@@ -2,21 +2,18 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::api::fields::GROUP_OPERATIONS;
+use crate::api::fields::{Encoded, owned, text};
 use crate::machine::Shard;
 use crate::message::RequestContext;
-use thalweg_base::Quoted;
 use thalweg_groups::request::{self, DescribedMember};
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use thalweg_wire::messages::list_groups_response::ListedGroup;
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, reply};
 
-use super::{Described, ReplyKind, code, code_of, owned, text};
+use super::{Described, ReplyKind, code, code_of, describe_error};
 
 /// From this version on an unknown group is an error, with a message. Before, it is reported as a
 /// dead group.
@@ -82,21 +79,14 @@ pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
     responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let Described { groups, operations } = described;
     let groups = groups.iter().zip(responses).map(|(id, response)| {
         let entry = DescribedGroup::default().with_group_id(text(id).into());
         match response {
             GroupResponse::Described(Ok(group)) => {
-                let mut entry = described_group(entry, group);
-                if operations {
-                    entry.authorized_operations = GROUP_OPERATIONS;
-                }
-                entry
+                described_group(entry, group).with_authorized_operations(operations)
             }
-            GroupResponse::Described(Err(
-                error @ (GroupError::GroupNotFound | GroupError::OtherKind),
-            )) => not_found(entry, id, error, to.version),
             GroupResponse::Described(Err(error)) => failed(entry, error, to.version),
             _ => failed(entry, GroupError::NotAvailable, to.version),
         }
@@ -106,11 +96,11 @@ pub(super) fn describe_reply(
 }
 
 fn described_group(entry: DescribedGroup, group: request::Described) -> DescribedGroup {
-    let optional = |name: &Option<Arc<str>>| name.as_ref().map_or_else(StrBytes::default, text);
+    let optional = |name: &Option<Arc<str>>| name.as_deref().map_or_else(StrBytes::default, text);
     let member = |member: DescribedMember| {
         DescribedGroupMember::default()
             .with_member_id(text(&member.member))
-            .with_group_instance_id(member.instance.as_ref().map(text))
+            .with_group_instance_id(member.instance.as_deref().map(text))
             .with_client_id(text(&member.client_id))
             .with_client_host(text(&member.client_host))
             .with_member_metadata(member.metadata)
@@ -123,38 +113,30 @@ fn described_group(entry: DescribedGroup, group: request::Described) -> Describe
         .with_members(group.members.into_iter().map(member).collect())
 }
 
-fn failed(entry: DescribedGroup, error: GroupError, version: i16) -> DescribedGroup {
-    let message = StrBytes::from_static_str(error.message());
+fn failed(mut entry: DescribedGroup, error: GroupError, version: i16) -> DescribedGroup {
+    if matches!(error, GroupError::GroupNotFound | GroupError::OtherKind) {
+        entry.group_state = StrBytes::from_static_str("Dead");
+        if version < NOT_FOUND_SINCE {
+            return entry;
+        }
+    }
+    let message = describe_error(&entry.group_id, "classic", error);
     entry
         .with_error_code(code(error))
         .with_error_message((version >= NOT_FOUND_SINCE).then_some(message))
-}
-
-fn not_found(entry: DescribedGroup, id: &str, error: GroupError, version: i16) -> DescribedGroup {
-    let entry = entry.with_group_state(StrBytes::from_static_str("Dead"));
-    if version < NOT_FOUND_SINCE {
-        return entry;
-    }
-    let message = match error {
-        GroupError::OtherKind => format!("Group {} is not a classic group.", Quoted(id)),
-        _ => format!("Group {} not found.", Quoted(id)),
-    };
-    entry
-        .with_error_code(ErrorCode::GroupIdNotFound.code())
-        .with_error_message(Some(StrBytes::from_string(message)))
 }
 
 pub(super) fn list_reply(
     to: ReplyTo,
     shares: Vec<ListedGroup>,
     responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let mut response = ListGroupsResponse::default().with_groups(shares);
     for outcome in responses {
         match outcome {
             GroupResponse::Listed(Ok(groups)) => {
                 let entry = groups.into_iter().map(|group| {
-                    let kind = group.protocol_type.as_ref();
+                    let kind = group.protocol_type.as_deref();
                     ListedGroup::default()
                         .with_group_id(text(&group.group).into())
                         .with_protocol_type(kind.map_or_else(StrBytes::default, text))
@@ -178,7 +160,7 @@ pub(super) fn delete_reply(
     groups: Vec<Arc<str>>,
     shares: Vec<DeletableGroupResult>,
     responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let results = groups.iter().zip(responses).map(|(id, response)| {
         let result = match response {
             GroupResponse::Deleted(result) => result,

@@ -5,8 +5,8 @@
 //! Clients use a dedicated coordinator connection, which migrates to that shard on its first
 //! request.
 
-use crate::api::calls::Call;
-use crate::api::error::ApiError;
+use crate::api::calls::Proposer;
+use crate::api::error::{ApiError, invalid_request};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -50,7 +50,7 @@ impl Shard {
             TRANSACTION => (TRANSACTIONS_TOPIC, None),
             other => {
                 let message = format!("unknown key type {other}: groups are 0, transactions 1");
-                let error = ApiError::new(ErrorCode::InvalidRequest, message);
+                let error = invalid_request(message);
                 (OFFSETS_TOPIC, Some(error))
             }
         };
@@ -59,11 +59,11 @@ impl Shard {
             topic,
             keys,
         };
-        let found = self.metadata.image().and_then(|image| image.topic(topic));
+        let found = self.metadata.image().and_then(|it| it.topic(topic));
 
         // If this node is isolated, send the client to another broker.
         let is_cut_off = match found {
-            Some(topic) => (topic.partitions()).any(|location| self.metadata.is_cut_off(location)),
+            Some(topic) => (topic.partitions()).any(|it| self.metadata.is_cut_off(it)),
             // The topic cannot be created without the controller.
             None => self.metadata.quorum.is_cut_off(),
         };
@@ -74,7 +74,7 @@ impl Shard {
         let id = self.turn.new_topic_id();
         let command = self.view().internal_topic_creation(topic, id);
         self.audit_creation(Some(context), topic);
-        self.propose_placed(vec![command], Call::FindCoordinator(Box::new(call)));
+        self.propose_placed(vec![command], Proposer::FindCoordinator(Box::new(call)));
     }
 }
 
@@ -84,7 +84,7 @@ impl FindCoordinatorCall {
         let reason = match outcomes.first() {
             Some(Ok(_) | Err(Refusal::TopicExists { .. })) => None,
             Some(Err(refusal)) => Some(ApiError::from(refusal)),
-            None => Some(ApiError::code_only(ErrorCode::None)),
+            None => Some(ApiError::NONE),
         };
         let error = reason.map(|reason| not_created(self.topic, reason));
         self.response(view, error)
@@ -128,7 +128,7 @@ fn coordinator_of(
 ) -> Option<Coordinator> {
     let leader = view
         .cluster_metadata()
-        .and_then(|metadata| metadata.leader_of(view.metadata.coordinator_partition(topic, key)?));
+        .and_then(|it| it.leader_of(view.metadata.coordinator_partition(topic, key)?));
     let node = leader.map_or(view.config.node, |(node, _)| node);
     let endpoint = view.endpoint_of(id, node)?;
     let layout = view.config.layout;

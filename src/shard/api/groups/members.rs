@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::api::fields::{Encoded, owned, text};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_groups::request::{
@@ -11,9 +12,9 @@ use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
 use thalweg_wire::messages::join_group_response::JoinGroupResponseMember;
 use thalweg_wire::messages::leave_group_response::MemberResponse;
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, reply};
 
-use super::{ReplyKind, code, code_of, owned, owned_or_null, text};
+use super::{ReplyKind, code, code_of};
 
 /// From this version on a new member must join again with the id that it was given (KIP-394).
 const MEMBER_ID_SINCE: i16 = 4;
@@ -38,7 +39,7 @@ impl Shard {
         let unnamed = request.protocol_type.is_none() || request.protocol_name.is_none();
         if context.to.version >= NAMED_PROTOCOL_SINCE && unnamed {
             let refused = GroupResponse::Synced(Synced::refused(GroupError::InconsistentProtocol));
-            let frame = sync_reply(context.to, std::iter::once(refused));
+            let frame = sync_reply(context.to, Some(refused));
             return self.send_frame(context, frame);
         }
         let assignments = request.assignments.iter();
@@ -46,25 +47,17 @@ impl Shard {
             member: MemberRef {
                 group: owned(&request.group_id.0),
                 member: owned(&request.member_id),
-                instance: owned_or_null(request.group_instance_id.as_ref()),
+                instance: request.group_instance_id.as_ref().map(owned),
                 generation: request.generation_id,
             },
-            protocol_type: owned_or_null(request.protocol_type.as_ref()),
-            protocol: owned_or_null(request.protocol_name.as_ref()),
+            protocol_type: request.protocol_type.as_ref().map(owned),
+            protocol: request.protocol_name.as_ref().map(owned),
             assignments: assignments
-                .map(|entry| {
-                    (
-                        owned(&entry.member_id),
-                        Bytes::copy_from_slice(&entry.assignment),
-                    )
-                })
+                .map(|it| (owned(&it.member_id), Bytes::copy_from_slice(&it.assignment)))
                 .collect(),
         };
-        self.route_group_requests(
-            context,
-            ReplyKind::Sync,
-            vec![GroupRequest::Sync(Box::new(routed))],
-        );
+        let routed = GroupRequest::Sync(Box::new(routed));
+        self.route_group_requests(context, ReplyKind::Sync, vec![routed]);
     }
 
     pub(crate) fn join_group(
@@ -82,8 +75,8 @@ impl Shard {
         let routed = JoinRequest {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
-            instance: owned_or_null(request.group_instance_id.as_ref()),
-            client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
+            instance: request.group_instance_id.as_ref().map(owned),
+            client_id: owned(&client_id.unwrap_or_default()),
             client_host: self.clients.client_host(context.connection),
             session_timeout_ms: request.session_timeout_ms,
             rebalance_timeout_ms,
@@ -94,25 +87,19 @@ impl Shard {
             takes_member_id: version >= MEMBER_ID_SINCE,
             skips_assignment: version >= SKIP_SINCE,
         };
-        self.route_group_requests(
-            context,
-            ReplyKind::Join,
-            vec![GroupRequest::Join(Box::new(routed))],
-        );
+        let routed = GroupRequest::Join(Box::new(routed));
+        self.route_group_requests(context, ReplyKind::Join, vec![routed]);
     }
 
     pub(crate) fn heartbeat(&mut self, context: RequestContext, request: HeartbeatRequest) {
         let routed = MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
-            instance: owned_or_null(request.group_instance_id.as_ref()),
+            instance: request.group_instance_id.as_ref().map(owned),
             generation: request.generation_id,
         };
-        self.route_group_requests(
-            context,
-            ReplyKind::Heartbeat,
-            vec![GroupRequest::Heartbeat(routed)],
-        );
+        let routed = GroupRequest::Heartbeat(routed);
+        self.route_group_requests(context, ReplyKind::Heartbeat, vec![routed]);
     }
 
     pub(crate) fn leave_group(&mut self, context: RequestContext, request: LeaveGroupRequest) {
@@ -126,7 +113,7 @@ impl Shard {
         };
         let members = leavers.iter().map(|(member, instance)| Leaver {
             member: owned(member),
-            instance: owned_or_null(instance.as_ref()),
+            instance: instance.as_ref().map(owned),
         });
         let routed = GroupRequest::Leave {
             group: owned(&request.group_id.0),
@@ -136,11 +123,8 @@ impl Shard {
     }
 }
 
-pub(super) fn join_reply(
-    to: ReplyTo,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let joined = match responses.next() {
+pub(super) fn join_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
+    let joined = match response {
         Some(GroupResponse::Joined(joined)) => *joined,
         _ => Joined::refused("", GroupError::NotAvailable),
     };
@@ -148,14 +132,14 @@ pub(super) fn join_reply(
     let member = |member: JoinedMember| {
         JoinGroupResponseMember::default()
             .with_member_id(text(&member.member))
-            .with_group_instance_id(member.instance.as_ref().map(text))
+            .with_group_instance_id(member.instance.as_deref().map(text))
             .with_metadata(member.metadata)
     };
     let response = JoinGroupResponse::default()
         .with_error_code(joined.error.map_or(ErrorCode::None.code(), code))
         .with_generation_id(joined.generation)
-        .with_protocol_type(joined.protocol_type.as_ref().map(text))
-        .with_protocol_name(joined.protocol.as_ref().map(text).or(null))
+        .with_protocol_type(joined.protocol_type.as_deref().map(text))
+        .with_protocol_name(joined.protocol.as_deref().map(text).or(null))
         .with_leader(text(&joined.leader))
         .with_skip_assignment(joined.skip_assignment && to.version >= SKIP_SINCE)
         .with_member_id(text(&joined.member))
@@ -163,27 +147,21 @@ pub(super) fn join_reply(
     reply::encode(to, &response)
 }
 
-pub(super) fn sync_reply(
-    to: ReplyTo,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let synced = match responses.next() {
+pub(super) fn sync_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
+    let synced = match response {
         Some(GroupResponse::Synced(synced)) => synced,
         _ => Synced::refused(GroupError::NotAvailable),
     };
     let response = SyncGroupResponse::default()
         .with_error_code(synced.error.map_or(ErrorCode::None.code(), code))
-        .with_protocol_type(synced.protocol_type.as_ref().map(text))
-        .with_protocol_name(synced.protocol.as_ref().map(text))
+        .with_protocol_type(synced.protocol_type.as_deref().map(text))
+        .with_protocol_name(synced.protocol.as_deref().map(text))
         .with_assignment(synced.assignment);
     reply::encode(to, &response)
 }
 
-pub(super) fn heartbeat_reply(
-    to: ReplyTo,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let result = match responses.next() {
+pub(super) fn heartbeat_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
+    let result = match response {
         Some(GroupResponse::Heartbeat(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
@@ -194,9 +172,9 @@ pub(super) fn heartbeat_reply(
 pub(super) fn leave_reply(
     to: ReplyTo,
     leavers: Leavers,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let result = match responses.next() {
+    response: Option<GroupResponse>,
+) -> Encoded {
+    let result = match response {
         Some(GroupResponse::Left(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };

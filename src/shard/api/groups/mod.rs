@@ -16,21 +16,19 @@ mod streams_groups;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::fields::{group_operations, owned};
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
-use crate::message::{Message, PartIndex, RequestContext, RequestId};
+use crate::message::{Message, RequestContext, RequestId};
 use crate::metadata::MetadataCopy;
-use crate::timers::Token;
-use thalweg_base::ShardId;
+use thalweg_base::{Quoted, ShardId};
 use thalweg_cluster::Uuid;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::list_groups_response::ListedGroup;
-use thalweg_wire::{ErrorCode, StrBytes, WireError};
+use thalweg_wire::{ErrorCode, StrBytes};
 
 /// A group request that is waiting for coordinator responses.
 pub type GroupCall = CoordinatorCall<ReplyKind, GroupResponse>;
@@ -38,11 +36,11 @@ pub type GroupCall = CoordinatorCall<ReplyKind, GroupResponse>;
 /// The coordinator of a group: a shard, and its partition of `__consumer_offsets`.
 pub(crate) type Target = Result<(ShardId, u32), GroupError>;
 
-/// The groups to describe, and whether the reply has `authorized_operations`.
+/// The groups to describe, and the `authorized_operations` of those that are found.
 #[derive(Debug)]
 pub struct Described {
     groups: Vec<Arc<str>>,
-    operations: bool,
+    operations: i32,
 }
 
 impl Described {
@@ -51,6 +49,7 @@ impl Described {
         let mut names = BTreeSet::new();
         let groups = groups.map(owned);
         let groups = groups.filter(|name| names.insert(name.clone())).collect();
+        let operations = group_operations(operations);
         Self { groups, operations }
     }
 
@@ -152,17 +151,12 @@ impl Shard {
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.
-    pub(crate) fn on_group_response(
-        &mut self,
-        token: Token,
-        part_index: PartIndex,
-        response: GroupResponse,
-    ) {
-        if let Some(Call::ShareGroup(_)) = self.requests.calls.get_mut(token) {
-            return self.on_share_id_claimed(token, response);
-        }
-        let Some(Call::Group(call)) = self.requests.calls.get_mut(token) else {
-            return;
+    pub(crate) fn on_group_response(&mut self, id: RequestId, response: GroupResponse) {
+        let (token, part_index) = id;
+        let call = match self.requests.calls.get_mut(token) {
+            Some(Call::Group(call)) => call,
+            Some(Call::ShareGroup(_)) => return self.on_share_id_claimed(token, response),
+            _ => return,
         };
         call.record(part_index, response);
         if call.is_complete()
@@ -175,26 +169,26 @@ impl Shard {
 
     fn finish_group_call(&mut self, call: GroupCall) {
         let to = call.context.to;
-        let responses = call.responses.into_iter().flatten();
-        let frame: Result<Bytes, WireError> = match call.kind {
-            ReplyKind::Join => members::join_reply(to, responses),
-            ReplyKind::Sync => members::sync_reply(to, responses),
-            ReplyKind::Heartbeat => members::heartbeat_reply(to, responses),
-            ReplyKind::ConsumerHeartbeat => consumer_groups::heartbeat_reply(to, responses),
+        let mut responses = call.responses.into_iter().flatten();
+        let frame = match call.kind {
+            ReplyKind::Join => members::join_reply(to, responses.next()),
+            ReplyKind::Sync => members::sync_reply(to, responses.next()),
+            ReplyKind::Heartbeat => members::heartbeat_reply(to, responses.next()),
+            ReplyKind::ConsumerHeartbeat => consumer_groups::heartbeat_reply(to, responses.next()),
             ReplyKind::DescribeConsumers(groups) => {
                 consumer_groups::describe_reply(to, groups, responses)
             }
             ReplyKind::StreamsHeartbeat => {
-                let responses = responses.map(|it| self.with_internal_topics(call.context, it));
-                streams_groups::heartbeat_reply(to, responses)
+                let mut responses = responses.map(|it| self.with_internal_topics(call.context, it));
+                streams_groups::heartbeat_reply(to, responses.next())
             }
             ReplyKind::DescribeStreams(groups) => {
                 streams_groups::describe_reply(to, groups, responses)
             }
-            ReplyKind::Leave(leavers) => members::leave_reply(to, leavers, responses),
-            ReplyKind::Commit(checked) => offsets::commit_reply(to, checked, responses),
+            ReplyKind::Leave(leavers) => members::leave_reply(to, leavers, responses.next()),
+            ReplyKind::Commit(checked) => offsets::commit_reply(to, checked, responses.next()),
             ReplyKind::CommitInTransaction(checked) => {
-                offsets::txn_commit_reply(call.context, checked, responses)
+                offsets::txn_commit_reply(call.context, checked, responses.next())
             }
             ReplyKind::Fetch(groups) => {
                 let has_ids = offsets::has_topic_ids(call.context);
@@ -206,7 +200,9 @@ impl Shard {
             ReplyKind::Delete(groups, shares) => {
                 describe::delete_reply(to, groups, shares, responses)
             }
-            ReplyKind::DeleteOffsets(checked) => offsets::delete_reply(to, checked, responses),
+            ReplyKind::DeleteOffsets(checked) => {
+                offsets::delete_reply(to, checked, responses.next())
+            }
         };
         self.send_frame(call.context, frame);
     }
@@ -233,15 +229,11 @@ fn code_of<T>(result: &Result<T, GroupError>) -> i16 {
         .map_or(ErrorCode::None.code(), |error| code(*error))
 }
 
-/// Copies a string, so that long-lived group state does not keep the receive buffer alive.
-fn owned(text: &StrBytes) -> Arc<str> {
-    text.as_str().into()
-}
-
-fn owned_or_null(text: Option<&StrBytes>) -> Option<Arc<str>> {
-    text.map(owned)
-}
-
-fn text(shared: &Arc<str>) -> StrBytes {
-    StrBytes::from_string(shared.to_string())
+/// Explains why a group of this `kind` cannot be described. The Java client shows the message.
+fn describe_error(id: &str, kind: &str, error: GroupError) -> StrBytes {
+    match error {
+        GroupError::GroupNotFound => format!("Group {} not found.", Quoted(id)).into(),
+        GroupError::OtherKind => format!("Group {} is not a {kind} group.", Quoted(id)).into(),
+        other => StrBytes::from_static_str(other.message()),
+    }
 }

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use crate::api::fields::{Encoded, owned, text};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
@@ -13,10 +12,10 @@ use thalweg_groups::request::Fetched;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
 use thalweg_wire::messages::offset_fetch_response::*;
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, later, reply};
 
 use super::offsets::{has_topic_ids, offsets_topic};
-use super::{ReplyKind, code, code_of, owned, text};
+use super::{ReplyKind, code_of};
 
 /// From this version on OffsetFetch has several groups (KIP-709).
 const GROUPS_SINCE: i16 = 8;
@@ -49,9 +48,7 @@ impl Shard {
                 only_stable: request.require_stable,
                 topics: group.topics.map(|topics| {
                     let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.name, topic.partition_indexes))
-                        .collect()
+                    topics.map(|it| (it.name, it.partition_indexes)).collect()
                 }),
                 ..GroupFetch::default()
             };
@@ -59,13 +56,10 @@ impl Shard {
         } else {
             vec![GroupFetch {
                 group: request.group_id.0,
-                member: None,
                 only_stable: request.require_stable,
                 topics: request.topics.map(|topics| {
                     let topics = topics.into_iter();
-                    topics
-                        .map(|topic| (topic.name, topic.partition_indexes))
-                        .collect()
+                    topics.map(|it| (it.name, it.partition_indexes)).collect()
                 }),
                 ..GroupFetch::default()
             }]
@@ -121,43 +115,27 @@ pub(super) fn fetch_reply(
     ids_from: Option<&Metadata>,
     groups: Vec<GroupFetch>,
     responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let results = responses.map(|outcome| match outcome {
         GroupResponse::Fetched(result) => result,
         _ => Err(GroupError::NotAvailable),
     });
     let mut response = OffsetFetchResponse::default();
     for (fetch, result) in groups.into_iter().zip(results) {
+        let mut group = fetched_group(&fetch, result);
         if to.version >= GROUPS_SINCE {
-            let mut group = fetched_group(&fetch, result);
             if let Some(image) = ids_from {
                 replace_names_with_ids(&mut group, fetch, image);
             }
             response.groups.push(group);
             continue;
         }
-        let error = result.as_ref().err().copied();
-        let (requested, only_stable) = (fetch.topics.clone(), fetch.only_stable);
         if to.version >= GROUP_ERROR_SINCE {
-            response.error_code = error.map_or(ErrorCode::None.code(), code);
-        } else if let Some(error) = error {
-            response.topics = refused_topics(fetch, code(error));
+            response.error_code = group.error_code;
+        } else if group.error_code != ErrorCode::None.code() {
+            group.topics = refused_topics(fetch.topics.unwrap_or_default(), group.error_code);
         }
-        for (name, found) in by_topic(requested.as_deref(), result.ok()) {
-            let partitions = found.into_iter().map(|found| {
-                let (found, code) = stable(found, only_stable);
-                OffsetFetchResponsePartition::default()
-                    .with_partition_index(found.place.1)
-                    .with_error_code(code)
-                    .with_committed_offset(found.offset)
-                    .with_committed_leader_epoch(found.leader_epoch)
-                    .with_metadata(Some(metadata(&found)))
-            });
-            let topic = OffsetFetchResponseTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.collect());
-            response.topics.push(topic);
-        }
+        response.topics = group.topics.into_iter().map(older_topic).collect();
     }
     reply::encode(to, &response)
 }
@@ -167,22 +145,23 @@ fn fetched_group(
     result: Result<Vec<Fetched>, GroupError>,
 ) -> OffsetFetchResponseGroup {
     let error = code_of(&result);
-    let topics = by_topic(fetch.topics.as_deref(), result.ok())
-        .into_iter()
-        .map(|(name, found)| {
-            let partitions = found.into_iter().map(|found| {
-                let (found, code) = stable(found, fetch.only_stable);
-                OffsetFetchResponsePartitions::default()
-                    .with_partition_index(found.place.1)
-                    .with_error_code(code)
-                    .with_committed_offset(found.offset)
-                    .with_committed_leader_epoch(found.leader_epoch)
-                    .with_metadata(Some(metadata(&found)))
-            });
-            OffsetFetchResponseTopics::default()
-                .with_name(name)
-                .with_partitions(partitions.collect())
+    let topics = by_topic(fetch.topics.as_deref(), result.ok()).into_iter();
+    let topics = topics.map(|(name, found)| {
+        let partitions = found.into_iter().map(|found| {
+            // A transactional commit is pending (KIP-447).
+            if found.is_held && fetch.only_stable {
+                return refused_partition(found.place.1, ErrorCode::UnstableOffsetCommit.code());
+            }
+            OffsetFetchResponsePartitions::default()
+                .with_partition_index(found.place.1)
+                .with_committed_offset(found.offset)
+                .with_committed_leader_epoch(found.leader_epoch)
+                .with_metadata(Some(text(found.metadata.as_deref().unwrap_or_default())))
         });
+        OffsetFetchResponseTopics::default()
+            .with_name(name)
+            .with_partitions(partitions.collect())
+    });
     OffsetFetchResponseGroup::default()
         .with_group_id(fetch.group.clone().into())
         .with_topics(topics.collect())
@@ -209,51 +188,42 @@ fn replace_names_with_ids(
         let id = requested.get(&topic.name).cloned().or_else(current);
         id.map(|id| topic.name = id).is_some()
     });
-    for (id, partitions) in fetch.unknown_ids {
-        let partitions = partitions.into_iter().map(|index| {
-            OffsetFetchResponsePartitions::default()
-                .with_partition_index(index)
-                .with_committed_offset(-1)
-                .with_committed_leader_epoch(-1)
-                .with_metadata(Some(StrBytes::default()))
-                .with_error_code(ErrorCode::UnknownTopicId.code())
-        });
-        let topic = OffsetFetchResponseTopics::default().with_name(id);
-        (group.topics).push(topic.with_partitions(partitions.collect()));
-    }
+    let code = ErrorCode::UnknownTopicId.code();
+    group.topics.extend(refused_topics(fetch.unknown_ids, code));
 }
 
-/// Returns the offset and its error code: UNSTABLE_OFFSET_COMMIT if the client requires stable
-/// offsets and a transactional commit is pending.
-fn stable(found: Fetched, only_stable: bool) -> (Fetched, i16) {
-    if !(found.is_held && only_stable) {
-        return (found, ErrorCode::None.code());
-    }
-    let unknown = Fetched {
-        offset: -1,
-        leader_epoch: -1,
-        metadata: None,
-        ..found
-    };
-    (unknown, ErrorCode::UnstableOffsetCommit.code())
+fn refused_partition(index: i32, code: i16) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions::default()
+        .with_partition_index(index)
+        .with_committed_offset(-1)
+        .with_committed_leader_epoch(-1)
+        .with_metadata(Some(StrBytes::default()))
+        .with_error_code(code)
 }
 
-fn refused_topics(fetch: GroupFetch, code: i16) -> Vec<OffsetFetchResponseTopic> {
-    let topics = fetch.topics.unwrap_or_default().into_iter();
-    let topic = |(name, partitions): (TopicName, Vec<i32>)| {
-        let partitions = partitions.into_iter().map(|index| {
-            OffsetFetchResponsePartition::default()
-                .with_partition_index(index)
-                .with_committed_offset(-1)
-                .with_committed_leader_epoch(-1)
-                .with_metadata(Some(StrBytes::default()))
-                .with_error_code(code)
-        });
-        OffsetFetchResponseTopic::default()
+fn refused_topics(topics: Vec<(TopicName, Vec<i32>)>, code: i16) -> Vec<OffsetFetchResponseTopics> {
+    let topics = topics.into_iter().map(|(name, indexes)| {
+        let partitions = indexes.into_iter().map(|it| refused_partition(it, code));
+        OffsetFetchResponseTopics::default()
             .with_name(name)
             .with_partitions(partitions.collect())
-    };
-    topics.map(topic).collect()
+    });
+    topics.collect()
+}
+
+/// Converts a topic to the type of the versions before `GROUPS_SINCE`.
+fn older_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+    let partitions = topic.partitions.into_iter().map(|it| {
+        OffsetFetchResponsePartition::default()
+            .with_partition_index(it.partition_index)
+            .with_error_code(it.error_code)
+            .with_committed_offset(it.committed_offset)
+            .with_committed_leader_epoch(it.committed_leader_epoch)
+            .with_metadata(it.metadata)
+    });
+    OffsetFetchResponseTopic::default()
+        .with_name(topic.name)
+        .with_partitions(partitions.collect())
 }
 
 /// Groups adjacent partitions by topic, in order. A topic that was requested without partitions is
@@ -281,8 +251,4 @@ fn by_topic(
         put(TopicName(text(&found.place.0)), vec![found]);
     }
     topics
-}
-
-fn metadata(found: &Fetched) -> StrBytes {
-    found.metadata.as_ref().map_or_else(StrBytes::default, text)
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use crate::api::fields::{Encoded, owned};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
@@ -21,9 +20,9 @@ use thalweg_wire::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, later, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, later, reply};
 
-use super::{ReplyKind, code, code_of, owned, owned_or_null};
+use super::{ReplyKind, code, code_of};
 
 /// Before this version a generation of an unknown group is ILLEGAL_GENERATION (KIP-848).
 const NO_GROUP_SINCE: i16 = 9;
@@ -64,7 +63,7 @@ impl Shard {
             member: MemberRef {
                 group: owned(&request.group_id.0),
                 member: owned(&request.member_id),
-                instance: owned_or_null(request.group_instance_id.as_ref()),
+                instance: request.group_instance_id.as_ref().map(owned),
                 generation: request.generation_id_or_member_epoch,
             },
             knows_epochs: context.to.version >= EPOCHS_SINCE,
@@ -96,7 +95,7 @@ impl Shard {
         let member = MemberRef {
             group: owned(&request.group_id.0),
             member: owned(&request.member_id),
-            instance: owned_or_null(request.group_instance_id.as_ref()),
+            instance: request.group_instance_id.as_ref().map(owned),
             generation: request.generation_id,
         };
         let routed = GroupRequest::Commit(CommitRequest {
@@ -157,7 +156,7 @@ fn check_commits<P: Iterator<Item = PartitionCommit>>(
                     place: key,
                     offset: entry.offset,
                     leader_epoch: entry.leader_epoch,
-                    metadata: owned_or_null(entry.metadata.as_ref()),
+                    metadata: entry.metadata.as_ref().map(owned),
                 });
             }
         }
@@ -241,9 +240,9 @@ fn with_codes(
 pub(super) fn commit_reply(
     to: ReplyTo,
     checked: CheckedTopics,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let mut results = match responses.next() {
+    response: Option<GroupResponse>,
+) -> Encoded {
+    let mut results = match response {
         Some(GroupResponse::Committed(results)) => results,
         _ => Vec::new(),
     };
@@ -273,9 +272,9 @@ pub(super) fn commit_reply(
 pub(super) fn txn_commit_reply(
     context: RequestContext,
     checked: CheckedTopics,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let mut results = match responses.next() {
+    response: Option<GroupResponse>,
+) -> Encoded {
+    let mut results = match response {
         Some(GroupResponse::Committed(results)) => results,
         _ => Vec::new(),
     };
@@ -312,9 +311,9 @@ pub(super) fn txn_commit_reply(
 pub(super) fn delete_reply(
     to: ReplyTo,
     checked: CheckedTopics,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let results = match responses.next() {
+    response: Option<GroupResponse>,
+) -> Encoded {
+    let results = match response {
         Some(GroupResponse::OffsetsDeleted(Ok(results))) => results,
         Some(GroupResponse::OffsetsDeleted(Err(error))) => {
             let response = OffsetDeleteResponse::default().with_error_code(code(error));

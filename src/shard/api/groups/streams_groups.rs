@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::api::calls::Call;
-use crate::api::fields::GROUP_OPERATIONS;
+use crate::api::calls::Proposer;
+use crate::api::fields::{Encoded, owned, text};
 use crate::api::topics::create_topics::{create_topic_command, partitions_of};
 use crate::api::topics::memory::TopicMemory;
 use crate::machine::Shard;
 use crate::message::RequestContext;
-use thalweg_base::Quoted;
 use thalweg_base::limits::SUBTOPOLOGIES_MAX;
 use thalweg_cluster::{INTERNAL_TOPICS, check_topic_name};
 use thalweg_groups::streams::request::{
@@ -27,9 +24,9 @@ use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTop
 use thalweg_wire::streams::{
     self as wire, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
 };
-use thalweg_wire::{ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ReplyTo, StrBytes, reply};
 
-use super::{Described, ReplyKind, code, owned, owned_or_null, text};
+use super::{Described, ReplyKind, code, describe_error};
 
 impl Shard {
     pub(in crate::api) fn streams_heartbeat(
@@ -43,7 +40,7 @@ impl Shard {
             Ok(topology) => topology.map(Arc::new),
             Err(error) => {
                 let refused = GroupResponse::StreamsBeaten(Err(error));
-                let frame = heartbeat_reply(context.to, std::iter::once(refused));
+                let frame = heartbeat_reply(context.to, Some(refused));
                 return self.send_frame(context, frame);
             }
         };
@@ -68,16 +65,16 @@ impl Shard {
             member: owned(&request.member_id),
             epoch: request.member_epoch,
             endpoints_epoch: request.endpoint_information_epoch,
-            instance: owned_or_null(request.instance_id.as_ref()),
-            rack: owned_or_null(request.rack_id.as_ref()),
-            client_id: client_id.as_ref().map_or_else(|| "".into(), owned),
+            instance: request.instance_id.as_ref().map(owned),
+            rack: request.rack_id.as_ref().map(owned),
+            client_id: owned(&client_id.unwrap_or_default()),
             client_host: self.clients.client_host(context.connection),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             topology,
             owns_in_part: kinds.contains(&true) && kinds.contains(&false),
             owns_warmups: warmups.is_some_and(|it| !it.is_empty()),
             owned: owned_tasks,
-            process: owned_or_null(request.process_id.as_ref()),
+            process: request.process_id.as_ref().map(owned),
             endpoint: request
                 .user_endpoint
                 .as_ref()
@@ -127,7 +124,7 @@ impl Shard {
             }
         }
         if !commands.is_empty() {
-            self.propose_placed(commands, Call::Detached);
+            self.propose_placed(commands, Proposer::Detached);
         }
         let mut statuses = result.status.iter_mut();
         let missing = statuses.find(|(status, _)| *status == Status::MissingInternalTopics);
@@ -266,11 +263,8 @@ fn endpoint(endpoint: &Endpoint) -> wire::Endpoint {
     }
 }
 
-pub(super) fn heartbeat_reply(
-    to: ReplyTo,
-    mut responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
-    let result = match responses.next() {
+pub(super) fn heartbeat_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
+    let result = match response {
         Some(GroupResponse::StreamsBeaten(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
@@ -335,7 +329,7 @@ pub(super) fn describe_reply(
     to: ReplyTo,
     described: Described,
     responses: impl Iterator<Item = GroupResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let Described { groups, operations } = described;
     let groups = groups.iter().zip(responses).map(|(id, response)| {
         let result = match response {
@@ -349,16 +343,12 @@ pub(super) fn describe_reply(
         };
         match result {
             Ok(group) => wire::DescribedGroup {
-                authorized_operations: if operations {
-                    GROUP_OPERATIONS
-                } else {
-                    i32::MIN
-                },
+                authorized_operations: operations,
                 ..described_group(entry, group)
             },
             Err(error) => wire::DescribedGroup {
                 error_code: code(error),
-                error_message: Some(error_message(id, error)),
+                error_message: Some(describe_error(id, "streams", error)),
                 ..entry
             },
         }
@@ -369,14 +359,6 @@ pub(super) fn describe_reply(
         ..Default::default()
     };
     reply::encode(to, &response)
-}
-
-fn error_message(id: &str, error: GroupError) -> StrBytes {
-    match error {
-        GroupError::GroupNotFound => format!("Group {} not found.", Quoted(id)).into(),
-        GroupError::OtherKind => format!("Group {} is not a streams group.", Quoted(id)).into(),
-        other => StrBytes::from_static_str(other.message()),
-    }
 }
 
 fn described_group(entry: wire::DescribedGroup, group: DescribedStreams) -> wire::DescribedGroup {
@@ -393,8 +375,8 @@ fn described_group(entry: wire::DescribedGroup, group: DescribedStreams) -> wire
     let subtopologies = group.topology.subtopologies.iter();
     let subtopologies = subtopologies.map(|(id, sub)| wire::DescribedSubtopology {
         subtopology_id: text(id),
-        source_topics: sub.sources.iter().map(text).collect(),
-        repartition_sink_topics: sub.sinks.iter().map(text).collect(),
+        source_topics: sub.sources.iter().map(|it| text(it)).collect(),
+        repartition_sink_topics: sub.sinks.iter().map(|it| text(it)).collect(),
         state_changelog_topics: internal(&sub.changelogs),
         repartition_source_topics: internal(&sub.repartitions),
         ..Default::default()
@@ -446,8 +428,8 @@ fn member(member: &DescribedMember) -> wire::DescribedMember {
     wire::DescribedMember {
         member_id: text(&member.member),
         member_epoch: member.epoch,
-        instance_id: profile.instance.as_ref().map(text),
-        rack_id: profile.rack.as_ref().map(text),
+        instance_id: profile.instance.as_deref().map(text),
+        rack_id: profile.rack.as_deref().map(text),
         client_id: text(&profile.client_id),
         client_host: text(&profile.client_host),
         topology_epoch: profile.topology_epoch,

@@ -65,8 +65,8 @@ fn last_contact_ms(view: &BrokerView<'_>, node: NodeId) -> i64 {
         return now.wall.0;
     }
     let image = view.metadata.image();
-    if image.is_some_and(|image| !image.is_live(node)) {
-        let since = image.and_then(|image| image.fenced_since(node));
+    if image.is_some_and(|it| !it.is_live(node)) {
+        let since = image.and_then(|it| it.fenced_since(node));
         return since.map_or(UNKNOWN, |at| at.0);
     }
     let contact = view.cluster.and_then(|it| it.peers.contact(node));

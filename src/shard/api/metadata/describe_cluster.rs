@@ -86,7 +86,7 @@ fn add_shard_counts(view: &BrokerView<'_>, brokers: &mut [DescribeClusterBroker]
     let nodes = view
         .cluster_metadata()
         .into_iter()
-        .flat_map(|metadata| metadata.nodes());
+        .flat_map(|it| it.nodes());
     let counts = nodes.map(|(node, shards)| (node.broker_id(), shards.len() as i16));
     let counts: BTreeMap<i32, i16> = counts.collect();
     for broker in brokers {

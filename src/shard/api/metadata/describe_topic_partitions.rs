@@ -82,7 +82,7 @@ fn names_from(visible: Visibility<'_>, request: &DescribeTopicPartitionsRequest)
         let topics = (visible.metadata)
             .image()
             .into_iter()
-            .flat_map(|image| image.topics_from(from));
+            .flat_map(|it| it.topics_from(from));
         let topics = topics.filter(|topic| visible.describes_topic(&topic.name));
         let topics = topics.take(DESCRIBED_PARTITIONS_MAX + 1);
         return topics.map(|topic| topic.name.to_string()).collect();
@@ -158,7 +158,7 @@ fn without_leader(
     location: PartitionLocation,
 ) -> DescribeTopicPartitionsResponsePartition {
     let metadata = view.cluster_metadata();
-    if let Some(node) = metadata.and_then(|metadata| metadata.unclean_candidate(location).ok()) {
+    if let Some(node) = metadata.and_then(|it| it.unclean_candidate(location).ok()) {
         let id = node.broker_id().to_be_bytes().to_vec();
         let tags = &mut response.unknown_tagged_fields;
         tags.insert(UNCLEAN_CANDIDATE, id.into());

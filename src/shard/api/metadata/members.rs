@@ -3,8 +3,8 @@
 //! Each commits the operator's decision, which the controller then carries out. The response waits
 //! for that. Directory ids and listeners are ignored, because a node registers its own.
 
-use crate::api::calls::Call;
-use crate::api::error::ApiError;
+use crate::api::calls::Proposer;
+use crate::api::error::{ApiError, invalid_request};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -50,12 +50,8 @@ impl Shard {
         context: RequestContext,
         it: &RemoveRaftVoterRequest,
     ) {
-        self.change_member(
-            context,
-            Goal::RemoveVoter,
-            it.voter_id,
-            it.cluster_id.as_ref(),
-        );
+        let cluster_id = it.cluster_id.as_ref();
+        self.change_member(context, Goal::RemoveVoter, it.voter_id, cluster_id);
     }
 
     fn change_member(
@@ -67,7 +63,7 @@ impl Shard {
     ) {
         let node = match check(&self.view(), goal, id, cluster_id) {
             Ok(node) => node,
-            Err(error) => return self.respond_to_member_call(context, goal, Err(error)),
+            Err(error) => return self.respond_to_member_call(context, goal, error),
         };
         let call = MemberCall {
             context,
@@ -87,11 +83,11 @@ impl Shard {
             Goal::RemoveVoter => RosterCommand::RemoveVoter,
         };
         let commands = vec![Command::Roster(call.node, command)];
-        self.propose(commands, Call::Member(Box::new(call)));
+        self.propose(commands, Proposer::Member(Box::new(call)));
     }
 
     pub(super) fn refuse_member_call(&mut self, call: &MemberCall, error: ApiError) {
-        self.respond_to_member_call(call.context, call.goal, Err(error));
+        self.respond_to_member_call(call.context, call.goal, error);
     }
 
     pub(crate) fn on_member_decided(&mut self, call: MemberCall, outcomes: &[Outcome]) {
@@ -114,13 +110,7 @@ impl Shard {
         }
     }
 
-    fn respond_to_member_call(
-        &mut self,
-        context: RequestContext,
-        goal: Goal,
-        result: Result<(), ApiError>,
-    ) {
-        let error = result.err().unwrap_or(ApiError::code_only(ErrorCode::None));
+    fn respond_to_member_call(&mut self, context: RequestContext, goal: Goal, error: ApiError) {
         let (code, message) = (error.code.code(), error.message);
         match goal {
             Goal::Unregister => {
@@ -140,7 +130,7 @@ impl Shard {
 }
 
 impl MemberCall {
-    fn result(&self, view: &BrokerView<'_>, now: Ticks) -> Option<Result<(), ApiError>> {
+    fn result(&self, view: &BrokerView<'_>, now: Ticks) -> Option<ApiError> {
         let (image, quorum, node) = (view.metadata.image()?, &view.metadata.quorum, self.node);
         let is_done = match self.goal {
             // A node may learn of its own removal only from a query.
@@ -151,17 +141,17 @@ impl MemberCall {
             Goal::RemoveVoter => !quorum.voters.contains(&node),
         };
         if is_done {
-            return Some(Ok(()));
+            return Some(ApiError::NONE);
         }
         if self.goal == Goal::Unregister && !image.roster().removing.contains(&node) {
             let why = format!("node {} got a replica during its removal", node.0);
             let refusal = image.check_removal(node).err();
             let error = refusal.as_ref().map(ApiError::from);
-            return Some(Err(error.unwrap_or(invalid(why))));
+            return Some(error.unwrap_or(invalid_request(why)));
         }
         let why = "the change is recorded, and is completed once enough voters are up";
         let is_late = now.since(self.context.since) >= self.context.timeout();
-        is_late.then(|| Err(ApiError::new(ErrorCode::RequestTimedOut, why)))
+        is_late.then(|| ApiError::new(ErrorCode::RequestTimedOut, why))
     }
 }
 
@@ -177,9 +167,7 @@ fn check(
         return Err(ApiError::new(ErrorCode::InconsistentClusterId, why));
     }
     let is_member = |node: &NodeId| {
-        let contact = view
-            .cluster
-            .and_then(|cluster| cluster.peers.contact(*node));
+        let contact = view.cluster.and_then(|it| it.peers.contact(*node));
         *node == view.config.node || contact.is_some()
     };
     let Some(node) = NodeId::named_by(id).filter(is_member) else {
@@ -198,15 +186,11 @@ fn check(
             let why = format!("node {number} is a voter already");
             Err(ApiError::new(ErrorCode::DuplicateVoter, why))
         }
-        (_, None) => Err(invalid(format!("node {number} is the only node"))),
+        (_, None) => Err(invalid_request(format!("node {number} is the only node"))),
         (Goal::RemoveVoter, _) if !votes => {
             let why = format!("node {number} is not a voter");
             Err(ApiError::new(ErrorCode::VoterNotFound, why))
         }
         _ => Ok(node),
     }
-}
-
-fn invalid(why: String) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, why)
 }

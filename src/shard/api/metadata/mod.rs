@@ -19,8 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::api::authorize::Visibility;
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
+use crate::api::fields::text;
 use crate::api::topics::memory::TopicMemory;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -136,7 +137,7 @@ impl Shard {
             created,
             options,
         };
-        self.propose_placed(commands, Call::Metadata(Box::new(call)));
+        self.propose_placed(commands, Proposer::Metadata(Box::new(call)));
     }
 
     fn response_options(
@@ -269,7 +270,7 @@ fn topic_response(
     visible: Visibility<'_>,
 ) -> MetadataResponseTopic {
     let partitions = topic.partitions();
-    let partitions = partitions.map(|location| partition_response(view, location, options));
+    let partitions = partitions.map(|it| partition_response(view, it, options));
     topic_head(topic, options, visible).with_partitions(partitions.collect())
 }
 
@@ -308,9 +309,7 @@ pub(super) fn topic_head(
         response.topic_authorized_operations = visible.operations(ResourceType::Topic, &topic.name);
     }
     response
-        .with_name(Some(TopicName(StrBytes::from_string(
-            topic.name.to_string(),
-        ))))
+        .with_name(Some(TopicName(text(&topic.name))))
         .with_topic_id(topic.id)
         .with_is_internal(topic.is_internal())
 }
@@ -327,11 +326,11 @@ fn is_creatable<'a>(
 
 /// Removes duplicate topics. A topic id takes precedence over the name given with it.
 fn deduplicate(topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
-    let mut replicas = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut topics = topics;
     topics.retain(|topic| {
         let name = topic.name.as_ref().filter(|_| topic.topic_id.is_nil());
-        replicas.insert((name.map(|name| name.0.clone()), topic.topic_id))
+        seen.insert((name.map(|name| name.0.clone()), topic.topic_id))
     });
     topics
 }

@@ -5,7 +5,7 @@
 //! for good must remain removable.
 
 use super::members::MemberCall;
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, invalid_request};
 use crate::machine::Shard;
 use crate::timers::TokenOwner;
 use thalweg_base::{NodeId, ShardId, is_planted};
@@ -43,7 +43,7 @@ impl Shard {
     /// Asks a shard of the node, or proposes the removal if none is left.
     fn check_shard(&mut self, call: MemberCall, shard: ShardId, has_replicas: bool) {
         let (node, image) = (call.node, self.metadata.image());
-        if !image.is_some_and(|image| is_checked(image, node, shard)) {
+        if !image.is_some_and(|it| is_checked(it, node, shard)) {
             return self.propose_member_call(call);
         }
         let check = RemovalCheck {
@@ -68,7 +68,7 @@ impl Shard {
                 return self.check_shard(check.call, ShardId(check.shard.0 + 1), false);
             }
             let image = self.metadata.image();
-            if let Some(refusal) = image.and_then(|image| image.check_removal(node).err()) {
+            if let Some(refusal) = image.and_then(|it| it.check_removal(node).err()) {
                 return self.refuse_member_call(&check.call, ApiError::from(&refusal));
             }
             if copies > 0 {
@@ -77,7 +77,7 @@ impl Shard {
                      or delete them with 'thalweg cluster set-aside'",
                     node.0
                 );
-                let error = ApiError::new(ErrorCode::InvalidRequest, why);
+                let error = invalid_request(why);
                 return self.refuse_member_call(&check.call, error);
             }
             check.has_replicas = true;

@@ -5,7 +5,6 @@
 //! milliseconds (`benches/stalls`). The slices are encoded from a snapshot of the topics, which are
 //! immutable and shared. Requests for all topics that arrive meanwhile share the reply.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec;
 
@@ -26,16 +25,6 @@ use thalweg_wire::metadata_reply::MetadataReply;
 use super::cache::{ReplyKey, StateVersion, with_correlation_id};
 use super::{ResponseOptions, metadata_response, partition_response, topic_head};
 
-/// The large Metadata responses being encoded, served round robin.
-#[derive(Debug, Default)]
-pub struct FullReplies(VecDeque<FullReply>);
-
-impl FullReplies {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
 /// One topic of a Metadata response.
 #[derive(Debug)]
 pub enum Entry {
@@ -54,8 +43,9 @@ impl Entry {
     }
 }
 
+/// A large Metadata response that is being encoded.
 #[derive(Debug)]
-struct FullReply {
+pub struct FullReply {
     state_version: StateVersion,
     /// The cache key, if this is an all-topics response that other requests can share.
     key: Option<ReplyKey>,
@@ -97,14 +87,14 @@ impl Shard {
         {
             return self.send_reply(context, Ok(cached));
         }
-        let mut in_progress = self.requests.long.full_replies.0.iter_mut();
+        let mut in_progress = self.requests.long.full_replies.iter_mut();
         if let Some(same) = in_progress.find(|pending| {
             pending.state_version == state_version && pending.key.as_ref() == Some(&key)
         }) {
             return same.contexts.push(context);
         }
-        let image = self.metadata.image().into_iter().flat_map(Metadata::topics);
-        let topics = image.cloned().map(Entry::Topic).collect();
+        let all = self.metadata.image().into_iter().flat_map(Metadata::topics);
+        let topics = all.cloned().map(Entry::Topic).collect();
         self.respond_in_slices(context, topics, options, Some(key));
     }
 
@@ -135,7 +125,7 @@ impl Shard {
         if self.requests.long.full_replies.is_empty() {
             self.continue_reply(begun, &mut left)
         } else {
-            self.requests.long.full_replies.0.push_back(begun)
+            self.requests.long.full_replies.push_back(begun)
         }
     }
 
@@ -143,7 +133,7 @@ impl Shard {
     pub(crate) fn continue_full_replies(&mut self) {
         let mut left = METADATA_ENTRIES_PER_TURN_MAX;
         while left > 0
-            && let Some(mut first) = self.requests.long.full_replies.0.pop_front()
+            && let Some(mut first) = self.requests.long.full_replies.pop_front()
         {
             let waiting = &mut first.contexts;
             waiting.retain(|context| !self.clients.is_gone(context.connection));
@@ -155,7 +145,7 @@ impl Shard {
 
     fn continue_reply(&mut self, mut pending: FullReply, left: &mut usize) {
         match pending.add_slice(&self.view(), left) {
-            Ok(Progress::Partial) => self.requests.long.full_replies.0.push_back(pending),
+            Ok(Progress::Partial) => self.requests.long.full_replies.push_back(pending),
             Ok(Progress::Complete) => {
                 let pieces = pending.reply.finish();
                 // If the metadata changed meanwhile, the reply may have parts of both states: it is

@@ -119,7 +119,7 @@ impl Shard {
         };
         call.missing -= 1;
         if call.has_unread() {
-            return self.requests.long.produces.0.push_back(token);
+            return self.requests.long.produces.push_back(token);
         }
         call.time_forwarded(&mut self.clients, self.turn.now.ticks);
         let (id, is_complete) = (call.context.connection, call.is_complete());

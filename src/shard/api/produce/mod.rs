@@ -7,8 +7,6 @@
 pub mod call;
 pub mod conversions;
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 
 use crate::api::authorize::RefusedTopics;
@@ -52,16 +50,6 @@ const ABORTABLE_SINCE: i16 = 11;
 
 /// The fixed cost of a partition against the per-turn byte budget.
 const PART_BYTES: usize = 256;
-
-/// Requests that are being forwarded in slices, served round robin.
-#[derive(Debug, Default)]
-pub struct LongProduces(VecDeque<Token>);
-
-impl LongProduces {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
 
 /// The batches of a Produce request that are forwarded in one turn.
 struct Slice {
@@ -116,7 +104,7 @@ impl Shard {
 
     /// Forwards the next slice of the next request.
     pub(crate) fn continue_long_produces(&mut self) {
-        let Some(token) = self.requests.long.produces.0.pop_front() else {
+        let Some(token) = self.requests.long.produces.pop_front() else {
             return;
         };
         if let Some(Call::Produce(call)) = self.requests.calls.close(token) {
@@ -149,7 +137,7 @@ impl Shard {
         self.requests.calls.open(token, Call::Produce(call));
         send_to_owners(&mut self.turn, token, id, slice.by_owner, wait);
         if !whole {
-            self.requests.long.produces.0.push_back(token);
+            self.requests.long.produces.push_back(token);
             self.clients.hold_decoding(id);
         } else if !first {
             self.clients.resume_decoding(id);
@@ -230,7 +218,7 @@ impl Shard {
             }
         });
         let frame = produce_reply::encode(call.context.to, topics);
-        self.send_reply(call.context, frame.map(|frame| vec![frame]));
+        self.send_frame(call.context, frame);
     }
 }
 

@@ -39,20 +39,13 @@ impl Shard {
                     offset => Some(Offset(offset)),
                 };
                 let index = partition.partition_index;
-                if let Some(address) = partition.unknown_tagged_fields.get(&SET_ASIDE) {
-                    call.part(
-                        index,
-                        self.metadata.copy_deletion(&topic.name, index, address),
-                    );
-                    continue;
-                }
+                let (metadata, name) = (&self.metadata, &topic.name);
                 let query = PartitionQuery::DeleteRecords { before };
-                let found = self
-                    .metadata
-                    .partition_query(&topic.name, index, Ok(query))
-                    .and_then(|found| {
-                        check_deletion_policy(&self.metadata, &topic.name).map(|()| found)
-                    });
+                let found = match partition.unknown_tagged_fields.get(&SET_ASIDE) {
+                    Some(address) => metadata.copy_deletion(name, index, address),
+                    None => (metadata.partition_query(name, index, Ok(query)))
+                        .and_then(|found| check_deletion_policy(metadata, name).map(|()| found)),
+                };
                 call.part(index, found);
             }
         }
@@ -74,8 +67,9 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
     let to = call.context.to;
     let topics = call.by_topic(|index, outcome| {
         let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
-        match log_start(outcome) {
-            Ok(start) => result.with_low_watermark(start.0),
+        match outcome {
+            Ok(QueryResult::LogStart(start)) => result.with_low_watermark(start.0),
+            Ok(other) => unreachable!("expected a log start offset: {other:?}"),
             Err(error) => result
                 .with_low_watermark(-1)
                 .with_error_code(error.code.code()),
@@ -88,11 +82,4 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
     });
     let response = DeleteRecordsResponse::default().with_topics(topics.collect());
     reply::encode(to, &response).map(|frame| vec![frame])
-}
-
-fn log_start(outcome: Result<QueryResult, ApiError>) -> Result<Offset, ApiError> {
-    match outcome? {
-        QueryResult::LogStart(start) => Ok(start),
-        other => unreachable!("expected a log start offset: {other:?}"),
-    }
 }

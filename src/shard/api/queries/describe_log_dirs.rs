@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::fields::text;
 use crate::machine::Shard;
-use crate::message::{PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext};
+use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use crate::view::BrokerView;
 use thalweg_base::limits::QUERIED_PARTITIONS_MAX;
 use thalweg_base::{ByteCount, ShardId};
@@ -17,7 +18,7 @@ use thalweg_wire::messages::describe_log_dirs_response::{
 use thalweg_wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use thalweg_wire::{ErrorCode, StrBytes};
 
-use super::{QueryCall, QueryKind};
+use super::{QueryCall, QueryKind, query_of};
 
 /// The first version whose response has the file system's total and usable bytes.
 const SIZES_SINCE: i16 = 4;
@@ -49,15 +50,7 @@ impl Shard {
             for index in partitions {
                 let query = PartitionQuery::Facts;
                 let part = match local_replica(&self.view(), &name, index) {
-                    Some(found) => {
-                        let (part_index, stream) = (PartIndex(0), found.stream);
-                        let part = QueryPart {
-                            place: part_index,
-                            stream,
-                            query,
-                        };
-                        Ok((found.shard, part))
-                    }
+                    Some(found) => Ok((found.shard, query_of(found.stream, query))),
                     None => self.metadata.partition_query(&name, index, Ok(query)),
                 };
                 call.part(index, part);
@@ -186,7 +179,7 @@ impl LogDir {
 }
 
 fn all_partitions(topic: &Topic) -> (TopicName, Vec<i32>) {
-    let name = TopicName(StrBytes::from_string(topic.name.to_string()));
+    let name = TopicName(text(&topic.name));
     (name, (0..topic.partition_count() as i32).collect())
 }
 

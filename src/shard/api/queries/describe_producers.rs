@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, invalid_request};
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use thalweg_cluster::{Refusal, check_topic_name};
@@ -13,7 +13,7 @@ use thalweg_wire::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use thalweg_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use thalweg_wire::{ErrorCode, WireError, reply};
+use thalweg_wire::{WireError, reply};
 
 use super::{QueryCall, QueryKind};
 
@@ -37,10 +37,7 @@ impl Shard {
                 // Invalid topic names are not compared: they may be 32 KB long.
                 let again = checked.is_ok() && !seen.insert((topic.name.clone(), index));
                 let found = if again {
-                    Err(ApiError::new(
-                        ErrorCode::InvalidRequest,
-                        DUPLICATE_PARTITION,
-                    ))
+                    Err(invalid_request(DUPLICATE_PARTITION))
                 } else {
                     checked.clone()
                 };

@@ -25,6 +25,7 @@ use crate::metadata::MetadataCopy;
 use crate::timers::Token;
 use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_base::{ShardId, Ticks};
+use thalweg_journal::StreamId;
 use thalweg_wire::messages::TopicName;
 
 /// The number of partitions that cost as much CPU time as one small request.
@@ -154,14 +155,10 @@ impl QueryCall {
 
     /// Adds a partition of the last topic: its owner and the query, or the error to reply.
     pub fn part(&mut self, index: i32, found: Result<(ShardId, QueryPart), ApiError>) {
-        let part_index = PartIndex(self.parts.len() as u32);
         let owner = found.as_ref().ok().map(|(shard, _)| *shard);
         let outcome = match found {
-            Ok((shard, part)) => {
-                let part = QueryPart {
-                    place: part_index,
-                    ..part
-                };
+            Ok((shard, mut part)) => {
+                part.place = PartIndex(self.parts.len() as u32);
                 self.by_owner.entry(shard).or_default().push(part);
                 None
             }
@@ -267,11 +264,15 @@ impl MetadataCopy {
     ) -> Result<(ShardId, QueryPart), ApiError> {
         let topic = self.find_topic(name, thalweg_cluster::Uuid::nil())?;
         let location = self.served_partition(topic, index, any_replica)?;
-        let part = QueryPart {
-            place: PartIndex(0),
-            stream: location.stream,
-            query: query?,
-        };
-        Ok((location.shard, part))
+        Ok((location.shard, query_of(location.stream, query?)))
+    }
+}
+
+/// Creates a query whose index `QueryCall::part` sets.
+fn query_of(stream: StreamId, query: PartitionQuery) -> QueryPart {
+    QueryPart {
+        place: PartIndex(0),
+        stream,
+        query,
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::api::error::ApiError;
 use crate::config::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
 use crate::machine::Shard;
-use crate::message::{PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext};
+use crate::message::{PartitionQuery, QueryPart, QueryResult, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::view::BrokerView;
 use thalweg_base::ShardId;
@@ -18,18 +18,14 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::{DescribeLogDirsResponse, TopicName};
 
-use super::{QueryCall, QueryKind};
+use super::{QueryCall, QueryKind, query_of};
 
 impl Shard {
     /// Queries one shard for the next page of its copies.
     pub(super) fn list_set_aside(&mut self, context: RequestContext, cursor: &Bytes) {
         let cursor = serde_json::from_slice(cursor).map_err(|_| invalid());
         let found = cursor.and_then(|ListingCursor { shard, after }| {
-            let part = QueryPart {
-                place: PartIndex(0),
-                stream: StreamId(after),
-                query: PartitionQuery::ListSetAside,
-            };
+            let part = query_of(StreamId(after), PartitionQuery::ListSetAside);
             Ok((self.metadata.local_shard(ShardId(shard))?, part))
         });
         let mut call = QueryCall::new(context, QueryKind::SetAside);
@@ -67,11 +63,7 @@ impl MetadataCopy {
         address: &Bytes,
     ) -> Result<(ShardId, QueryPart), ApiError> {
         let copy = self.set_aside_copy(self.topic_named(name)?, index, address)?;
-        let part = QueryPart {
-            place: PartIndex(0),
-            stream: copy.stream,
-            query: PartitionQuery::DeleteSetAside,
-        };
+        let part = query_of(copy.stream, PartitionQuery::DeleteSetAside);
         Ok((copy.shard, part))
     }
 
@@ -116,7 +108,7 @@ pub(super) fn response(view: &BrokerView<'_>, mut call: QueryCall) -> DescribeLo
 
 fn listed(view: &BrokerView<'_>, shard: ShardId, copies: &[CopyFacts]) -> Vec<ListedCopy> {
     let streams = BTreeSet::from_iter(copies.iter().map(|copy| copy.id.original));
-    let located = view.metadata.image().map(|image| image.locate(&streams));
+    let located = view.metadata.image().map(|it| it.locate(&streams));
     let located = located.into_iter().flatten();
     let located = BTreeMap::from_iter(located.map(|it| (it.1.stream, it)));
     let listed = copies.iter().filter_map(|copy| {

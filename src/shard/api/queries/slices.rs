@@ -1,6 +1,5 @@
 //! Resolves the partitions of a query, one slice per turn.
 
-use std::collections::VecDeque;
 use std::fmt;
 
 use crate::api::error::ApiError;
@@ -27,29 +26,17 @@ pub enum QueryItem {
 /// A lazy iterator over the elements of a query request.
 type QueryItems = Box<dyn Iterator<Item = QueryItem> + Send>;
 
-/// A query whose partitions are not all resolved yet.
-struct LongQuery {
+/// A query whose partitions are not all resolved yet. Its connection is paused meanwhile.
+pub struct LongQuery {
     call: QueryCall,
     items: QueryItems,
     /// The request memory of the query, once it has outlasted its first slice.
     reserved: Option<Reservation>,
 }
 
-/// Queries that continue in later turns, round-robin. Their connections are paused meanwhile.
-#[derive(Default)]
-pub struct LongQueries(VecDeque<LongQuery>);
-
-impl LongQueries {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-impl fmt::Debug for LongQueries {
+impl fmt::Debug for LongQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list()
-            .entries(self.0.iter().map(|long| &long.call))
-            .finish()
+        self.call.fmt(f)
     }
 }
 
@@ -69,7 +56,7 @@ impl Shard {
 
     /// Reads the next slice of the next query.
     pub(crate) fn continue_long_queries(&mut self) {
-        if let Some(long) = self.requests.long.queries.0.pop_front()
+        if let Some(long) = self.requests.long.queries.pop_front()
             && !self.clients.is_gone(long.call.context.connection)
         {
             self.resolve_query_slice(long);
@@ -104,6 +91,6 @@ impl Shard {
             long.reserved = Some(self.clients.reserve_request(bytes));
             self.clients.hold_decoding(long.call.context.connection);
         }
-        self.requests.long.queries.0.push_back(long);
+        self.requests.long.queries.push_back(long);
     }
 }

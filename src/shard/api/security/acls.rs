@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{error_of, invalid, refusal, text};
-use crate::api::error::ApiError;
+use super::{error_of, refusal};
+use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::text;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_access::acl::{
@@ -132,7 +133,7 @@ fn matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
 }
 
 fn parse<T>(what: &str, code: i8, of_code: fn(i8) -> Option<T>) -> Result<T, ApiError> {
-    of_code(code).ok_or_else(|| invalid(format!("{code} is not a valid {what}")))
+    of_code(code).ok_or_else(|| invalid_request(format!("{code} is not a valid {what}")))
 }
 
 fn acl_of(creation: &AclCreation) -> Result<Acl, ApiError> {
@@ -147,11 +148,11 @@ fn acl_of(creation: &AclCreation) -> Result<Acl, ApiError> {
         permission: parse("permission", creation.permission_type, Permission::of_code)?,
     };
     if acl.host.is_empty() {
-        return Err(invalid(
+        return Err(invalid_request(
             "the host of an ACL is empty; * stands for every host",
         ));
     }
-    acl.validate().map_err(invalid)?;
+    acl.validate().map_err(invalid_request)?;
     Ok(acl)
 }
 

@@ -22,8 +22,8 @@ impl AccessMemory {
     /// Accounts for a change of the metadata. `None` stands for a snapshot.
     pub(super) fn on_changed(&mut self, change: Option<&AccessChange>, config: &ShardConfig) {
         let estimate = MemoryEstimate::for_shards(config.shards.len());
-        let limited = self.stored_bytes_max.zip(change);
-        self.stored_bytes_max = limited.map(|(bytes, change)| bytes + estimate.of_change(change));
+        let both = self.stored_bytes_max.zip(change);
+        self.stored_bytes_max = both.map(|(bytes, change)| bytes + estimate.of_change(change));
     }
 
     /// Reserves memory for the new entries of `commands`, to be held until they are decided.

@@ -15,16 +15,16 @@ pub(super) mod users;
 
 use bytes::Bytes;
 
-use super::calls::Call;
 use super::error::ApiError;
+use crate::api::calls::Proposer;
 use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_access::{AccessCommand, Principal};
 use thalweg_cluster::{ChangeKind, Command};
+use thalweg_wire::WireError;
 use thalweg_wire::reply::{self, Encodable};
-use thalweg_wire::{ErrorCode, StrBytes, WireError};
 
 type Finish = dyn FnOnce(&[Outcome]) -> Result<Bytes, WireError>;
 
@@ -84,7 +84,7 @@ impl Shard {
             finish: Box::new(move |outcomes| reply::encode(context.to, &finish(outcomes))),
         };
         let commands = commands.into_iter().map(Command::Access).collect();
-        self.propose(commands, Call::Security(Box::new(call)));
+        self.propose(commands, Proposer::Security(Box::new(call)));
     }
 
     pub(super) fn finish_security_call(&mut self, call: SecurityCall, outcomes: &[Outcome]) {
@@ -109,14 +109,6 @@ impl Shard {
 fn error_of(outcome: Option<&Outcome>) -> ApiError {
     match outcome {
         Some(Err(refusal)) => ApiError::from(refusal),
-        Some(Ok(_)) | None => ApiError::code_only(ErrorCode::None),
+        Some(Ok(_)) | None => ApiError::NONE,
     }
-}
-
-fn invalid(message: impl Into<StrBytes>) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, message)
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }

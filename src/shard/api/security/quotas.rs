@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{error_of, invalid, refusal, text};
-use crate::api::error::ApiError;
+use super::{error_of, refusal};
+use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::text;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_access::AccessCommand;
@@ -107,7 +108,7 @@ fn entity_of(entry: &alter::EntryData) -> Result<QuotaEntity, ApiError> {
             USER => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
             "ip" => {
-                return Err(invalid(
+                return Err(invalid_request(
                     "quotas by IP address are not supported; see max.connections.per.ip and \
                      max.connection.creation.rate",
                 ));
@@ -115,12 +116,15 @@ fn entity_of(entry: &alter::EntryData) -> Result<QuotaEntity, ApiError> {
             other => {
                 let kind = Quoted(other);
                 let message = format!("unknown entity type {kind}: it can be user or client-id");
-                return Err(invalid(message));
+                return Err(invalid_request(message));
             }
         };
         let name = part.entity_name.as_deref();
         if name == Some("") {
-            return Err(invalid(format!("the {} is empty", part.entity_type)));
+            return Err(invalid_request(format!(
+                "the {} is empty",
+                part.entity_type
+            )));
         }
         let name = name.map_or(EntityName::Default, |name| EntityName::Named(name.into()));
         if slot.replace(name).is_some() {
@@ -128,7 +132,9 @@ fn entity_of(entry: &alter::EntryData) -> Result<QuotaEntity, ApiError> {
         }
     }
     if entry.entity.is_empty() {
-        return Err(invalid("a quota needs a user, a client id, or both"));
+        return Err(invalid_request(
+            "a quota needs a user, a client id, or both",
+        ));
     }
     Ok(entity)
 }
@@ -139,12 +145,14 @@ fn command_of(entity: QuotaEntity, ops: &[alter::OpData]) -> Result<AccessComman
         let Some(kind) = QuotaKind::of_key(&op.key) else {
             let keys = QuotaKind::ALL.map(QuotaKind::key).join(", ");
             let key = Quoted(&op.key);
-            return Err(invalid(format!("unknown quota {key}: it can be {keys}")));
+            return Err(invalid_request(format!(
+                "unknown quota {key}: it can be {keys}"
+            )));
         };
         if edits.iter().any(|(other, _)| *other == kind) {
             return Err(ApiError::duplicate(kind.key()));
         }
-        let value = (!op.remove).then(|| kind.validate(op.value).map_err(invalid));
+        let value = (!op.remove).then(|| kind.validate(op.value).map_err(invalid_request));
         edits.push((kind, value.transpose()?));
     }
     Ok(AccessCommand::AlterQuotas(entity, edits))
@@ -152,12 +160,11 @@ fn command_of(entity: QuotaEntity, ops: &[alter::OpData]) -> Result<AccessComman
 
 /// Validates a filter as Kafka does.
 fn check_filter(components: &[ComponentData]) -> Result<(), ApiError> {
-    let invalid = |message: String| Err(invalid(message));
     let mut seen = BTreeSet::new();
     for component in components {
         let kind = component.entity_type.as_str();
         match kind {
-            "" => return invalid("an entity type of the filter is empty".to_owned()),
+            "" => return Err(invalid_request("an entity type of the filter is empty")),
             "user" | "client-id" | "ip" => {}
             _ => {
                 let kind = Quoted(kind);
@@ -167,23 +174,27 @@ fn check_filter(components: &[ComponentData]) -> Result<(), ApiError> {
             }
         }
         if !seen.insert(kind) {
-            return invalid(format!(
+            return Err(invalid_request(format!(
                 "the filter names entity type {kind} more than once"
-            ));
+            )));
         }
         match (component.match_type, component._match.is_some()) {
             (EXACT, true) | (DEFAULT | ANY, false) => {}
-            (EXACT, false) => return invalid("an exact match needs a name".to_owned()),
+            (EXACT, false) => return Err(invalid_request("an exact match needs a name")),
             (DEFAULT | ANY, true) => {
-                return invalid("only an exact match can have a name".to_owned());
+                return Err(invalid_request("only an exact match can have a name"));
             }
             (other, _) => {
-                return invalid(format!("unknown match type {other}: it can be 0, 1 or 2"));
+                return Err(invalid_request(format!(
+                    "unknown match type {other}: it can be 0, 1 or 2"
+                )));
             }
         }
     }
     if seen.contains("ip") && seen.len() > 1 {
-        return invalid("ip cannot be combined with user or client-id".to_owned());
+        return Err(invalid_request(
+            "ip cannot be combined with user or client-id",
+        ));
     }
     Ok(())
 }

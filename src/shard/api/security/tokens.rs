@@ -1,7 +1,7 @@
 //! The delegation token requests (KIP-48), which are refused as Kafka refuses them without
 //! `delegation.token.secret.key`.
 
-use super::text;
+use crate::api::fields::text;
 use thalweg_access::Principal;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::*;

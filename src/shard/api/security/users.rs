@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{error_of, refusal, text};
+use super::{error_of, refusal};
 use crate::api::error::ApiError;
-use crate::api::fields::{Named, dedup_by_name};
+use crate::api::fields::{dedup_by_name, text};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_access::AccessCommand;
@@ -32,33 +32,30 @@ pub fn describe(
     if names.is_empty() {
         names.extend(users.keys().map(|name| text(name)));
     }
-    let results = dedup_by_name(names, StrBytes::clone)
-        .into_iter()
-        .map(|user| {
-            let result = DescribeUserScramCredentialsResult::default();
-            let (user, code, what) = match user {
-                Named::Once(user) => match users.get(user.as_str()) {
-                    Some(credentials) => {
-                        let infos = credentials.iter().map(|(mechanism, credential)| {
-                            CredentialInfo::default()
-                                .with_mechanism(mechanism.code())
-                                .with_iterations(credential.iterations as i32)
-                        });
-                        return result
-                            .with_user(user)
-                            .with_credential_infos(infos.collect());
-                    }
-                    None => (user, ErrorCode::ResourceNotFound, "has no credential"),
-                },
-                Named::Repeatedly(user) => {
-                    let what = "is named more than once by the request";
-                    (user, ErrorCode::DuplicateResource, what)
-                }
-            };
-            let message = format!("user {} {what}", Quoted(&user));
-            let result = result.with_user(user).with_error_code(code.code());
-            result.with_error_message(Some(message.into()))
-        });
+    let names = dedup_by_name(names, StrBytes::clone);
+    let results = names.into_iter().map(|(user, is_repeated)| {
+        let result = DescribeUserScramCredentialsResult::default();
+        let (code, what) = match users.get(user.as_str()) {
+            _ if is_repeated => (
+                ErrorCode::DuplicateResource,
+                "is named more than once by the request",
+            ),
+            Some(credentials) => {
+                let infos = credentials.iter().map(|(mechanism, credential)| {
+                    CredentialInfo::default()
+                        .with_mechanism(mechanism.code())
+                        .with_iterations(credential.iterations as i32)
+                });
+                return result
+                    .with_user(user)
+                    .with_credential_infos(infos.collect());
+            }
+            None => (ErrorCode::ResourceNotFound, "has no credential"),
+        };
+        let message = format!("user {} {what}", Quoted(&user));
+        let result = result.with_user(user).with_error_code(code.code());
+        result.with_error_message(Some(message.into()))
+    });
     DescribeUserScramCredentialsResponse::default()
         .with_error_message(Some(StrBytes::default()))
         .with_results(results.collect())

@@ -1,9 +1,8 @@
 //! Parsing of the acknowledgement batches in ShareFetch and ShareAcknowledge.
 
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, invalid_request};
 use thalweg_base::Ticks;
 use thalweg_shares::{Ack, AckType};
-use thalweg_wire::ErrorCode;
 use thalweg_wire::shares::AcknowledgementBatch;
 
 /// Validates acknowledgement batches and merges them into ranges. A batch has one type, or one per
@@ -12,7 +11,7 @@ pub fn acks_of(
     batches: impl IntoIterator<Item = AcknowledgementBatch>,
     renewed: Option<Ticks>,
 ) -> Result<Vec<Ack>, ApiError> {
-    let invalid = |message| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    let invalid = |message| Err(invalid_request(message));
     let mut acks: Vec<Ack> = Vec::new();
     let mut before = -1;
     for batch in batches {

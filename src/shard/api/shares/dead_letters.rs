@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::{DeadLetterBatch, Message, PartIndex};
 use crate::peer_protocol::request::PeerRequest;
@@ -65,7 +65,7 @@ impl Shard {
                     .view()
                     .default_topic_creation(&letters.topic, id, CONFIGS);
                 self.audit_creation(None, &letters.topic);
-                self.propose_placed(vec![command], Call::Detached);
+                self.propose_placed(vec![command], Proposer::Detached);
                 Err(ShareError::NotAvailable)
             }
             Err(DlqError::Retriable) => Err(ShareError::NotAvailable),
@@ -168,7 +168,7 @@ fn dlq_target(view: &BrokerView<'_>, letters: &DeadLetterBatch) -> Result<DlqTar
 /// large.
 fn dlq_batch(view: &BrokerView<'_>, letters: &DeadLetterBatch, bytes_max: usize) -> Bytes {
     let image = view.metadata.image();
-    let source = image.and_then(|image| image.topic_by_id(letters.from.0));
+    let source = image.and_then(|it| it.topic_by_id(letters.from.0));
     let source = source.map_or("<UNKNOWN>", |topic| &topic.name);
     let now = view.now.wall.0;
     let whole = batch_of(letters, source, now, true);

@@ -8,11 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::fields::Encoded;
 use crate::clients::reply_memory::ReplyMemory;
 use crate::connection::reservation::Reservation;
 use crate::connection::share_sessions::{
@@ -36,7 +35,7 @@ use thalweg_shares::request::TopicIdPartition;
 use thalweg_wire::shares::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
 };
-use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, WireError, reply};
+use thalweg_wire::{ApiKey, ErrorCode, ReplyTo, reply};
 
 use super::request::{Limits, SessionRequest};
 
@@ -48,7 +47,7 @@ pub struct ShareCall {
     member: Arc<str>,
     pub(super) parts: Vec<Part>,
     pub(super) limits: Limits,
-    pub(super) deadline: Ticks,
+    pub(in crate::api) deadline: Ticks,
     /// The response memory that is reserved until all owners in flight have responded.
     pub(super) reserved: Reservation,
     /// Whether the call waits for response memory.
@@ -325,27 +324,8 @@ impl Shard {
         }
     }
 
-    /// Handles the fetch timer: completes the call at its deadline, or reschedules the timer.
-    pub(in crate::api) fn share_deadline(&mut self, token: Token) {
-        match self.requests.calls.get_mut(token) {
-            Some(Call::Share(call)) if call.deadline > self.turn.now.ticks => {
-                let deadline = call.deadline;
-                self.turn.set_fetch_timer(token, deadline);
-            }
-            _ => self.try_complete_share_call(token),
-        }
-    }
-
-    /// Ends a ShareFetch's wait early, for example when its connection closes or migrates.
-    pub(in crate::api) fn end_share_wait(&mut self, token: Token) {
-        if let Some(Call::Share(call)) = self.requests.calls.get_mut(token) {
-            call.deadline = call.deadline.min(self.turn.now.ticks);
-            self.try_complete_share_call(token);
-        }
-    }
-
     /// Replies once all owners have responded and there is a result or the deadline has passed.
-    pub(super) fn try_complete_share_call(&mut self, token: Token) {
+    pub(in crate::api) fn try_complete_share_call(&mut self, token: Token) {
         let now = self.turn.now.ticks;
         let Some(Call::Share(call)) = self.requests.calls.get_mut(token) else {
             return;
@@ -503,7 +483,7 @@ impl Part {
 }
 
 /// Encodes the response to a ShareFetch or ShareAcknowledge that failed as a whole.
-fn error_reply(to: ReplyTo, error: ApiError) -> Result<Bytes, WireError> {
+pub fn error_reply(to: ReplyTo, error: ApiError) -> Encoded {
     let (error_code, error_message) = (error.code.code(), error.message);
     if to.api == ApiKey::ShareFetch {
         let response = ShareFetchResponse {

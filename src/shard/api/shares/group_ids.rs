@@ -3,17 +3,16 @@
 //!
 //! Older versions allowed a consumer group and a share group with the same id. Both keep working.
 
-use bytes::Bytes;
-
-use crate::api::calls::Call;
+use crate::api::calls::{Call, Proposer};
+use crate::api::fields::Encoded;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext};
 use crate::timers::Token;
 use thalweg_base::Quoted;
-use thalweg_groups::{self as groups, GroupError, OFFSETS_TOPIC};
+use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, reply};
 
 use super::groups::{Claim, ReplyKind, ShareGroupCall};
 
@@ -22,13 +21,13 @@ impl Shard {
     /// retries.
     pub(super) fn ensure_internal_topic(&mut self, topic: &str) -> Result<(), ShareError> {
         let image = self.metadata.image();
-        if image.is_none_or(|image| image.topic(topic).is_some()) {
+        if image.is_none_or(|it| it.topic(topic).is_some()) {
             return Ok(());
         }
         let id = self.turn.new_topic_id();
         let command = self.view().internal_topic_creation(topic, id);
         self.audit_creation(None, topic);
-        self.propose_placed(vec![command], Call::Detached);
+        self.propose_placed(vec![command], Proposer::Detached);
         Err(ShareError::NotAvailable)
     }
 
@@ -53,7 +52,7 @@ impl Shard {
                     token,
                     place: PartIndex(0),
                     partition,
-                    ask: Box::new(groups::GroupRequest::Claim { group }),
+                    ask: Box::new(GroupRequest::Claim { group }),
                     topic_ids: Box::default(),
                 };
                 self.turn.send(shard, message);
@@ -63,11 +62,7 @@ impl Shard {
     }
 
     /// Handles the group coordinator's response to a claim.
-    pub(in crate::api) fn on_share_id_claimed(
-        &mut self,
-        token: Token,
-        response: groups::GroupResponse,
-    ) {
+    pub(in crate::api) fn on_share_id_claimed(&mut self, token: Token, response: GroupResponse) {
         let Some(Call::ShareGroup(call)) = self.requests.calls.close(token) else {
             return;
         };
@@ -77,19 +72,16 @@ impl Shard {
         };
         let Claim { kind, request } = *claim;
         match response {
-            groups::GroupResponse::Claimed(Ok(())) => {
+            GroupResponse::Claimed(Ok(())) => {
                 self.route_share_requests(context, kind, vec![request])
             }
-            groups::GroupResponse::Claimed(Err(GroupError::OtherKind)) => {
+            GroupResponse::Claimed(Err(GroupError::OtherKind)) => {
                 let group = request.group().cloned().unwrap_or_else(|| "".into());
                 let conflict = ReplyKind::Conflict(Box::new(Claim { kind, request }));
-                self.route_share_requests(
-                    context,
-                    conflict,
-                    vec![ShareRequest::Describe { group }],
-                );
+                let describe = ShareRequest::Describe { group };
+                self.route_share_requests(context, conflict, vec![describe]);
             }
-            groups::GroupResponse::Claimed(Err(error)) => {
+            GroupResponse::Claimed(Err(error)) => {
                 self.refuse_claim(context, kind, &request, share_error(error))
             }
             _ => self.refuse_claim(context, kind, &request, ShareError::NotAvailable),
@@ -141,7 +133,7 @@ fn share_error(error: GroupError) -> ShareError {
 }
 
 /// Encodes the response to a request whose group id belongs to another group type.
-fn other_kind_reply(to: ReplyTo, kind: &ReplyKind, group: &str) -> Result<Bytes, WireError> {
+fn other_kind_reply(to: ReplyTo, kind: &ReplyKind, group: &str) -> Encoded {
     let code = ErrorCode::GroupIdNotFound.code();
     let message = format!("Group {} is not a share group.", Quoted(group));
     let message = Some(StrBytes::from_string(message));

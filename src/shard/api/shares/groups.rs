@@ -3,14 +3,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
-use crate::api::fields::GROUP_OPERATIONS;
+use crate::api::fields::{Encoded, group_operations, text};
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
-use crate::message::{PartIndex, RequestContext};
+use crate::message::{PartIndex, RequestContext, RequestId};
 use crate::metadata::MetadataCopy;
 use crate::timers::{Token, TokenOwner};
 use thalweg_base::Quoted;
@@ -25,9 +23,9 @@ use thalweg_wire::messages::share_group_describe_response as described;
 use thalweg_wire::messages::share_group_heartbeat_response as heartbeat;
 use thalweg_wire::messages::*;
 use thalweg_wire::shares::{DescribeShareGroupOffsetsResponse, GroupToDescribe};
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, reply};
 
-use super::{listing, offsets, text};
+use super::{listing, offsets};
 
 /// The assignor's name, as Kafka has it.
 const ASSIGNOR: &str = "simple";
@@ -208,12 +206,8 @@ impl Shard {
         token
     }
 
-    pub(crate) fn on_share_group_response(
-        &mut self,
-        token: Token,
-        part_index: PartIndex,
-        response: ShareResponse,
-    ) {
+    pub(crate) fn on_share_group_response(&mut self, id: RequestId, response: ShareResponse) {
+        let (token, part_index) = id;
         let Some(Call::ShareGroup(call)) = self.requests.calls.get_mut(token) else {
             return;
         };
@@ -235,8 +229,7 @@ impl Shard {
                 let groups = groups.into_iter().zip(responses).map(|(id, response)| {
                     let group = described_share_group(&self.metadata, id, response);
                     let is_shown = operations && group.error_code == 0;
-                    let operations = if is_shown { GROUP_OPERATIONS } else { i32::MIN };
-                    group.with_authorized_operations(operations)
+                    group.with_authorized_operations(group_operations(is_shown))
                 });
                 let response = ShareGroupDescribeResponse::default();
                 reply::encode(to, &response.with_groups(groups.collect()))
@@ -334,11 +327,7 @@ pub(super) fn topic_name(metadata: &MetadataCopy, id: Uuid) -> Option<TopicName>
     Some(TopicName(text(&topic.name)))
 }
 
-fn heartbeat_reply(
-    to: ReplyTo,
-    member: StrBytes,
-    response: Option<ShareResponse>,
-) -> Result<Bytes, WireError> {
+fn heartbeat_reply(to: ReplyTo, member: StrBytes, response: Option<ShareResponse>) -> Encoded {
     let result: Result<HeartbeatResult, ShareError> = match response {
         Some(ShareResponse::Beaten(result)) => result,
         _ => Err(ShareError::NotAvailable),
@@ -369,11 +358,7 @@ fn heartbeat_reply(
     reply::encode(to, &response)
 }
 
-fn altered_reply(
-    to: ReplyTo,
-    topics: Vec<Altered>,
-    response: Option<ShareResponse>,
-) -> Result<Bytes, WireError> {
+fn altered_reply(to: ReplyTo, topics: Vec<Altered>, response: Option<ShareResponse>) -> Encoded {
     if let Err(error) = done(response) {
         let response = AlterShareGroupOffsetsResponse::default()
             .with_error_code(error.code.code())
@@ -382,7 +367,7 @@ fn altered_reply(
     }
     let topics = topics.into_iter().map(|(name, id, partitions)| {
         let partitions = partitions.into_iter().map(|(index, error)| {
-            let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
+            let error = error.unwrap_or(ApiError::NONE);
             altered::AlterShareGroupOffsetsResponsePartition::default()
                 .with_partition_index(index)
                 .with_error_code(error.code.code())
@@ -401,7 +386,7 @@ fn deleted_reply(
     to: ReplyTo,
     topics: Vec<(TopicName, Result<Uuid, ApiError>)>,
     response: Option<ShareResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     if let Err(error) = done(response) {
         let response = DeleteShareGroupOffsetsResponse::default()
             .with_error_code(error.code.code())

@@ -2,6 +2,7 @@
 //! their results are passed on with the request to the group coordinators.
 
 use crate::api::error::ApiError;
+use crate::api::fields::text;
 use crate::api::groups::describe::Deleted;
 use crate::machine::Shard;
 use crate::message::{PartIndex, RequestContext};
@@ -12,7 +13,6 @@ use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::groups::ReplyKind;
-use super::text;
 
 /// The group type and protocol type of share groups.
 const SHARE: &str = "share";
@@ -38,7 +38,7 @@ impl Shard {
         request: DeleteGroupsRequest,
     ) {
         let image = self.metadata.image();
-        if image.is_none_or(|image| image.topic(SHARES_TOPIC).is_none()) {
+        if image.is_none_or(|it| it.topic(SHARES_TOPIC).is_none()) {
             return self.delete_groups(context, request, Deleted::default());
         }
         let groups = request.groups_names.iter();

@@ -21,7 +21,7 @@ use crate::api::error::ApiError;
 use crate::message::AcquireError;
 use thalweg_cluster::Uuid;
 use thalweg_shares::ShareError;
-use thalweg_wire::{ErrorCode, StrBytes};
+use thalweg_wire::ErrorCode;
 
 impl From<ShareError> for ApiError {
     fn from(error: ShareError) -> Self {
@@ -88,8 +88,4 @@ fn by_topic<T>(parts: impl IntoIterator<Item = (Uuid, T)>) -> Vec<(Uuid, Vec<T>)
         }
     }
     topics
-}
-
-fn text(shared: &str) -> StrBytes {
-    StrBytes::from_string(shared.to_owned())
 }

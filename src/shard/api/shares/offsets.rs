@@ -12,7 +12,7 @@ use crate::message::{Message, PartIndex, RequestContext, RequestId, ShareMessage
 use crate::metadata::MetadataCopy;
 use crate::peer_protocol::request::PeerRequest;
 use thalweg_base::{NodeId, ShardId};
-use thalweg_cluster::{MetadataVersion, PartitionLocation, Uuid};
+use thalweg_cluster::{MetadataVersion, Uuid};
 use thalweg_shares::request::TopicIdPartition;
 use thalweg_shares::{ShareError, ShareProgress, ShareRequest, ShareResponse};
 use thalweg_wire::shares::{
@@ -90,7 +90,7 @@ impl Shard {
         partitions: &[TopicIdPartition],
     ) {
         let homes = partitions.iter().map(|at| {
-            let home = partition_location(&self.metadata, *at);
+            let home = self.metadata.locate("", at.0, at.1);
             home.filter(|home| self.metadata.is_led_here(*home))
         });
         let homes: Vec<_> = homes.collect();
@@ -127,14 +127,10 @@ pub(super) fn start_offsets(
         };
         match found {
             Ok(found) => {
-                let by_partition = found.into_iter().map(|progress| (progress.0, progress));
-                let by_partition = by_partition.collect();
-                entry.topics = offsets_of(metadata, group.topics, &by_partition);
-                lags.extend(pending_lags(
-                    response.groups.len(),
-                    &entry.topics,
-                    &by_partition,
-                ));
+                let offsets = found.into_iter().map(|progress| (progress.0, progress));
+                let offsets = offsets.collect();
+                entry.topics = offsets_of(metadata, group.topics, &offsets);
+                lags.extend(pending_lags(response.groups.len(), &entry.topics, &offsets));
             }
             Err(error) => entry.error_code = ApiError::from(error).code.code(),
         }
@@ -164,10 +160,10 @@ pub(super) fn add_lags(
 fn offsets_of(
     metadata: &MetadataCopy,
     wanted: Option<Vec<TopicToDescribe>>,
-    by_partition: &GroupProgress,
+    offsets: &GroupProgress,
 ) -> Vec<TopicOffsets> {
     let part = |id, index| {
-        let found = by_partition.get(&(id, index));
+        let found = offsets.get(&(id, index));
         let (start, epoch) = found.map_or((-1, 0), |progress| (progress.1, progress.2));
         PartitionOffsets {
             partition_index: index,
@@ -183,10 +179,8 @@ fn offsets_of(
         ..Default::default()
     };
     let Some(wanted) = wanted else {
-        let keys = by_partition
-            .keys()
-            .map(|(id, index)| (*id, part(*id, *index)));
-        let topics = by_topic(keys).into_iter();
+        let all = offsets.keys().map(|(id, index)| (*id, part(*id, *index)));
+        let topics = by_topic(all).into_iter();
         let topics =
             topics.filter_map(|(id, parts)| Some(topic(topic_name(metadata, id)?.0, id, parts)));
         return topics.collect();
@@ -202,7 +196,7 @@ fn offsets_of(
 
 /// Returns where a partition is led, or `None` if it has no leader or was deleted.
 fn partition_home(metadata: &MetadataCopy, at: TopicIdPartition) -> Option<Location> {
-    let location = partition_location(metadata, at)?;
+    let location = metadata.locate("", at.0, at.1)?;
     if metadata.is_led_here(location) {
         return Some((None, location.shard));
     }
@@ -211,23 +205,12 @@ fn partition_home(metadata: &MetadataCopy, at: TopicIdPartition) -> Option<Locat
     Some((Some(leader), image.shard_on(leader, location)))
 }
 
-/// Looks up a partition's placement by topic id and index.
-fn partition_location(metadata: &MetadataCopy, id: TopicIdPartition) -> Option<PartitionLocation> {
-    let (topic, index) = id;
-    let topic = metadata.image()?.topic_by_id(topic)?;
-    topic.partition(u32::try_from(index).ok()?)
-}
-
 /// Returns the partitions of a group for which a lag can be computed.
-fn pending_lags(
-    group: usize,
-    topics: &[TopicOffsets],
-    by_partition: &GroupProgress,
-) -> Vec<PendingLag> {
+fn pending_lags(group: usize, topics: &[TopicOffsets], offsets: &GroupProgress) -> Vec<PendingLag> {
     let mut lags = Vec::new();
     for (topic, entry) in topics.iter().enumerate() {
         for (index, part) in entry.partitions.iter().enumerate() {
-            let progress = by_partition.get(&(entry.topic_id, part.partition_index));
+            let progress = offsets.get(&(entry.topic_id, part.partition_index));
             let progress = progress.filter(|progress| progress.lag(0).is_some());
             lags.extend(progress.map(|progress| PendingLag {
                 at: [group, topic, index],

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, invalid_request};
 use crate::connection::share_sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionError};
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::Uuid;
 use thalweg_shares::Ack;
+use thalweg_wire::StrBytes;
 use thalweg_wire::shares::{NamedTopic, ShareAcknowledgeRequest, ShareFetchRequest};
-use thalweg_wire::{ErrorCode, StrBytes};
 
 use super::acks::acks_of;
 
@@ -68,7 +68,7 @@ impl SessionRequest {
         let (limits, epoch) = (limits?, request.share_session_epoch);
         if epoch == INITIAL_EPOCH && !acks.is_empty() {
             let message = "a session cannot start with acknowledgements";
-            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+            return Err(invalid_request(message));
         }
         let deadline = now + Span::millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         Ok(Self {
@@ -136,7 +136,7 @@ impl Limits {
             return if limits.iter().all(|limit| *limit == 0) {
                 Ok(Self::NONE)
             } else {
-                Err(ApiError::new(ErrorCode::InvalidRequest, message))
+                Err(invalid_request(message))
             };
         }
         if request.share_session_epoch == FINAL_EPOCH {
@@ -173,7 +173,7 @@ fn member_of(
     let member: Arc<str> = member.unwrap_or_default().as_str().into();
     if group.is_empty() || member.is_empty() {
         let message = "a share group's id and a member's id must not be empty";
-        Err(ApiError::new(ErrorCode::InvalidRequest, message))
+        Err(invalid_request(message))
     } else {
         Ok((group, member))
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::balancer;
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::timers::TokenOwner;
@@ -83,7 +83,7 @@ impl Shard {
         let commands = vec![command.clone()];
         self.propose(
             commands,
-            Call::BalanceCommand(Box::new(BalanceCommandCall { context, command })),
+            Proposer::BalanceCommand(Box::new(BalanceCommandCall { context, command })),
         );
     }
 

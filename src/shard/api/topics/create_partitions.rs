@@ -3,16 +3,14 @@
 
 use super::create_topics::dry_run;
 use super::memory::TopicMemory;
-use crate::api::calls::Call;
-use crate::api::error::ApiError;
-use crate::api::fields::{Named, dedup_by_name};
+use crate::api::calls::Proposer;
+use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::dedup_by_name;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_admin::growth::growth;
-use thalweg_base::Quoted;
 use thalweg_cluster::Command;
-use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
 use thalweg_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
@@ -38,16 +36,11 @@ impl Shard {
             proposed: Vec::new(),
         };
         let (mut commands, mut memory) = (Vec::new(), TopicMemory::of(&self.view()));
-        for named in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
-            let (topic, command) = match named {
-                Named::Once(topic) => {
-                    let command = create_partitions_command(&self.view(), &topic);
-                    (topic, command)
-                }
-                Named::Repeatedly(topic) => {
-                    let name = format!("topic {}", Quoted(&topic.name));
-                    (topic, Err(ApiError::duplicate(name)))
-                }
+        for (topic, is_repeated) in dedup_by_name(request.topics, |it| it.name.0.clone()) {
+            let command = if is_repeated {
+                Err(ApiError::duplicate_topic(&topic.name))
+            } else {
+                create_partitions_command(&self.view(), &topic)
             };
             let command = command.and_then(|command| {
                 let existing = self.metadata.topic_named(&topic.name)?.partition_count();
@@ -72,7 +65,7 @@ impl Shard {
         if commands.is_empty() {
             return self.respond(context, &call.finish(&[]));
         }
-        self.propose_placed(commands, Call::CreatePartitions(Box::new(call)));
+        self.propose_placed(commands, Proposer::CreatePartitions(Box::new(call)));
     }
 }
 
@@ -88,7 +81,7 @@ fn create_partitions_command(
             "{} is an internal topic and keeps its partitions: groups would lose their offsets",
             internal.name
         );
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        return Err(invalid_request(message));
     }
     let command = growth(
         topic,

@@ -2,15 +2,14 @@
 //! applied it.
 
 use super::memory::TopicMemory;
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
-use crate::api::fields::{Named, dedup_by_name, text_of};
+use crate::api::fields::{dedup_by_name, text_of};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_admin::creation::creation;
 use thalweg_admin::description::describe_topic;
-use thalweg_base::Quoted;
 use thalweg_base::limits::CREATED_TOPICS_MAX;
 use thalweg_cluster::Uuid;
 use thalweg_cluster::{Change, ChangeKind, Command, Metadata, Refusal};
@@ -45,22 +44,15 @@ impl Shard {
         };
         let (mut commands, mut memory) = (Vec::new(), TopicMemory::of(&self.view()));
         let too_many = request.topics.len() > CREATED_TOPICS_MAX;
-        for named in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
-            let (topic, decided) = match named {
-                Named::Once(topic) if too_many => {
-                    let message = format!("more than {CREATED_TOPICS_MAX} topics in one request");
-                    let error = ApiError::new(ErrorCode::PolicyViolation, message);
-                    (topic, Err(error))
-                }
-                Named::Once(topic) => {
-                    let id = self.turn.new_topic_id();
-                    let decided = create_topic_command(&self.view(), &topic, id, &mut memory);
-                    (topic, decided)
-                }
-                Named::Repeatedly(topic) => {
-                    let name = format!("topic {}", Quoted(&topic.name));
-                    (topic, Err(ApiError::duplicate(name)))
-                }
+        for (topic, is_repeated) in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
+            let decided = if is_repeated {
+                Err(ApiError::duplicate_topic(&topic.name))
+            } else if too_many {
+                let message = format!("more than {CREATED_TOPICS_MAX} topics in one request");
+                Err(ApiError::new(ErrorCode::PolicyViolation, message))
+            } else {
+                let id = self.turn.new_topic_id();
+                create_topic_command(&self.view(), &topic, id, &mut memory)
             };
             let mut result = CreatableTopicResult::default()
                 .with_name(topic.name)
@@ -83,7 +75,7 @@ impl Shard {
         if commands.is_empty() {
             return self.respond(context, &call.finish(&self.view(), &[]));
         }
-        self.propose_placed(commands, Call::CreateTopics(Box::new(call)));
+        self.propose_placed(commands, Proposer::CreateTopics(Box::new(call)));
     }
 }
 

@@ -1,12 +1,11 @@
 //! DeleteTopics 1-6: by name, and from version 6 on by id too.
 
-use crate::api::calls::Call;
-use crate::api::error::ApiError;
-use crate::api::fields::{Named, dedup_by_name};
+use crate::api::calls::Proposer;
+use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::{dedup_by_name, text};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
-use thalweg_base::Quoted;
 use thalweg_cluster::{Command, Uuid};
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
@@ -42,19 +41,11 @@ impl Shard {
             proposed: Vec::new(),
         };
         let mut commands = Vec::new();
-        for named in dedup_by_name(topics, name_or_id) {
-            let (topic, deletion) = match named {
-                Named::Once(topic) => {
-                    let deletion = check_topic_deletion(&self.view(), &topic);
-                    (topic, deletion)
-                }
-                Named::Repeatedly(topic) => {
-                    let error = match &topic.name {
-                        Some(name) => ApiError::duplicate(format_args!("topic {}", Quoted(name))),
-                        None => ApiError::duplicate(format_args!("topic id {}", topic.topic_id)),
-                    };
-                    (topic, Err(error))
-                }
+        for (topic, is_repeated) in dedup_by_name(topics, name_or_id) {
+            let deletion = match &topic.name {
+                _ if !is_repeated => check_topic_deletion(&self.view(), &topic),
+                Some(name) => Err(ApiError::duplicate_topic(name)),
+                None => Err(ApiError::duplicate(format!("topic id {}", topic.topic_id))),
             };
             let deletion = deletion.and_then(|(name, id)| {
                 let partitions = self.metadata.topic_named(&name)?.partition_count();
@@ -78,7 +69,7 @@ impl Shard {
         if commands.is_empty() {
             return self.respond(context, &call.finish(&[]));
         }
-        self.propose(commands, Call::DeleteTopics(Box::new(call)));
+        self.propose(commands, Proposer::DeleteTopics(Box::new(call)));
     }
 }
 
@@ -95,14 +86,14 @@ fn check_topic_deletion(
         (None, false) => view.metadata.find_topic("", topic.topic_id)?,
         (Some(_), false) | (None, true) => {
             let message = "give each topic either a name or an id";
-            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+            return Err(invalid_request(message));
         }
     };
     if found.is_internal() {
         let message = format!("{} is an internal topic and cannot be deleted", found.name);
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        return Err(invalid_request(message));
     }
-    let name = TopicName(StrBytes::from_string(found.name.to_string()));
+    let name = TopicName(text(&found.name));
     Ok((name, found.id))
 }
 

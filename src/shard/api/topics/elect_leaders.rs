@@ -6,17 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::steps::{ResultIndex, Steps, is_undecided, split_by_groups};
-use crate::api::calls::Call;
-use crate::api::error::ApiError;
+use crate::api::calls::Proposer;
+use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::text;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
 use thalweg_cluster::{
     Command, Metadata, MetadataVersion, NoCandidate, PartitionLocation, ReplicaSet, Topic, Uuid,
 };
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
-use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The `election_type` of a preferred leader election.
 const PREFERRED: i8 = 0;
@@ -66,7 +67,7 @@ impl Shard {
                             .push((*location, (at, result)));
                     }
                     let error = checked.err();
-                    let error = error.unwrap_or(ApiError::code_only(ErrorCode::None));
+                    let error = error.unwrap_or(ApiError::NONE);
                     PartitionResult::default()
                         .with_partition_id(index)
                         .with_error_code(error.code.code())
@@ -102,7 +103,7 @@ impl Shard {
         if commands.is_empty() {
             self.respond(context, &call.response)
         } else {
-            self.propose_step(context, commands, Call::ElectLeaders(call))
+            self.propose_step(context, commands, Proposer::ElectLeaders(call))
         }
     }
 }
@@ -124,7 +125,7 @@ fn all_to_elect(view: &BrokerView<'_>, kind: i8) -> Vec<(TopicName, Vec<i32>)> {
     let listed = |topic: &Arc<Topic>| {
         let locations = topic.partitions().take_while(|_| view.cluster.is_some());
         let needed = locations.filter(needs_election);
-        let name = TopicName(StrBytes::from_string(topic.name.to_string()));
+        let name = TopicName(text(&topic.name));
         (name, needed.map(|it| it.partition as i32).collect())
     };
     metadata.topics().map(listed).collect()
@@ -156,7 +157,7 @@ fn check_election(
 ) -> Result<PartitionLocation, ApiError> {
     if !matches!(kind, PREFERRED | UNCLEAN) {
         let message = "unknown election type: preferred is 0, unclean is 1";
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        return Err(invalid_request(message));
     }
     let found = topic.clone();
     let location = found.and_then(|topic| view.metadata.find_partition(topic, index))?;
@@ -169,7 +170,7 @@ fn check_election(
     {
         return check_preferred(metadata, set).map(|()| location);
     }
-    if metadata.is_some_and(|metadata| metadata.is_lost(location)) {
+    if metadata.is_some_and(|it| it.is_lost(location)) {
         let message = "the only disk that had the partition was lost";
         return Err(ApiError::new(
             ErrorCode::EligibleLeadersNotAvailable,

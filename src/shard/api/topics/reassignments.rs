@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::steps::{ResultIndex, Steps, is_undecided, split_by_groups};
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
+use crate::api::fields::text;
 use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -17,6 +18,7 @@ use thalweg_cluster::{
     Command, Metadata, MetadataVersion, PartitionLocation, Placement, ReassignedPartitions,
     Refusal, ReplicaSet, Replicas, Topic,
 };
+use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::alter_partition_reassignments_request::ReassignablePartition;
 use thalweg_wire::messages::alter_partition_reassignments_response::{
@@ -29,7 +31,6 @@ use thalweg_wire::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
-use thalweg_wire::{ErrorCode, StrBytes};
 
 /// The first version whose response echoes `allow_replication_factor_change`.
 const FACTOR_SINCE: i16 = 1;
@@ -145,7 +146,7 @@ impl Shard {
         if commands.is_empty() {
             self.respond(context, &call.response)
         } else {
-            self.propose_step(context, commands, Call::Reassign(call))
+            self.propose_step(context, commands, Proposer::Reassign(call))
         }
     }
 }
@@ -219,7 +220,7 @@ fn list_ongoing(
 ) -> ListPartitionReassignmentsResponse {
     let metadata = view.cluster_metadata();
     // Usually no reassignment is in progress, so avoid scanning up to 140,000 partitions.
-    let metadata = metadata.filter(|metadata| metadata.sets().any(|set| set.is_reassigning()));
+    let metadata = metadata.filter(|it| it.sets().any(|set| set.is_reassigning()));
     let topics = metadata
         .into_iter()
         .flat_map(|metadata| match &request.topics {
@@ -249,7 +250,7 @@ fn reassign(
     may_grow: bool,
 ) -> Result<Option<Target>, ApiError> {
     let cluster = view.placement_context();
-    let set = cluster.and_then(|cluster| cluster.known.set(location.set?));
+    let set = cluster.and_then(|it| it.known.set(location.set?));
     let Some(replicas) = &wanted.replicas else {
         return cancel(view.cluster_metadata().zip(set), location).map(Some);
     };
@@ -379,7 +380,7 @@ fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> Ongoing
     };
     OngoingTopicReassignment::default()
         .with_partitions(partitions)
-        .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
+        .with_name(TopicName(text(&topic.name)))
 }
 
 fn set_error(result: &mut ReassignablePartitionResponse, error: ApiError) {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::api::calls::Call;
+use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use thalweg_base::Span;
@@ -72,7 +72,12 @@ impl Steps {
 impl Shard {
     /// Proposes the commands of one step. Its deadline counts from now, because the controller has
     /// just decided the step before, and ends with the request's timeout.
-    pub(super) fn propose_step(&mut self, of: RequestContext, commands: Vec<Command>, call: Call) {
+    pub(super) fn propose_step(
+        &mut self,
+        of: RequestContext,
+        commands: Vec<Command>,
+        call: Proposer,
+    ) {
         let now = self.turn.now.ticks;
         let left = Span(of.timeout().0.saturating_sub(now.since(of.since).0));
         self.propose_until(self.deadline_since(now, left), commands, call);

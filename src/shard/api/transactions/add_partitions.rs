@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::{FENCED_SINCE, ReplyKind, code_of, owned};
+use super::{FENCED_SINCE, ReplyKind, code_of};
+use crate::api::fields::{Encoded, owned};
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
@@ -16,7 +15,7 @@ use thalweg_wire::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use thalweg_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
-use thalweg_wire::{ErrorCode, ReplyTo, WireError, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, reply};
 
 const SEVERAL_SINCE: i16 = 4;
 
@@ -116,12 +115,9 @@ impl Shard {
 }
 
 fn check_addition(metadata: &MetadataCopy, transaction: AddPartitionsToTxnTransaction) -> Addition {
-    let code = |name: &TopicName, index: i32| {
-        let topic = metadata.find_topic(name, Uuid::nil());
-        match topic.and_then(|it| metadata.find_partition(it, index)) {
-            Ok(_) => ErrorCode::OperationNotAttempted,
-            Err(_) => ErrorCode::UnknownTopicOrPartition,
-        }
+    let code = |name: &TopicName, index| match metadata.locate(name, Uuid::nil(), index) {
+        Some(_) => ErrorCode::OperationNotAttempted,
+        None => ErrorCode::UnknownTopicOrPartition,
     };
     let topics = transaction.topics.iter();
     let codes = topics.flat_map(|it| it.partitions.iter().map(|index| code(&it.name, *index)));
@@ -137,7 +133,7 @@ pub(super) fn response(
     to: ReplyTo,
     additions: Vec<Addition>,
     mut responses: impl Iterator<Item = TxnResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let additions = additions.into_iter();
     let results = additions.map(|it| it.into_result(to.version, &mut responses));
     let mut response = AddPartitionsToTxnResponse::default();

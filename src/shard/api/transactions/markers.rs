@@ -76,7 +76,7 @@ impl Shard {
             missing: by_shard.len(),
         };
         if by_shard.is_empty() {
-            return self.respond(context, &call.finish());
+            return self.respond(context, &response(call.markers, call.codes));
         }
         let call = Call::Markers(Box::new(call));
         let token = self.requests.calls.start(call, &mut self.turn);
@@ -100,31 +100,33 @@ impl Shard {
         if call.missing == 0
             && let Some(Call::Markers(call)) = self.requests.calls.close(token)
         {
-            self.respond(call.context, &call.finish());
+            self.respond(call.context, &response(call.markers, call.codes));
             self.after_brief_call();
         }
     }
 }
 
-impl MarkersCall {
-    fn finish(self) -> WriteTxnMarkersResponse {
-        let mut codes = self.codes.into_iter();
-        let markers = self.markers.into_iter().map(|one| {
-            let topics = one.topics.into_iter().map(|topic| {
-                let results = topic.partition_indexes.into_iter().map(|index| {
-                    let code = codes.next().unwrap_or(ErrorCode::UnknownServerError);
-                    WritableTxnMarkerPartitionResult::default()
-                        .with_partition_index(index)
-                        .with_error_code(code.code())
-                });
-                WritableTxnMarkerTopicResult::default()
-                    .with_name(topic.name)
-                    .with_partitions(results.collect())
+/// Builds the response from the error code of each partition, in request order.
+pub fn response(
+    markers: Vec<WritableTxnMarker>,
+    codes: impl IntoIterator<Item = ErrorCode>,
+) -> WriteTxnMarkersResponse {
+    let mut codes = codes.into_iter();
+    let markers = markers.into_iter().map(|one| {
+        let topics = one.topics.into_iter().map(|topic| {
+            let results = topic.partition_indexes.into_iter().map(|index| {
+                let code = codes.next().unwrap_or(ErrorCode::UnknownServerError);
+                WritableTxnMarkerPartitionResult::default()
+                    .with_partition_index(index)
+                    .with_error_code(code.code())
             });
-            WritableTxnMarkerResult::default()
-                .with_producer_id(one.producer_id)
-                .with_topics(topics.collect())
+            WritableTxnMarkerTopicResult::default()
+                .with_name(topic.name)
+                .with_partitions(results.collect())
         });
-        WriteTxnMarkersResponse::default().with_markers(markers.collect())
-    }
+        WritableTxnMarkerResult::default()
+            .with_producer_id(one.producer_id)
+            .with_topics(topics.collect())
+    });
+    WriteTxnMarkersResponse::default().with_markers(markers.collect())
 }

@@ -16,11 +16,11 @@ use regex::Regex;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
+use crate::api::fields::{Encoded, owned, text};
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext, RequestId, TxnMessage};
 use crate::metadata::MetadataCopy;
-use crate::timers::Token;
 use thalweg_base::ShardId;
 use thalweg_base::re2::{self, Alphabet};
 use thalweg_groups::{GroupError, OFFSETS_TOPIC};
@@ -31,7 +31,7 @@ use thalweg_txn::{
 };
 use thalweg_wire::messages::describe_transactions_response::{TopicData, TransactionState};
 use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, reply};
 
 /// The first version with PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH (KIP-588).
 const FENCED_SINCE: i16 = 2;
@@ -238,12 +238,8 @@ impl Shard {
     }
 
     /// Handles a coordinator's response, and replies to the client once all have arrived.
-    pub(crate) fn on_txn_response(
-        &mut self,
-        token: Token,
-        part_index: PartIndex,
-        outcome: TxnResponse,
-    ) {
+    pub(crate) fn on_txn_response(&mut self, id: RequestId, outcome: TxnResponse) {
+        let (token, part_index) = id;
         let Some(Call::Transaction(call)) = self.requests.calls.get_mut(token) else {
             return self.complete_request((token, PartIndex(0)), routing::verified(outcome));
         };
@@ -315,7 +311,7 @@ fn code_of(outcome: Option<TxnResponse>, knows_fenced: bool) -> ErrorCode {
     }
 }
 
-fn init_producer_id_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<Bytes, WireError> {
+fn init_producer_id_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Encoded {
     let response = match outcome {
         Some(TxnResponse::Begun(Ok(producer))) => InitProducerIdResponse::default()
             .with_producer_id(producer.id.into())
@@ -327,7 +323,7 @@ fn init_producer_id_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<B
     reply::encode(to, &response)
 }
 
-pub(super) fn end_txn_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Result<Bytes, WireError> {
+pub(super) fn end_txn_reply(to: ReplyTo, outcome: Option<TxnResponse>) -> Encoded {
     let producer = match outcome {
         Some(TxnResponse::Ended(Ok(producer))) if to.version >= EPOCH_BUMP_SINCE => producer,
         _ => Producer { id: -1, epoch: -1 },
@@ -343,7 +339,7 @@ fn describe_reply(
     to: ReplyTo,
     ids: Vec<TransactionalId>,
     responses: impl Iterator<Item = TxnResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let states = ids.into_iter().zip(responses).map(|(id, outcome)| {
         let state = TransactionState::default().with_transactional_id(id);
         match outcome {
@@ -366,7 +362,7 @@ fn state_of(state: TransactionState, found: Described) -> TransactionState {
     }
     let topics = topics.into_iter().map(|(name, partitions)| {
         TopicData::default()
-            .with_topic(StrBytes::from_string(name.to_string()).into())
+            .with_topic(text(&name).into())
             .with_partitions(partitions)
     });
     let client = Bytes::copy_from_slice(found.client.as_bytes());
@@ -385,7 +381,7 @@ fn list_reply(
     unknown: Vec<StrBytes>,
     pattern: Option<&Regex>,
     responses: impl Iterator<Item = TxnResponse>,
-) -> Result<Bytes, WireError> {
+) -> Encoded {
     let mut response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
     for outcome in responses {
         match outcome {
@@ -393,7 +389,7 @@ fn list_reply(
                 let is_match = |one: &Listed| pattern.is_none_or(|it| it.is_match(&one.id));
                 let found = found.into_iter().filter(is_match).map(|one: Listed| {
                     list_transactions_response::TransactionState::default()
-                        .with_transactional_id(StrBytes::from_string(one.id.to_string()).into())
+                        .with_transactional_id(text(&one.id).into())
                         .with_producer_id(one.producer.into())
                         .with_transaction_state(StrBytes::from_static_str(one.state.name()))
                 });
@@ -403,9 +399,4 @@ fn list_reply(
         }
     }
     reply::encode(to, &response)
-}
-
-/// Copies the id, so that storing it does not keep the receive buffer alive.
-fn owned(id: &TransactionalId) -> Arc<str> {
-    id.as_str().into()
 }

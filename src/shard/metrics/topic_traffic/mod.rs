@@ -164,7 +164,7 @@ impl TopicTraffic {
         out: &mut Vec<Activity>,
     ) -> bool {
         let image = metadata.image();
-        let has_more = image.is_some_and(|image| self.update(now, image, replicas));
+        let has_more = image.is_some_and(|it| self.update(now, it, replicas));
         let count = self.changed.len().min(ACTIVITY_ROWS_MAX);
         for name in self.changed.drain(..count) {
             let Some(row) = self.rows.get_mut(&name) else {
