@@ -128,7 +128,7 @@ impl Shard {
             config,
         };
         shard.metadata.history.is_tail_lost = is_tail_lost;
-        if is_recovered && !is_planted("a recovery does not pause retention") {
+        if is_recovered {
             shard.pause_cleanup();
         }
         // A cluster member must first catch up with the quorum's metadata.
@@ -157,8 +157,7 @@ fn open_cluster_state(
     controller: Option<&Controller>,
 ) -> Option<Box<ClusterState>> {
     let mut cluster = ClusterState::new(config, boot.shard, boot.pool.clone())?;
-    cluster.peers.has_lost_metadata = controller.is_some_and(Controller::has_lost)
-        && !is_planted("a node without metadata counts as empty");
+    cluster.peers.has_lost_metadata = controller.is_some_and(Controller::has_lost);
     Some(cluster)
 }
 

@@ -143,8 +143,7 @@ impl Shard {
         let cluster = self.cluster.as_mut();
         let is_current =
             cluster.is_none_or(|cluster| cluster.peers.is_current(&status.voters, now));
-        // This check would mask the planted bug.
-        status.is_unsure = !is_current && !is_planted("old producer state judges");
+        status.is_unsure = !is_current;
         // The second of two nodes does not vote, so the first alone can depose it.
         let has_other_voter = status.voters.iter().any(|it| *it != self.config.node);
         status.was_current = self.metadata.quorum.was_current || is_current && has_other_voter;

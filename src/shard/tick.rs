@@ -7,7 +7,7 @@ use crate::partitions::ReplicaManager;
 use crate::partitions::retention::ClockReading;
 use crate::turn::Turn;
 use thalweg_base::limits::TICK_WAIT;
-use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs, is_planted};
+use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs};
 use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::ScrubSettings;
 use thalweg_log::{ClockEvent, RetentionClock, RetentionTime};
@@ -88,7 +88,6 @@ impl Shard {
         self.replicas.may_be_deposed(self.turn.now.ticks)
             && !self.metadata.quorum.is_held_up
             && !self.replicas.journal.is_full()
-            && !is_planted("a cut-off node applies retention")
     }
 }
 

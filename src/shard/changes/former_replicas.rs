@@ -43,11 +43,8 @@ impl Shard {
         };
         let has_missed_switch = self.shard_moves.has_missed_switch;
         // A partition without a set has never left the founder, according to this metadata.
-        let has_missed_move = |location: PartitionLocation| {
-            location.set.is_none()
-                && !self.metadata.holds(location)
-                && !is_planted("the founder has all records")
-        };
+        let has_missed_move =
+            |location: PartitionLocation| location.set.is_none() && !self.metadata.holds(location);
         let others =
             located.map(
                 |(_, location)| match has_missed_switch || has_missed_move(location) {

@@ -75,9 +75,7 @@ impl Shard {
         self.metadata.history.is_replaced_early = is_empty || is_tail_lost;
         if !is_empty {
             self.pause_cleanup();
-            if !is_planted("a pause stays on its shard") {
-                self.turn.broadcast(|| Message::PauseCleanup);
-            }
+            self.turn.broadcast(|| Message::PauseCleanup);
             thalweg_base::warn!(
                 shard = %self.id,
                 "the metadata lacks changes that this shard had applied, so retention and \

@@ -1,7 +1,6 @@
 //! Applies the moves of partitions between replica sets, which may add or remove this node.
 
 use crate::machine::Shard;
-use thalweg_base::is_planted;
 use thalweg_cluster::{PartitionLocation, ReplicaSet, Topic};
 use thalweg_journal::StreamId;
 
@@ -68,8 +67,7 @@ impl Shard {
     /// Unloads the partitions of these sets, which have a new epoch. The writes that wait in them
     /// fail, and may be committed all the same. `replicas_changed` loads them again.
     fn unload_coordinators_of(&mut self, sets: &[ReplicaSet]) {
-        let is_skipped = is_planted("a coordinator outlives its epoch");
-        let Some(image) = self.metadata.image().filter(|_| !is_skipped) else {
+        let Some(image) = self.metadata.image() else {
             return;
         };
         let is_kept = |_: &Topic, location: PartitionLocation| {

@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::config::ShardConfig;
 use thalweg_access::AccessState;
 use thalweg_admin::InForce;
-use thalweg_base::{NodeId, ShardId, WallMs, is_planted};
+use thalweg_base::{NodeId, ShardId, WallMs};
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
 use thalweg_groups::partition_of;
@@ -144,7 +144,7 @@ impl MetadataCopy {
 
     /// Returns whether this node leads the partition.
     pub fn is_led_here(&self, location: PartitionLocation) -> bool {
-        if !self.is_current && !is_planted("a node leads before it is registered") {
+        if !self.is_current {
             return false;
         }
         let Some(image) = self.image() else {

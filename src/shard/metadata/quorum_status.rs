@@ -1,6 +1,6 @@
 //! The status of the metadata quorum, as available on every shard.
 
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_cluster::QuorumLog;
 use thalweg_peers::PeerUpdate;
 
@@ -42,7 +42,7 @@ impl QuorumStatus {
             learners: voters.learners.iter().chain(joining).copied().collect(),
             missed: Vec::new(),
             empty: Vec::new(),
-            is_held_up: quorum.is_held_up() && !is_planted("old metadata is believed"),
+            is_held_up: quorum.is_held_up(),
             is_stalled: quorum.is_stalled(),
             is_unsure: false,
             was_current: false,

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::{Command, Metadata, MetadataVersion};
 use thalweg_journal::{Damage, JournalError, LostRange, StreamId};
 use thalweg_log::LogError;
@@ -62,8 +62,7 @@ impl ReplicaManager {
 
     /// Returns a report for each replica set with records that could not be repaired.
     pub fn lost_record_reports(&self, events: &[RepairEvent], metadata: &Metadata) -> Vec<Command> {
-        let is_reported = metadata.supports(MetadataVersion::LastCopy)
-            && !is_planted("lost records are not reported");
+        let is_reported = metadata.supports(MetadataVersion::LastCopy);
         let sets = events.iter().filter_map(|event| match event {
             RepairEvent::Waiting { stream, .. }
             | RepairEvent::Gap { stream, .. }

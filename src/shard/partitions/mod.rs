@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::message::{Message, Outbox, ShardMoveMessage};
 use crate::timers::Token;
 use crate::turn::Turn;
-use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
+use thalweg_base::{Now, ShardId, Span, Ticks};
 use thalweg_journal::{
     FIRST_COPY, Journal, JournalError, READ_BACK, ReadDone, ReadToken, StreamId,
 };
@@ -273,11 +273,7 @@ impl ReplicaManager {
     /// Fails pending appends with NOT_LEADER_OR_FOLLOWER after this replica has lost leadership.
     pub fn depose(&mut self, tokens: Vec<AckToken>, out: &mut Outbox) {
         for token in tokens {
-            if is_planted("old leader acknowledges") {
-                self.acks.durable(token, out)
-            } else {
-                self.acks.failed(token, LogError::NotLeader, out)
-            }
+            self.acks.failed(token, LogError::NotLeader, out);
         }
         // Retry the batches that wait for journal capacity, so that they get the error too.
         self.journal_is_busy = false;

@@ -6,7 +6,7 @@ use crate::message::{AckWait, Outbox, ProducePart};
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
-use thalweg_base::{Now, ShardId, Span, Ticks, is_planted};
+use thalweg_base::{Now, ShardId, Span, Ticks};
 use thalweg_journal::JournalError;
 use thalweg_log::{
     AckToken, Append, Appended, FirstSequence, LeaderEpoch, LogError, Offset, RecordCheck,
@@ -344,7 +344,7 @@ impl ReplicaManager {
         if epoch.is_some() && epoch != partitions.leader_epoch(part.stream) {
             return Some(LogError::NotLeader);
         }
-        let was_paused = now < self.stale_until && !is_planted("old producer state judges");
+        let was_paused = now < self.stale_until;
         let may_be_stale = self.is_isolated || was_paused;
         if is_client && may_be_stale && partitions.is_shared(part.stream) {
             return Some(LogError::NotLeader);

@@ -23,7 +23,7 @@ use crate::machine::Shard;
 use crate::message::{Message, Outcome};
 use crate::timers::Timer;
 use crate::turn::Turn;
-use thalweg_base::{ShardId, Span, Ticks, is_planted};
+use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::Command;
 
 use protocol::{Job, MoveError, ShardMoveMessage};
@@ -199,7 +199,7 @@ impl Shard {
             config: self.metadata.broker_config(&self.config),
             turn: &mut self.turn,
         };
-        let was_frozen = source.frozen_streams().is_some() || is_planted("share state stays");
+        let was_frozen = source.frozen_streams().is_some();
         let step = event(source, &mut context);
         if let Some(streams) = source.frozen_streams().filter(|_| !was_frozen) {
             (self.share_partitions).unload(streams, &self.replicas, &mut self.turn);

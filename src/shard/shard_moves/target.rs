@@ -9,7 +9,7 @@ use super::protocol::{CopyPart, Job, MoveError, ShardMoveMessage};
 use crate::config::ShardConfig;
 use crate::partitions::ReplicaManager;
 use crate::turn::Turn;
-use thalweg_base::{ByteCount, Span, is_planted};
+use thalweg_base::{ByteCount, Span};
 use thalweg_journal::{Index, Journal, JournalError, ReadDone, ScrubRange, Sequence};
 
 /// The time between two checks for the flush of a round.
@@ -91,8 +91,6 @@ impl Target {
         };
         if journal.failure().is_some() {
             self.end_round(Err(JournalError::Stopped), turn);
-        } else if is_planted("a shard switches before the flush") {
-            self.end_round(Ok(()), turn);
         } else if group > journal.flushed() {
             turn.wake_shard_moves_after(FLUSH_CHECK_INTERVAL);
         } else if let Some((position, range)) = self.next_unverified(journal) {
@@ -107,7 +105,7 @@ impl Target {
 
     fn next_unverified(&self, journal: &Journal) -> Option<(usize, ScrubRange)> {
         let mut streams = self.job.streams.iter().copied().enumerate();
-        let next = streams.find_map(|(position, stream)| {
+        streams.find_map(|(position, stream)| {
             let (first, until) = journal.range(stream)?;
             let from = first.max(self.verified[position]);
             let range = ScrubRange {
@@ -116,8 +114,7 @@ impl Target {
                 until,
             };
             (from < until).then_some((position, range))
-        });
-        next.filter(|_| !is_planted("a shard's copy is not read back"))
+        })
     }
 
     pub fn on_read_back(&mut self, done: ReadDone, journal: &mut Journal, turn: &mut Turn) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::view::BrokerView;
-use thalweg_base::{ShardId, is_planted};
+use thalweg_base::ShardId;
 use thalweg_cluster::{Command, Uuid};
 use thalweg_groups::{GroupError, OFFSETS_TOPIC};
 use thalweg_shares::SHARES_TOPIC;
@@ -20,7 +20,7 @@ impl BrokerView<'_> {
 
         let is_sole = self.metadata.is_led_here(location)
             && !(self.may_be_deposed && self.metadata.is_shared(location));
-        if !is_sole && !is_planted("two coordinators") {
+        if !is_sole {
             return Err(GroupError::NotCoordinator);
         }
         // Only committed offsets are returned without a write, which a former leader cannot make.

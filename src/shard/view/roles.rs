@@ -4,7 +4,6 @@ use crate::config::address::Endpoint;
 use crate::view::BrokerView;
 use thalweg_admin::BrokerConfig;
 use thalweg_admin::replicas::{configured_defaults, with_defaults};
-use thalweg_base::is_planted;
 use thalweg_cluster::Command;
 use thalweg_cluster::roles::{BrokerDefaults, Role, RoleRequest};
 use thalweg_cluster::roster::RosterCommand;
@@ -34,8 +33,7 @@ impl BrokerView<'_> {
             .filter(|_| self.role() == Role::Controller)?;
         let defaults = metadata.broker_defaults();
         let applies = defaults != BrokerDefaults::default();
-        (applies && !is_planted("the controller's minimum applies"))
-            .then(|| with_defaults(&self.config.broker, defaults))
+        applies.then(|| with_defaults(&self.config.broker, defaults))
     }
 
     /// Returns the broker ids and peer addresses of the separate controllers.

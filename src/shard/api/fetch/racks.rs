@@ -13,7 +13,7 @@ use crate::machine::Shard;
 use crate::message::{FetchedPart, PartIndex};
 use crate::timers::Token;
 use crate::view::BrokerView;
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_cluster::{MetadataVersion, PartitionLocation, SetId, Uuid};
 use thalweg_journal::StreamId;
 use thalweg_log::{LogError, ReadPlan};
@@ -85,11 +85,10 @@ impl Shard {
         if self.config.rack().is_none() {
             return;
         }
-        let is_cut_off = self.metadata.quorum.is_cut_off() && !is_planted("a minority serves");
+        let is_cut_off = self.metadata.quorum.is_cut_off();
         let is_in_sync = |set: &SetId| {
             let set = image.set(*set);
             set.is_some_and(|set| set.is_in_sync(self.config.node))
-                || is_planted("a follower serves outside the ISR")
         };
         let sets = cluster.replicator.reconciled_sets();
         let sets: BTreeSet<SetId> = sets.filter(|set| !is_cut_off && is_in_sync(set)).collect();
@@ -119,7 +118,6 @@ impl Shard {
             let Some(follower) = follower else { continue };
             if rack.redirected.contains_key(&plan.stream)
                 || (self.requests.redirects).try_redirect(client, plan.stream, now)
-                || is_planted("a leader always redirects")
             {
                 rack.redirected.insert(plan.stream, (follower, plan));
                 *result = Err(LogError::NotLeader);

@@ -8,7 +8,7 @@ use super::members::MemberCall;
 use crate::api::error::{ApiError, invalid_request};
 use crate::machine::Shard;
 use crate::timers::TokenOwner;
-use thalweg_base::{NodeId, ShardId, is_planted};
+use thalweg_base::{NodeId, ShardId};
 use thalweg_cluster::balance::{BalanceRequest, BalanceResponse};
 use thalweg_cluster::{Metadata, MetadataVersion, NodeState};
 use thalweg_wire::ErrorCode;
@@ -32,7 +32,7 @@ fn is_checked(metadata: &Metadata, node: NodeId, shard: ShardId) -> bool {
         .filter(|it| it.state != NodeState::Gone);
     member.is_some_and(|it| {
         it.supports(MetadataVersion::LastCopy) && usize::from(shard.0) < it.journals.len()
-    }) && !is_planted("a removal ignores copies")
+    })
 }
 
 impl Shard {

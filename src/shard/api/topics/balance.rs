@@ -12,7 +12,6 @@ use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::timers::TokenOwner;
-use thalweg_base::is_planted;
 use thalweg_cluster::balance::{BalanceCommand, BalanceRequest, BalanceResponse, Hold, Report};
 use thalweg_cluster::{Command, MetadataVersion, Refusal};
 use thalweg_wire::ApiKey;
@@ -49,8 +48,7 @@ impl Shard {
         let view = self.view();
         let metadata = view.cluster_metadata();
         let is_supported = metadata.map(|it| it.supports(MetadataVersion::Elastic));
-        let has_start_command = metadata.is_some_and(|it| it.supports(MetadataVersion::LastCopy))
-            && !is_planted("a start has no deadline");
+        let has_start_command = metadata.is_some_and(|it| it.supports(MetadataVersion::LastCopy));
         let response = match (request, is_supported, self.metadata.quorum.leader) {
             (None, ..) => refused("the request is malformed, or not allowed in this API"),
             (Some(BalanceRequest::Plan(_)), None, _) => report(None),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Cluster;
-use super::planted::check;
 use super::reassignment::Clients;
 use super::scripted::TOPIC;
 use crate::broker::{batch_of, create_topic_request, produce_of};
@@ -179,24 +178,22 @@ fn a_manual_placement_stands_until_an_operator_starts_the_balancer() {
 /// The link to the controller delays the request beyond its timeout.
 #[test]
 fn a_start_that_has_missed_its_deadline_does_not_end_the_delay() {
-    check("a start has no deadline", [0, 6], || {
-        let mut cluster = filled(8_021, 3, &[]);
-        cluster.join_next();
-        let lists = Vec::from_iter((0..PARTITIONS as i32).map(|it| (it, &[0, 1000][..])));
-        cluster.add_replicas(DATA, &lists);
-        cluster.advance(Span::seconds(5));
-        let controller = cluster.controller_node();
-        let node = (controller + 1) % 3;
+    let mut cluster = filled(8_021, 3, &[]);
+    cluster.join_next();
+    let lists = Vec::from_iter((0..PARTITIONS as i32).map(|it| (it, &[0, 1000][..])));
+    cluster.add_replicas(DATA, &lists);
+    cluster.advance(Span::seconds(5));
+    let controller = cluster.controller_node();
+    let node = (controller + 1) % 3;
 
-        cluster.net.cut(node, controller);
-        let request = request_of(BalanceRequest::Start).with_timeout_ms(200);
-        cluster.send_request(node, &request, 1);
-        cluster.advance(Span::millis(400));
-        cluster.net.heal();
+    cluster.net.cut(node, controller);
+    let request = request_of(BalanceRequest::Start).with_timeout_ms(200);
+    cluster.send_request(node, &request, 1);
+    cluster.advance(Span::millis(400));
+    cluster.net.heal();
 
-        cluster.advance(Span::seconds(20));
-        cluster.held_by(3, DATA)
-    });
+    cluster.advance(Span::seconds(20));
+    assert_eq!(cluster.held_by(3, DATA), 0);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Brokers whose defaults for retention differ, or that have missed a change of them.
 
-use super::planted::check;
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
 use crate::broker::configs::{BROKER, SET, edit_of};
@@ -96,34 +95,28 @@ fn with_a_missed_change() -> Cluster {
 
 #[test]
 fn a_leader_that_is_cut_off_does_not_apply_a_retention_that_was_lifted() {
-    let outcomes = [NODES, NODES - 1];
-
-    check("a cut-off node applies retention", outcomes, || {
-        kept(&mut with_a_missed_change())
-    });
+    assert_eq!(kept(&mut with_a_missed_change()), NODES);
 }
 
 #[test]
 fn a_recovery_leaves_time_to_repeat_a_lost_change_of_the_retention() {
-    check("a recovery does not pause retention", [NODES, 0], || {
-        let mut cluster = with_a_missed_change();
-        let known = cluster.metadata(0).expect("it is up");
-        let recovery = Recovery {
-            from: known.cluster_id().to_owned(),
-            to: "recovered".to_owned(),
-            ..Recovery::default()
-        };
-        (0..NODES).for_each(|node| cluster.kill(node));
-        (1..NODES).for_each(|node| cluster.wipe(node));
-        cluster.net.heal();
+    let mut cluster = with_a_missed_change();
+    let known = cluster.metadata(0).expect("it is up");
+    let recovery = Recovery {
+        from: known.cluster_id().to_owned(),
+        to: "recovered".to_owned(),
+        ..Recovery::default()
+    };
+    (0..NODES).for_each(|node| cluster.kill(node));
+    (1..NODES).for_each(|node| cluster.wipe(node));
+    cluster.net.heal();
 
-        cluster.recovery = Some((0, recovery));
-        (0..NODES).for_each(|node| cluster.boot(node));
-        cluster.until_healthy();
+    cluster.recovery = Some((0, recovery));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
 
-        cluster.advance(Span::seconds(60));
-        kept(&mut cluster)
-    });
+    cluster.advance(Span::seconds(60));
+    assert_eq!(kept(&mut cluster), NODES);
 }
 
 #[test]

@@ -97,27 +97,25 @@ fn a_move_stops_waiting_for_a_lost_copy_when_its_node_returns_with_an_empty_disk
 
 #[test]
 fn a_former_replica_sets_its_log_aside_if_the_leader_has_lost_a_record_since_the_move() {
-    super::planted::check("lost records are not reported", [1, 0], || {
-        let mut cluster = cluster_with(5_217, 5, &[1, 2], &[("min.insync.replicas", "1")]);
-        cluster.produce(VALUE);
-        stop(&mut cluster, 2);
-        cluster.reassign_all(TOPIC, Some(&[1]));
-        cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
-        // These records evict the first one from the cache.
-        for _ in 0..600 {
-            cluster.produce(&"x".repeat(30_000));
-        }
-        let disk = cluster.net.world(1).disk(ShardId::ZERO);
-        assert!(disk.rot_bytes(VALUE.as_bytes()));
-        // The copy to a new replica finds the damage.
-        cluster.reassign_all(TOPIC, Some(&[1, 3]));
-        cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1, 3]));
+    let mut cluster = cluster_with(5_217, 5, &[1, 2], &[("min.insync.replicas", "1")]);
+    cluster.produce(VALUE);
+    stop(&mut cluster, 2);
+    cluster.reassign_all(TOPIC, Some(&[1]));
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+    // These records evict the first one from the cache.
+    for _ in 0..600 {
+        cluster.produce(&"x".repeat(30_000));
+    }
+    let disk = cluster.net.world(1).disk(ShardId::ZERO);
+    assert!(disk.rot_bytes(VALUE.as_bytes()));
+    // The copy to a new replica finds the damage.
+    cluster.reassign_all(TOPIC, Some(&[1, 3]));
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1, 3]));
 
-        cluster.boot(2);
-        cluster.advance(Span::seconds(10));
+    cluster.boot(2);
+    cluster.advance(Span::seconds(10));
 
-        cluster.set_aside_on(2).len()
-    });
+    assert_eq!(cluster.set_aside_on(2).len(), 1);
 }
 
 #[test]

@@ -428,36 +428,30 @@ fn transactions_and_committed_offsets_survive_moves_of_their_topics_and_coordina
 /// Checks that a commit which fails as `change` gives its partition another set, and which is
 /// committed in the new one, is also what the coordinator serves. The replicas are then `nodes`.
 fn check_coordinator_agrees_with_its_log(change: impl Fn(&mut Cluster), nodes: &[usize]) {
-    let agrees = || {
-        let mut cluster = cluster_with(5_219, 5, &[0], &[]);
-        let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(7));
-        committer.commit_up_to(&mut cluster, 1);
-        cluster.move_all(OFFSETS_TOPIC, &[1, 2, 3]);
-        cluster.advance(Span::millis(200));
-        cluster.net.cut_one_way(2, 1);
-        let commit = cluster
-            .send_request(1, &commit_of(77), 7)
-            .expect("it is up");
-        cluster.advance(Span::millis(20));
+    let mut cluster = cluster_with(5_219, 5, &[0], &[]);
+    let mut committer = Committer::new(TOPIC, "a-group", Random::with_seed(7));
+    committer.commit_up_to(&mut cluster, 1);
+    cluster.move_all(OFFSETS_TOPIC, &[1, 2, 3]);
+    cluster.advance(Span::millis(200));
+    cluster.net.cut_one_way(2, 1);
+    let commit = cluster
+        .send_request(1, &commit_of(77), 7)
+        .expect("it is up");
+    cluster.advance(Span::millis(20));
 
-        change(&mut cluster);
-        cluster.advance(Span::millis(30));
-        let Reply::Received(response) = cluster.reply::<OffsetCommitRequest>(commit) else {
-            panic!("the commit still waits");
-        };
-        let code = response.topics[0].partitions[0].error_code;
-        assert_eq!(code, ErrorCode::NotCoordinator.code());
-        cluster.net.heal();
-        cluster.until("the move ends", |it| it.is_on(OFFSETS_TOPIC, nodes));
-        let served = committed_offset(&mut cluster);
-        cluster.move_all(OFFSETS_TOPIC, &[4]);
-
-        served == committed_offset(&mut cluster)
+    change(&mut cluster);
+    cluster.advance(Span::millis(30));
+    let Reply::Received(response) = cluster.reply::<OffsetCommitRequest>(commit) else {
+        panic!("the commit still waits");
     };
+    let code = response.topics[0].partitions[0].error_code;
+    assert_eq!(code, ErrorCode::NotCoordinator.code());
+    cluster.net.heal();
+    cluster.until("the move ends", |it| it.is_on(OFFSETS_TOPIC, nodes));
+    let served = committed_offset(&mut cluster);
+    cluster.move_all(OFFSETS_TOPIC, &[4]);
 
-    assert!(agrees());
-    let _planted = plant("a coordinator outlives its epoch");
-    assert!(!agrees(), "the planted bug has no effect");
+    assert_eq!(served, committed_offset(&mut cluster));
 }
 
 #[test]

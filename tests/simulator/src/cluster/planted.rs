@@ -242,62 +242,56 @@ fn an_out_of_sync_replica_is_not_elected_even_if_it_is_the_only_one_running() {
 
 #[test]
 fn a_leader_that_was_replaced_acknowledges_nothing_that_the_next_one_lacks() {
-    let outcomes = [ErrorCode::NotLeaderOrFollower, ErrorCode::None];
-    check("old leader acknowledges", outcomes, || {
-        let (mut cluster, _) = with_topic(404);
-        let old = (cluster.controller_node() + 1) % NODES;
-        let topic = cluster.topic_led_by(old);
-        let stream = cluster.place(&topic, 0).stream;
-        cluster.until_healthy();
+    let (mut cluster, _) = with_topic(404);
+    let old = (cluster.controller_node() + 1) % NODES;
+    let topic = cluster.topic_led_by(old);
+    let stream = cluster.place(&topic, 0).stream;
+    cluster.until_healthy();
 
-        cluster.unplug(old);
-        let request = produce_of(&topic, 0, -1, batch_of(b"one"));
-        let sent = cluster.send_request(old, &request, 9).expect("it is up");
-        let other = (old + 1) % NODES;
-        cluster.until("another leads", |cluster| {
-            let leader = cluster.leader(other, &topic, 0);
-            leader.is_some_and(|leader| leader != old)
-        });
-        cluster.net.heal();
-        cluster.until_healthy();
-
-        let Reply::Received(reply) = cluster.reply::<ProduceRequest>(sent) else {
-            panic!("no answer");
-        };
-        assert_eq!(cluster.texts_on_disk(old, stream), texts(&[]));
-        code_of(&reply)
+    cluster.unplug(old);
+    let request = produce_of(&topic, 0, -1, batch_of(b"one"));
+    let sent = cluster.send_request(old, &request, 9).expect("it is up");
+    let other = (old + 1) % NODES;
+    cluster.until("another leads", |cluster| {
+        let leader = cluster.leader(other, &topic, 0);
+        leader.is_some_and(|leader| leader != old)
     });
+    cluster.net.heal();
+    cluster.until_healthy();
+
+    let Reply::Received(reply) = cluster.reply::<ProduceRequest>(sent) else {
+        panic!("no answer");
+    };
+    assert_eq!(cluster.texts_on_disk(old, stream), texts(&[]));
+    assert_eq!(code_of(&reply), ErrorCode::NotLeaderOrFollower);
 }
 
 /// The paused leader does not know yet that it was replaced. The wrong error is fatal to some
 /// clients.
 #[test]
 fn a_paused_leader_does_not_validate_sequences_against_stale_producer_state() {
-    let outcomes = [
-        ErrorCode::NotLeaderOrFollower,
-        ErrorCode::OutOfOrderSequenceNumber,
-    ];
-    check("old producer state judges", outcomes, || {
-        let (mut cluster, old) = with_topic(415);
-        let other = (old + 1) % NODES;
-        assert_eq!(
-            code_of(&cluster.call(old, &numbered(0), 9)),
-            ErrorCode::None
-        );
-        cluster.net.world(old).pause(Span::seconds(4));
-        cluster.until("another leads", |cluster| {
-            let leader = cluster.leader(other, TOPIC, 0);
-            leader.is_some_and(|leader| leader != old)
-        });
-        let next = cluster.leader(other, TOPIC, 0).expect("it is led");
-        assert_eq!(
-            code_of(&cluster.call(next, &numbered(1), 9)),
-            ErrorCode::None
-        );
-
-        // A sequence gap gets a fatal error only when the same batch is retried.
-        cluster.pipeline(old, [2, 2].map(numbered))[1]
+    let (mut cluster, old) = with_topic(415);
+    let other = (old + 1) % NODES;
+    assert_eq!(
+        code_of(&cluster.call(old, &numbered(0), 9)),
+        ErrorCode::None
+    );
+    cluster.net.world(old).pause(Span::seconds(4));
+    cluster.until("another leads", |cluster| {
+        let leader = cluster.leader(other, TOPIC, 0);
+        leader.is_some_and(|leader| leader != old)
     });
+    let next = cluster.leader(other, TOPIC, 0).expect("it is led");
+    assert_eq!(
+        code_of(&cluster.call(next, &numbered(1), 9)),
+        ErrorCode::None
+    );
+
+    // A sequence gap gets a fatal error only when the same batch is retried.
+    assert_eq!(
+        cluster.pipeline(old, [2, 2].map(numbered))[1],
+        ErrorCode::NotLeaderOrFollower
+    );
 }
 
 #[test]
@@ -470,19 +464,16 @@ fn a_coordinator_serves_no_offsets_before_it_has_loaded() {
 /// The isolated coordinator does not know that it was replaced.
 #[test]
 fn an_isolated_coordinator_returns_not_coordinator() {
-    let outcomes = [Err(ErrorCode::NotCoordinator), Ok(1)];
-    check("two coordinators", outcomes, || {
-        let (mut cluster, _) = with_topic(409);
-        let first = cluster.coordinator_of_g();
-        cluster.commit_offset(&[first], 1);
+    let (mut cluster, _) = with_topic(409);
+    let first = cluster.coordinator_of_g();
+    cluster.commit_offset(&[first], 1);
 
-        cluster.isolate(first);
-        let others = [(first + 1) % NODES, (first + 2) % NODES];
-        cluster.commit_offset(&others, 2);
-        let response = cluster.call(first, &fetch_offset(), 5);
+    cluster.isolate(first);
+    let others = [(first + 1) % NODES, (first + 2) % NODES];
+    cluster.commit_offset(&others, 2);
+    let response = cluster.call(first, &fetch_offset(), 5);
 
-        offset_of(&response)
-    });
+    assert_eq!(offset_of(&response), Err(ErrorCode::NotCoordinator));
 }
 
 /// The followers' clocks are ahead of the leader's.
@@ -529,24 +520,18 @@ fn a_node_that_was_away_keeps_nothing_of_a_topic_that_was_deleted() {
 /// The node's stored metadata names it as leader, but another node may lead by now.
 #[test]
 fn a_node_that_has_just_started_leads_nothing_before_it_is_registered() {
-    let bug = "a node leads before it is registered";
-    check(bug, [false, true], || {
-        let mut cluster = Cluster::formed(431);
-        cluster.create_topic(0, TOPIC, 1);
-        let leader = cluster.set_of(TOPIC, 0).leader.expect("it is led");
-        let leader = usize::from(leader.0);
-        let place = cluster.place(TOPIC, 0);
-        cluster.kill(leader);
-        cluster.boot(leader);
-        cluster.poll_until("it knows what it led", |cluster| {
-            cluster.leader(leader, TOPIC, 0) == Some(leader)
-        });
-
-        let machine = cluster.net.world(leader).machine(ShardId::ZERO);
-        machine
-            .expect("it is up")
-            .parts()
-            .metadata
-            .is_led_here(place)
+    let mut cluster = Cluster::formed(431);
+    cluster.create_topic(0, TOPIC, 1);
+    let leader = cluster.set_of(TOPIC, 0).leader.expect("it is led");
+    let leader = usize::from(leader.0);
+    let place = cluster.place(TOPIC, 0);
+    cluster.kill(leader);
+    cluster.boot(leader);
+    cluster.poll_until("it knows what it led", |cluster| {
+        cluster.leader(leader, TOPIC, 0) == Some(leader)
     });
+
+    let machine = cluster.net.world(leader).machine(ShardId::ZERO);
+    let metadata = machine.expect("it is up").parts().metadata;
+    assert!(!metadata.is_led_here(place));
 }

@@ -287,22 +287,23 @@ fn a_follower_that_loses_its_leader_sends_waiting_consumers_back() {
 
 #[test]
 fn a_follower_that_is_catching_up_outside_the_isr_sends_consumers_back() {
-    check("a follower serves outside the ISR", [true, false], || {
-        let mut it = Fixture::new(708);
-        it.cluster.kill(it.near);
-        it.produce(&".".repeat(500_000));
-        let speed = LinkSpeed {
-            bytes_per_second: Some(100_000),
-            ..LinkSpeed::default()
-        };
-        it.cluster.net.set_link(it.leader, it.near, speed);
+    let mut it = Fixture::new(708);
+    it.cluster.kill(it.near);
+    it.produce(&".".repeat(500_000));
+    let speed = LinkSpeed {
+        bytes_per_second: Some(100_000),
+        ..LinkSpeed::default()
+    };
+    it.cluster.net.set_link(it.leader, it.near, speed);
 
-        (it.cluster).boot_in_rack(it.near, RACKS[it.near], RACK_AWARE_SELECTOR);
-        it.cluster.advance(Span::seconds(3));
+    (it.cluster).boot_in_rack(it.near, RACKS[it.near], RACK_AWARE_SELECTOR);
+    it.cluster.advance(Span::seconds(3));
 
-        assert_eq!(it.fetch(it.leader, 2), records(&[]));
-        it.fetch(it.near, 0) == Error(NotLeaderOrFollower, Some(it.leader))
-    });
+    assert_eq!(it.fetch(it.leader, 2), records(&[]));
+    assert_eq!(
+        it.fetch(it.near, 0),
+        Error(NotLeaderOrFollower, Some(it.leader))
+    );
 }
 
 #[test]
@@ -328,33 +329,29 @@ fn a_follower_with_a_hung_disk_keeps_no_consumer_waiting() {
 /// The follower stays connected to its leader, and neither learns that they were replaced.
 #[test]
 fn a_follower_in_a_minority_sends_waiting_consumers_back() {
-    check("a minority serves", [true, false], || {
-        let mut it = Fixture::of(709, &[1; 5], RACK_AWARE_SELECTOR);
-        let sent = it.wait_at_follower(false);
+    let mut it = Fixture::of(709, &[1; 5], RACK_AWARE_SELECTOR);
+    let sent = it.wait_at_follower(false);
 
-        let minority = [it.leader, it.near];
-        for other in (0..5).filter(|node| !minority.contains(node)) {
-            it.cluster.net.cut(it.leader, other);
-            it.cluster.net.cut(it.near, other);
-        }
+    let minority = [it.leader, it.near];
+    for other in (0..5).filter(|node| !minority.contains(node)) {
+        it.cluster.net.cut(it.leader, other);
+        it.cluster.net.cut(it.near, other);
+    }
 
-        it.is_sent_back(sent, Span::seconds(3))
-    });
+    assert!(it.is_sent_back(sent, Span::seconds(3)));
 }
 
 #[test]
 fn a_consumer_that_fails_at_the_follower_is_served_by_the_leader_for_a_while() {
-    check("a leader always redirects", [true, false], || {
-        let mut it = Fixture::new(710);
-        let (end, request) = (it.connect(it.leader), it.request(0, 100));
-        assert_eq!(fetched(&it.call_on(end, &request)), Redirect(it.near));
+    let mut it = Fixture::new(710);
+    let (end, request) = (it.connect(it.leader), it.request(0, 100));
+    assert_eq!(fetched(&it.call_on(end, &request)), Redirect(it.near));
 
-        let second = fetched(&it.call_on(end, &request));
-        it.cluster.advance(LEADER_SERVES);
+    let second = fetched(&it.call_on(end, &request));
+    it.cluster.advance(LEADER_SERVES);
 
-        assert_eq!(fetched(&it.call_on(end, &request)), Redirect(it.near));
-        second == records(&["one"])
-    });
+    assert_eq!(fetched(&it.call_on(end, &request)), Redirect(it.near));
+    assert_eq!(second, records(&["one"]));
 }
 
 #[test]

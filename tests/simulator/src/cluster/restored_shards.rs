@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::Cluster;
-use super::planted::check;
 use super::scripted::TOPIC;
 use crate::broker::configs::{self, SET, edit_of};
 use crate::broker::{batch_of, create_topic_request, produce_of};
@@ -60,25 +59,23 @@ fn replace(cluster: &mut Cluster, (node, shard): (usize, ShardId), disk: SimDisk
 #[test]
 fn a_single_node_refuses_a_shard_whose_streams_a_backup_has_given_to_another_topic() {
     for has_peer_port in [false, true] {
-        check("records are not tied to a history", [false, true], || {
-            let mut cluster = single_node(6_730);
-            cluster.kill(0);
-            let backup = [ShardId::ZERO, SECOND].map(|it| cluster.net.world(0).disk(it).clone());
-            assert!(starts(&mut cluster, 0, false));
-            cluster.create_topic(0, TOPIC, 2);
-            write(&mut cluster, 0, TOPIC);
-            cluster.kill(0);
-            let [first, second] = backup;
-            replace(&mut cluster, (0, ShardId::ZERO), first);
-            let real = replace(&mut cluster, (0, SECOND), second);
-            assert!(starts(&mut cluster, 0, false));
-            cluster.create_topic(0, "other", 2);
-            cluster.kill(0);
+        let mut cluster = single_node(6_730);
+        cluster.kill(0);
+        let backup = [ShardId::ZERO, SECOND].map(|it| cluster.net.world(0).disk(it).clone());
+        assert!(starts(&mut cluster, 0, false));
+        cluster.create_topic(0, TOPIC, 2);
+        write(&mut cluster, 0, TOPIC);
+        cluster.kill(0);
+        let [first, second] = backup;
+        replace(&mut cluster, (0, ShardId::ZERO), first);
+        let real = replace(&mut cluster, (0, SECOND), second);
+        assert!(starts(&mut cluster, 0, false));
+        cluster.create_topic(0, "other", 2);
+        cluster.kill(0);
 
-            replace(&mut cluster, (0, SECOND), real);
+        replace(&mut cluster, (0, SECOND), real);
 
-            starts(&mut cluster, 0, has_peer_port)
-        });
+        assert!(!starts(&mut cluster, 0, has_peer_port));
     }
 }
 
@@ -120,33 +117,25 @@ fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause(
 
 #[test]
 fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes() {
-    check(
-        "a pause stays on its shard",
-        [(true, true), (false, false)],
-        || {
-            let (mut cluster, _) = restored_to_a_short_retention(true);
-            cluster.accepts_metadata = Some(true);
-            assert!(starts(&mut cluster, 0, true));
+    let (mut cluster, _) = restored_to_a_short_retention(true);
+    cluster.accepts_metadata = Some(true);
+    assert!(starts(&mut cluster, 0, true));
 
-            write(&mut cluster, 0, TOPIC);
-            cluster.advance(Span::seconds(60));
+    write(&mut cluster, 0, TOPIC);
+    cluster.advance(Span::seconds(60));
 
-            let places = [0, 1].map(|partition| cluster.place(TOPIC, partition));
-            let first = places.iter().find(|it| it.shard == ShardId::ZERO);
-            let shard = cluster
-                .net
-                .world(0)
-                .machine(ShardId::ZERO)
-                .expect("it runs");
-            let range = first.and_then(|it| shard.parts().replicas.journal.range(it.stream));
-            let member = cluster.metadata(0).and_then(|it| it.member(NodeId(0)));
-            let is_kept = range.is_some_and(|(first, end)| first < end);
-            (
-                is_kept,
-                member.is_some_and(|it| it.cleanup_resumes_at.is_some()),
-            )
-        },
-    );
+    let places = [0, 1].map(|partition| cluster.place(TOPIC, partition));
+    let first = places.iter().find(|it| it.shard == ShardId::ZERO);
+    let shard = cluster
+        .net
+        .world(0)
+        .machine(ShardId::ZERO)
+        .expect("it runs");
+    let range = first.and_then(|it| shard.parts().replicas.journal.range(it.stream));
+    let member = cluster.metadata(0).and_then(|it| it.member(NodeId(0)));
+    let is_kept = range.is_some_and(|(first, end)| first < end);
+    assert!(is_kept);
+    assert!(member.is_some_and(|it| it.cleanup_resumes_at.is_some()));
 }
 
 #[test]
@@ -232,22 +221,18 @@ fn recovered_from_before_a_move() -> Cluster {
 
 #[test]
 fn a_recovery_does_not_open_a_shard_that_is_ahead_of_it_without_the_operators_consent() {
-    check("records are not tied to a history", [false, true], || {
-        let mut cluster = recovered_from_before_a_move();
-        cluster.accepts_metadata = Some(false);
+    let mut cluster = recovered_from_before_a_move();
+    cluster.accepts_metadata = Some(false);
 
-        starts(&mut cluster, 1, true)
-    });
+    assert!(!starts(&mut cluster, 1, true));
 }
 
 #[test]
 fn a_survivor_sets_aside_a_partition_that_the_recovered_metadata_leaves_on_the_founder() {
-    check("the founder has all records", [1, 0], || {
-        let mut cluster = recovered_from_before_a_move();
+    let mut cluster = recovered_from_before_a_move();
 
-        assert!(starts(&mut cluster, 1, true));
-        cluster.advance(Span::seconds(5));
+    assert!(starts(&mut cluster, 1, true));
+    cluster.advance(Span::seconds(5));
 
-        cluster.set_aside_on(1).len()
-    });
+    assert_eq!(cluster.set_aside_on(1).len(), 1);
 }

@@ -92,12 +92,10 @@ fn a_survivor_does_not_join_a_recovery_from_a_restored_node_with_a_higher_versio
 
 #[test]
 fn a_node_with_damaged_metadata_does_not_take_that_of_restored_voters() {
-    check("records are not tied to a history", [false, true], || {
-        let mut cluster = restore_voters(2, 60);
-        let disk = cluster.net.world(1).disk(ShardId::ZERO);
-        while disk.rot_bytes(b"topic_created") {}
-        joins(cluster)
-    });
+    let mut cluster = restore_voters(2, 60);
+    let disk = cluster.net.world(1).disk(ShardId::ZERO);
+    while disk.rot_bytes(b"topic_created") {}
+    assert!(!joins(cluster));
 }
 
 /// The Raft entry of a change precedes its copy in the metadata log, so only the entry is damaged.
@@ -134,31 +132,25 @@ fn two_restored_voters_do_not_repeat_the_term_in_which_the_third_has_other_chang
 
 #[test]
 fn empty_nodes_create_no_cluster_beside_a_node_that_has_records_and_no_metadata() {
-    check(
-        "a node without metadata counts as empty",
-        [false, true],
-        || {
-            let mut cluster = Cluster::formed(6_721);
-            write_last_copy(&mut cluster, 2);
-            let order = Recovery {
-                from: cluster
-                    .metadata(2)
-                    .expect("it is up")
-                    .cluster_id()
-                    .to_owned(),
-                to: "recovered".to_owned(),
-                survivors: Vec::new(),
-                joins: true,
-            };
-            (0..3).for_each(|node| cluster.kill(node));
-            (0..2).for_each(|node| cluster.wipe(node));
-            cluster.recovery = Some((2, order));
-            cluster.may_exit.push(2);
+    let mut cluster = Cluster::formed(6_721);
+    write_last_copy(&mut cluster, 2);
+    let order = Recovery {
+        from: cluster
+            .metadata(2)
+            .expect("it is up")
+            .cluster_id()
+            .to_owned(),
+        to: "recovered".to_owned(),
+        survivors: Vec::new(),
+        joins: true,
+    };
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..2).for_each(|node| cluster.wipe(node));
+    cluster.recovery = Some((2, order));
+    cluster.may_exit.push(2);
 
-            (0..3).for_each(|node| cluster.boot(node));
-            cluster.advance(Span::seconds(10));
+    (0..3).for_each(|node| cluster.boot(node));
+    cluster.advance(Span::seconds(10));
 
-            cluster.metadata(0).is_some_and(|it| it.version() > 0)
-        },
-    );
+    assert!(cluster.metadata(0).is_none_or(|it| it.version() == 0));
 }

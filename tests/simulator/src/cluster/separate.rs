@@ -6,7 +6,6 @@ use super::elastic::Joiner;
 use super::reassignment::reassignment_of;
 use super::scripted::TOPIC;
 use crate::broker::create_topic_request;
-use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Span};
 use thalweg_cluster::roles::Role;
@@ -190,9 +189,6 @@ fn minimum_in_force() -> Option<u16> {
 #[test]
 fn a_controller_enforces_the_min_isr_of_the_brokers() {
     assert_eq!(minimum_in_force(), Some(3));
-
-    let _planted = plant("the controller's minimum applies");
-    assert_eq!(minimum_in_force(), Some(2));
 }
 
 #[test]

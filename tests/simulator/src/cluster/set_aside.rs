@@ -146,12 +146,8 @@ fn records_that_an_unclean_election_truncates_are_kept_until_the_operator_delete
 
 #[test]
 fn a_running_node_is_unregistered_only_once_its_copies_are_deleted() {
-    let emptied = || {
-        let mut cluster = after_an_unclean_election(1);
-        cluster.move_all(TOPIC, &[3]);
-        cluster
-    };
-    let mut cluster = emptied();
+    let mut cluster = after_an_unclean_election(1);
+    cluster.move_all(TOPIC, &[3]);
 
     let (code, message) = cluster.unregister(0, 2);
 
@@ -160,8 +156,6 @@ fn a_running_node_is_unregistered_only_once_its_copies_are_deleted() {
     let copy = cluster.set_aside_on(2).remove(0);
     cluster.delete_copy(2, &copy);
     assert_eq!(cluster.unregister(0, 2).0, 0);
-    let _planted = plant("a removal ignores copies");
-    assert_eq!(emptied().unregister(0, 2).0, 0);
 }
 
 #[test]

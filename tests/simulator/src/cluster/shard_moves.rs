@@ -8,7 +8,6 @@ use super::scripted::TOPIC;
 use super::transactions::{self, Transactor};
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::{batch_of, fetch_of, produce_of, values_in};
-use thalweg_base::plant::plant;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::balance::{ENABLE_KEY, RATE_KEY};
@@ -142,51 +141,46 @@ fn moves_to_a_hung_disk() -> bool {
 #[test]
 fn a_partition_stays_in_use_on_its_shard_until_the_copy_is_flushed() {
     assert!(!moves_to_a_hung_disk());
-
-    let _planted = plant("a shard switches before the flush");
-    assert!(moves_to_a_hung_disk(), "the planted bug has no effect");
 }
 
 #[test]
 fn a_copy_that_the_new_shards_disk_has_damaged_does_not_replace_the_original() {
     const VALUE: &str = "a rare value";
-    check("a shard's copy is not read back", [2, 1], || {
-        let mut cluster = Cluster::down_of(449, &[1]);
-        cluster.broker_configs.push((RATE_KEY, "200000".into()));
-        cluster.boot_as(0, false);
-        cluster.advance(Span::millis(100));
-        cluster.create_topic(0, TOPIC, 2);
-        let filler = "x".repeat(5_000);
-        for value in [VALUE].into_iter().chain([&filler[..]; 20]) {
-            for partition in 0..2 {
-                let request = produce_of(TOPIC, partition, -1, batch_of(value.as_bytes()));
-                cluster.call(0, &request, 9);
-            }
+    let mut cluster = Cluster::down_of(449, &[1]);
+    cluster.broker_configs.push((RATE_KEY, "200000".into()));
+    cluster.boot_as(0, false);
+    cluster.advance(Span::millis(100));
+    cluster.create_topic(0, TOPIC, 2);
+    let filler = "x".repeat(5_000);
+    for value in [VALUE].into_iter().chain([&filler[..]; 20]) {
+        for partition in 0..2 {
+            let request = produce_of(TOPIC, partition, -1, batch_of(value.as_bytes()));
+            cluster.call(0, &request, 9);
         }
-        cluster.kill(0);
-        cluster.enlarge(0, 2);
-        cluster.boot_as(0, false);
-        cluster.until("the copy has begun", |it| {
-            let machine = it.net.world(0).machine(ShardId(1)).expect("it runs");
-            machine.parts().replicas.partitions.count() > 0
-        });
-        cluster.advance(Span::millis(200));
-        let disk = cluster.net.world(0).disk(ShardId(1));
-        assert!(disk.rot_bytes(VALUE.as_bytes()));
-
-        cluster.until("the partition has moved", is_spread);
-        cluster.until("the old replica is gone", |it| !it.has_former_replica());
-
-        cluster.cut_power(0);
-        cluster.boot_as(0, false);
-        cluster.advance(Span::millis(500));
-        let readable = (0..2).filter(|partition| {
-            let response = cluster.call(0, &fetch_of(&[(TOPIC, *partition, 0)], 0, 0), 11);
-            let values = values_in(response.responses[0].partitions[0].records.as_ref());
-            values.first().is_some_and(|it| it == VALUE.as_bytes())
-        });
-        readable.count()
+    }
+    cluster.kill(0);
+    cluster.enlarge(0, 2);
+    cluster.boot_as(0, false);
+    cluster.until("the copy has begun", |it| {
+        let machine = it.net.world(0).machine(ShardId(1)).expect("it runs");
+        machine.parts().replicas.partitions.count() > 0
     });
+    cluster.advance(Span::millis(200));
+    let disk = cluster.net.world(0).disk(ShardId(1));
+    assert!(disk.rot_bytes(VALUE.as_bytes()));
+
+    cluster.until("the partition has moved", is_spread);
+    cluster.until("the old replica is gone", |it| !it.has_former_replica());
+
+    cluster.cut_power(0);
+    cluster.boot_as(0, false);
+    cluster.advance(Span::millis(500));
+    let readable = (0..2).filter(|partition| {
+        let response = cluster.call(0, &fetch_of(&[(TOPIC, *partition, 0)], 0, 0), 11);
+        let values = values_in(response.responses[0].partitions[0].records.as_ref());
+        values.first().is_some_and(|it| it == VALUE.as_bytes())
+    });
+    assert_eq!(readable.count(), 2);
 }
 
 #[test]

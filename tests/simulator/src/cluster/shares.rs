@@ -7,7 +7,6 @@ use crate::broker::configs::{SET, edit_of};
 use crate::broker::share_lag::{offsets_request, starts_and_lags};
 use crate::broker::shares::{ACCEPT, REJECT, Reader, fetched_partition, heartbeat_of, values_of};
 use crate::broker::{Message, batch_of, fetch_of, produce_of, values_in};
-use thalweg_base::plant::plant;
 use thalweg_base::{ShardId, Span};
 use thalweg_groups::partition_of;
 use thalweg_shares::SHARES_TOPIC;
@@ -169,9 +168,6 @@ fn values_after_a_move_between_shards() -> Vec<Vec<u8>> {
 #[test]
 fn the_former_shard_of_a_partition_does_not_overwrite_its_share_state() {
     assert_eq!(values_after_a_move_between_shards(), [b"new"]);
-
-    let _planted = plant("share state stays");
-    assert_eq!(values_after_a_move_between_shards(), [b"old", b"new"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! it.
 
 use super::chance::{FULL, cluster_of};
-use super::planted::{check, code_of, numbered};
+use super::planted::{code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
 use crate::broker::{create_topic_request, fetch_of, name};
@@ -83,31 +83,28 @@ fn a_paused_leader_does_not_report_a_stale_end_offset() {
 /// Another program has used up even the disk space reserved for metadata.
 #[test]
 fn a_node_that_cannot_persist_metadata_reports_no_leader() {
-    let outcomes = [false, true];
-    check("old metadata is believed", outcomes, || {
-        // This cluster's segments are small, so they fill up quickly.
-        let mut cluster = cluster_of(442);
-        let old = cluster.leader(0, TOPIC, 0).expect("it is led");
-        cluster.set_faults(old, 0, FULL);
-        let large = ".".repeat(20_000);
-        cluster.until("another leads", |cluster| {
-            cluster.produce_within(Span::millis(100), old, &large);
-            cluster.leader((old + 1) % NODES, TOPIC, 0) != Some(old)
-        });
-        let (other, mut created) = ((old + 1) % NODES, 0);
-        cluster.until("it does not follow", |cluster| {
-            created += 1;
-            let topic = format!("{created:0>200}");
-            cluster.call(other, &create_topic_request(&topic, 1, &[]), 7);
-            cluster.advance(Span::millis(100));
-            let known = cluster.metadata(old).expect("it is up");
-            known.topic(&topic).is_none()
-        });
-
-        let topic = MetadataRequestTopic::default().with_name(Some(name(TOPIC)));
-        let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-        let response = cluster.call(old, &request, 12);
-
-        response.topics[0].partitions[0].leader_id.0 >= 0
+    // This cluster's segments are small, so they fill up quickly.
+    let mut cluster = cluster_of(442);
+    let old = cluster.leader(0, TOPIC, 0).expect("it is led");
+    cluster.set_faults(old, 0, FULL);
+    let large = ".".repeat(20_000);
+    cluster.until("another leads", |cluster| {
+        cluster.produce_within(Span::millis(100), old, &large);
+        cluster.leader((old + 1) % NODES, TOPIC, 0) != Some(old)
     });
+    let (other, mut created) = ((old + 1) % NODES, 0);
+    cluster.until("it does not follow", |cluster| {
+        created += 1;
+        let topic = format!("{created:0>200}");
+        cluster.call(other, &create_topic_request(&topic, 1, &[]), 7);
+        cluster.advance(Span::millis(100));
+        let known = cluster.metadata(old).expect("it is up");
+        known.topic(&topic).is_none()
+    });
+
+    let topic = MetadataRequestTopic::default().with_name(Some(name(TOPIC)));
+    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+    let response = cluster.call(old, &request, 12);
+
+    assert!(response.topics[0].partitions[0].leader_id.0 < 0);
 }
