@@ -17,7 +17,7 @@ use thalweg_access::SecureRandom;
 use thalweg_base::limits::PRODUCERS_PER_SHARD;
 use thalweg_base::plant::is_planted;
 use thalweg_base::random::Random;
-use thalweg_base::{NodeId, ShardId};
+use thalweg_base::{NodeId, Now, ShardId};
 use thalweg_cluster::metadata_log::MetadataError;
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{Metadata, MetadataLog, MetadataOwner, QuorumLog, Recovery};
@@ -82,15 +82,7 @@ impl Shard {
         if !config.shards.contains(&boot.shard) {
             return Err(ShardError::NotListed { shard: boot.shard });
         }
-        let mut partitions = Partitions::new(config.partitions, boot.now);
-        partitions.limit_decompression(config.defaults.memory.decompressed);
-        let producers = config.defaults.memory.producers;
-        partitions.limit_producers((producers / 2).min(PRODUCERS_PER_SHARD));
-        partitions.refuse_producers_from(producers);
-        partitions.limit_aborted_transactions(config.defaults.memory.aborted_transactions);
-        if config.cluster.is_some() {
-            partitions.track_damage();
-        }
+        let mut partitions = new_partitions(&config, boot.now);
         let mut journal = open_journal(&mut boot, config.journal, &mut partitions)?;
         journal.cache_unread_entries();
         journal.enable_write_buffer();
@@ -149,6 +141,20 @@ fn open_coordinators(config: &ShardConfig, random: Random) -> Coordinators {
         transactions: TransactionCoordinator::new(config.transactions, memory.transactions),
         shares: ShareCoordinator::new(config.shares, memory.share_groups),
     }
+}
+
+/// Creates the empty partition table, with the limits of `config`.
+fn new_partitions(config: &ShardConfig, now: Now) -> Partitions {
+    let mut partitions = Partitions::new(config.partitions, now);
+    partitions.limit_decompression(config.defaults.memory.decompressed);
+    let producers = config.defaults.memory.producers;
+    partitions.limit_producers((producers / 2).min(PRODUCERS_PER_SHARD));
+    partitions.refuse_producers_from(producers);
+    partitions.limit_aborted_transactions(config.defaults.memory.aborted_transactions);
+    if config.cluster.is_some() {
+        partitions.track_damage();
+    }
+    partitions
 }
 
 fn open_cluster_state(

@@ -8,7 +8,7 @@ use thalweg_journal::StreamId;
 use thalweg_log::{FetchParams, Isolation, Offset};
 use thalweg_runtime::{Actions, Errand};
 
-use super::message::{FetchPart, Message, Outbox, PartIndex, ShardFetch};
+use super::message::{FetchPart, Message, Outbox, PartIndex, ShardFetch, ShardQuery};
 use super::timers::{Timers, Token, TokenOwner};
 
 /// The event loop context passed to a shard's components. One instance lasts for all turns, so
@@ -85,24 +85,46 @@ impl Turn {
         self.outbox.push_back((shard, message));
     }
 
+    #[inline]
+    pub fn send_fetch(&mut self, to: ShardId, token: Token, request: ShardFetch) {
+        let message = Message::Fetch {
+            token,
+            ask: request,
+        };
+        self.send(to, message);
+    }
+
+    #[inline]
+    pub fn send_query(&mut self, to: ShardId, token: Token, request: ShardQuery) {
+        let message = Message::Query {
+            token,
+            ask: request,
+        };
+        self.send(to, message);
+    }
+
     /// Reads one of this shard's partitions for the broker itself, without waiting for new records.
     pub fn read_log(&mut self, token: Token, stream: StreamId, from: Offset, bytes_max: ByteCount) {
-        let ask = FetchParams {
+        let params = FetchParams {
             from,
             leader_epoch: None,
             isolation: Isolation::ReadUncommitted,
             bytes_max,
             first_whole: true,
         };
-        let place = PartIndex(0);
-        let ask = ShardFetch {
-            parts: vec![FetchPart { place, stream, ask }],
+        let part = FetchPart {
+            place: PartIndex(0),
+            stream,
+            ask: params,
+        };
+        let request = ShardFetch {
+            parts: vec![part],
             bytes_max,
             wait: None,
             watch: None,
             is_in_rack: false,
         };
-        self.send(self.shard_id, Message::Fetch { token, ask });
+        self.send_fetch(self.shard_id, token, request);
     }
 
     /// Sends a message to every other shard.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+
 use thalweg_log::{Isolation, LeaderEpoch};
 use thalweg_wire::{StrBytes, WireError};
 

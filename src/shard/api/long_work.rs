@@ -1,8 +1,9 @@
 //! Work that takes several turns, done in slices so that other requests are served in between.
 
+use std::collections::VecDeque;
+
 use crate::machine::Shard;
 use crate::timers::Token;
-use std::collections::VecDeque;
 
 use super::fetch::slices::LongFetch;
 use super::metadata::sliced::FullReply;

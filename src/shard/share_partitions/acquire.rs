@@ -66,7 +66,7 @@ impl SharePartitionManager {
         if parts.is_empty() {
             return;
         }
-        let ask = ShardFetch {
+        let request = ShardFetch {
             parts,
             bytes_max,
             wait: fetch.request.waits.then_some(WAIT),
@@ -76,7 +76,7 @@ impl SharePartitionManager {
         let token = turn.next_token(TokenOwner::SharePartitions);
         fetch.read = Some(token);
         self.reads.insert(token, caller);
-        turn.send(turn.shard_id, Message::Fetch { token, ask });
+        turn.send_fetch(turn.shard_id, token, request);
     }
 
     /// Acquires records from a completed log read and advances the fetch.

@@ -72,7 +72,7 @@ impl SharePartitionManager {
     pub fn on_dlq_source_read(
         &mut self,
         token: Token,
-        parts: &Results<FetchedPart>,
+        parts: Results<FetchedPart>,
         turn: &mut Turn,
     ) {
         let Some(key) = self.dlq_writes.get(&token).cloned() else {

@@ -1,8 +1,7 @@
 //! Start offset lookup by timestamp, for `share.auto.offset.reset=by_duration`.
 
 use crate::message::{
-    AcquireError, ListOffsetsQuery, Message, PartitionQuery, QueryPart, QueryResult, Results,
-    ShardQuery,
+    AcquireError, ListOffsetsQuery, PartitionQuery, QueryPart, QueryResult, Results, ShardQuery,
 };
 use crate::partitions::ReplicaManager;
 use crate::timers::{Token, TokenOwner};
@@ -30,11 +29,11 @@ impl SharePartitionManager {
             stream: key.1,
             query,
         };
-        let ask = ShardQuery {
+        let request = ShardQuery {
             parts: vec![part],
             until: turn.now.ticks + COORDINATOR_WAIT,
         };
-        turn.send(turn.shard_id, Message::Query { token, ask });
+        turn.send_query(turn.shard_id, token, request);
     }
 
     /// Initializes a share partition with the start offset found in the log.

@@ -11,7 +11,6 @@ use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
 use thalweg_base::{IdMap, ShardId, Span, Ticks};
 use thalweg_cluster::{Topic, Uuid};
-use thalweg_journal::StreamId;
 use thalweg_log::Isolation;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
@@ -178,15 +177,6 @@ impl FetchCall {
     /// Returns the fetch's state for one owning shard, creating it if needed.
     pub fn owner_mut(&mut self, owner: ShardId) -> &mut OwnerFetch {
         self.owners.entry(owner).or_default()
-    }
-
-    /// Returns the session's id and the stream of each of `parts`; empty without a session.
-    pub(super) fn session_streams(&self, parts: &[FetchPart]) -> Vec<(PartId, StreamId)> {
-        let Some(cursor) = &self.session else {
-            return Vec::new();
-        };
-        let location = |part: &FetchPart| (cursor.parts[part.place.0 as usize], part.stream);
-        parts.iter().map(location).collect()
     }
 
     /// Sets or replaces a partition's result and updates the totals.

@@ -213,20 +213,21 @@ impl Shard {
         call.reserved.resize_part(before, bytes);
         state.is_reading = true;
         call.time_read(&mut self.clients, now);
-        let locations = call.session_streams(&parts);
-        let ask = ShardFetch {
+        if let Some(cursor) = &call.session
+            && let Some(session) = self.requests.sessions.get_mut(cursor.id)
+        {
+            for part in &parts {
+                session.set_location(cursor.parts[part.place.0 as usize], owner, part.stream);
+            }
+        }
+        let request = ShardFetch {
             parts,
             bytes_max: ByteCount(offer as u64),
             wait,
             watch: watch.map(|id| id.0),
             is_in_rack: call.rack.is_local(),
         };
-        if let Some(session) = watch.and_then(|id| self.requests.sessions.get_mut(id)) {
-            for (part, stream) in &locations {
-                session.set_location(*part, owner, *stream);
-            }
-        }
-        self.turn.send(owner, Message::Fetch { token, ask });
+        self.turn.send_fetch(owner, token, request);
     }
 
     /// Handles the read results that an owning shard returns for a fetch.

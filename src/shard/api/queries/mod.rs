@@ -18,8 +18,8 @@ use crate::api::error::ApiError;
 use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{
-    Message, OffloadResult, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext,
-    Results, ShardQuery,
+    OffloadResult, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext, Results,
+    ShardQuery,
 };
 use crate::metadata::MetadataCopy;
 use crate::timers::Token;
@@ -189,8 +189,8 @@ impl Shard {
         }));
         let token = self.requests.calls.start(sent, &mut self.turn);
         for (shard, parts) in by_owner {
-            let ask = ShardQuery { parts, until };
-            self.turn.send(shard, Message::Query { token, ask });
+            let request = ShardQuery { parts, until };
+            self.turn.send_query(shard, token, request);
         }
     }
 
