@@ -81,8 +81,7 @@ pub fn run(
         let storage = requirements::check_data_dirs(paths, settings.allow_buffered, free_min)?;
         let cluster = (peers.as_ref()).map(|peers| Arc::new(peers.config(&addresses, manifest)));
         security.start(&settings.broker, manifest, cluster.as_deref())?;
-        security.warn(&settings.broker, &addresses.listeners);
-        Security::warn_of_guards(&settings.notes);
+        security.warn(&settings.broker, &addresses.listeners, &settings.notes);
         bind::warn_if_no_secret(settings.peers.as_ref());
         let startup = Startup {
             memory: MemoryBudget::new(machine.memory, manifest.shards.len(), &settings.broker),

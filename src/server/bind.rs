@@ -24,18 +24,15 @@ pub fn bind(
     let is_by_shard = settings.layout == Layout::Ports;
     let ports = if is_by_shard { shards } else { 1 };
     // Errors name the flag for a single listener, and the config key for several.
-    let is_single = settings.listeners.len() == 1;
-    let key = if is_single { "--listen" } else { "listeners" };
+    let (key, advertised_key) = match settings.listeners.len() {
+        1 => ("--listen", "--advertise"),
+        _ => ("listeners", "advertised.listeners"),
+    };
     let mut resolved: Vec<Vec<SocketAddr>> = Vec::new();
     for listener in &settings.listeners {
         check_range(&listener.at, key, ports)?;
         if let Some(advertised) = &listener.advertised {
-            let key = if is_single {
-                "--advertise"
-            } else {
-                "advertised.listeners"
-            };
-            check_range(advertised, key, ports)?;
+            check_range(advertised, advertised_key, ports)?;
         }
         check_advertised_disjoint(listener, &settings.listeners, ports)?;
         let addresses = listener.at.resolve_own(key)?;
@@ -98,16 +95,7 @@ pub fn check_port_conflicts(settings: &Settings, clients: &Addresses) -> Result<
         _ => "clients (listeners)",
     };
     let (for_peers, for_metrics) = ("other nodes (--peers)", "metrics (--metrics)");
-    let taken = clients.listeners.iter().flat_map(|listener| {
-        let ports = (listener.port..=u16::MAX).take(usize::from(clients.ports));
-        ports.flat_map(|port| {
-            listener
-                .bound
-                .iter()
-                .map(move |ip| SocketAddr::new(*ip, port))
-        })
-    });
-    let taken: Vec<SocketAddr> = taken.collect();
+    let taken = client_addresses(clients);
     let peers = settings.peers.as_ref().map(PeerList::listen_address);
     // Even on different addresses: a shard distinguishes peers from clients by port alone.
     if let Some(local) = &peers
@@ -127,6 +115,17 @@ pub fn check_port_conflicts(settings: &Settings, clients: &Addresses) -> Result<
         }
     }
     Ok(())
+}
+
+/// Returns every address that is bound for clients.
+pub(crate) fn client_addresses(clients: &Addresses) -> Vec<SocketAddr> {
+    let mut addresses = Vec::new();
+    for listener in &clients.listeners {
+        for port in (listener.port..=u16::MAX).take(clients.ports.into()) {
+            addresses.extend(listener.bound.iter().map(|ip| SocketAddr::new(*ip, port)));
+        }
+    }
+    addresses
 }
 
 /// Checks that no two listeners share a port on the same address.

@@ -28,7 +28,7 @@ impl Node {
     }
 
     pub fn is_loopback(&self) -> bool {
-        self.host == "localhost" || self.host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+        thalweg_server::peers::is_loopback(&self.host)
     }
 
     /// Returns the other nodes on the same machine.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{ConfigFileError, Entry, properties, text};
+use super::{ConfigFileError, Entry, entries_of_properties};
 
 const LIST: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -127,8 +127,7 @@ impl Providers {
 
 fn of_file(path: &Path, key: &str) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let text = text::utf_8_or_latin_1(&bytes).map_err(|error| error.message)?;
-    let entries = properties::parse(&text.content).map_err(|error| error.message)?;
+    let entries = entries_of_properties(&bytes).map_err(|error| error.message)?;
     let entry = entries.into_iter().rev().find(|entry| entry.key == key);
     entry
         .map(|entry| entry.value)
@@ -138,6 +137,7 @@ fn of_file(path: &Path, key: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config_file::properties;
 
     fn providers(text: &str) -> Result<Providers, ConfigFileError> {
         Providers::of(&properties::parse(text).expect("properties"))

@@ -35,7 +35,7 @@ pub fn voters(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<Stri
 
 fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String>, String> {
     let list = broker.given(KEY).filter(|list| !list.is_empty());
-    let Some(list) = list.filter(|_| is_controller(broker)) else {
+    let Some(list) = list.filter(|_| has_controller_role(broker)) else {
         return Ok(None);
     };
     let servers: Vec<&str> = list.split(',').map(str::trim).collect();
@@ -79,7 +79,7 @@ fn numbered(broker: &BrokerConfig, node: Option<NodeId>) -> Result<Option<String
 
 /// Returns a warning if the list is ignored because this node lacks the controller role.
 pub fn note(broker: &BrokerConfig) -> Option<String> {
-    let is_idle = broker.given(KEY).is_some() && !is_controller(broker);
+    let is_idle = broker.given(KEY).is_some() && !has_controller_role(broker);
     is_idle.then(|| {
         format!(
             "{KEY} has no effect: a separate broker needs a data directory that has not run \
@@ -88,7 +88,7 @@ pub fn note(broker: &BrokerConfig) -> Option<String> {
     })
 }
 
-fn is_controller(broker: &BrokerConfig) -> bool {
+fn has_controller_role(broker: &BrokerConfig) -> bool {
     has_role(broker.value_of(ROLES).unwrap_or_default(), "controller")
 }
 

@@ -8,7 +8,7 @@ pub mod bootstrap;
 mod controller_listener;
 pub mod duplicates;
 pub(crate) mod join;
-mod secret_stage;
+mod secrets;
 pub mod separate;
 pub(crate) mod topology;
 
@@ -28,6 +28,8 @@ use uuid::Uuid;
 use crate::data_dir::node_id_hint;
 use crate::sockets;
 
+pub use secrets::{Secrets, secrets};
+
 pub const VOTERS: &str = "controller.quorum.voters";
 const SECRET_FILE: &str = "peer.secret.file";
 
@@ -46,43 +48,6 @@ pub struct PeerList {
     role: Role,
     /// Whether `locate` chooses this node's address.
     must_locate: bool,
-}
-
-/// The shared secrets with which the nodes of a cluster authenticate each other.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Secrets {
-    /// The secret that this node authenticates with.
-    pub own: Vec<u8>,
-    /// A second accepted secret, which allows rotation by a rolling restart.
-    pub other: Option<Vec<u8>>,
-}
-
-impl std::fmt::Debug for Secrets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secrets")
-    }
-}
-
-impl Secrets {
-    /// Parses a secret file: two lines of text are two secrets, anything else is one. A byte-order
-    /// mark stays part of the first, as nodes of earlier releases expect it; the handshake ignores
-    /// it.
-    fn of(file: &[u8]) -> Self {
-        let whole = file.trim_ascii();
-        let lines = whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-        let is_text = |line: &[u8]| line.iter().all(|byte| matches!(byte, b' '..=b'~'));
-        let is_marked_text = |line| is_text(without_byte_order_mark(line));
-        match lines.collect::<Vec<_>>()[..] {
-            [primary, other] if is_marked_text(primary) && is_text(other) => Self {
-                own: primary.to_vec(),
-                other: Some(other.to_vec()),
-            },
-            _ => Self {
-                own: whole.to_vec(),
-                other: None,
-            },
-        }
-    }
 }
 
 /// The peer list and the bound sockets for peer connections.
@@ -367,51 +332,18 @@ fn parse(list: &str) -> Result<Vec<Peer>, String> {
     Ok(peers)
 }
 
-/// Reads the secret file. Without a file, returns an empty secret if all peers are on loopback.
-pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
-    if let Some(file) = file {
-        let read = std::fs::read(file);
-        let secret = read.map_err(|error| format!("peer.secret.file {file}: {error}"))?;
-        let secrets = Secrets::of(&secret);
-        return if without_byte_order_mark(&secrets.own).is_empty() {
-            Err(format!("peer.secret.file {file} is empty"))
-        } else if secrets.has_only_placeholders() {
-            Err(format!(
-                "peer.secret.file {file}: a ${{...}} is not replaced in this file; write the \
-                 secret itself. If the cluster already runs with this text, add a new secret as \
-                 the second line, and rotate to it"
-            ))
-        } else {
-            Ok(secrets)
-        };
-    }
-    if are_on_loopback(peers) {
-        Ok(Secrets::default())
-    } else {
-        Err(
-            "nodes on several machines need a secret, the same on all, or anyone could write to \
-             them: --peer-secret-file FILE, or peer.secret.file in a configuration file"
-                .to_owned(),
-        )
-    }
-}
-
 /// True if a configuration names no secret, and declares that Kafka would not authenticate nodes.
 pub fn needs_no_secret(broker: &BrokerConfig) -> bool {
     let is_open = controller_listener::is_all_plaintext(broker) && !is_secured(broker);
     broker.given(SECRET_FILE).is_none() && is_open
 }
 
-fn without_byte_order_mark(secret: &[u8]) -> &[u8] {
-    let unmarked = secret.strip_prefix(ClusterConfig::BYTE_ORDER_MARK);
-    unmarked.unwrap_or(secret)
-}
-
 fn are_on_loopback(peers: &[Peer]) -> bool {
     peers.iter().all(|peer| is_loopback(&peer.host))
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Returns whether `host` is `localhost` or a loopback address. No name is resolved.
+pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

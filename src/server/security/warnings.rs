@@ -25,8 +25,9 @@ const SECRET_FILES: [&str; 4] = [
 ];
 
 impl Security {
-    /// Logs the warnings about the bound `listeners` and the files.
-    pub fn warn(&self, broker: &BrokerConfig, listeners: &[Listener]) {
+    /// Logs the warnings about the bound `listeners` and the files, and those `notes` about the
+    /// configuration that name a guard which is not enforced.
+    pub fn warn(&self, broker: &BrokerConfig, listeners: &[Listener], notes: &[String]) {
         let of_listeners = listeners.iter().flat_map(|it| self.warnings(broker, it));
         for warning in of_listeners.chain(readable_files(broker)) {
             thalweg_base::warn!("{warning}");
@@ -34,10 +35,6 @@ impl Security {
         for certificates in &self.certificates {
             certificates.warn_of_problems(wall_time());
         }
-    }
-
-    /// Logs those notes about the configuration that name a guard which is not enforced.
-    pub fn warn_of_guards(notes: &[String]) {
         for note in notes.iter().filter(|note| guards::is_warning(note)) {
             thalweg_base::warn!("{note}");
         }

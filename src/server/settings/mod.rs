@@ -115,7 +115,12 @@ impl Settings {
             environment::listen_everywhere(&mut broker)?;
         }
         check_min_max(&broker, &positions)?;
-        let listeners = client_listeners(options, &broker, &positions, &mut notes)?;
+        let mut listeners = Vec::new();
+        if !separate::is_controller(&broker) {
+            listeners = listeners::resolve(&broker, &positions)?;
+            let replaced = options.has_flag("listen");
+            notes.extend(listeners::check_keys(&broker, &positions, replaced)?);
+        }
         let node = positions.annotate(&["node.id", "broker.id"], node(&broker))?;
         let directories = positions.annotate(&["log.dirs", "log.dir"], directories(&broker))?;
         let node = node.or_else(|| data_dir::node(&directories[0]));
@@ -155,22 +160,6 @@ impl Settings {
             notes,
         })
     }
-}
-
-/// Resolves the client listeners, of which a separate controller has none.
-fn client_listeners(
-    options: &Options,
-    broker: &BrokerConfig,
-    positions: &KeyPositions,
-    notes: &mut Vec<String>,
-) -> Result<Vec<ListenAt>, Failure> {
-    if separate::is_controller(broker) {
-        return Ok(Vec::new());
-    }
-    let listeners = listeners::resolve(broker, positions)?;
-    let replaced = options.has_flag("listen");
-    notes.extend(listeners::check_keys(broker, positions, replaced)?);
-    Ok(listeners)
 }
 
 /// The sources of the configuration: flags, environment and file.

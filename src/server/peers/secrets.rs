@@ -1,19 +1,55 @@
-//! `peer.secret.stage`: gives a running cluster its first peer secret.
+//! The peer secret, and `peer.secret.stage`, which gives a running cluster its first one.
 //!
-//! This is a rotation whose old secret is the empty one, which nodes without a secret prove. Nodes
+//! That is a rotation whose old secret is the empty one, which nodes without a secret prove. Nodes
 //! at neighbouring stages accept each other, so each stage is one rolling restart.
 
 use thalweg_access::jaas::has_placeholder;
 use thalweg_admin::BrokerConfig;
+use thalweg_shard::{ClusterConfig, Peer};
 
-use super::Secrets;
+use super::are_on_loopback;
 
 const STAGE: &str = "peer.secret.stage";
 /// A secret under 16 bytes gets a warning. A process that connects to the peer port can get an HMAC
 /// of the secret, and test guesses against it offline.
 const SECRET_BYTES_MIN: usize = 16;
 
+/// The shared secrets with which the nodes of a cluster authenticate each other.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Secrets {
+    /// The secret that this node authenticates with.
+    pub own: Vec<u8>,
+    /// A second accepted secret, which allows rotation by a rolling restart.
+    pub other: Option<Vec<u8>>,
+}
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secrets")
+    }
+}
+
 impl Secrets {
+    /// Parses a secret file: two lines of text are two secrets, anything else is one. A byte-order
+    /// mark stays part of the first, as nodes of earlier releases expect it; the handshake ignores
+    /// it.
+    pub(super) fn of(file: &[u8]) -> Self {
+        let whole = file.trim_ascii();
+        let lines = whole.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        let is_text = |line: &[u8]| line.iter().all(|byte| matches!(byte, b' '..=b'~'));
+        let is_marked_text = |line| is_text(without_byte_order_mark(line));
+        match lines.collect::<Vec<_>>()[..] {
+            [primary, other] if is_marked_text(primary) && is_text(other) => Self {
+                own: primary.to_vec(),
+                other: Some(other.to_vec()),
+            },
+            _ => Self {
+                own: whole.to_vec(),
+                other: None,
+            },
+        }
+    }
+
     /// Returns what a node with this secret file proves and accepts at its configured stage.
     pub fn at_stage(self, broker: &BrokerConfig) -> Result<Self, String> {
         let (proven, accepted) = match broker.security.get(STAGE) {
@@ -37,7 +73,7 @@ impl Secrets {
 
     /// Returns whether the file is a template that was not filled in. A placeholder beside a real
     /// secret gets only a warning, so that a cluster which runs with one can rotate.
-    pub(super) fn has_only_placeholders(&self) -> bool {
+    fn has_only_placeholders(&self) -> bool {
         is_placeholder(&self.own) && self.other.as_deref().is_none_or(is_placeholder)
     }
 
@@ -67,6 +103,40 @@ impl Secrets {
 
 fn is_placeholder(secret: &[u8]) -> bool {
     str::from_utf8(secret).is_ok_and(has_placeholder)
+}
+
+/// Reads the secret file. Without a file, returns an empty secret if all peers are on loopback.
+pub fn secrets(file: Option<&str>, peers: &[Peer]) -> Result<Secrets, String> {
+    if let Some(file) = file {
+        let read = std::fs::read(file);
+        let secret = read.map_err(|error| format!("peer.secret.file {file}: {error}"))?;
+        let secrets = Secrets::of(&secret);
+        return if without_byte_order_mark(&secrets.own).is_empty() {
+            Err(format!("peer.secret.file {file} is empty"))
+        } else if secrets.has_only_placeholders() {
+            Err(format!(
+                "peer.secret.file {file}: a ${{...}} is not replaced in this file; write the \
+                 secret itself. If the cluster already runs with this text, add a new secret as \
+                 the second line, and rotate to it"
+            ))
+        } else {
+            Ok(secrets)
+        };
+    }
+    if are_on_loopback(peers) {
+        Ok(Secrets::default())
+    } else {
+        Err(
+            "nodes on several machines need a secret, the same on all, or anyone could write to \
+             them: --peer-secret-file FILE, or peer.secret.file in a configuration file"
+                .to_owned(),
+        )
+    }
+}
+
+fn without_byte_order_mark(secret: &[u8]) -> &[u8] {
+    let unmarked = secret.strip_prefix(ClusterConfig::BYTE_ORDER_MARK);
+    unmarked.unwrap_or(secret)
 }
 
 #[cfg(test)]
