@@ -10,7 +10,7 @@ use clap::{Arg, ArgMatches};
 use super::{Failure, paths};
 use thalweg_client::{ClientSecurity, Connector};
 use thalweg_server::config_file::providers::Providers;
-use thalweg_server::config_file::{ConfigFileError, properties, text};
+use thalweg_server::config_file::{ConfigFileError, entries_of_properties};
 
 pub(super) const FLAG: &str = "command-config";
 /// The environment variable that replaces the flag.
@@ -149,8 +149,7 @@ fn parse_file(path: &Path) -> Result<ClientProperties, String> {
     // The parser's own messages quote the text, which may be a password.
     let invalid = |error: ConfigFileError| fail(format!("line {} is invalid", error.at.line));
     let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
-    let text = text::utf_8_or_latin_1(&bytes).map_err(invalid)?;
-    let mut entries = properties::parse(&text.content).map_err(invalid)?;
+    let mut entries = entries_of_properties(&bytes).map_err(invalid)?;
     // As in Kafka, `${...}` is plain text unless the file declares providers.
     if entries.iter().any(|it| it.key == "config.providers") {
         let providers = Providers::of(&entries).map_err(|error| fail(error.message))?;

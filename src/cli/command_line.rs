@@ -6,7 +6,8 @@ use clap::{CommandFactory, Error, FromArgMatches};
 
 use super::arguments::{Arguments, Command};
 use super::command_config::{self, CommandConfig};
-use super::{console, durability};
+use super::durability;
+use super::serve::console_flags;
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub(super) struct CommandLine {
 /// the console's flags.
 pub(super) fn definition() -> clap::Command {
     let command = command_config::add_flag(Arguments::command());
-    console::flags::add(durability::add_flag(command))
+    console_flags::add(durability::add_flag(command))
 }
 
 /// Parses a command line. The client properties may supply the default bootstrap servers.
@@ -34,6 +35,6 @@ pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, Error> {
     }
     let mut command = Arguments::from_arg_matches(&matches)?.command;
     durability::expand(&matches, &mut command)?;
-    console::flags::expand(&matches, &mut command);
+    console_flags::expand(&matches, &mut command);
     Ok(CommandLine { command, config })
 }

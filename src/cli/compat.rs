@@ -8,7 +8,6 @@ use thalweg_client::compat::installed;
 pub use crate::*;
 pub use thalweg_server::http::metrics;
 pub use thalweg_server::machine::driver;
-pub use thalweg_server::security;
 pub use thalweg_server::settings::{self, listeners};
 pub use thalweg_server::values::byte_count;
 
@@ -267,6 +266,10 @@ pub mod group {
             type Places = thalweg_client::offsets::OffsetLookup;
         }
     }
+}
+
+pub mod security {
+    pub use thalweg_server::security::{CertificateCheck, check_certificates};
 }
 
 pub mod peers {

@@ -1,7 +1,7 @@
 //! The command line: `serve` and the client commands.
 //!
-//! Knows: flags, human-readable output, exit codes, the data directory's manifest file.
-//! Must not know: shard internals.
+//! Knows: flags, human-readable output, exit codes.
+//! Must not know: shard internals, how a broker starts.
 //! May use: every module. Used by: `main`.
 //!
 //! `EXIT_CODES` defines the exit codes; the manual and `--help` list them too.
@@ -13,7 +13,6 @@ pub mod balance;
 pub mod command_config;
 mod command_line;
 pub mod config;
-mod console;
 pub mod consume;
 pub mod demo;
 pub mod doctor;
@@ -33,7 +32,6 @@ mod replicate;
 pub mod secure;
 pub mod serve;
 mod set_aside;
-mod startup;
 pub mod status;
 pub mod time;
 pub mod top;

@@ -1,17 +1,18 @@
 //! `thalweg serve`: passes its flags to `thalweg_server`, and reports the startup.
 
+pub(crate) mod console_flags;
 mod summary;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::startup::{self, Startup};
 use serde_json::{Value, json};
 use thalweg_base::NodeId;
 use thalweg_base::address::HostPort;
 use thalweg_client::{Connector, address_of};
 use thalweg_runtime::real::Stopper;
 use thalweg_server::settings::Options;
+use thalweg_server::startup::{self, Startup};
 use thalweg_server::{logs, peers};
 use thalweg_shard::{Awaited, Listener};
 

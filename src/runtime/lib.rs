@@ -3,7 +3,7 @@
 //! Knows: cores, memory, sockets, files, clocks; how a state machine is driven by events and
 //! actions.
 //! Must not know: Kafka, the meaning of bytes.
-//! May use: `base`. Used by: every module that is driven, and by `cli`.
+//! May use: `base`. Used by: every module that is driven, and by `server` and `cli`.
 //!
 //! Three drivers implement one contract. `real` runs state machines on pinned threads, over
 //! io_uring or, where that is unavailable, over epoll and worker threads. `sim` runs them over a

@@ -83,7 +83,10 @@ fn has_ipv6_listener(listener: &ListenAt, all: &[Vec<SocketAddr>], ports: usize)
 
 /// Checks that clients, peers and metrics use distinct ports. The kernel lets a process bind a port
 /// twice and fails only in `listen`, too late to report which two collided.
-pub fn check_port_conflicts(settings: &Settings, clients: &Addresses) -> Result<(), Failure> {
+pub(crate) fn check_port_conflicts(
+    settings: &Settings,
+    clients: &Addresses,
+) -> Result<(), Failure> {
     let clash = |port: u16, one: &str, other: &str| {
         Err(Failure::unavailable(format!(
             "port {port} is given twice, for {one} and for {other}; each needs its own: choose \
@@ -214,7 +217,7 @@ pub fn warn_if_open(listeners: &Listeners) {
     }
 }
 
-pub fn warn_if_no_secret(peers: Option<&PeerList>) {
+pub(crate) fn warn_if_no_secret(peers: Option<&PeerList>) {
     for warning in peers.into_iter().flat_map(PeerList::secret_warnings) {
         thalweg_base::warn!("{warning}");
     }

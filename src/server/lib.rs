@@ -23,6 +23,7 @@ pub mod bind;
 pub mod security;
 
 pub mod http;
+pub mod startup;
 
 pub mod doctor;
 pub mod offline;

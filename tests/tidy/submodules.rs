@@ -34,7 +34,7 @@ const LAYERED: &[Layered] = &[
             ("peers", "sockets config_file data_dir"),
             ("settings", "values config_file data_dir machine peers"),
             ("security", "config_file data_dir settings"),
-            ("http", "settings bind security"),
+            ("http", "machine settings bind security"),
             (
                 "doctor",
                 "sockets config_file data_dir machine peers settings security",

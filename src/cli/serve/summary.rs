@@ -3,12 +3,12 @@
 use std::io::Write;
 use std::net::SocketAddr;
 
-use crate::startup::{Startup, display};
 use serde_json::{Value, json};
 use thalweg_base::address::HostPort;
 use thalweg_client::address_of;
 use thalweg_cluster::roles::Role;
 use thalweg_server::bind;
+use thalweg_server::startup::{Startup, display};
 use thalweg_shard::{Layout, Listener};
 
 use crate::VERSION;

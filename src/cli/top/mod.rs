@@ -12,19 +12,20 @@ mod view;
 use std::io::IsTerminal;
 
 use clap::Args;
+use thalweg_client::Connector;
+use thalweg_server::http::servers::DEFAULT_ADDRESS;
 
 use crate::arguments::Output;
 use crate::{Failure, print_line};
 use api::Api;
 use columns::Section;
-use thalweg_client::Connector;
 use view::View;
 
 /// Flags of `top`.
 #[derive(Args, Clone, Debug)]
 pub struct Top {
     /// The console of any node, as 'thalweg serve' prints it.
-    #[arg(long, value_name = "URL", default_value = crate::console::DEFAULT_ADDRESS)]
+    #[arg(long, value_name = "URL", default_value = DEFAULT_ADDRESS)]
     #[arg(env = "THALWEG_CONSOLE_URL", hide_env_values = true)]
     console: String,
     /// Print the figures once. This is the default without a terminal.

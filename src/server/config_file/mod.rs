@@ -8,11 +8,11 @@
 //! Errors include the file, line and column, and suggest the closest known key.
 
 pub mod environment;
-pub mod guards;
+pub(crate) mod guards;
 pub(crate) mod image_security;
-pub mod properties;
+mod properties;
 pub mod providers;
-pub mod text;
+mod text;
 mod toml_file;
 
 use std::borrow::Cow;
@@ -169,7 +169,7 @@ fn read_properties(bytes: &[u8]) -> Result<(Vec<Entry>, Notes), ConfigFileError>
 }
 
 /// Parses the content of a properties file that is not the broker's configuration.
-pub(crate) fn entries_of_properties(bytes: &[u8]) -> Result<Vec<Entry>, ConfigFileError> {
+pub fn entries_of_properties(bytes: &[u8]) -> Result<Vec<Entry>, ConfigFileError> {
     properties::parse(&text::utf_8_or_latin_1(bytes)?.content)
 }
 
@@ -235,7 +235,7 @@ pub fn set(config: &mut BrokerConfig, key: &str, value: &str) -> Result<Option<S
 
 /// Refuses a placeholder in a `sasl.jaas.config` from a flag or a variable. No config provider
 /// resolves it there, so its text would become a password.
-pub fn check_resolved(key: &str, value: &str) -> Result<(), String> {
+pub(crate) fn check_resolved(key: &str, value: &str) -> Result<(), String> {
     if canonical_name(key).ends_with("sasl.jaas.config") && has_placeholder(value) {
         let why = "only a configuration file may use config providers; write the value itself";
         return Err(format!("sasl.jaas.config has a ${{...}}, but {why}"));

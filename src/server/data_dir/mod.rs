@@ -4,11 +4,11 @@
 //! Must not know: listeners, the other nodes.
 //! May use: `config_file`.
 
-pub mod disk_space;
+pub(crate) mod disk_space;
 mod files;
-pub mod foreign_files;
+pub(crate) mod foreign_files;
 pub mod journals;
-pub mod omitted_defaults;
+pub(crate) mod omitted_defaults;
 mod shard_lookup;
 mod volume;
 
@@ -67,7 +67,7 @@ impl DataDir {
 
     /// Opens the directory like `open`, and records `has_peers` in a new manifest. On a small
     /// volume, segments become smaller as long as they take a batch of `batch_bytes_max`.
-    pub fn open_for(
+    pub(crate) fn open_for(
         paths: &[PathBuf],
         new: Wanted,
         batch_bytes_max: ByteCount,
@@ -253,7 +253,7 @@ fn shard_count(
 }
 
 /// Returns the directory's segment size, or `None` if it has no readable manifest.
-pub fn segment_bytes(path: &Path) -> Option<ByteCount> {
+pub(crate) fn segment_bytes(path: &Path) -> Option<ByteCount> {
     Some(ByteCount(read_manifest(path).ok()??.segment_bytes))
 }
 

@@ -15,7 +15,7 @@ pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
     };
     let addresses = at.resolve_own("--metrics")?;
     let reachable = addresses.iter().find(|address| !address.ip().is_loopback());
-    // With a login, `console::Servers` decides.
+    // With a login, `Servers` decides.
     if let Some(address) = reachable
         && !settings.broker.is_on("metrics.login")
         && !settings.metrics_allow_remote

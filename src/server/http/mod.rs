@@ -1,7 +1,8 @@
-//! Binds and starts the HTTP servers: the console, and metrics.
+//! The HTTP endpoints of a broker: the console, and metrics.
 //!
 //! Knows: their addresses, and when remote access is safe.
 //! Must not know: their routes.
-//! May use: `settings`, `bind`, `security`.
+//! May use: `machine`, `settings`, `bind`, `security`.
 
 pub mod metrics;
+pub mod servers;

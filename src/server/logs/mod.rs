@@ -93,7 +93,7 @@ impl Drop for FlushOnDrop {
     }
 }
 
-pub fn readings() -> Vec<Reading> {
+pub(crate) fn readings() -> Vec<Reading> {
     vec![Reading::whole(&DROPPED, log_queue::dropped())]
 }
 

@@ -8,7 +8,7 @@ use thalweg_runtime::probe::{self, Limits, Refused};
 use thalweg_runtime::real::{Driver, ZeroCopyMode};
 
 /// The warning for falling back from io_uring to `Driver::Threads`.
-pub const FALLBACK_WARNING: &str =
+pub(crate) const FALLBACK_WARNING: &str =
     "the broker runs without io_uring, on threads: as durable, but slower and with more CPU time";
 
 /// The driver on glommio, if this build has it.
@@ -28,7 +28,7 @@ pub enum DriverChoice {
 }
 
 /// Reads `zero.copy.send`.
-pub fn zero_copy_mode(broker: &BrokerConfig) -> ZeroCopyMode {
+pub(crate) fn zero_copy_mode(broker: &BrokerConfig) -> ZeroCopyMode {
     match broker.value_of("zero.copy.send").map(str::trim) {
         Some("on") => ZeroCopyMode::On,
         Some("off") => ZeroCopyMode::Off,

@@ -5,5 +5,5 @@
 //! May use: `config_file`.
 
 pub mod driver;
-pub mod memory;
-pub mod requirements;
+pub(crate) mod memory;
+pub(crate) mod requirements;

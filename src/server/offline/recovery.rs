@@ -63,7 +63,7 @@ pub fn recover(
     Ok(report)
 }
 
-/// Validates the arguments of `recover` against the node's metadata, and returns the recovery request.
+/// Validates `survivors` and `join` against the node's metadata, and returns the recovery request.
 pub fn plan(
     survivors: &[u16],
     join: Option<&str>,

@@ -6,10 +6,10 @@
 
 pub mod bootstrap;
 mod controller_listener;
-pub mod duplicates;
+pub(crate) mod duplicates;
 pub(crate) mod join;
 mod secrets;
-pub mod separate;
+pub(crate) mod separate;
 pub(crate) mod topology;
 
 use std::io::ErrorKind;
@@ -231,7 +231,7 @@ impl PeerList {
     }
 
     /// Returns the address on which this node listens for peers.
-    pub fn listen_address(&self) -> HostPort {
+    pub(crate) fn listen_address(&self) -> HostPort {
         self.listener.clone()
     }
 
@@ -333,7 +333,7 @@ fn parse(list: &str) -> Result<Vec<Peer>, String> {
 }
 
 /// True if a configuration names no secret, and declares that Kafka would not authenticate nodes.
-pub fn needs_no_secret(broker: &BrokerConfig) -> bool {
+pub(crate) fn needs_no_secret(broker: &BrokerConfig) -> bool {
     let is_open = controller_listener::is_all_plaintext(broker) && !is_secured(broker);
     broker.given(SECRET_FILE).is_none() && is_open
 }

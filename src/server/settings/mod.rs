@@ -146,10 +146,9 @@ impl Settings {
             cores: get_u16(&broker, "cores"),
             shards: get_u16(&broker, "shards").map(usize::from),
             cache_bytes: get_bytes(&broker, "cache.bytes"),
-            segment_bytes: if options.dev {
-                SMALL_SEGMENT_BYTES
-            } else {
-                SEGMENT_BYTES
+            segment_bytes: match options.dev {
+                true => SMALL_SEGMENT_BYTES,
+                false => SEGMENT_BYTES,
             },
             allow_buffered: broker.is_on("allow.buffered"),
             driver: DriverChoice::of(&broker),

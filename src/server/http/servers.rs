@@ -6,24 +6,29 @@ use std::sync::Arc;
 
 use thalweg_admin::share_a_port;
 use thalweg_base::address::HostPort;
+use thalweg_base::failure::Failure;
 use thalweg_base::{ByteCount, NodeId, Reading};
-use thalweg_console::{Backend, ConsoleConfig, Endpoint, Figures, serve_console, serve_metrics_as};
+use thalweg_console::{
+    Backend, ConsoleConfig, Endpoint, Figures, KafkaBackend, serve_console, serve_metrics_as,
+};
 use thalweg_runtime::real::Stats;
 use thalweg_shard::Addresses;
 
-use super::DEFAULT_ADDRESS;
-use crate::Failure;
-use thalweg_console::KafkaBackend;
-use thalweg_server::machine::memory::decompressed_bytes_max;
-use thalweg_server::security::Security;
-use thalweg_server::settings::Settings;
+use crate::bind::client_addresses;
+use crate::machine::memory::decompressed_bytes_max;
+use crate::security::Security;
+use crate::settings::Settings;
+
+/// Where the console listens by default. The ports after 9092 are often those of further listeners,
+/// nodes or shards.
+pub const DEFAULT_ADDRESS: &str = "localhost:9592";
 
 /// How many ports are tried from the default on, before any free one. The nodes of one machine so
 /// keep their addresses across restarts.
 const DEFAULT_PORTS: u16 = 8;
 
 /// The bound sockets, before they are served.
-pub(crate) struct Servers {
+pub struct Servers {
     console: Option<(Endpoint, Arc<KafkaBackend>)>,
     metrics: Option<(Endpoint, Option<Arc<KafkaBackend>>)>,
     /// What the summary says about the console: who may use it, or why it is off.
@@ -38,7 +43,7 @@ impl Servers {
     ///
     /// # Errors
     /// A configured address is unusable or unsafe. The default console never stops a start.
-    pub fn bind(
+    pub(crate) fn bind(
         settings: &Settings,
         security: &Security,
         clients: &Addresses,
@@ -46,7 +51,11 @@ impl Servers {
     ) -> Result<Self, Failure> {
         let listener = security.console_listener(&clients.listeners, clients.ports);
         let backend = listener.map(|it| Arc::new(KafkaBackend::new(it, decompressed_bytes_max)));
-        let mut taken = own_addresses(settings, clients);
+        // These are bound, but may not be listening yet.
+        let mut taken = client_addresses(clients);
+        if let Some(peers) = &settings.peers {
+            taken.extend(peers.listen_address().resolve().unwrap_or_default());
+        }
         taken.extend(metrics.iter().flat_map(TcpListener::local_addr));
         let metrics = metrics.map(|socket| secure_metrics(settings, socket, &backend));
         let hosts = settings.broker.given("console.hosts").unwrap_or_default();
@@ -169,7 +178,7 @@ impl Servers {
 
     /// Starts the threads. A node of a cluster collects figures for the consoles of the others,
     /// even if it has no server itself.
-    pub fn start(
+    pub(crate) fn start(
         self,
         stats: Arc<Stats>,
         node: NodeId,
@@ -233,21 +242,6 @@ fn host_name(text: &str) -> Result<String, Failure> {
         "--console-hosts: '{}' is not a host name; write it without a scheme, port or wildcard",
         text.escape_debug()
     )))
-}
-
-/// Returns the addresses for clients and peers. They are bound, but may not be listening yet.
-fn own_addresses(settings: &Settings, clients: &Addresses) -> Vec<SocketAddr> {
-    let peers = settings
-        .peers
-        .iter()
-        .map(|it| it.listen_address().resolve());
-    let mut addresses: Vec<SocketAddr> = peers.flatten().flatten().collect();
-    for listener in &clients.listeners {
-        for port in (listener.port..=u16::MAX).take(clients.ports.into()) {
-            addresses.extend(listener.bound.iter().map(|ip| SocketAddr::new(*ip, port)));
-        }
-    }
-    addresses
 }
 
 /// Binds `address`, unless it is among this process's: the kernel would allow that, and fail the

@@ -12,19 +12,19 @@ use thalweg_runtime::Watched;
 use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
 use thalweg_shard::{Addresses, ClusterConfig, ShardConfig};
 
-use crate::console::Servers;
-use thalweg_server::bind;
-use thalweg_server::config_file;
-use thalweg_server::data_dir::disk_space::DataDisks;
-use thalweg_server::data_dir::{self, DataDir, Wanted, foreign_files, omitted_defaults};
-use thalweg_server::http::metrics;
-use thalweg_server::logs;
-use thalweg_server::machine::driver;
-use thalweg_server::machine::memory::MemoryBudget;
-use thalweg_server::machine::requirements::{self, Machine, Storage};
-use thalweg_server::peers::Peers;
-use thalweg_server::security::Security;
-use thalweg_server::settings::{Options, Settings};
+use crate::bind;
+use crate::config_file;
+use crate::data_dir::disk_space::DataDisks;
+use crate::data_dir::{self, DataDir, Wanted, foreign_files, omitted_defaults};
+use crate::http::metrics;
+use crate::http::servers::Servers;
+use crate::logs;
+use crate::machine::driver;
+use crate::machine::memory::MemoryBudget;
+use crate::machine::requirements::{self, Machine, Storage};
+use crate::peers::Peers;
+use crate::security::Security;
+use crate::settings::{Options, Settings};
 
 /// The time after a stop signal at which the process exits in any case. A controlled shutdown takes
 /// at most 11 s, and Kubernetes kills a pod after 30 s.
