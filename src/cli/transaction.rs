@@ -12,6 +12,7 @@ use super::{Failure, escape, print_line};
 use thalweg_client::Connector;
 use thalweg_client::admin::transactions::{CLIENT_TAG, HANGING, TransactionInfo};
 
+// The client may not depend on the broker, so each defines the tag.
 const _: () = assert!(CLIENT_TAG == thalweg_shard::TRANSACTION_CLIENT_TAG as i32);
 
 #[derive(Debug, Subcommand)]

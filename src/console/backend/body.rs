@@ -21,7 +21,7 @@ impl Body {
         }
     }
 
-    /// Rejects other fields than `allowed`. A misspelled `topic` would reset all of a group's topics.
+    /// Rejects all other fields. A misspelled `topic` would reset all of a group's topics.
     pub fn allow_only(&self, allowed: &[&str]) -> Result<(), ApiError> {
         match self.0.keys().find(|it| !allowed.contains(&it.as_str())) {
             None => Ok(()),
