@@ -276,7 +276,8 @@ mod tests {
             assert_eq!(directives.loggers.set().collect::<Vec<_>>(), set, "{spec}");
             assert_eq!(directives.filter(&directives.loggers).to_string(), filter);
         };
-        let shard = "thalweg.shard";
+        // `thalweg.shard` is a former ancestor of `thalweg.peers`, and sets its level too.
+        let (peers, shard) = ("thalweg.peers", "thalweg.shard");
 
         check(DEFAULT, LogLevel::Info, &[], "info");
         check("", LogLevel::Off, &[], "off");
@@ -285,14 +286,18 @@ mod tests {
         check(
             "info,thalweg::shard=debug,hyper",
             LogLevel::Info,
-            &[("hyper", LogLevel::Trace), (shard, LogLevel::Debug)],
-            "thalweg::shard=debug,hyper=trace,info",
+            &[
+                ("hyper", LogLevel::Trace),
+                (peers, LogLevel::Debug),
+                (shard, LogLevel::Debug),
+            ],
+            "thalweg::shard=debug,thalweg::peers=debug,hyper=trace,info",
         );
         check(
             "[asked]=debug,thalweg::shard=off",
             LogLevel::Off,
-            &[(shard, LogLevel::Off)],
-            "thalweg::shard=off,off,[asked]=debug",
+            &[(peers, LogLevel::Off), (shard, LogLevel::Off)],
+            "thalweg::shard=off,thalweg::peers=off,off,[asked]=debug",
         );
         check(
             "info,thalweg::journal::recover=debug",
