@@ -2,7 +2,7 @@
 
 use thalweg_log::ConfigKind;
 
-use super::description::{Described, Source};
+use super::description::Described;
 
 /// The name, type and default of each key, sorted by name.
 const KEYS: &[(&str, ConfigKind, &str)] = &[
@@ -17,13 +17,9 @@ pub fn describe_client_metrics<'a>(
 ) -> impl Iterator<Item = Described> + 'a {
     let keys = KEYS.iter();
     let keys = keys.filter(move |(name, ..)| wanted.is_none_or(|names| names.contains(name)));
-    keys.map(|(name, kind, default)| Described {
-        name: (*name).into(),
-        value: Some((*default).to_owned()),
-        source: Source::Default,
-        kind: *kind,
-        read_only: false,
-        doc: "Which clients would push which metrics how often; this broker receives none.",
-        synonyms: Vec::new(),
+    let doc = "Which clients would push which metrics how often; this broker receives none.";
+    keys.map(move |&(name, kind, default)| Described {
+        value: Some(default.to_owned()),
+        ..Described::new(name, kind, doc, Vec::new())
     })
 }

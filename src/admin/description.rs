@@ -48,6 +48,37 @@ pub struct Synonym {
     pub source: Source,
 }
 
+impl Synonym {
+    pub(super) fn new(name: impl Into<Cow<'static, str>>, value: &str, source: Source) -> Self {
+        Self {
+            name: name.into(),
+            value: value.to_owned(),
+            source,
+        }
+    }
+}
+
+impl Described {
+    /// Describes a writable key, which has the value and source of its first synonym.
+    pub(super) fn new(
+        name: &'static str,
+        kind: ConfigKind,
+        doc: &'static str,
+        synonyms: Vec<Synonym>,
+    ) -> Self {
+        let first = synonyms.first();
+        Self {
+            name: name.into(),
+            value: first.map(|first| first.value.clone()),
+            source: first.map_or(Source::Default, |first| first.source),
+            kind,
+            read_only: false,
+            doc,
+            synonyms,
+        }
+    }
+}
+
 /// Describes a topic's configs in name order: the keys in `wanted`, or all if it is `None`.
 pub fn describe_topic<'a>(
     set: &'a Overrides,
@@ -96,23 +127,15 @@ pub fn describe_cluster<'a>(
 }
 
 fn topic_key(key: &'static ConfigKey, set: &Overrides, broker: InForce<'_>) -> Described {
-    let topic_override = set.get(key.name).map(|value| Synonym {
-        name: key.name.into(),
-        value: value.clone(),
-        source: Source::Topic,
-    });
-    let given = broker.topic_default(key).map(|default| Synonym {
-        name: default.broker_name.into(),
-        value: default.value,
-        source: default.source,
-    });
+    let topic_override = set
+        .get(key.name)
+        .map(|value| Synonym::new(key.name, value, Source::Topic));
+    let given = broker
+        .topic_default(key)
+        .map(|default| Synonym::new(default.broker_name, &default.value, default.source));
     // Kafka shows the broker's default under its name, if the broker's key has one.
     let named = BrokerKey::find(key.broker_name).filter(|broker| broker.default.is_some());
-    let default = named.map(|broker| Synonym {
-        name: broker.name.into(),
-        value: key.default.to_owned(),
-        source: Source::Default,
-    });
+    let default = named.map(|broker| Synonym::new(broker.name, key.default, Source::Default));
     let mut synonyms: Vec<Synonym> = topic_override
         .into_iter()
         .chain(given)
@@ -122,16 +145,9 @@ fn topic_key(key: &'static ConfigKey, set: &Overrides, broker: InForce<'_>) -> D
     if (synonyms.iter()).any(|one| one.name == key.broker_name && one.source != Source::Default) {
         synonyms.extend(other_units(key));
     }
-    let first = synonyms.first();
-    Described {
-        name: key.name.into(),
-        value: Some(first.map_or(key.default.to_owned(), |first| first.value.clone())),
-        source: first.map_or(Source::Default, |first| first.source),
-        kind: key.kind,
-        read_only: false,
-        doc: key.doc,
-        synonyms,
-    }
+    let mut described = Described::new(key.name, key.kind, key.doc, synonyms);
+    described.value.get_or_insert_with(|| key.default.into());
+    described
 }
 
 /// Returns the defaults of a key's synonyms in other units, such as `log.retention.hours`.
@@ -141,36 +157,23 @@ fn other_units(key: &ConfigKey) -> impl Iterator<Item = Synonym> + use<> {
     let others = names.map_or(&[][..], |(_, names)| &names[1..]).iter();
     others.filter_map(|(name, _)| {
         let default = BrokerKey::find(name)?.default?;
-        Some(Synonym {
-            name: (*name).into(),
-            value: default.to_owned(),
-            source: Source::Default,
-        })
+        Some(Synonym::new(*name, default, Source::Default))
     })
 }
 
 fn broker_key(key: &'static BrokerKey, broker: InForce<'_>) -> Described {
-    let synonyms = synonyms(key, broker);
-    let first = synonyms.first();
     Described {
-        name: key.name.into(),
-        value: first.map(|first| first.value.clone()),
-        source: first.map_or(Source::Default, |first| first.source),
-        kind: key.kind,
         read_only: key.update == Update::ReadOnly,
-        doc: key.doc,
-        synonyms,
+        ..Described::new(key.name, key.kind, key.doc, synonyms(key, broker))
     }
 }
 
 /// Describes a per-listener key. Its values take precedence over the broker-wide ones.
 fn listener_key(of: &ListenerKey<'_>, broker: InForce<'_>) -> Described {
     let name = of.name();
-    let per_listener = broker.set(&name).map(|(source, value)| Synonym {
-        name: name.clone().into(),
-        value: value.to_owned(),
-        source,
-    });
+    let per_listener = broker
+        .set(&name)
+        .map(|(source, value)| Synonym::new(name.clone(), value, source));
     let mut described = broker_key(of.key, broker);
     described.synonyms.splice(0..0, per_listener);
     if let Some(first) = described.synonyms.first() {
@@ -195,11 +198,7 @@ pub(super) fn synonyms(key: &'static BrokerKey, broker: InForce<'_>) -> Vec<Syno
         let set = broker.set(name);
         let default = BrokerKey::find(name).and_then(|key| key.default);
         let values = set.chain(default.map(|value| (Source::Default, value)));
-        all.extend(values.map(|(source, value)| Synonym {
-            name: name.into(),
-            value: value.to_owned(),
-            source,
-        }));
+        all.extend(values.map(|(source, value)| Synonym::new(name, value, source)));
     }
     all.sort_by_key(|one| one.source as i8);
     let first = all.iter().position(|one| one.name == key.name);

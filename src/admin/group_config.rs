@@ -3,7 +3,7 @@
 use thalweg_base::Quoted;
 use thalweg_base::limits::CONFIG_VALUE_BYTES_MAX;
 use thalweg_log::Overrides;
-use thalweg_log::config_table::{Bounds, ConfigKind, Expected};
+use thalweg_log::config_table::{Bounds, Expected};
 
 use super::broker_key::BrokerKey;
 use super::description::{Described, Source, Synonym, synonyms};
@@ -90,31 +90,17 @@ impl<'a> GroupValues<'a> {
     }
 
     fn described(self, key: &'static GroupKey) -> Described {
-        let group_override = self.set.get(key.name).map(|value| Synonym {
-            name: key.name.into(),
-            value: value.clone(),
-            source: Source::Group,
-        });
+        let group_override = self
+            .set
+            .get(key.name)
+            .map(|value| Synonym::new(key.name, value, Source::Group));
         let of_broker = BrokerKey::find(key.broker_name);
         let mut all: Vec<Synonym> = group_override.into_iter().collect();
         match of_broker {
             Some(broker) => all.extend(synonyms(broker, self.broker)),
-            None => all.push(Synonym {
-                name: key.broker_name.into(),
-                value: key.default.to_owned(),
-                source: Source::Default,
-            }),
+            None => all.push(Synonym::new(key.broker_name, key.default, Source::Default)),
         }
-        let first = all.first();
-        Described {
-            name: key.name.into(),
-            value: first.map(|first| first.value.clone()),
-            source: first.map_or(Source::Default, |first| first.source),
-            kind: key.kind(),
-            read_only: false,
-            doc: key.doc,
-            synonyms: all,
-        }
+        Described::new(key.name, key.kind(), key.doc, all)
     }
 }
 
@@ -133,25 +119,20 @@ impl GroupKey {
                 "Invalid value {value} for configuration {name}: {why}"
             ))
         };
-        let bounds = Bounds::Any;
+        let (kind, bounds) = (self.kind(), Bounds::Any);
+        let parsed = Expected { kind, bounds }.check(value);
         match self.values {
-            Values::Number { least, range } => {
-                let kind = ConfigKind::Int;
-                match (Expected { kind, bounds }).check(value) {
-                    None => invalid("Not a number of type INT"),
-                    Some(number) if number < least => {
-                        invalid(&format!("Value must be at least {least}"))
-                    }
-                    Some(number) => range.check(name, number, broker),
+            Values::Number { least, range } => match parsed {
+                None => invalid("Not a number of type INT"),
+                Some(number) if number < least => {
+                    invalid(&format!("Value must be at least {least}"))
                 }
-            }
-            Values::Boolean => {
-                let kind = ConfigKind::Boolean;
-                match (Expected { kind, bounds }).check(value) {
-                    None => invalid("Expected value to be either true or false"),
-                    Some(_) => Ok(()),
-                }
-            }
+                Some(number) => range.check(name, number, broker),
+            },
+            Values::Boolean => match parsed {
+                None => invalid("Expected value to be either true or false"),
+                Some(_) => Ok(()),
+            },
             Values::OneOf(allowed) if !allowed.contains(&value) => {
                 invalid(&format!("String must be one of: {}", allowed.join(", ")))
             }

@@ -1,6 +1,8 @@
 //! Parses and validates `listeners` and `advertised.listeners`. Both are lists of
 //! `NAME://HOST:PORT`; the name links an advertised address to its listener.
 
+use std::collections::BTreeMap;
+
 use super::broker_config::BrokerConfig;
 use super::in_force::InForce;
 use super::listener_key::{NAMELESS, is_for_controllers, split_listener};
@@ -118,7 +120,8 @@ pub fn static_listeners(broker: &BrokerConfig) -> Result<Vec<ListenAt>, Listener
         Some(text) => advertised(text, values, &listeners)?,
         None => Vec::new(),
     };
-    Ok(with_advertised(listeners, advertised))
+    let advertised = advertised.into_iter().map(|item| (item.name, item.at));
+    Ok(with_advertised(listeners, advertised.collect()))
 }
 
 /// Returns the name and protocol of each static client listener, or none if they are invalid.
@@ -149,16 +152,7 @@ pub fn dynamic_listeners(values: InForce<'_>) -> Result<Vec<ListenAt>, Listeners
         .unwrap_or_default()
         .into_iter();
     let advertised = at_start.filter_map(|listener| Some((listener.name, listener.advertised?)));
-    let advertised: Vec<(String, HostPort)> = advertised.collect();
-    let with_advertised = listeners.into_iter().map(|listener| {
-        let entry = advertised.iter().find(|(name, _)| *name == listener.name);
-        ListenAt {
-            name: listener.name,
-            at: listener.at,
-            advertised: entry.map(|(_, at)| at.clone()),
-        }
-    });
-    Ok(with_advertised.collect())
+    Ok(with_advertised(listeners, advertised.collect()))
 }
 
 /// Checks that each listener has the protocol that the shards will give it. They look a listener up
@@ -197,16 +191,14 @@ fn check_static_protocols(wanted: &[Item<'_>], values: InForce<'_>) -> Result<()
     }
 }
 
-fn with_advertised(listeners: Vec<Item<'_>>, mut advertised: Vec<Item<'_>>) -> Vec<ListenAt> {
-    let with_advertised = listeners.into_iter().map(|listener| {
-        let index = advertised
-            .iter()
-            .position(|advertised| advertised.name == listener.name);
-        ListenAt {
-            name: listener.name,
-            at: listener.at,
-            advertised: index.map(|index| advertised.swap_remove(index).at),
-        }
+fn with_advertised(
+    listeners: Vec<Item<'_>>,
+    mut advertised: BTreeMap<String, HostPort>,
+) -> Vec<ListenAt> {
+    let with_advertised = listeners.into_iter().map(|listener| ListenAt {
+        advertised: advertised.remove(&listener.name),
+        name: listener.name,
+        at: listener.at,
     });
     with_advertised.collect()
 }
@@ -242,8 +234,8 @@ fn advertised<'a>(
         }
         one.name.clone_from(&listener.name);
     }
-    let known: Vec<_> = listeners.iter().map(|one| one.name.as_str()).collect();
-    let known = known.join(" and ");
+    let names: Vec<_> = listeners.iter().map(|one| one.name.as_str()).collect();
+    let names = names.join(" and ");
     for one in &advertised {
         // Kafka also rejects `0.0.0.0` at startup.
         let what = if one.at.concrete_host().is_none() {
@@ -251,9 +243,9 @@ fn advertised<'a>(
              the address that each client connected to"
                 .to_owned()
         } else if !one.is_named && listeners.len() > 1 {
-            format!("needs a name, NAME://HOST:PORT; the listeners are {known}")
+            format!("needs a name, NAME://HOST:PORT; the listeners are {names}")
         } else if !listeners.iter().any(|listener| listener.name == one.name) {
-            format!("names an unknown listener: {LISTENERS} has {known}")
+            format!("names an unknown listener: {LISTENERS} has {names}")
         } else {
             continue;
         };
