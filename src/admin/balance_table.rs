@@ -10,37 +10,22 @@ use super::in_force::InForce;
 
 /// The keys, sorted by name.
 pub(super) const BALANCE_CONFIGS: &[BrokerKey] = &[
-    key(
-        DELAY_KEY,
-        Long,
-        "How long a cluster must be healthy, and without manual placements, before each check of \
-         its balance.",
-    )
-    .default("300000")
-    .bounds(Between(100, 1 << 40))
-    .dynamic(),
-    key(
-        ENABLE_KEY,
-        Boolean,
-        "The controller moves leaders and replicas until the nodes are evenly loaded.",
-    )
-    .default("true")
-    .dynamic(),
-    key(
-        EXCLUDED_KEY,
-        List,
-        "Topics whose replicas and leaders balancing leaves where they are.",
-    )
-    .default("")
-    .dynamic(),
-    key(
-        RATE_KEY,
-        Long,
+    key(DELAY_KEY, Long, "300000")
+        .bounds(Between(100, 1 << 40))
+        .dynamic()
+        .doc(
+            "How long a cluster must be healthy, and without manual placements, before each check \
+             of its balance.",
+        ),
+    key(ENABLE_KEY, Boolean, "true")
+        .dynamic()
+        .doc("The controller moves leaders and replicas until the nodes are evenly loaded."),
+    key(EXCLUDED_KEY, List, "")
+        .dynamic()
+        .doc("Topics whose replicas and leaders balancing leaves where they are."),
+    key(RATE_KEY, Long, "33554432").at_least(1).dynamic().doc(
         "Bytes a second that a node receives for balancing, or from a node that is being emptied.",
-    )
-    .default("33554432")
-    .bounds(Between(1, i64::MAX))
-    .dynamic(),
+    ),
 ];
 
 impl InForce<'_> {

@@ -145,55 +145,64 @@ impl BrokerKey {
     }
 }
 
-/// Creates a read-only key that has an effect, with no default and no range.
-pub(super) const fn key(name: &'static str, kind: ConfigKind, doc: &'static str) -> BrokerKey {
+/// Defines a read-only key that has an effect and takes any value of its type.
+pub(super) const fn key(name: &'static str, kind: ConfigKind, default: &'static str) -> BrokerKey {
     BrokerKey {
         name,
         short: None,
         kind,
-        default: None,
+        default: Some(default),
         bounds: Bounds::Any,
         update: Update::ReadOnly,
         acts: true,
-        doc,
+        doc: "",
     }
+}
+
+/// Like `key`, for a key whose default is null.
+pub(super) const fn optional(name: &'static str, kind: ConfigKind) -> BrokerKey {
+    key(name, kind, "").without_default()
 }
 
 impl BrokerKey {
     /// Sets the key's TOML and flag name.
-    pub(super) const fn short(self, name: &'static str) -> Self {
-        Self {
-            short: Some(name),
-            ..self
-        }
+    pub(super) const fn short(mut self, name: &'static str) -> Self {
+        self.short = Some(name);
+        self
     }
 
-    pub(super) const fn default(self, value: &'static str) -> Self {
-        Self {
-            default: Some(value),
-            ..self
-        }
+    pub(super) const fn without_default(mut self) -> Self {
+        self.default = None;
+        self
     }
 
-    pub(super) const fn bounds(self, bounds: Bounds) -> Self {
-        Self { bounds, ..self }
+    pub(super) const fn dynamic(mut self) -> Self {
+        self.update = Update::ClusterWide;
+        self
     }
 
-    pub(super) const fn dynamic(self) -> Self {
-        let update = Update::ClusterWide;
-        Self { update, ..self }
+    pub(super) const fn per_broker(mut self) -> Self {
+        self.update = Update::PerBroker;
+        self
     }
 
-    pub(super) const fn per_broker(self) -> Self {
-        let update = Update::PerBroker;
-        Self { update, ..self }
+    pub(super) const fn bounds(mut self, bounds: Bounds) -> Self {
+        self.bounds = bounds;
+        self
     }
 
-    pub(super) const fn without_effect(self) -> Self {
-        Self {
-            acts: false,
-            ..self
-        }
+    pub(super) const fn at_least(self, min: i64) -> Self {
+        self.bounds(Bounds::at_least(min, self.kind))
+    }
+
+    pub(super) const fn without_effect(mut self) -> Self {
+        self.acts = false;
+        self
+    }
+
+    pub(super) const fn doc(mut self, doc: &'static str) -> Self {
+        self.doc = doc;
+        self
     }
 }
 
@@ -287,6 +296,21 @@ mod tests {
         ] {
             let named = BrokerKey::look_up(meant_for_others);
             assert_eq!(named, Named::WithoutMeaning, "{meant_for_others}");
+        }
+    }
+
+    #[test]
+    fn every_broker_topic_and_group_key_has_a_description() {
+        let brokers = BrokerKey::all().map(|key| (key.name, key.doc));
+        let topics = thalweg_log::TOPIC_CONFIGS
+            .iter()
+            .map(|key| (key.name, key.doc));
+        let groups = crate::group_table::GROUP_CONFIGS
+            .iter()
+            .map(|key| (key.name, key.doc));
+
+        for (name, doc) in brokers.chain(topics).chain(groups) {
+            assert!(!doc.is_empty(), "{name}");
         }
     }
 }

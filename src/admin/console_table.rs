@@ -2,39 +2,22 @@
 
 use thalweg_log::config_table::ConfigKind::{Boolean, List, String};
 
-use super::broker_key::{BrokerKey, key};
+use super::broker_key::{BrokerKey, key, optional};
 
 /// The keys, sorted by name.
 pub(super) const CONSOLE_CONFIGS: &[BrokerKey] = &[
-    key(
-        "console",
-        String,
+    optional("console", String).doc(
         "Where the web console and its API are served: HOST:PORT, or `off`. Not set: \
          localhost:9592, or another port if that is taken.",
     ),
-    key(
-        "console.allow.remote",
-        Boolean,
-        "Allow the console on a non-local address although it lacks TLS or a login.",
-    )
-    .default("false"),
-    key(
-        "console.hosts",
-        List,
-        "Further host names by which browsers may reach the console.",
-    )
-    .default(""),
-    key(
-        "console.read.only",
-        Boolean,
-        "The console changes nothing, and produces no records.",
-    )
-    .default("false"),
-    key(
-        "metrics.login",
-        Boolean,
+    key("console.allow.remote", Boolean, "false")
+        .doc("Allow the console on a non-local address although it lacks TLS or a login."),
+    key("console.hosts", List, "")
+        .doc("Further host names by which browsers may reach the console."),
+    key("console.read.only", Boolean, "false")
+        .doc("The console changes nothing, and produces no records."),
+    key("metrics.login", Boolean, "false").doc(
         "/metrics and /slowest need HTTP Basic authentication, as a user with Describe on the \
          cluster.",
-    )
-    .default("false"),
+    ),
 ];

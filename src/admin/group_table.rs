@@ -3,6 +3,8 @@
 
 use thalweg_log::ConfigKind;
 
+use Values::{Begin, Boolean, List, OneOf, Topic};
+
 /// The definition of a group config key.
 #[derive(Debug)]
 pub struct GroupKey {
@@ -56,39 +58,39 @@ impl GroupKey {
     }
 }
 
-const fn key(
-    name: &'static str,
-    values: Values,
-    default: &'static str,
-    doc: &'static str,
-) -> GroupKey {
+const fn key(name: &'static str, values: Values, default: &'static str) -> GroupKey {
     GroupKey {
         name,
         values,
         broker_name: name,
         default,
-        doc,
+        doc: "",
     }
 }
 
-const fn number(
-    (name, broker_name): (&'static str, &'static str),
-    least: i64,
-    range: Range,
-    default: &'static str,
-    doc: &'static str,
-) -> GroupKey {
-    GroupKey {
-        broker_name,
-        ..key(name, Values::Number { least, range }, default, doc)
-    }
+const fn number(name: &'static str, least: i64, default: &'static str) -> GroupKey {
+    let range = Range::Any;
+    key(name, Values::Number { least, range }, default)
 }
 
-/// Pairs a group key with the broker key that provides its default.
-macro_rules! named {
-    ($name:literal) => {
-        ($name, concat!("group.", $name))
-    };
+impl GroupKey {
+    const fn broker_name(mut self, name: &'static str) -> Self {
+        self.broker_name = name;
+        self
+    }
+
+    const fn range(mut self, range: Range) -> Self {
+        let Values::Number { least, .. } = self.values else {
+            panic!("only a number has a range");
+        };
+        self.values = Values::Number { least, range };
+        self
+    }
+
+    const fn doc(mut self, doc: &'static str) -> Self {
+        self.doc = doc;
+        self
+    }
 }
 
 const AT_ONCE: &str =
@@ -96,179 +98,115 @@ const AT_ONCE: &str =
 
 /// All group config keys, sorted by name.
 pub const GROUP_CONFIGS: &[GroupKey] = &[
-    number(
-        named!("consumer.assignment.interval.ms"),
-        0,
-        Range::Fixed(0, 15_000),
-        "1000",
-        AT_ONCE,
-    ),
-    number(
-        named!("consumer.heartbeat.interval.ms"),
-        1,
-        Range::Broker(
+    number("consumer.assignment.interval.ms", 0, "1000")
+        .broker_name("group.consumer.assignment.interval.ms")
+        .range(Range::Fixed(0, 15_000))
+        .doc(AT_ONCE),
+    number("consumer.heartbeat.interval.ms", 1, "5000")
+        .broker_name("group.consumer.heartbeat.interval.ms")
+        .range(Range::Broker(
             "group.consumer.min.heartbeat.interval.ms",
             "group.consumer.max.heartbeat.interval.ms",
-        ),
-        "5000",
-        "How often members of a consumer group are to send heartbeats.",
-    ),
-    number(
-        named!("consumer.session.timeout.ms"),
-        1,
-        Range::Broker(
+        ))
+        .doc("How often members of a consumer group are to send heartbeats."),
+    number("consumer.session.timeout.ms", 1, "45000")
+        .broker_name("group.consumer.session.timeout.ms")
+        .range(Range::Broker(
             "group.consumer.min.session.timeout.ms",
             "group.consumer.max.session.timeout.ms",
-        ),
-        "45000",
-        "The session timeout of consumer group members.",
-    ),
+        ))
+        .doc("The session timeout of consumer group members."),
     key(
         "errors.deadletterqueue.copy.record.enable",
-        Values::Boolean,
+        Boolean,
         "false",
-        "Dead letters have the record itself, not only where it came from.",
-    ),
-    key(
-        "errors.deadletterqueue.topic.name",
-        Values::Topic,
-        "",
-        "The dead-letter topic of a share group; empty: none.",
-    ),
-    number(
-        named!("share.assignment.interval.ms"),
-        0,
-        Range::Fixed(0, 15_000),
-        "1000",
-        AT_ONCE,
-    ),
-    key(
-        "share.auto.offset.reset",
-        Values::Begin,
-        "latest",
+    )
+    .doc("Dead letters have the record itself, not only where it came from."),
+    key("errors.deadletterqueue.topic.name", Topic, "")
+        .doc("The dead-letter topic of a share group; empty: none."),
+    number("share.assignment.interval.ms", 0, "1000")
+        .broker_name("group.share.assignment.interval.ms")
+        .range(Range::Fixed(0, 15_000))
+        .doc(AT_ONCE),
+    key("share.auto.offset.reset", Begin, "latest").doc(
         "Where a share group begins that has read nothing: `earliest`, `latest`, or \
          `by_duration:` and how long ago, such as `PT1H`.",
     ),
-    number(
-        named!("share.delivery.count.limit"),
-        2,
-        Range::Broker(
+    number("share.delivery.count.limit", 2, "5")
+        .broker_name("group.share.delivery.count.limit")
+        .range(Range::Broker(
             "group.share.min.delivery.count.limit",
             "group.share.max.delivery.count.limit",
-        ),
-        "5",
-        "The maximum number of delivery attempts for a record.",
-    ),
-    number(
-        named!("share.heartbeat.interval.ms"),
-        1,
-        Range::Broker(
+        ))
+        .doc("The maximum number of delivery attempts for a record."),
+    number("share.heartbeat.interval.ms", 1, "5000")
+        .broker_name("group.share.heartbeat.interval.ms")
+        .range(Range::Broker(
             "group.share.min.heartbeat.interval.ms",
             "group.share.max.heartbeat.interval.ms",
-        ),
-        "5000",
-        "How often members of a share group are to send heartbeats.",
-    ),
+        ))
+        .doc("How often members of a share group are to send heartbeats."),
     key(
         "share.isolation.level",
-        Values::OneOf(&["read_committed", "read_uncommitted"]),
+        OneOf(&["read_committed", "read_uncommitted"]),
         "read_uncommitted",
+    )
+    .doc(
         "Whether a share group gets records of transactions before they are committed, and of \
          those that are aborted.",
     ),
-    number(
-        named!("share.partition.max.record.locks"),
-        100,
-        Range::Broker(
+    number("share.partition.max.record.locks", 100, "2000")
+        .broker_name("group.share.partition.max.record.locks")
+        .range(Range::Broker(
             "group.share.min.partition.max.record.locks",
             "group.share.max.partition.max.record.locks",
-        ),
-        "2000",
-        "How many records of a partition the group may have in flight.",
-    ),
-    number(
-        named!("share.record.lock.duration.ms"),
-        1_000,
-        Range::Broker(
+        ))
+        .doc("How many records of a partition the group may have in flight."),
+    number("share.record.lock.duration.ms", 1_000, "30000")
+        .broker_name("group.share.record.lock.duration.ms")
+        .range(Range::Broker(
             "group.share.min.record.lock.duration.ms",
             "group.share.max.record.lock.duration.ms",
-        ),
-        "30000",
-        "How long a member may keep a record before another gets it.",
-    ),
-    key(
-        "share.renew.acknowledge.enable",
-        Values::Boolean,
-        "true",
-        "Whether members may keep records for longer than their lock lasts.",
-    ),
-    number(
-        named!("share.session.timeout.ms"),
-        1,
-        Range::Broker(
+        ))
+        .doc("How long a member may keep a record before another gets it."),
+    key("share.renew.acknowledge.enable", Boolean, "true")
+        .doc("Whether members may keep records for longer than their lock lasts."),
+    number("share.session.timeout.ms", 1, "45000")
+        .broker_name("group.share.session.timeout.ms")
+        .range(Range::Broker(
             "group.share.min.session.timeout.ms",
             "group.share.max.session.timeout.ms",
-        ),
-        "45000",
-        "The session timeout of share group members.",
-    ),
-    number(
-        named!("streams.assignment.interval.ms"),
-        0,
-        Range::Fixed(0, 15_000),
-        "1000",
-        "The minimum time between task assignments.",
-    ),
-    GroupKey {
-        broker_name: "group.streams.assignors",
-        ..key(
-            "streams.assignor.name",
-            Values::OneOf(&["sticky"]),
-            "sticky",
-            "The task assignor; only one is supported.",
-        )
-    },
-    number(
-        named!("streams.heartbeat.interval.ms"),
-        1,
-        Range::Broker(
+        ))
+        .doc("The session timeout of share group members."),
+    number("streams.assignment.interval.ms", 0, "1000")
+        .broker_name("group.streams.assignment.interval.ms")
+        .range(Range::Fixed(0, 15_000))
+        .doc("The minimum time between task assignments."),
+    key("streams.assignor.name", OneOf(&["sticky"]), "sticky")
+        .broker_name("group.streams.assignors")
+        .doc("The task assignor; only one is supported."),
+    number("streams.heartbeat.interval.ms", 1, "5000")
+        .broker_name("group.streams.heartbeat.interval.ms")
+        .range(Range::Broker(
             "group.streams.min.heartbeat.interval.ms",
             "group.streams.max.heartbeat.interval.ms",
-        ),
-        "5000",
-        "How often members of a streams group are to send heartbeats.",
-    ),
-    number(
-        named!("streams.initial.rebalance.delay.ms"),
-        0,
-        Range::Any,
-        "3000",
-        "How long an empty streams group waits for more members before it gives out tasks.",
-    ),
-    number(
-        named!("streams.num.standby.replicas"),
-        0,
-        Range::AtMost(2),
-        "0",
-        "How many other processes follow the state of each task, to take it over.",
-    ),
-    GroupKey {
-        broker_name: "group.streams.rack.aware.assignment.tags",
-        ..key(
-            "streams.rack.aware.assignment.tags",
-            Values::List,
-            "",
-            "By which tags Kafka spreads standby tasks; here they are not.",
-        )
-    },
-    number(
-        named!("streams.session.timeout.ms"),
-        1,
-        Range::Broker(
+        ))
+        .doc("How often members of a streams group are to send heartbeats."),
+    number("streams.initial.rebalance.delay.ms", 0, "3000")
+        .broker_name("group.streams.initial.rebalance.delay.ms")
+        .doc("How long an empty streams group waits for more members before it gives out tasks."),
+    number("streams.num.standby.replicas", 0, "0")
+        .broker_name("group.streams.num.standby.replicas")
+        .range(Range::AtMost(2))
+        .doc("How many other processes follow the state of each task, to take it over."),
+    key("streams.rack.aware.assignment.tags", List, "")
+        .broker_name("group.streams.rack.aware.assignment.tags")
+        .doc("By which tags Kafka spreads standby tasks; here they are not."),
+    number("streams.session.timeout.ms", 1, "45000")
+        .broker_name("group.streams.session.timeout.ms")
+        .range(Range::Broker(
             "group.streams.min.session.timeout.ms",
             "group.streams.max.session.timeout.ms",
-        ),
-        "45000",
-        "The session timeout of streams group members.",
-    ),
+        ))
+        .doc("The session timeout of streams group members."),
 ];

@@ -3,152 +3,86 @@
 //!
 //! `metric.reporters` is rejected instead, because the plugin would never run.
 
-use thalweg_log::config_table::{Bounds, ConfigKind};
+use thalweg_log::config_table::ConfigKind::{Boolean, Double, Int, Long};
+use thalweg_log::config_table::{ConfigKind, LONG_MAX};
 
 use super::broker_key::{BrokerKey, key};
 
-use Bounds::{Any, Between};
-use ConfigKind::{Boolean, Double, Int, Long};
-
-const INT_MAX: i64 = i32::MAX as i64;
-
 /// The no-op keys, sorted by name. Types, defaults and ranges match Apache Kafka 4.1.1.
 pub const NO_OP_CONFIGS: &[BrokerKey] = &[
-    idle(
-        "background.threads",
-        Int,
-        "10",
-        Between(1, INT_MAX),
-        "Threads of Kafka for its files; cores decides here.",
-    ),
-    idle(
-        "log.cleaner.backoff.ms",
-        Long,
-        "15000",
-        Between(0, i64::MAX),
-        "How long Kafka's cleaner sleeps when there is nothing to compact.",
-    ),
-    idle(
-        "log.cleaner.io.buffer.load.factor",
-        Double,
-        "0.9",
-        Any,
-        "How full Kafka's cleaner lets log.cleaner.dedupe.buffer.size become.",
-    ),
-    idle(
-        "log.cleaner.io.buffer.size",
-        Int,
-        "524288",
-        Between(0, INT_MAX),
-        "Memory in which Kafka's cleaner reads and writes.",
-    ),
-    idle(
+    no_op("background.threads", Int, "10")
+        .at_least(1)
+        .doc("Threads of Kafka for its files; cores decides here."),
+    no_op("log.cleaner.backoff.ms", Long, "15000")
+        .at_least(0)
+        .doc("How long Kafka's cleaner sleeps when there is nothing to compact."),
+    no_op("log.cleaner.io.buffer.load.factor", Double, "0.9")
+        .doc("How full Kafka's cleaner lets log.cleaner.dedupe.buffer.size become."),
+    no_op("log.cleaner.io.buffer.size", Int, "524288")
+        .at_least(0)
+        .doc("Memory in which Kafka's cleaner reads and writes."),
+    no_op(
         "log.cleaner.io.max.bytes.per.second",
         Double,
         "1.7976931348623157E308",
-        Any,
-        "How fast Kafka's cleaner may read and write.",
-    ),
-    idle(
-        "log.cleaner.threads",
-        Int,
-        "1",
-        Between(0, INT_MAX),
-        "Threads of Kafka's cleaner; cores decides here.",
-    ),
-    idle(
-        "num.recovery.threads.per.data.dir",
-        Int,
-        "2",
-        Between(1, INT_MAX),
-        "Threads of Kafka for a start and a stop; cores decides here.",
-    ),
-    idle(
-        "num.replica.fetchers",
-        Int,
-        "1",
-        Any,
-        "Threads of Kafka for replication; one node has none.",
-    ),
-    idle(
-        "remote.fetch.max.wait.ms",
-        Int,
-        "500",
-        Between(1, INT_MAX),
-        "How long a fetch waits for tiered storage.",
-    ),
-    idle(
-        "remote.list.offsets.request.timeout.ms",
-        Long,
-        "30000",
-        Between(1, i64::MAX),
-        "How long a search by time waits for tiered storage.",
-    ),
-    idle(
+    )
+    .doc("How fast Kafka's cleaner may read and write."),
+    no_op("log.cleaner.threads", Int, "1")
+        .at_least(0)
+        .doc("Threads of Kafka's cleaner; cores decides here."),
+    no_op("num.recovery.threads.per.data.dir", Int, "2")
+        .at_least(1)
+        .doc("Threads of Kafka for a start and a stop; cores decides here."),
+    no_op("num.replica.fetchers", Int, "1")
+        .doc("Threads of Kafka for replication; one node has none."),
+    no_op("remote.fetch.max.wait.ms", Int, "500")
+        .at_least(1)
+        .doc("How long a fetch waits for tiered storage."),
+    no_op("remote.list.offsets.request.timeout.ms", Long, "30000")
+        .at_least(1)
+        .doc("How long a search by time waits for tiered storage."),
+    no_op(
         "remote.log.index.file.cache.total.size.bytes",
         Long,
         "1073741824",
-        Between(1, i64::MAX),
-        "Disk for indexes of tiered segments.",
-    ),
-    idle(
-        "remote.log.manager.copier.thread.pool.size",
-        Int,
-        "10",
-        Between(1, INT_MAX),
-        "Threads of Kafka that copy to tiered storage.",
-    ),
-    idle(
+    )
+    .at_least(1)
+    .doc("Disk for indexes of tiered segments."),
+    no_op("remote.log.manager.copier.thread.pool.size", Int, "10")
+        .at_least(1)
+        .doc("Threads of Kafka that copy to tiered storage."),
+    no_op(
         "remote.log.manager.copy.max.bytes.per.second",
         Long,
-        "9223372036854775807",
-        Between(1, i64::MAX),
-        "The maximum rate of copies to tiered storage.",
-    ),
-    idle(
-        "remote.log.manager.expiration.thread.pool.size",
-        Int,
-        "10",
-        Between(1, INT_MAX),
-        "Threads of Kafka that delete from tiered storage.",
-    ),
-    idle(
+        LONG_MAX,
+    )
+    .at_least(1)
+    .doc("The maximum rate of copies to tiered storage."),
+    no_op("remote.log.manager.expiration.thread.pool.size", Int, "10")
+        .at_least(1)
+        .doc("Threads of Kafka that delete from tiered storage."),
+    no_op(
         "remote.log.manager.fetch.max.bytes.per.second",
         Long,
-        "9223372036854775807",
-        Between(1, i64::MAX),
-        "How fast fetches may read from tiered storage.",
-    ),
-    idle(
-        "remote.log.reader.threads",
-        Int,
-        "10",
-        Between(1, INT_MAX),
-        "Threads of Kafka that read from tiered storage.",
-    ),
-    idle(
+        LONG_MAX,
+    )
+    .at_least(1)
+    .doc("How fast fetches may read from tiered storage."),
+    no_op("remote.log.reader.threads", Int, "10")
+        .at_least(1)
+        .doc("Threads of Kafka that read from tiered storage."),
+    no_op(
         "replica.alter.log.dirs.io.max.bytes.per.second",
         Long,
-        "9223372036854775807",
-        Between(0, i64::MAX),
-        "How fast partitions may move between disks; here they stay.",
-    ),
-    idle(
-        "transaction.partition.verification.enable",
-        Boolean,
-        "true",
-        Any,
+        LONG_MAX,
+    )
+    .at_least(0)
+    .doc("How fast partitions may move between disks; here they stay."),
+    no_op("transaction.partition.verification.enable", Boolean, "true").doc(
         "Whether a transaction's coordinator is asked before batches are appended. It always is.",
     ),
 ];
 
-const fn idle(
-    name: &'static str,
-    kind: ConfigKind,
-    default: &'static str,
-    bounds: Bounds,
-    doc: &'static str,
-) -> BrokerKey {
-    let row = key(name, kind, doc).default(default).bounds(bounds);
-    row.dynamic().without_effect()
+const fn no_op(name: &'static str, kind: ConfigKind, default: &'static str) -> BrokerKey {
+    key(name, kind, default).dynamic().without_effect()
 }

@@ -33,6 +33,17 @@ pub enum Bounds {
     SomeOf(&'static [&'static str]),
 }
 
+impl Bounds {
+    /// Returns the range from `min` to the largest value of the integer type `kind`.
+    pub const fn at_least(min: i64, kind: ConfigKind) -> Self {
+        match kind {
+            ConfigKind::Short => Self::Between(min, i16::MAX as i64),
+            ConfigKind::Int => Self::Between(min, INT_MAX),
+            _ => Self::Between(min, i64::MAX),
+        }
+    }
+}
+
 /// One topic configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigKey {
@@ -144,6 +155,45 @@ pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
 
+/// Defines a key that has an effect, takes any value of its type, and has no broker-wide default.
+const fn key(name: &'static str, kind: ConfigKind, default: &'static str) -> ConfigKey {
+    ConfigKey {
+        name,
+        kind,
+        bounds: Any,
+        default,
+        broker_name: "",
+        acts: true,
+        doc: "",
+    }
+}
+
+impl ConfigKey {
+    const fn broker_name(mut self, name: &'static str) -> Self {
+        self.broker_name = name;
+        self
+    }
+
+    const fn bounds(mut self, bounds: Bounds) -> Self {
+        self.bounds = bounds;
+        self
+    }
+
+    const fn at_least(self, min: i64) -> Self {
+        self.bounds(Bounds::at_least(min, self.kind))
+    }
+
+    const fn without_effect(mut self) -> Self {
+        self.acts = false;
+        self
+    }
+
+    const fn doc(mut self, doc: &'static str) -> Self {
+        self.doc = doc;
+        self
+    }
+}
+
 use Bounds::{Any, Between, Fraction, Level, OneOf, Replicas, SomeOf};
 use ConfigKind::{Boolean, Double, Int, List, Long, String};
 
@@ -151,366 +201,209 @@ const INT_MAX: i64 = i32::MAX as i64;
 /// Java's maximum array size, which is the upper limit of `max.decompressed.message.bytes`.
 pub const RECORD_BYTES_MAX: i64 = INT_MAX - 8;
 /// The value that Kafka uses for an unset Long config.
-const LONG_MAX: &str = "9223372036854775807";
+pub const LONG_MAX: &str = "9223372036854775807";
 
 /// All topic configs, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigKey] = &[
-    ConfigKey {
-        name: "cleanup.policy",
-        kind: List,
-        bounds: SomeOf(&["compact", "delete"]),
-        default: "delete",
-        broker_name: "log.cleanup.policy",
-        acts: true,
-        doc: "What happens to old records: delete by age and size, compact by key, or \
-              both. Records without a key are refused on a compacted topic.",
-    },
-    ConfigKey {
-        name: "compression.gzip.level",
-        kind: Int,
-        bounds: Level(1, 9),
-        default: "-1",
-        broker_name: "compression.gzip.level",
-        acts: true,
-        doc: "The level at which the broker compresses with gzip (compression.type); -1: the \
-              usual one, 6.",
-    },
-    ConfigKey {
-        name: "compression.lz4.level",
-        kind: Int,
-        bounds: Between(1, 17),
-        default: "9",
-        broker_name: "compression.lz4.level",
-        acts: false,
-        doc: "The level at which Kafka compresses with lz4. Here there is only one, the fastest.",
-    },
-    ConfigKey {
-        name: "compression.type",
-        kind: String,
-        bounds: OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        default: "producer",
-        broker_name: "compression.type",
-        acts: true,
-        doc: "The codec in which batches are stored: the broker converts those that come in \
-              another one. 'producer': as they came.",
-    },
-    ConfigKey {
-        name: "compression.validation.enable",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "compression.validation.enable",
-        acts: true,
-        doc: "Decompress every batch and check its records before it is acknowledged, as \
-              Apache Kafka does. Records that are not compressed are always checked.",
-    },
-    ConfigKey {
-        name: "compression.zstd.level",
-        kind: Int,
-        bounds: Between(-131_072, 22),
-        default: "3",
-        broker_name: "compression.zstd.level",
-        acts: true,
-        doc: "The level at which the broker compresses with zstd (compression.type).",
-    },
-    ConfigKey {
-        name: "delete.retention.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: "86400000",
-        broker_name: "log.cleaner.delete.retention.ms",
-        acts: true,
-        doc: "How long a compacted topic keeps tombstones.",
-    },
-    ConfigKey {
-        name: "errors.deadletterqueue.group.enable",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "",
-        acts: true,
-        doc: "Share groups may write their dead letters to this topic.",
-    },
-    ConfigKey {
-        name: "file.delete.delay.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: "60000",
-        broker_name: "log.segment.delete.delay.ms",
-        acts: false,
-        doc: "How long Kafka keeps a file after its segment is deleted. The journal reuses its \
+    key("cleanup.policy", List, "delete")
+        .bounds(SomeOf(&["compact", "delete"]))
+        .broker_name("log.cleanup.policy")
+        .doc(
+            "What happens to old records: delete by age and size, compact by key, or both. \
+             Records without a key are refused on a compacted topic.",
+        ),
+    key("compression.gzip.level", Int, "-1")
+        .bounds(Level(1, 9))
+        .broker_name("compression.gzip.level")
+        .doc(
+            "The level at which the broker compresses with gzip (compression.type); -1: the usual \
+             one, 6.",
+        ),
+    key("compression.lz4.level", Int, "9")
+        .bounds(Between(1, 17))
+        .broker_name("compression.lz4.level")
+        .without_effect()
+        .doc("The level at which Kafka compresses with lz4. Here there is only one, the fastest."),
+    key("compression.type", String, "producer")
+        .bounds(OneOf(&[
+            "uncompressed",
+            "zstd",
+            "lz4",
+            "snappy",
+            "gzip",
+            "producer",
+        ]))
+        .broker_name("compression.type")
+        .doc(
+            "The codec in which batches are stored: the broker converts those that come in \
+             another one. 'producer': as they came.",
+        ),
+    key("compression.validation.enable", Boolean, "false")
+        .broker_name("compression.validation.enable")
+        .doc(
+            "Decompress every batch and check its records before it is acknowledged, as Apache \
+             Kafka does. Records that are not compressed are always checked.",
+        ),
+    key("compression.zstd.level", Int, "3")
+        .bounds(Between(-131_072, 22))
+        .broker_name("compression.zstd.level")
+        .doc("The level at which the broker compresses with zstd (compression.type)."),
+    key("delete.retention.ms", Long, "86400000")
+        .at_least(0)
+        .broker_name("log.cleaner.delete.retention.ms")
+        .doc("How long a compacted topic keeps tombstones."),
+    key("errors.deadletterqueue.group.enable", Boolean, "false")
+        .doc("Share groups may write their dead letters to this topic."),
+    key("file.delete.delay.ms", Long, "60000")
+        .at_least(0)
+        .broker_name("log.segment.delete.delay.ms")
+        .without_effect()
+        .doc(
+            "How long Kafka keeps a file after its segment is deleted. The journal reuses its \
              files.",
-    },
-    ConfigKey {
-        name: "flush.messages",
-        kind: Long,
-        bounds: Between(1, i64::MAX),
-        default: "1",
-        broker_name: "log.flush.interval.messages",
-        acts: true,
-        doc: "1: acknowledged when flushed. More: acknowledged when written, which survives the \
+        ),
+    key("flush.messages", Long, "1")
+        .at_least(1)
+        .broker_name("log.flush.interval.messages")
+        .doc(
+            "1: acknowledged when flushed. More: acknowledged when written, which survives the \
              process but not the power, and every n-th record of a partition when flushed. Apache \
              Kafka's default is 9223372036854775807.",
-    },
-    ConfigKey {
-        name: "flush.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: LONG_MAX,
-        broker_name: "log.flush.interval.ms",
-        acts: true,
-        doc: "If set: acknowledged when written, which survives the process but not the power, \
-             and flushed after this time, but within one second.",
-    },
-    ConfigKey {
-        name: "follower.replication.throttled.replicas",
-        kind: List,
-        bounds: Replicas,
-        default: "",
-        broker_name: "",
-        acts: true,
-        doc: "The replicas that receive catch-up at follower.replication.throttled.rate. Without \
-              either list, that rate applies to the replicas that a reassignment adds.",
-    },
-    ConfigKey {
-        name: "index.interval.bytes",
-        kind: Int,
-        bounds: Between(0, INT_MAX),
-        default: "4096",
-        broker_name: "log.index.interval.bytes",
-        acts: false,
-        doc: "How densely Kafka indexes a segment. The journal indexes every batch.",
-    },
-    ConfigKey {
-        name: "leader.replication.throttled.replicas",
-        kind: List,
-        bounds: Replicas,
-        default: "",
-        broker_name: "",
-        acts: true,
-        doc: "The replicas that send catch-up at leader.replication.throttled.rate. Without \
-              either list, that rate applies to the replicas that a reassignment adds.",
-    },
-    ConfigKey {
-        name: "local.retention.bytes",
-        kind: Long,
-        bounds: Between(-2, i64::MAX),
-        default: "-2",
-        broker_name: "log.local.retention.bytes",
-        acts: false,
-        doc: "Bytes that stay local with tiered storage; -2: as retention.bytes.",
-    },
-    ConfigKey {
-        name: "local.retention.ms",
-        kind: Long,
-        bounds: Between(-2, i64::MAX),
-        default: "-2",
-        broker_name: "log.local.retention.ms",
-        acts: false,
-        doc: "How long records stay local with tiered storage; -2: as retention.ms.",
-    },
-    ConfigKey {
-        name: "max.compaction.lag.ms",
-        kind: Long,
-        bounds: Between(1, i64::MAX),
-        default: LONG_MAX,
-        broker_name: "log.cleaner.max.compaction.lag.ms",
-        acts: true,
-        doc: "The longest that a record remains ineligible for compaction.",
-    },
-    ConfigKey {
-        name: "max.decompressed.message.bytes",
-        kind: Int,
-        bounds: Between(1, RECORD_BYTES_MAX),
-        default: "2147483639",
-        broker_name: "max.decompressed.message.bytes",
-        acts: true,
-        doc: "The largest record, in bytes, once decompressed. Here there is no such bound: only \
-              the default is possible.",
-    },
-    ConfigKey {
-        name: "max.message.bytes",
-        kind: Int,
-        bounds: Between(0, INT_MAX),
-        default: "1048588",
-        broker_name: "message.max.bytes",
-        acts: true,
-        doc: "The largest record batch, in bytes.",
-    },
-    ConfigKey {
-        name: "message.timestamp.after.max.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: "3600000",
-        broker_name: "log.message.timestamp.after.max.ms",
-        acts: true,
-        doc: "How far a record's time may lie ahead of the broker's clock.",
-    },
-    ConfigKey {
-        name: "message.timestamp.before.max.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: LONG_MAX,
-        broker_name: "log.message.timestamp.before.max.ms",
-        acts: true,
-        doc: "How far a record's time may lie behind the broker's clock.",
-    },
-    ConfigKey {
-        name: "message.timestamp.type",
-        kind: String,
-        bounds: OneOf(&["CreateTime", "LogAppendTime"]),
-        default: "CreateTime",
-        broker_name: "log.message.timestamp.type",
-        acts: true,
-        doc: "Whose clock gives records their time: the producer's (CreateTime) or the \
-              broker's (LogAppendTime).",
-    },
-    ConfigKey {
-        name: "min.cleanable.dirty.ratio",
-        kind: Double,
-        bounds: Fraction,
-        default: "0.5",
-        broker_name: "log.cleaner.min.cleanable.ratio",
-        acts: true,
-        doc: "The part of a log that must be uncompacted before compaction runs.",
-    },
-    ConfigKey {
-        name: "min.compaction.lag.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: "0",
-        broker_name: "log.cleaner.min.compaction.lag.ms",
-        acts: true,
-        doc: "The shortest time that a record stays uncompacted.",
-    },
-    ConfigKey {
-        name: "min.insync.replicas",
-        kind: Int,
-        bounds: Between(1, INT_MAX),
-        default: "1",
-        broker_name: "min.insync.replicas",
-        acts: true,
-        doc: "The replicas that must have a record before it is committed; never more than there \
-              are. Fixed when a topic is created.",
-    },
-    ConfigKey {
-        name: "preallocate",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "log.preallocate",
-        acts: false,
-        doc: "Whether Kafka allocates segment files ahead. The journal always does.",
-    },
-    ConfigKey {
-        name: "remote.copy.lag.bytes",
-        kind: Long,
-        bounds: Between(-1, i64::MAX),
-        default: "-1",
-        broker_name: "log.remote.copy.lag.bytes",
-        acts: false,
-        doc: "Bytes behind a segment before tiered storage copies it.",
-    },
-    ConfigKey {
-        name: "remote.copy.lag.ms",
-        kind: Long,
-        bounds: Between(-1, i64::MAX),
-        default: "0",
-        broker_name: "log.remote.copy.lag.ms",
-        acts: false,
-        doc: "How old a segment is before tiered storage copies it.",
-    },
-    ConfigKey {
-        name: "remote.log.copy.disable",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "",
-        acts: false,
-        doc: "Stops tiered storage from copying.",
-    },
-    ConfigKey {
-        name: "remote.log.delete.on.disable",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "",
-        acts: false,
-        doc: "Deletes tiered data when tiered storage is disabled.",
-    },
-    ConfigKey {
-        name: "remote.storage.enable",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "",
-        acts: true,
-        doc: "Tiered storage, which this broker does not have: only 'false' is possible.",
-    },
-    ConfigKey {
-        name: "retention.bytes",
-        kind: Long,
-        bounds: Between(i64::MIN, i64::MAX),
-        default: "-1",
-        broker_name: "log.retention.bytes",
-        acts: true,
-        doc: "The bytes that a partition keeps; -1: no limit.",
-    },
-    ConfigKey {
-        name: "retention.ms",
-        kind: Long,
-        bounds: Between(-1, i64::MAX),
-        default: "604800000",
-        broker_name: "log.retention.ms",
-        acts: true,
-        doc: "How long records are kept, in milliseconds; -1: for ever.",
-    },
-    ConfigKey {
-        name: "segment.bytes",
-        kind: Int,
-        bounds: Between(1 << 20, INT_MAX),
-        default: "1073741824",
-        broker_name: "log.segment.bytes",
-        acts: true,
-        doc: "Records of a compacted topic count as dirty once a partition has this many bytes of \
+        ),
+    key("flush.ms", Long, LONG_MAX)
+        .at_least(0)
+        .broker_name("log.flush.interval.ms")
+        .doc(
+            "If set: acknowledged when written, which survives the process but not the power, and \
+             flushed after this time, but within one second.",
+        ),
+    key("follower.replication.throttled.replicas", List, "")
+        .bounds(Replicas)
+        .doc(
+            "The replicas that receive catch-up at follower.replication.throttled.rate. Without \
+             either list, that rate applies to the replicas that a reassignment adds.",
+        ),
+    key("index.interval.bytes", Int, "4096")
+        .at_least(0)
+        .broker_name("log.index.interval.bytes")
+        .without_effect()
+        .doc("How densely Kafka indexes a segment. The journal indexes every batch."),
+    key("leader.replication.throttled.replicas", List, "")
+        .bounds(Replicas)
+        .doc(
+            "The replicas that send catch-up at leader.replication.throttled.rate. Without either \
+             list, that rate applies to the replicas that a reassignment adds.",
+        ),
+    key("local.retention.bytes", Long, "-2")
+        .at_least(-2)
+        .broker_name("log.local.retention.bytes")
+        .without_effect()
+        .doc("Bytes that stay local with tiered storage; -2: as retention.bytes."),
+    key("local.retention.ms", Long, "-2")
+        .at_least(-2)
+        .broker_name("log.local.retention.ms")
+        .without_effect()
+        .doc("How long records stay local with tiered storage; -2: as retention.ms."),
+    key("max.compaction.lag.ms", Long, LONG_MAX)
+        .at_least(1)
+        .broker_name("log.cleaner.max.compaction.lag.ms")
+        .doc("The longest that a record remains ineligible for compaction."),
+    key("max.decompressed.message.bytes", Int, "2147483639")
+        .bounds(Between(1, RECORD_BYTES_MAX))
+        .broker_name("max.decompressed.message.bytes")
+        .doc(
+            "The largest record, in bytes, once decompressed. Here there is no such bound: only \
+             the default is possible.",
+        ),
+    key("max.message.bytes", Int, "1048588")
+        .at_least(0)
+        .broker_name("message.max.bytes")
+        .doc("The largest record batch, in bytes."),
+    key("message.timestamp.after.max.ms", Long, "3600000")
+        .at_least(0)
+        .broker_name("log.message.timestamp.after.max.ms")
+        .doc("How far a record's time may lie ahead of the broker's clock."),
+    key("message.timestamp.before.max.ms", Long, LONG_MAX)
+        .at_least(0)
+        .broker_name("log.message.timestamp.before.max.ms")
+        .doc("How far a record's time may lie behind the broker's clock."),
+    key("message.timestamp.type", String, "CreateTime")
+        .bounds(OneOf(&["CreateTime", "LogAppendTime"]))
+        .broker_name("log.message.timestamp.type")
+        .doc(
+            "Whose clock gives records their time: the producer's (CreateTime) or the broker's \
+             (LogAppendTime).",
+        ),
+    key("min.cleanable.dirty.ratio", Double, "0.5")
+        .bounds(Fraction)
+        .broker_name("log.cleaner.min.cleanable.ratio")
+        .doc("The part of a log that must be uncompacted before compaction runs."),
+    key("min.compaction.lag.ms", Long, "0")
+        .at_least(0)
+        .broker_name("log.cleaner.min.compaction.lag.ms")
+        .doc("The shortest time that a record stays uncompacted."),
+    key("min.insync.replicas", Int, "1")
+        .at_least(1)
+        .broker_name("min.insync.replicas")
+        .doc(
+            "The replicas that must have a record before it is committed; never more than there \
+             are. Fixed when a topic is created.",
+        ),
+    key("preallocate", Boolean, "false")
+        .broker_name("log.preallocate")
+        .without_effect()
+        .doc("Whether Kafka allocates segment files ahead. The journal always does."),
+    key("remote.copy.lag.bytes", Long, "-1")
+        .at_least(-1)
+        .broker_name("log.remote.copy.lag.bytes")
+        .without_effect()
+        .doc("Bytes behind a segment before tiered storage copies it."),
+    key("remote.copy.lag.ms", Long, "0")
+        .at_least(-1)
+        .broker_name("log.remote.copy.lag.ms")
+        .without_effect()
+        .doc("How old a segment is before tiered storage copies it."),
+    key("remote.log.copy.disable", Boolean, "false")
+        .without_effect()
+        .doc("Stops tiered storage from copying."),
+    key("remote.log.delete.on.disable", Boolean, "false")
+        .without_effect()
+        .doc("Deletes tiered data when tiered storage is disabled."),
+    key("remote.storage.enable", Boolean, "false")
+        .doc("Tiered storage, which this broker does not have: only 'false' is possible."),
+    key("retention.bytes", Long, "-1")
+        .bounds(Between(i64::MIN, i64::MAX))
+        .broker_name("log.retention.bytes")
+        .doc("The bytes that a partition keeps; -1: no limit."),
+    key("retention.ms", Long, "604800000")
+        .at_least(-1)
+        .broker_name("log.retention.ms")
+        .doc("How long records are kept, in milliseconds; -1: for ever."),
+    key("segment.bytes", Int, "1073741824")
+        .at_least(1 << 20)
+        .broker_name("log.segment.bytes")
+        .doc(
+            "Records of a compacted topic count as dirty once a partition has this many bytes of \
              them, or after segment.ms.",
-    },
-    ConfigKey {
-        name: "segment.index.bytes",
-        kind: Int,
-        bounds: Between(4, INT_MAX),
-        default: "10485760",
-        broker_name: "log.index.size.max.bytes",
-        acts: false,
-        doc: "The size of Kafka's index files.",
-    },
-    ConfigKey {
-        name: "segment.jitter.ms",
-        kind: Long,
-        bounds: Between(0, i64::MAX),
-        default: "0",
-        broker_name: "log.roll.jitter.ms",
-        acts: false,
-        doc: "Spreads the times at which Kafka rolls new segments.",
-    },
-    ConfigKey {
-        name: "segment.ms",
-        kind: Long,
-        bounds: Between(1, i64::MAX),
-        default: "604800000",
-        broker_name: "log.roll.ms",
-        acts: true,
-        doc: "The longest that records of a compacted topic wait before they count as dirty.",
-    },
-    ConfigKey {
-        name: "unclean.leader.election.enable",
-        kind: Boolean,
-        bounds: Any,
-        default: "false",
-        broker_name: "unclean.leader.election.enable",
-        acts: false,
-        doc: "Whether a replica that is out of sync may lead.",
-    },
+        ),
+    key("segment.index.bytes", Int, "10485760")
+        .at_least(4)
+        .broker_name("log.index.size.max.bytes")
+        .without_effect()
+        .doc("The size of Kafka's index files."),
+    key("segment.jitter.ms", Long, "0")
+        .at_least(0)
+        .broker_name("log.roll.jitter.ms")
+        .without_effect()
+        .doc("Spreads the times at which Kafka rolls new segments."),
+    key("segment.ms", Long, "604800000")
+        .at_least(1)
+        .broker_name("log.roll.ms")
+        .doc("The longest that records of a compacted topic wait before they count as dirty."),
+    key("unclean.leader.election.enable", Boolean, "false")
+        .broker_name("unclean.leader.election.enable")
+        .without_effect()
+        .doc("Whether a replica that is out of sync may lead."),
 ];
 
 #[cfg(test)]
