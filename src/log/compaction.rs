@@ -356,8 +356,7 @@ impl Round {
                 // No batch of a transaction is resent once the transaction has ended.
                 let may_be_resent =
                     !header.is_transactional() && self.task.recent_batches.contains(&first);
-                let is_needed = (may_be_resent || self.task.last_batches.contains(&first))
-                    && !is_planted("last batch of a producer dropped");
+                let is_needed = may_be_resent || self.task.last_batches.contains(&first);
                 match bare(&slice.payload).ok().filter(|_| is_needed || is_last) {
                     Some(payload) => BatchAction::Replace(payload),
                     None => BatchAction::Delete,

@@ -21,7 +21,7 @@ use super::replicated::SetId;
 use super::resync::{CompactionState, Resync};
 use super::set_aside::CopyId;
 use thalweg_base::scale::Limit;
-use thalweg_base::{NodeId, Position, Ticks, is_planted};
+use thalweg_base::{NodeId, Position, Ticks};
 use thalweg_journal::{EntryHead, Journal, JournalError, LostRange, Slice, StreamId, Term};
 use thalweg_runtime::FileId;
 
@@ -78,7 +78,7 @@ pub(super) struct Damage {
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
     /// Partitions whose oldest leader epochs are being restored, or could not be.
     pub epoch_scans: BTreeMap<StreamId, EpochScan>,
-    /// The offset below which each moving partition was read from the device (see `scrubbed`).
+    /// The offset below which each moving partition was read from the device (see `scrub_progress`).
     pub scrubbed: BTreeMap<StreamId, Offset>,
     /// Partitions with damage that did not fit into `ranges`, and that no scrub has passed since.
     pub unlisted: BTreeSet<StreamId>,
@@ -406,7 +406,7 @@ impl Partitions {
     /// another, which also replaces the pieces that this one has copied.
     pub fn abandon_resync(&mut self, stream: StreamId) {
         if let Some(compacted) = self.compacted.get_mut(&stream) {
-            compacted.is_mixed |= !is_planted("a resync ends with its damage");
+            compacted.is_mixed = true;
         }
         self.damage.ranges.retain(|(id, _), range| {
             *id != stream || range.resync.take().is_none_or(|it| !it.is_intact)

@@ -11,7 +11,7 @@ use super::error::LogError;
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetId;
-use thalweg_base::{NodeId, is_planted};
+use thalweg_base::NodeId;
 use thalweg_journal::{Entry, Journal, Sequence, StreamId};
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
@@ -60,7 +60,7 @@ impl Compacted {
             false => self.forgotten,
         };
         let is_derived = forgotten == Offset(0) || forgotten <= self.until && !self.is_mixed;
-        (!is_derived && !is_planted("dropped tombstones are not stored")).then_some(forgotten)
+        (!is_derived).then_some(forgotten)
     }
 }
 
@@ -126,7 +126,7 @@ impl Partitions {
     pub fn may_resume_refill(&self, stream: StreamId, start: RefillStart) -> bool {
         let since = self.compacted.get(&stream);
         let since = since.and_then(|it| it.refill.resumable_since);
-        since.is_some_and(|since| since <= start) && !is_planted("a refill starts again")
+        since.is_some_and(|since| since <= start)
     }
 }
 

@@ -124,7 +124,7 @@ impl Partitions {
         let is_mixed = self.compacted.get(&stream).is_some_and(|it| it.is_mixed);
         let is_unfinished = is_mixed || range.resync.is_some();
         let may_have_copy = range.status != RepairStatus::Gap;
-        is_unfinished && may_have_copy && !is_planted("a resync ends with its damage")
+        is_unfinished && may_have_copy
     }
 
     /// Records that `source` lacks a piece of the partition's resync. Returns false if it has
@@ -153,7 +153,7 @@ impl Partitions {
         // The copies may hold records that compaction had removed here.
         compacted.until = compacted.until.min(from);
         compacted.refill.on_records_replaced();
-        compacted.is_changed |= !is_planted("a round ignores a repair");
+        compacted.is_changed = true;
         compacted.forgotten = compacted.forgotten.max(theirs.forgotten.min(until));
         let (Some(aborted), Ok(slot)) = (&theirs.aborted, self.slot(stream)) else {
             return;

@@ -5,7 +5,7 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::Partitions;
 pub use super::retention_clock::{RetentionClock, RetentionTime};
-use thalweg_base::{Span, Ticks, WallMs, is_planted};
+use thalweg_base::{Span, Ticks, WallMs};
 use thalweg_journal::{Extent, Journal, JournalError, StreamId};
 
 impl Partitions {
@@ -109,8 +109,7 @@ impl Partitions {
             .expire(partition, time.ticks, expiration);
         self.aborted_count.update(partition);
         // Followers mirror the leader's log start offset, since their clocks and segments differ.
-        let is_refused = self.damage.refuses_writes(partition, &self.led);
-        if is_refused && !is_planted("a follower trims by itself") {
+        if self.damage.refuses_writes(partition, &self.led) {
             return Ok(Some(0));
         }
         if partition.arrivals.is_new()

@@ -9,7 +9,7 @@ use super::offset::LeaderEpoch;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
 use super::set_aside::CopyId;
-use thalweg_base::{ByteCount, is_planted};
+use thalweg_base::ByteCount;
 use thalweg_journal::{Journal, JournalError, StreamId};
 
 impl Partitions {
@@ -70,9 +70,7 @@ impl Partitions {
     ) -> Result<(), LogError> {
         let original = |stream: &StreamId| CopyId::of(*stream).map_or(*stream, |it| it.original);
         let last = self.slot_of.keys().map(original).max();
-        if let Some(stream) = last.filter(|last| *last >= next_stream)
-            && !is_planted("streams dropped by stale metadata")
-        {
+        if let Some(stream) = last.filter(|last| *last >= next_stream) {
             return Err(LogError::MetadataLost { stream });
         }
         let mut keep = vec![false; self.slots.len()];
@@ -91,7 +89,6 @@ impl Partitions {
         let unwanted = keep.into_iter().zip(self.slots.iter());
         let unwanted = unwanted.filter_map(|(kept, slot)| (!kept).then_some(slot.as_ref()?.stream));
         let unwanted = unwanted.filter(|stream| CopyId::of(*stream).is_none());
-        let unwanted = unwanted.filter(|_| !is_planted("a deleted topic comes back"));
         let unwanted: Vec<StreamId> = unwanted.collect();
         for stream in unwanted {
             self.forget(stream);

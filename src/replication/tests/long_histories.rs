@@ -233,7 +233,7 @@ fn the_copy_of_a_compacted_partition_resumes_after_each_interruption() {
 
         cluster.refill_with_interruptions(roles);
     }
-    run_scenario(scenario, &["a refill starts again"]);
+    run_scenario(scenario, &[]);
 }
 
 /// The first leader may have sent a value whose tombstone the second has dropped.

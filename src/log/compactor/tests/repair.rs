@@ -3,7 +3,6 @@
 use super::*;
 use crate::{CompactionState, DamagedRange, Followed, RefillStart, RepairStatus};
 use thalweg_base::NodeId;
-use thalweg_base::plant::plant;
 use thalweg_journal::{Entry, Sequence};
 
 const KEY: i64 = 77;
@@ -36,22 +35,17 @@ fn repair(log: &mut Compacted, copy: Slice) {
 
 #[test]
 fn a_value_that_is_repaired_during_a_round_is_removed_before_its_tombstone() {
-    let left = || {
-        let (mut log, value) = with_deleted_key();
+    let (mut log, value) = with_deleted_key();
+    log.fill(300);
+    log.begin(WallMs(BEGIN_MS + HOUR_MS));
+    assert_eq!(log.compactor.current(), Some(P));
+    repair(&mut log, value);
+    for hours in [1, 30, 31] {
         log.fill(300);
-        log.begin(WallMs(BEGIN_MS + HOUR_MS));
-        assert_eq!(log.compactor.current(), Some(P));
-        repair(&mut log, value);
-        for hours in [1, 30, 31] {
-            log.fill(300);
-            log.compact(hours);
-        }
-        offsets_of_key(&mut log)
-    };
+        log.compact(hours);
+    }
 
-    assert_eq!(left(), [0; 0]);
-    let _planted = plant("a round ignores a repair");
-    assert_eq!(left(), [0]);
+    assert_eq!(offsets_of_key(&mut log), [0; 0]);
 }
 
 #[test]
@@ -136,10 +130,6 @@ fn a_refilled_replica_knows_after_a_restart_that_it_may_lack_tombstones() {
             "{forgotten:?} {end:?}"
         );
     }
-
-    let _planted = plant("dropped tombstones are not stored");
-    // A restart assumes the worst of sealed segments, so only a short copy shows the bug.
-    assert_eq!(forgotten_after_a_copy(1).1, Offset(0));
 }
 
 #[test]

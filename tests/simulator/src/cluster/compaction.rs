@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 
-use super::planted::check;
 use super::{Cluster, NODES, create_topic_request};
 use crate::broker::configs::edit_of;
 use crate::broker::{fetch_of, produce_of};
@@ -217,13 +216,6 @@ fn rebuilt_replicas_still_deduplicate_compacted_batches() {
         results_of_resent_batches(),
         [0, 1, 2, 3, 4].map(|it| (it, 0))
     );
-
-    let _planted = plant("last batch of a producer dropped");
-    assert_eq!(
-        results_of_resent_batches()[0],
-        (56, 0),
-        "the bug is noticed"
-    );
 }
 
 /// The replica had the tombstone before the rollback, so the others have already dropped it.
@@ -325,58 +317,56 @@ fn is_key_back_after_repair(compacts_value: bool) -> bool {
 /// records around it. Here the flipped bit is restored instead.
 #[test]
 fn a_resync_is_completed_although_the_damaged_batch_has_become_readable() {
-    check("a resync ends with its damage", [false, true], || {
-        let (mut cluster, victim) = with_tombstone_dropped_by_one_replica();
-        let place = cluster.place(TOPIC, 0);
-        let batches = cluster.stored_batches(victim, place.stream);
-        let batch_of = |value: &[u8]| {
-            let batch = batches.iter().find(|it| it.ends_with(value));
-            batch.expect("compaction keeps it").to_vec()
-        };
-        let (mut first, mut batch) = (batch_of(b"first\0"), batch_of(b"permanent\0"));
-        // The restart empties the cache, and must not find the damage itself.
-        cluster.kill(victim);
-        cluster.boot(victim);
-        cluster.until_healthy();
-        let flip = |cluster: &mut Cluster, batch: &mut Vec<u8>| {
-            assert!((cluster.net.world(victim).disk(ShardId::ZERO)).rot_bytes(batch));
-            *batch.last_mut().expect("it has bytes") ^= 1 << 3;
-        };
-        flip(&mut cluster, &mut first);
-        flip(&mut cluster, &mut batch);
-        let delay = Span::millis(50);
-        for source in (0..NODES).filter(|it| *it != victim) {
-            (cluster.net).set_link(
-                source,
-                victim,
-                LinkSpeed {
-                    delay,
-                    ..LinkSpeed::default()
-                },
-            );
-        }
+    let (mut cluster, victim) = with_tombstone_dropped_by_one_replica();
+    let place = cluster.place(TOPIC, 0);
+    let batches = cluster.stored_batches(victim, place.stream);
+    let batch_of = |value: &[u8]| {
+        let batch = batches.iter().find(|it| it.ends_with(value));
+        batch.expect("compaction keeps it").to_vec()
+    };
+    let (mut first, mut batch) = (batch_of(b"first\0"), batch_of(b"permanent\0"));
+    // The restart empties the cache, and must not find the damage itself.
+    cluster.kill(victim);
+    cluster.boot(victim);
+    cluster.until_healthy();
+    let flip = |cluster: &mut Cluster, batch: &mut Vec<u8>| {
+        assert!((cluster.net.world(victim).disk(ShardId::ZERO)).rot_bytes(batch));
+        *batch.last_mut().expect("it has bytes") ^= 1 << 3;
+    };
+    flip(&mut cluster, &mut first);
+    flip(&mut cluster, &mut batch);
+    let delay = Span::millis(50);
+    for source in (0..NODES).filter(|it| *it != victim) {
+        (cluster.net).set_link(
+            source,
+            victim,
+            LinkSpeed {
+                delay,
+                ..LinkSpeed::default()
+            },
+        );
+    }
 
-        let damage_at = |cluster: &mut Cluster, offset| {
-            let read = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
-            let read = read.with_replica_id(DEBUGGING_REPLICA_ID.into());
-            cluster.send_request(victim, &read, 12);
-            let shard = cluster.owner_of(victim, place).expect("it is up");
-            (shard.parts().replicas.partitions).damaged_at(place.stream, Offset(offset))
-        };
-        // The first batch needs a resync only if the repair of the later one has begun before.
-        cluster.until("the later batch is damaged", |it| {
-            damage_at(it, 3).is_some()
-        });
-        cluster.advance(Span::millis(10));
-        cluster.until("the first batch's resync begins", |it| {
-            damage_at(it, 3).is_some() && damage_at(it, 0).is_some_and(|it| it.resync.is_some())
-        });
-        flip(&mut cluster, &mut batch);
-        cluster.until_repaired();
-
-        let (keys, _) = cluster.keys_on_disk(victim, place).expect("it is repaired");
-        keys.contains_key(b"a key".as_slice())
+    let damage_at = |cluster: &mut Cluster, offset| {
+        let read = fetch_of(&[(TOPIC, 0, offset)], 0, 0);
+        let read = read.with_replica_id(DEBUGGING_REPLICA_ID.into());
+        cluster.send_request(victim, &read, 12);
+        let shard = cluster.owner_of(victim, place).expect("it is up");
+        (shard.parts().replicas.partitions).damaged_at(place.stream, Offset(offset))
+    };
+    // The first batch needs a resync only if the repair of the later one has begun before.
+    cluster.until("the later batch is damaged", |it| {
+        damage_at(it, 3).is_some()
     });
+    cluster.advance(Span::millis(10));
+    cluster.until("the first batch's resync begins", |it| {
+        damage_at(it, 3).is_some() && damage_at(it, 0).is_some_and(|it| it.resync.is_some())
+    });
+    flip(&mut cluster, &mut batch);
+    cluster.until_repaired();
+
+    let (keys, _) = cluster.keys_on_disk(victim, place).expect("it is repaired");
+    assert!(!keys.contains_key(b"a key".as_slice()));
 }
 
 /// Returns a cluster and the only replica that has compacted. It has dropped a key and its

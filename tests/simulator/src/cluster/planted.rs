@@ -107,29 +107,25 @@ fn a_topic_creation_is_not_acknowledged_before_a_majority_has_it() {
 /// Two disks are rolled back, and the third loses only its metadata.
 #[test]
 fn a_disk_keeps_records_that_the_metadata_does_not_know_yet() {
-    let outcomes = [texts(&["one"]), texts(&[])];
-    let bugs = "streams dropped by stale metadata + records are not tied to a history";
-    check(bugs, outcomes, || {
-        let (mut cluster, _) = with_topic(406);
-        cluster.advance(Span::seconds(1));
-        let former = [0, 1].map(|node| cluster.snapshot_disk(node));
-        let topic = cluster.topic_led_by(2);
-        let stream = cluster.place(&topic, 0).stream;
-        assert_eq!(cluster.append(2, &topic, "one"), 0);
-        cluster.advance(Span::seconds(1));
+    let (mut cluster, _) = with_topic(406);
+    cluster.advance(Span::seconds(1));
+    let former = [0, 1].map(|node| cluster.snapshot_disk(node));
+    let topic = cluster.topic_led_by(2);
+    let stream = cluster.place(&topic, 0).stream;
+    assert_eq!(cluster.append(2, &topic, "one"), 0);
+    cluster.advance(Span::seconds(1));
 
-        (0..NODES).for_each(|node| cluster.kill(node));
-        for (node, disk) in former.into_iter().enumerate() {
-            *cluster.net.world(node).disk(ShardId::ZERO) = disk;
-        }
-        let disk = cluster.net.world(2).disk(ShardId::ZERO);
-        assert!(disk.rot_page_of(b"\"cluster_id\"", 20));
-        cluster.may_exit.push(2);
-        (0..NODES).for_each(|node| cluster.boot(node));
-        cluster.advance(Span::seconds(8));
+    (0..NODES).for_each(|node| cluster.kill(node));
+    for (node, disk) in former.into_iter().enumerate() {
+        *cluster.net.world(node).disk(ShardId::ZERO) = disk;
+    }
+    let disk = cluster.net.world(2).disk(ShardId::ZERO);
+    assert!(disk.rot_page_of(b"\"cluster_id\"", 20));
+    cluster.may_exit.push(2);
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.advance(Span::seconds(8));
 
-        cluster.texts_on_disk(2, stream)
-    });
+    assert_eq!(cluster.texts_on_disk(2, stream), ["one"]);
 }
 
 /// Two nodes are lost permanently. Shard 1 of the third has records of a topic that is missing from
@@ -479,42 +475,33 @@ fn an_isolated_coordinator_returns_not_coordinator() {
 /// The followers' clocks are ahead of the leader's.
 #[test]
 fn a_follower_deletes_nothing_that_its_leader_retains() {
-    check(
-        "a follower trims by itself",
-        [[1; NODES], [1, 0, 0]],
-        || {
-            let mut cluster = Cluster::formed(410);
-            let created =
-                cluster.create(&create_topic_request("t", 1, &[("retention.ms", "5000")]));
-            assert_eq!(created, Ok(3));
-            let leader = cluster.set_of("t", 0).leader.expect("it is led");
-            let leader = usize::from(leader.0);
-            cluster.net.world(leader).jump_wall_clock(-3_600_000);
-            assert_eq!(cluster.append(leader, "t", "one"), 0);
+    let mut cluster = Cluster::formed(410);
+    let created = cluster.create(&create_topic_request("t", 1, &[("retention.ms", "5000")]));
+    assert_eq!(created, Ok(3));
+    let leader = cluster.set_of("t", 0).leader.expect("it is led");
+    let leader = usize::from(leader.0);
+    cluster.net.world(leader).jump_wall_clock(-3_600_000);
+    assert_eq!(cluster.append(leader, "t", "one"), 0);
 
-            cluster.advance(Span::seconds(20));
+    cluster.advance(Span::seconds(20));
 
-            let stream = cluster.place("t", 0).stream;
-            [0, 1, 2].map(|step| {
-                let node = (leader + step) % NODES;
-                cluster.values_on_disk(node, stream).len()
-            })
-        },
-    );
+    let stream = cluster.place("t", 0).stream;
+    let counts = [0, 1, 2].map(|step| {
+        let node = (leader + step) % NODES;
+        cluster.values_on_disk(node, stream).len()
+    });
+    assert_eq!(counts, [1; NODES]);
 }
 
 #[test]
 fn a_node_that_was_away_keeps_nothing_of_a_topic_that_was_deleted() {
-    let outcomes = [texts(&[]), texts(&["one"])];
-    check("a deleted topic comes back", outcomes, || {
-        let (mut cluster, _) = with_topic(411);
-        cluster.produce("one");
-        let stream = cluster.place(TOPIC, 0).stream;
+    let (mut cluster, _) = with_topic(411);
+    cluster.produce("one");
+    let stream = cluster.place(TOPIC, 0).stream;
 
-        cluster.delete_without_node_2(TOPIC);
+    cluster.delete_without_node_2(TOPIC);
 
-        cluster.texts_on_disk(2, stream)
-    });
+    assert_eq!(cluster.texts_on_disk(2, stream), texts(&[]));
 }
 
 /// The node's stored metadata names it as leader, but another node may lead by now.

@@ -178,13 +178,6 @@ fn a_running_node_is_unregistered_only_once_its_former_replicas_have_a_leader() 
 }
 
 #[test]
-fn nothing_is_kept_if_removals_need_no_proof() {
-    let _planted = plant("records are removed without proof");
-
-    assert_eq!(after_an_unclean_election(1).set_aside_on(2), []);
-}
-
-#[test]
 fn a_copy_is_deleted_with_its_topic_also_on_a_node_that_is_down() {
     for is_down in [false, true] {
         let mut cluster = after_an_unclean_election(2);
