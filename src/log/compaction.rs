@@ -25,7 +25,7 @@ use sha2::{Digest, Sha256};
 use super::admit::NO_PRODUCER;
 use super::decompression::stored_bytes_max;
 use super::offset::Offset;
-use super::replaced::Replaced;
+use super::superseded_offsets::Replaced;
 use super::transactions::Aborted;
 use thalweg_base::limits::{BATCH_BYTES_MAX, COMPACTION_KEYS_MIN};
 use thalweg_base::{ByteCount, Ticks, is_planted};
@@ -47,7 +47,7 @@ pub fn keys_in(bytes: ByteCount) -> usize {
 #[derive(Clone, Copy, Debug)]
 pub struct MapCapacity {
     pub keys: usize,
-    /// The number of offsets in the bitmap of superseded records (see `replaced`).
+    /// The number of offsets in the bitmap of superseded records (see `superseded_offsets`).
     pub offsets: usize,
 }
 

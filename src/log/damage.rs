@@ -78,7 +78,7 @@ pub(super) struct Damage {
     pub rebuilds: BTreeMap<StreamId, Box<Partition>>,
     /// Partitions whose oldest leader epochs are being restored, or could not be.
     pub epoch_scans: BTreeMap<StreamId, EpochScan>,
-    /// The offset below which each moving partition was read from the device (see `scrub_progress`).
+    /// The offset below which each moving partition was read from disk (see `scrub_progress`).
     pub scrubbed: BTreeMap<StreamId, Offset>,
     /// Partitions with damage that did not fit into `ranges`, and that no scrub has passed since.
     pub unlisted: BTreeSet<StreamId>,

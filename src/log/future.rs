@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::cleanable::Compacted;
 use super::config::TopicConfig;
 use super::error::LogError;
-use super::former::NO_REPLICA;
+use super::former_replicas::NO_REPLICA;
 use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};

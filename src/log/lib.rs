@@ -29,7 +29,7 @@ mod transactions;
 
 mod epoch_scan;
 mod epochs;
-mod former;
+mod former_replicas;
 mod future;
 mod history;
 mod pending;
@@ -52,7 +52,7 @@ mod rebuild;
 mod recovery;
 mod relaxed_sets;
 mod resync;
-mod scrubbed;
+mod scrub_progress;
 mod snapshot;
 
 mod cleanable;
@@ -60,7 +60,7 @@ pub mod compaction;
 pub mod compactor;
 mod key_reads;
 mod refill;
-mod replaced;
+mod superseded_offsets;
 
 pub mod config;
 pub mod config_table;

@@ -11,7 +11,7 @@ use super::damage::Damage;
 use super::decompression::Decompression;
 use super::error::LogError;
 use super::follower_reads::ReadableSets;
-use super::former::FormerReplicas;
+use super::former_replicas::FormerReplicas;
 use super::offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 use super::partition::{Partition, Verdict};
 use super::pending::{Pending, PendingQueue};
