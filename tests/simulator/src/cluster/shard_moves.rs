@@ -2,7 +2,6 @@
 
 use super::Cluster;
 use super::chance::HANGS;
-use super::planted::check;
 use super::reassignment::Clients;
 use super::scripted::TOPIC;
 use super::transactions::{self, Transactor};
