@@ -140,8 +140,8 @@ impl Consumer {
     }
 
     /// Replaces the assignment after a rebalance. Resumes after the consumed records unless another
-    /// member has committed since. If processing is slow, the session may expire before each commit,
-    /// and the same records would otherwise repeat forever.
+    /// member has committed since. If processing is slow, the session may expire before each
+    /// commit, and the same records would otherwise repeat forever.
     pub fn reassign(&mut self, partitions: &[i32], committed: &BTreeMap<i32, i64>) {
         let consumed = std::mem::take(&mut self.positions);
         let ours = std::mem::take(&mut self.committed);

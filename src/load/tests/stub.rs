@@ -15,7 +15,6 @@ use crate::batch::{
 };
 use thalweg_base::crc::crc32c;
 use thalweg_wire::StrBytes;
-use thalweg_wire::messages::api_versions_response::ApiVersion;
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
 use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -29,7 +28,7 @@ use thalweg_wire::messages::metadata_response::{
 };
 use thalweg_wire::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use thalweg_wire::messages::*;
-use thalweg_wire::{ApiKey, ApiSet, ReplyTo, Request, RequestHeader, reply, request};
+use thalweg_wire::{ApiKey, ReplyTo, Request, RequestHeader, reply, request};
 
 /// A fault or event to inject. A number is the triggering batch, counted across all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,10 +237,10 @@ fn response(
         return refusal;
     }
     let response = match request {
-        Request::ApiVersions(_) => {
+        Request::ApiVersions(it) => {
             let mut world = locked();
             world.connections += 1;
-            let offered = world.fault.offered();
+            let offered = world.fault.offered_to(&it.client_software_name);
             reply::encode(to, &ApiVersionsResponse::default().with_api_keys(offered))
         }
         Request::CreateTopics(it) => reply::encode(to, &create(&it, &mut locked())),
@@ -275,21 +274,6 @@ fn response(
         other => panic!("the stub does not know {:?}", other.api()),
     };
     response.unwrap()
-}
-
-impl Fault {
-    /// Returns the API versions to advertise; empty except for `Older`.
-    fn offered(self) -> Vec<ApiVersion> {
-        let Self::Older { produce, fetch } = self else {
-            return Vec::new();
-        };
-        // In the order of their keys: Produce is 0, Fetch 1.
-        let mut all = ApiSet::ENGINE.advertised();
-        for (at, newest) in [produce, fetch].into_iter().enumerate() {
-            all[at].max_version = newest;
-        }
-        all
-    }
 }
 
 impl World {
@@ -391,6 +375,7 @@ fn ends(
             let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
             match world.leads(broker_id, index) {
                 _ if world.fault == Fault::NoEnds => response.with_error_code(29),
+                true if requested.timestamp == thalweg_client::EARLIEST => response.with_offset(0),
                 true => response.with_offset(world.partitions[&(topic.name.clone(), index)].end),
                 false => response.with_error_code(6),
             }

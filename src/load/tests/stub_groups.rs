@@ -76,7 +76,12 @@ impl Groups {
             self.changed.notify_all();
         }
         let leader = group.members.keys().next().cloned().unwrap_or_default();
-        let member = |id: &String| JoinGroupResponseMember::default().with_member_id(text(id));
+        // All members of a test's group have the same subscription.
+        let member = |id: &String| {
+            JoinGroupResponseMember::default()
+                .with_member_id(text(id))
+                .with_metadata(request.protocols[0].metadata.clone())
+        };
         let members = if leader == id {
             group.members.keys().map(member).collect()
         } else {
@@ -168,7 +173,12 @@ impl Groups {
                 .with_name(topic.name.clone())
                 .with_partitions(topic.partition_indexes.iter().map(of_partition).collect())
         };
-        let topics = request.topics.iter().flatten().map(of_topic).collect();
+        let all = group.committed.keys().map(|(name, index)| {
+            let topic = OffsetFetchRequestTopic::default().with_name(name.clone());
+            topic.with_partition_indexes(vec![*index])
+        });
+        let wanted = request.topics.clone().unwrap_or_else(|| all.collect());
+        let topics = wanted.iter().map(of_topic).collect();
         OffsetFetchResponse::default().with_topics(topics)
     }
 }
