@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::arguments::{Broker, Output};
+use super::Failure;
+use super::arguments::Broker;
 use super::table::Table;
-use super::{Failure, print_line};
 use thalweg_base::{ByteCount, NodeId};
 use thalweg_client::admin::configs::{Changes, ConfigResource};
 use thalweg_client::{Admin, Client, Connector, RetryPolicy, shown};
@@ -16,10 +16,6 @@ use thalweg_cluster::balance::{
     BalanceRequest, BalanceResponse, ENABLE_KEY, Hold, NodeLoad, PlannedMove, Report,
 };
 use thalweg_server::values::duration::parse_duration;
-use thalweg_wire::codes::BALANCE;
-use thalweg_wire::messages::{
-    AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
-};
 
 /// The most moves in text output.
 const LINES_MAX: usize = 20;
@@ -54,22 +50,17 @@ pub fn run(options: &Balance, connector: &Connector) -> Result<u8, Failure> {
         let set = &[(ENABLE_KEY.to_owned(), options.on.to_string())];
         admin.alter_configs(ConfigResource::AllBrokers, Changes { set, unset: &[] })?;
         if options.wait.is_none() {
-            return match (broker.output, options.on) {
-                (Output::Json, on) => print_line(json!({ "is_enabled": on })),
-                (Output::Text, true) => print_line("Automatic balancing is on."),
-                (Output::Text, false) => print_line("Automatic balancing is off."),
-            }
-            .map(|()| 0);
+            let state = if options.on { "on" } else { "off" };
+            let text = format!("Automatic balancing is {state}.");
+            broker.print(text, json!({ "is_enabled": options.on }))?;
+            return Ok(0);
         }
     }
     let report = match options.wait {
         Some(limit) => wait(limit, &admin)?,
         None => connector.with_retries(|| plan(&mut admin.connect()?))?,
     };
-    match broker.output {
-        Output::Json => print_line(to_json(&report))?,
-        Output::Text => print_line(to_text(&report))?,
-    }
+    broker.print(to_text(&report), to_json(&report))?;
     if options.wait.is_none() || report.is_balanced() {
         return Ok(0);
     }
@@ -122,18 +113,8 @@ pub(crate) fn call(
     request: BalanceRequest,
 ) -> Result<BalanceResponse, Failure> {
     let json = serde_json::to_vec(&request).expect("a request is representable in JSON");
-    let tags = [(BALANCE, json.into())].into();
-    let (code, message, tags) = if let BalanceRequest::Plan(_) = request {
-        let request = ListPartitionReassignmentsRequest::default().with_topics(Some(Vec::new()));
-        let (_, it) = client.call(&request.with_unknown_tagged_fields(tags))?;
-        (it.error_code, it.error_message, it.unknown_tagged_fields)
-    } else {
-        let request = AlterPartitionReassignmentsRequest::default();
-        let (_, it) = client.call(&request.with_unknown_tagged_fields(tags))?;
-        (it.error_code, it.error_message, it.unknown_tagged_fields)
-    };
-    client.check(code, message.as_deref(), "the cluster")?;
-    match tags.get(&BALANCE).map(|it| serde_json::from_slice(it)) {
+    let response = client.call_balancer(json.into(), matches!(request, BalanceRequest::Plan(_)))?;
+    match response.map(|it| serde_json::from_slice(&it)) {
         Some(Ok(BalanceResponse::Refused(why))) => Err(Failure::failed(why)),
         Some(Ok(BalanceResponse::Unavailable)) => Err(Failure::try_again(
             "no controller answers; see 'thalweg cluster status'",

@@ -12,11 +12,7 @@ use thalweg_client::admin::configs::{
 };
 use thalweg_client::{Admin, Connector};
 use thalweg_server::values::byte_count::parse_setting;
-use thalweg_wire::messages::DescribeClusterRequest;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
-
-/// The first version of DescribeCluster that can list fenced brokers (KIP-1073).
-const FENCED_BROKERS_SINCE: i16 = 2;
 
 #[derive(Debug, Subcommand)]
 pub enum Config {
@@ -148,12 +144,9 @@ fn limits_of_change(
         return Ok(Vec::new());
     }
     let mut client = admin.connect()?;
-    // Metadata would list the shards of a single node, and leave out nodes that are down.
-    let has_fenced = client.version_for::<DescribeClusterRequest>()? >= FENCED_BROKERS_SINCE;
-    let request = DescribeClusterRequest::default().with_include_fenced_brokers(has_fenced);
-    let (_, cluster) = client.call(&request)?;
+    let nodes = client.nodes()?;
     if !resource.all_brokers {
-        let count = cluster.brokers.len();
+        let count = nodes.len();
         let is_per_broker =
             |key: &&str| BrokerKey::find(key).is_some_and(|it| it.update == Update::PerBroker);
         let remedy = if keys.iter().any(is_per_broker) {
@@ -165,7 +158,7 @@ fn limits_of_change(
         return Ok(Vec::from_iter((count > 1).then_some(note)));
     }
     let mut notes = Vec::new();
-    for broker in cluster.brokers.iter().filter(|it| !it.is_fenced) {
+    for broker in nodes.iter().filter(|it| !it.is_fenced) {
         let id = broker.broker_id.0;
         let node = client.node_numbers().of(id);
         for config in admin.describe_configs(ConfigResource::Broker(id))? {

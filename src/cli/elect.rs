@@ -7,9 +7,9 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::arguments::{Broker, Output};
+use super::Failure;
+use super::arguments::Broker;
 use super::table::Table;
-use super::{Failure, print_line};
 use thalweg_client::admin::elections::{Offline, find_offline};
 use thalweg_client::{Connector, NodeNumbers};
 
@@ -38,13 +38,10 @@ pub fn run(options: &Elect, connector: &Connector) -> Result<u8, Failure> {
     if options.execute && !offline.is_empty() {
         admin.elect_unclean(&mut offline)?;
     }
-    match options.broker.output {
-        Output::Text => print_line(report(&offline, options.execute, client.node_numbers()))?,
-        Output::Json => print_line(json!({
-            "executed": options.execute,
-            "partitions": offline.iter().map(to_json).collect::<Vec<_>>(),
-        }))?,
-    }
+    let partitions = Value::from_iter(offline.iter().map(to_json));
+    let json = json!({ "executed": options.execute, "partitions": partitions });
+    let text = report(&offline, options.execute, client.node_numbers());
+    options.broker.print(text, json)?;
     let has_failed = |it: &Offline| matches!(it.outcome, Some(Err(_)));
     Ok(u8::from(offline.iter().any(has_failed)))
 }

@@ -11,7 +11,7 @@ use thalweg_client::admin::configs::ConfigResource;
 use thalweg_client::{Admin, Client, Connector, shown};
 use thalweg_cluster::balance::{Host, Loads};
 use thalweg_wire::codes::{CORDONED, SHARD_COUNT};
-use thalweg_wire::messages::{DescribeClusterRequest, MetadataResponse};
+use thalweg_wire::messages::MetadataResponse;
 
 /// Sets the topic's replication factor to `wanted`. `None` raises it to the broker's default.
 pub fn run(
@@ -50,15 +50,12 @@ pub fn run(
 
 /// Returns the brokers with their racks and sizes. Those that are down are not available.
 fn hosts(metadata: &MetadataResponse, client: &mut Client) -> BTreeMap<i32, Host> {
-    let request = DescribeClusterRequest::default()
-        .with_include_fenced_brokers(true)
-        .with_unknown_tagged_field(SHARD_COUNT, bytes::Bytes::new());
     // An old broker cannot describe its cluster. Its Metadata has all that it could tell.
-    let described = client.call(&request).unwrap_or_default().1.brokers;
+    let described = client.describe_cluster(&[SHARD_COUNT]).unwrap_or_default();
     let live = metadata.brokers.iter();
     let live = live.map(|it| (it.node_id.0, host(it.rack.as_deref(), true)));
     let mut hosts: BTreeMap<i32, Host> = live.collect();
-    for it in &described {
+    for it in &described.brokers {
         let (entry, tags) = (hosts.entry(it.broker_id.0), &it.unknown_tagged_fields);
         let entry = entry.or_insert_with(|| host(it.rack.as_deref(), false));
         let shards = tags.get(&SHARD_COUNT).and_then(|it| it.first_chunk());

@@ -36,7 +36,11 @@ pub fn run(command: &Topic, connector: &Connector) -> Result<u8, Failure> {
             broker.print(format!("Created topic {name}."), json!({ "created": name }))
         }
         Topic::List { broker } => list(broker, connector),
-        Topic::Describe { name, broker } => describe(name.as_deref(), broker, connector),
+        Topic::Describe { name, broker } => {
+            // `topic describe | grep` should not print a line for every topic.
+            let shows_durability = name.is_some() || std::io::stdout().is_terminal();
+            describe(name.as_deref(), broker, connector, shows_durability)
+        }
         Topic::Alter {
             name,
             partitions,
@@ -117,22 +121,16 @@ fn list(broker: &Broker, connector: &Connector) -> Result<(), Failure> {
     }
 }
 
-fn describe(name: Option<&str>, broker: &Broker, connector: &Connector) -> Result<(), Failure> {
-    // `topic describe | grep` should not print a line for every topic.
-    let shows_durability = name.is_some() || std::io::stdout().is_terminal();
-    describe_with(name, broker, connector, shows_durability)
-}
-
 /// Prints what `topic describe` prints on standard output, and nothing on standard error.
 pub(super) fn describe_partitions(
     name: &str,
     broker: &Broker,
     connector: &Connector,
 ) -> Result<(), Failure> {
-    describe_with(Some(name), broker, connector, false)
+    describe(Some(name), broker, connector, false)
 }
 
-fn describe_with(
+fn describe(
     name: Option<&str>,
     broker: &Broker,
     connector: &Connector,

@@ -85,16 +85,12 @@ fn list(all: bool, broker: &Broker, connector: &Connector) -> Result<(), Failure
     let mut found = broker.admin(connector).list_transactions()?;
     found.retain(|one| all || one.is_open());
     found.sort_by_key(|one| (!one.is_open(), one.start_time_ms));
-    print(&found, broker.output)
-}
-
-fn print(found: &[TransactionInfo], output: Output) -> Result<(), Failure> {
-    if output == Output::Json {
+    if broker.output == Output::Json {
         return print_line(Value::from_iter(found.iter().map(to_json)));
     }
     let headings = ["transactional id", "state", "client", "began", "partitions"];
     let mut table = Table::new(&headings);
-    for one in found {
+    for one in &found {
         let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (topic, partition) in &one.partitions {
             topics.entry(topic).or_default().push(partition.to_string());
@@ -149,12 +145,9 @@ fn describe(id: &str, broker: &Broker, connector: &Connector) -> Result<(), Fail
 
 fn abort(id: &str, broker: &Broker, connector: &Connector) -> Result<(), Failure> {
     let found = broker.admin(connector).abort_transaction(id)?;
-    match broker.output {
-        Output::Text => print_line(escape::name(&format!(
-            "Aborted the transaction of {id}. Its client ({}) is fenced until it initializes \
-             again.",
-            client(&found)
-        ))),
-        Output::Json => print_line(json!({ "aborted": id })),
-    }
+    let text = format!(
+        "Aborted the transaction of {id}. Its client ({}) is fenced until it initializes again.",
+        client(&found)
+    );
+    broker.print(escape::name(&text), json!({ "aborted": id }))
 }

@@ -87,14 +87,12 @@ pub fn print_json(
             "member": owners(found, at).next().map(|member| &member.id),
         })
     });
-    let members: Vec<_> = members.collect();
-    let offsets: Vec<_> = offsets.collect();
     print_line(json!({
         "group": group,
         "state": found.state,
         "assignor": found.assignor,
-        "members": members,
-        "offsets": offsets,
+        "members": members.collect::<Vec<_>>(),
+        "offsets": offsets.collect::<Vec<_>>(),
     }))
 }
 

@@ -11,9 +11,8 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use super::arguments::{Broker, Output};
-use super::balance;
-use super::{Failure, print_line, set_aside};
+use super::arguments::Broker;
+use super::{Failure, balance, set_aside};
 use obstacles::{Layout, Obstacle};
 use thalweg_base::NodeId;
 use thalweg_client::admin::assignments::{Assignment, Wait};
@@ -21,9 +20,6 @@ use thalweg_client::{Client, Connector, NodeNumbers, RetryPolicy};
 use thalweg_cluster::balance::BalanceRequest;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::{CORDONED, DISK_IN_TROUBLE, SHARDS_NEEDED};
-use thalweg_wire::messages::{
-    DescribeClusterRequest, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
-};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -98,21 +94,16 @@ pub fn run(options: &RemoveNode, connector: &Connector) -> Result<u8, Failure> {
             Err(failure) => return Err(failure),
         }
     };
-    let node = options.node;
-    match (options.broker.output, options.keep || options.cancel) {
-        (Output::Json, keep) => print_line(json!({ "node": node, "removed": !keep })),
-        (Output::Text, _) if options.cancel => {
-            print_line(format_args!("Node {node} takes replicas."))
-        }
-        (Output::Text, true) => print_line(format_args!("Node {node} has no replicas.")),
-        (Output::Text, false) if outcome == Progress::Unknown => {
-            print_line(format_args!("Node {node} is not in the cluster."))
-        }
-        (Output::Text, false) => print_line(format_args!(
-            "Node {node} is removed. Stop it if it still runs, and delete its data directory."
-        )),
-    }
-    .map(|()| 0)
+    let (node, is_removed) = (options.node, !options.keep && !options.cancel);
+    let state = match outcome {
+        _ if options.cancel => "takes replicas",
+        _ if options.keep => "has no replicas",
+        Progress::Unknown => "is not in the cluster",
+        _ => "is removed. Stop it if it still runs, and delete its data directory",
+    };
+    let json = json!({ "node": node, "removed": is_removed });
+    (options.broker).print(format!("Node {node} {state}."), json)?;
+    Ok(0)
 }
 
 impl Removal<'_> {
@@ -180,8 +171,7 @@ impl Removal<'_> {
     }
 
     fn unregister(&mut self, id: i32, client: &mut Client) -> Result<Progress, Failure> {
-        let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
-        let (_, reply) = client.call(&request)?;
+        let reply = client.unregister_broker(id)?;
         if reply.error_code == ErrorCode::BrokerIdNotRegistered.code() {
             return Ok(Progress::Unknown);
         }
@@ -198,10 +188,7 @@ impl Removal<'_> {
 
     /// Returns the node's broker id, and the state of the cluster.
     fn read_layout(&mut self, client: &mut Client) -> Result<(i32, Layout), Failure> {
-        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-        let (_, cluster) = client.call(&request)?;
-        let message = cluster.error_message.as_deref();
-        client.check(cluster.error_code, message, "the cluster")?;
+        let cluster = client.describe_cluster(&[])?;
         let (node, numbers) = (self.options.node, client.node_numbers());
         let mut ids = cluster.brokers.iter().map(|it| it.broker_id.0);
         let id = match ids.find(|id| numbers.of(*id) == i32::from(node)) {
@@ -220,11 +207,6 @@ impl Removal<'_> {
         let bootstrap = self.options.broker.bootstrap_server.clone();
         self.servers = Vec::from_iter([bootstrap].into_iter().chain(addresses)).join(",");
 
-        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-        let (_, listed) = client.call(&request)?;
-        let message = listed.error_message.as_deref();
-        client.check(listed.error_code, message, "the cluster")?;
-        let metadata = client.metadata(None)?;
         let running = cluster.brokers.iter().filter(|it| !it.is_fenced);
         let up = running.clone().filter(|it| {
             let has_tag = |tag| it.unknown_tagged_fields.contains_key(&tag);
@@ -236,7 +218,7 @@ impl Removal<'_> {
             open: open.map(|it| it.broker_id.0).collect(),
             running: running.map(|it| it.broker_id.0).collect(),
             up: up.map(|it| it.broker_id.0).collect(),
-            partitions: Assignment::all(&listed, &metadata),
+            partitions: client.assignments()?,
         };
         Ok((id, layout))
     }

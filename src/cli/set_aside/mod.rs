@@ -13,18 +13,14 @@ use serde_json::{Value, json};
 use super::arguments::{Broker, Output};
 use super::table::Table;
 use super::{Failure, print_line};
+use thalweg_base::failure::TRY_AGAIN;
 use thalweg_base::{NodeId, ShardId};
 use thalweg_client::admin::ADMIN_TIMEOUT_MS;
 use thalweg_client::{Client, Connector, address_of, shown, text};
 use thalweg_shard::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use thalweg_wire::messages::{
-    DeleteRecordsRequest, DescribeClusterRequest, DescribeLogDirsRequest, TopicName,
-};
-
-/// The exit code if a node could not be queried (EX_TEMPFAIL of sysexits.h).
-const EXIT_UNKNOWN: u8 = 75;
+use thalweg_wire::messages::{DeleteRecordsRequest, DescribeLogDirsRequest, TopicName};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum SetAside {
@@ -107,9 +103,7 @@ pub fn run(command: &SetAside, connector: &Connector) -> Result<u8, Failure> {
 }
 
 fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
-    let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-    let (_, cluster) = broker.connect(connector)?.call(&request)?;
-    connector.check(cluster.error_code, None, "the cluster")?;
+    let cluster = broker.connect(connector)?.describe_cluster(&[])?;
     let brokers = cluster.brokers.iter();
     let nodes =
         BTreeMap::from_iter(brokers.filter_map(|it| Some((NodeId::named_by(it.broker_id.0)?, it))));
@@ -141,7 +135,7 @@ fn list(broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
             "unknown_brokers": Vec::from_iter(unknown.iter().map(|it| it.0.broker_id())),
         }))?,
     }
-    Ok(if unknown.is_empty() { 0 } else { EXIT_UNKNOWN })
+    Ok(if unknown.is_empty() { 0 } else { TRY_AGAIN })
 }
 
 /// Deletes the copies, once all of them are known to exist.
@@ -166,17 +160,12 @@ fn delete(
         let (_, client) = nodes.get_mut(node).expect("it was listed");
         delete_one(client, copy)?;
     }
-    match (broker.output, execute) {
-        (Output::Text, true) => print_line(format!("Deleted:\n{}", table(&found)))?,
-        (Output::Text, false) => print_line(format!(
-            "With --execute, these records would be deleted for good:\n{}",
-            table(&found)
-        ))?,
-        (Output::Json, _) => print_line(json!({
-            "executed": execute,
-            "copies": Vec::from_iter(found.iter().map(to_json)),
-        }))?,
-    }
+    let heading = match execute {
+        true => "Deleted",
+        false => "With --execute, these records would be deleted for good",
+    };
+    let json = json!({ "executed": execute, "copies": Vec::from_iter(found.iter().map(to_json)) });
+    broker.print(format!("{heading}:\n{}", table(&found)), json)?;
     Ok(0)
 }
 

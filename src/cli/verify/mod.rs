@@ -20,8 +20,8 @@ use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::MetadataResponse;
 use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 
-use super::arguments::{Broker, Output};
-use super::{Failure, hint, print_line};
+use super::arguments::Broker;
+use super::{Failure, hint};
 use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
@@ -66,10 +66,7 @@ pub fn run(options: &Verify, connector: &Connector) -> Result<u8, Failure> {
         run.verify_topic(topic, &ends)?;
     }
     run.report.bytes_read = run.nodes.bytes_read;
-    match options.broker.output {
-        Output::Json => print_line(run.report.to_json())?,
-        Output::Text => print_line(&run.report)?,
-    }
+    options.broker.print(&run.report, run.report.to_json())?;
     Ok(run.report.exit_code())
 }
 

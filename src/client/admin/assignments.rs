@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use bytes::Bytes;
+
+use thalweg_wire::codes::BALANCE;
 use thalweg_wire::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -152,6 +155,33 @@ impl Admin {
             }
         }
         Ok(())
+    }
+}
+
+impl Client {
+    /// Returns the assignments of all partitions. Fails if the reassignments cannot be listed.
+    pub fn assignments(&mut self) -> Result<Vec<Assignment>, Failure> {
+        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+        let (_, listed) = self.call(&request)?;
+        let message = listed.error_message.as_deref();
+        self.check(listed.error_code, message, "the cluster")?;
+        Ok(Assignment::all(&listed, &self.metadata(None)?))
+    }
+
+    /// Sends an encoded request to the controller's balancer, and returns its response, or `None`
+    /// if the broker has no balancer. A query needs Describe on the cluster, and all else Alter.
+    pub fn call_balancer(&mut self, body: Bytes, is_query: bool) -> Result<Option<Bytes>, Failure> {
+        let (code, message, mut tags) = if is_query {
+            let request = ListPartitionReassignmentsRequest::default().with_topics(Some(vec![]));
+            let (_, it) = self.call(&request.with_unknown_tagged_field(BALANCE, body))?;
+            (it.error_code, it.error_message, it.unknown_tagged_fields)
+        } else {
+            let request = AlterPartitionReassignmentsRequest::default();
+            let (_, it) = self.call(&request.with_unknown_tagged_field(BALANCE, body))?;
+            (it.error_code, it.error_message, it.unknown_tagged_fields)
+        };
+        self.check(code, message.as_deref(), "the cluster")?;
+        Ok(tags.remove(&BALANCE))
     }
 }
 

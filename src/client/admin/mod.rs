@@ -14,6 +14,7 @@ mod acls;
 pub mod users;
 
 pub mod assignments;
+mod brokers;
 pub mod elections;
 pub mod status;
 
@@ -74,7 +75,6 @@ impl Admin {
     /// controller if `code_of` returns `NOT_CONTROLLER`, as in ZooKeeper-based clusters.
     fn call_controller<R: Request>(
         &self,
-
         request: &R,
         max_version: i16,
         code_of: impl Fn(&R::Response) -> Option<i16>,

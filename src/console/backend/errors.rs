@@ -1,11 +1,9 @@
 //! Turns the failures of the Kafka client into the errors of the API.
 
 use crate::api::ApiError;
-use thalweg_base::failure::{CONFIG, TRY_AGAIN};
+use thalweg_base::failure::{CONFIG, Failure, TRY_AGAIN};
 use thalweg_client::LOGIN_FAILED;
 use thalweg_wire::ErrorCode;
-
-use thalweg_base::failure::Failure;
 
 /// The errors of the broker that are no plain 400.
 const STATUSES: [(ErrorCode, u16, &str); 9] = [

@@ -27,7 +27,7 @@ use thalweg_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use thalweg_wire::messages::describe_quorum_response::PartitionData as Quorum;
 use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use thalweg_wire::messages::{
-    DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsResponse, TopicName,
+    DescribeQuorumRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 
 use super::assignments::{self, Assignment};
@@ -40,9 +40,6 @@ use unhealthy::UnhealthyPartitions;
 
 pub use report::report;
 pub use unhealthy::Partitions;
-
-/// `endpoint_type` of DescribeCluster.
-const BROKERS: i8 = 1;
 
 impl Admin {
     /// Returns one broker's view of the cluster, with the number of its own set-aside copies.
@@ -214,13 +211,7 @@ pub struct Status {
 impl Status {
     /// Queries one broker for its view of the cluster.
     pub fn gather(client: &mut Client) -> Result<Self, Failure> {
-        let request = DescribeClusterRequest::default()
-            .with_endpoint_type(BROKERS)
-            .with_include_fenced_brokers(true)
-            .with_unknown_tagged_field(WITH_CONTROLLERS, Default::default());
-        let (_, cluster) = client.call(&request)?;
-        let message = cluster.error_message.as_deref();
-        client.check(cluster.error_code, message, "the cluster")?;
+        let cluster = client.describe_cluster(&[WITH_CONTROLLERS])?;
         // A user who may not list them may see no topics either, and every cluster would look
         // healthy.
         let listed = assignments::list(client)?;

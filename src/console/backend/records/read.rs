@@ -13,8 +13,7 @@ use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after};
 use crate::api::{ApiError, ApiResponse};
 use crate::backend::api_error;
 use thalweg_base::failure::Failure;
-use thalweg_client::Admin;
-use thalweg_client::EARLIEST;
+use thalweg_client::{Admin, EARLIEST};
 use thalweg_wire::batch::Record;
 
 struct Outcome {
