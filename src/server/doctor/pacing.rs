@@ -1,6 +1,7 @@
 //! Reports the flush rate limit that a running broker has detected, from its metrics.
 
 use std::io::{self, Read};
+use std::time::Duration;
 
 use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
@@ -10,6 +11,7 @@ use crate::security::http::agent;
 
 const LIMIT: &str = "thalweg_journal_flush_rate_limit";
 const STALLS: &str = "thalweg_journal_write_stalls_total";
+const TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// Checks whether the broker with metrics at `address` is pacing its flushes.
@@ -33,7 +35,8 @@ fn finding(found: String) -> Finding {
 fn scrape(at: &HostPort) -> io::Result<String> {
     // The broker binds only the first address of a name.
     let url = format!("http://{}/metrics", at.resolve()?[0]);
-    let response = agent(None).get(url).call().map_err(ureq::Error::into_io)?;
+    let request = agent(None).get(url).config().timeout_global(Some(TIMEOUT));
+    let response = request.build().call().map_err(ureq::Error::into_io)?;
     io::read_to_string(response.into_body().into_reader().take(RESPONSE_BYTES_MAX))
 }
 
