@@ -3,7 +3,7 @@
 //! Requests to several leaders are sent in rounds. `Round` collects their successes and retriable
 //! errors, and `Cluster::after` decides whether to retry.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::{Duration, Instant};
 
 use crate::{Client, Connector, Failure, Leaders, Retry, RetryPolicy, metadata_request, shown};
@@ -356,8 +356,8 @@ impl Cluster {
             ))
         })?;
         match self.clients.entry(broker) {
-            std::collections::btree_map::Entry::Occupied(held) => Ok(held.into_mut()),
-            std::collections::btree_map::Entry::Vacant(entry) => {
+            Entry::Occupied(held) => Ok(held.into_mut()),
+            Entry::Vacant(entry) => {
                 let client = self.connector.connect_advertised(address)?;
                 self.reached = true;
                 Ok(entry.insert(client))

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::admin::groups::Offsets;
 use crate::{Admin, Cluster, Failure, LATEST, Round, requests};
-use thalweg_wire::membership::PartitionOf;
 
 /// Kafka's isolation levels, with their wire values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl OffsetLookup {
         }
     }
 
-    fn named(self, topic: &str) -> BTreeMap<PartitionOf, i64> {
+    fn named(self, topic: &str) -> Offsets {
         let found = self.found.into_iter();
         let named = found.map(|(number, offset)| ((topic.to_owned(), number), offset));
         named.collect()
@@ -83,11 +83,7 @@ impl OffsetLookup {
 impl Admin {
     /// Returns each partition's offset at `timestamp` (or `LATEST`, `EARLIEST`), or its end offset
     /// if no record is that recent.
-    pub fn offsets_at(
-        &self,
-        topic: &str,
-        timestamp: i64,
-    ) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
+    pub fn offsets_at(&self, topic: &str, timestamp: i64) -> Result<Offsets, Failure> {
         let mut cluster = self.leaders_of(topic)?;
         let mut lookup = OffsetLookup::at(timestamp, cluster.partitions());
         lookup.find_all(&mut cluster)?;
@@ -95,7 +91,7 @@ impl Admin {
     }
 
     /// Returns the end offsets of those partitions of `topic` whose leaders respond.
-    pub fn end_offsets(&self, topic: &str) -> Result<BTreeMap<PartitionOf, i64>, Failure> {
+    pub fn end_offsets(&self, topic: &str) -> Result<Offsets, Failure> {
         let mut cluster = self.leaders_of(topic)?;
         let mut lookup = OffsetLookup::at(LATEST, cluster.partitions());
         lookup.poll(&mut cluster, &mut Round::default())?;

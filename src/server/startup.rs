@@ -12,19 +12,17 @@ use thalweg_runtime::Watched;
 use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopper};
 use thalweg_shard::{Addresses, ClusterConfig, ShardConfig};
 
-use crate::bind;
-use crate::config_file;
 use crate::data_dir::disk_space::DataDisks;
 use crate::data_dir::{self, DataDir, Wanted, foreign_files, omitted_defaults};
 use crate::http::metrics;
 use crate::http::servers::Servers;
-use crate::logs;
 use crate::machine::driver;
 use crate::machine::memory::MemoryBudget;
 use crate::machine::requirements::{self, Machine, Storage};
 use crate::peers::Peers;
 use crate::security::Security;
 use crate::settings::{Options, Settings};
+use crate::{bind, config_file, logs};
 
 /// The time after a stop signal at which the process exits in any case. A controlled shutdown takes
 /// at most 11 s, and Kubernetes kills a pod after 30 s.

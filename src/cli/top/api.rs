@@ -1,6 +1,5 @@
 //! Reads the console's JSON API, logged in as the user of the client properties.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -231,7 +230,7 @@ fn parse_url(url: &str) -> Result<Uri, Failure> {
 
 fn is_loopback(uri: &Uri) -> bool {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+    thalweg_server::peers::is_loopback(&host.to_ascii_lowercase())
 }
 
 #[cfg(test)]

@@ -45,6 +45,13 @@ pub struct Position {
     pub column: usize,
 }
 
+impl Position {
+    fn error(self, message: impl Into<String>) -> ConfigFileError {
+        let message = message.into();
+        ConfigFileError { at: self, message }
+    }
+}
+
 /// An error in a configuration file, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigFileError {
@@ -282,10 +289,7 @@ fn apply(
     let mut notes = Vec::new();
     let mut unknown = Vec::new();
     for (entry, earlier) in last_of_each(entries) {
-        let to_error = |message: String| ConfigFileError {
-            at: entry.at,
-            message,
-        };
+        let to_error = |message: String| entry.at.error(message);
         if let Some(earlier) = earlier {
             let message = format!(
                 "{} is set in line {} too",
@@ -317,10 +321,7 @@ fn apply(
     };
     let message = unknown_keys_message(&unknown);
     if policy != KeyPolicy::Kafkas {
-        return Err(ConfigFileError {
-            at: first.at,
-            message,
-        });
+        return Err(first.at.error(message));
     }
     notes.push((first.at, format!("ignored, as in Kafka: {message}")));
     Ok(notes)

@@ -30,12 +30,9 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
         }
         let (key, value) = split(&whole);
         let resolve = |part| {
-            unescaped(part).map_err(|(escape, what)| {
-                let message = match may_be_secret(key) {
-                    true => format!("an escape {what}"),
-                    false => format!("'\\{escape}' {what}"),
-                };
-                ConfigFileError { at, message }
+            unescaped(part).map_err(|(escape, what)| match may_be_secret(key) {
+                true => at.error(format!("an escape {what}")),
+                false => at.error(format!("'\\{escape}' {what}")),
             })
         };
         entries.push(Entry {

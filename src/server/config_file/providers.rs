@@ -50,13 +50,10 @@ impl Providers {
                 "FileConfigProvider" => Provider::File,
                 "DirectoryConfigProvider" => Provider::Directory,
                 _ => {
-                    return Err(ConfigFileError {
-                        at: entry.at,
-                        message: format!(
-                            "{class} is not supported: the supported providers are \
-                             EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider"
-                        ),
-                    });
+                    return Err(entry.at.error(format!(
+                        "{class} is not supported: the supported providers are \
+                         EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider"
+                    )));
                 }
             };
             all.insert(name.to_owned(), provider);

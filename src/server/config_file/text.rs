@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{ConfigFileError, position_in};
+use super::{ConfigFileError, Position, position_in};
 
 const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 
@@ -18,11 +18,7 @@ pub struct Text<'a> {
 pub fn utf_8(bytes: &[u8]) -> Result<&str, ConfigFileError> {
     let bytes = strip_bom(bytes)?;
     std::str::from_utf8(bytes).map_err(|error| {
-        let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-        ConfigFileError {
-            at: position_in(&valid, valid.len()),
-            message: "this is not UTF-8: save it as UTF-8".to_owned(),
-        }
+        position_after(&bytes[..error.valid_up_to()]).error("this is not UTF-8: save it as UTF-8")
     })
 }
 
@@ -55,16 +51,13 @@ fn strip_bom(bytes: &[u8]) -> Result<&[u8], ConfigFileError> {
         }
         Some(_) => "this is not text: it has a zero byte",
     };
-    let before = &bytes[..zero.unwrap_or_default()];
-    let before = if has_mark_of_utf_16 {
-        Cow::default()
-    } else {
-        String::from_utf8_lossy(before)
-    };
-    Err(ConfigFileError {
-        at: position_in(&before, before.len()),
-        message: message.to_owned(),
-    })
+    let end = zero.filter(|_| !has_mark_of_utf_16).unwrap_or(0);
+    Err(position_after(&bytes[..end]).error(message))
+}
+
+fn position_after(bytes: &[u8]) -> Position {
+    let text = String::from_utf8_lossy(bytes);
+    position_in(&text, text.len())
 }
 
 #[cfg(test)]

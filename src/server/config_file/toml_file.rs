@@ -13,15 +13,15 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
     })?;
     let mut found = Vec::new();
     gather(text, "", table.get_ref(), &mut found)?;
-    found.sort_by_key(|(start, _)| *start);
-    Ok(found.into_iter().map(|(_, entry)| entry).collect())
+    found.sort_by_key(|entry| (entry.at.line, entry.at.column));
+    Ok(found)
 }
 
 fn gather(
     text: &str,
     prefix: &str,
     table: &DeTable<'_>,
-    found: &mut Vec<(usize, Entry)>,
+    found: &mut Vec<Entry>,
 ) -> Result<(), ConfigFileError> {
     for (name, value) in table {
         let key = format!("{prefix}{}", name.get_ref());
@@ -29,13 +29,10 @@ fn gather(
             gather(text, &format!("{key}."), inner, found)?;
             continue;
         }
-        let start = name.span().start;
-        let at = position_in(text, start);
-        let value = plain(value).map_err(|what| ConfigFileError {
-            at: position_in(text, value.span().start),
-            message: format!("{key} {what}"),
-        })?;
-        found.push((start, Entry { key, value, at }));
+        let at = position_in(text, name.span().start);
+        let invalid = |what| position_in(text, value.span().start).error(format!("{key} {what}"));
+        let value = plain(value).map_err(invalid)?;
+        found.push(Entry { key, value, at });
     }
     Ok(())
 }

@@ -264,8 +264,7 @@ pub fn has_manifest(path: &Path) -> bool {
 
 /// Returns the directory's node id, or `None` if it has no readable manifest.
 pub fn node(path: &Path) -> Option<NodeId> {
-    let manifest = read_manifest(path).ok().flatten();
-    manifest.map(|manifest| manifest.node)
+    Some(read_manifest(path).ok()??.node)
 }
 
 /// True if the directory was created for a node of a cluster.
@@ -404,14 +403,8 @@ fn check_empty(paths: &[PathBuf], first_new: usize, shards: usize) -> Result<(),
             first.display()
         )));
     }
-    let new = paths
-        .iter()
-        .cycle()
-        .enumerate()
-        .take(shards)
-        .skip(first_new);
-    for (shard, path) in new {
-        let directory = path.join(format!("shard-{shard}"));
+    for shard in first_new..shards {
+        let directory = paths[shard % paths.len()].join(format!("shard-{shard}"));
         if fs::read_dir(&directory).is_ok_and(|mut files| files.next().is_some()) {
             return Err(Failure::data_dir(format!(
                 "{} holds data, but no manifest.toml lists it: restore that file in {}, or \
@@ -463,8 +456,8 @@ fn create_shards(
     first_new: usize,
 ) -> Result<Manifest, Failure> {
     let path = first_of(paths);
-    let parents = paths.iter().cycle().enumerate().skip(first_new);
-    for (shard, (_, parent)) in manifest.shards.iter_mut().skip(first_new).zip(parents) {
+    let parents = paths.iter().cycle().skip(first_new);
+    for (shard, parent) in manifest.shards.iter_mut().skip(first_new).zip(parents) {
         let parent = std::path::absolute(parent);
         let parent = parent.map_err(|error| io_failure("find", path, &error))?;
         let directory = parent.join(&shard.directory);

@@ -7,7 +7,6 @@ use thalweg_base::failure::Failure;
 use thalweg_client::admin::status;
 use thalweg_client::{Connector, address_of};
 use thalweg_tls::wall_time;
-use thalweg_wire::messages::MetadataRequest;
 
 use super::finding::Finding;
 
@@ -16,10 +15,9 @@ const SKEW_MS_MAX: u64 = 300;
 
 /// Returns one finding per responding broker, or none if no broker runs at `listen`.
 pub fn check(connector: &Connector, area: &'static str, listen: &str) -> Vec<Finding> {
-    let all = MetadataRequest::default().with_topics(Some(Vec::new()));
     let result = connector.connect(listen);
-    let result = result.and_then(|mut client| Ok((client.node_numbers(), client.call(&all)?)));
-    let Ok((numbers, (_, metadata))) = result else {
+    let result = result.and_then(|mut client| Ok((client.node_numbers(), client.brokers()?)));
+    let Ok((numbers, metadata)) = result else {
         return Vec::new();
     };
     let brokers = metadata.brokers.iter();

@@ -1,8 +1,8 @@
 //! Compares the list of peers that `doctor` was given with the list of a running node.
 
 use thalweg_base::NodeId;
-use thalweg_base::address::HostPort;
 use thalweg_client::address_of;
+use thalweg_runtime::real::resolve;
 use thalweg_shard::Peer;
 
 /// Describes each entry in which `theirs`, the list of node `queried`, differs from `ours`. That
@@ -34,10 +34,7 @@ pub fn differences(ours: &[Peer], theirs: &[Peer], queried: NodeId) -> Vec<Strin
 
 /// Returns true if both peers have the same port, and hosts that match or resolve alike.
 fn is_same_address(one: &Peer, other: &Peer) -> bool {
-    let resolved = |peer: &Peer| {
-        let (host, port) = (peer.host.clone(), peer.port);
-        HostPort { host, port }.resolve().unwrap_or_default()
-    };
+    let resolved = |peer: &Peer| resolve(&peer.host, peer.port).unwrap_or_default();
     let resolve_alike = || {
         let others = resolved(other);
         resolved(one).iter().any(|it| others.contains(it))

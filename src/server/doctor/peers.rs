@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use thalweg_admin::BrokerConfig;
 use thalweg_base::NodeId;
-use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
 use thalweg_client::{Connector, address_of, text};
+use thalweg_runtime::real::resolve;
 use thalweg_shard::{HandshakeProbe, OWN_SOFTWARE, Peer, ProbeResult};
 use thalweg_wire::client;
 use thalweg_wire::messages::ApiVersionsRequest;
@@ -200,9 +200,7 @@ fn probe_peer(
     peer: &Peer,
     secrets: Option<&Secrets>,
 ) -> Result<Verified, PeerProblem> {
-    let (host, port) = (peer.host.clone(), peer.port);
-    let addresses = HostPort { host, port }.resolve();
-    let addresses = addresses.map_err(PeerProblem::Unresolved)?;
+    let addresses = resolve(&peer.host, peer.port).map_err(PeerProblem::Unresolved)?;
     let stream = connect(&addresses)?;
     let from = settings.other_than(peer.node);
     let probe = HandshakeProbe::new(from, peer.node, Uuid::new_v4().as_u128());

@@ -161,10 +161,8 @@ impl Certificates {
         let remaining_ms = self.current().certificate.not_after.0.saturating_sub(now.0);
         let remaining = u64::try_from(remaining_ms / 1_000).unwrap_or(0);
         let is_refused = self.is_refused.load(Ordering::Relaxed);
-        [(&REMAINING, remaining), (&REFUSED, is_refused.into())].map(|(metric, value)| Reading {
-            label: Some(("listener", self.listener.clone())),
-            ..Reading::whole(metric, value)
-        })
+        [(&REMAINING, remaining), (&REFUSED, is_refused.into())]
+            .map(|(metric, value)| Reading::whole(metric, value).of("listener", &self.listener))
     }
 
     /// Loads the files. If they are refused, a readable trust store still takes effect, so that a

@@ -219,7 +219,7 @@ impl Status {
         let minimums = minimums(client, &reply.topics)?;
         let growing = growing(&listed);
         let partitions = reply.topics.iter().flat_map(|topic| {
-            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            let name = name_of(topic).unwrap_or_default();
             let minimum = minimums.get(name).copied().unwrap_or(1);
             let before = growing.get(name);
             topic.partitions.iter().map(move |one| {

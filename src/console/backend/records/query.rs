@@ -115,11 +115,11 @@ impl Query {
 /// Drops empty parameters, as forms send them. Refuses unknown ones: a search with a misspelt
 /// filter would seem to match every record.
 fn given_parameters(request: &ApiRequest) -> Result<ApiRequest, ApiError> {
-    let known: Vec<&str> = PARAMETERS.split(' ').collect();
-    if let Some(name) = (request.query.keys()).find(|name| !known.contains(&name.as_str())) {
+    let allowed: Vec<&str> = PARAMETERS.split(' ').collect();
+    if let Some(name) = (request.query.keys()).find(|name| !allowed.contains(&name.as_str())) {
         return Err(ApiError::bad_request(format!(
             "parameter {name} is unknown; there are {}",
-            known.join(", ")
+            allowed.join(", ")
         )));
     }
     let mut given = request.clone();

@@ -21,7 +21,7 @@ impl Slots {
 
     /// Waits up to `timeout` for a free slot.
     pub fn acquire(&self, timeout: Duration) -> Option<Slot<'_>> {
-        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
+        let free = crate::lock(&self.free);
         let waited = (self.released).wait_timeout_while(free, timeout, |free| *free == 0);
         let (mut free, _) = waited.unwrap_or_else(PoisonError::into_inner);
         *free = free.checked_sub(1)?;
@@ -31,7 +31,7 @@ impl Slots {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        *self.0.free.lock().unwrap_or_else(PoisonError::into_inner) += 1;
+        *crate::lock(&self.0.free) += 1;
         self.0.released.notify_one();
     }
 }
