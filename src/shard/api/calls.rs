@@ -273,7 +273,7 @@ impl Shard {
                 self.respond(call.context, &call.finish(&self.view(), &outcomes))
             }
             Proposer::CreatePartitions(call) => self.respond(call.context, &call.finish(&outcomes)),
-            Proposer::AlterConfigs(call) => self.send_reply(call.context, call.finish(&outcomes)),
+            Proposer::AlterConfigs(call) => self.send_frame(call.context, call.finish(&outcomes)),
             Proposer::ElectLeaders(call) => self.continue_election(call, &outcomes),
             Proposer::Reassign(call) => self.continue_reassignment(call, &outcomes),
             Proposer::Features(context) => {

@@ -40,6 +40,7 @@ mod metadata;
 mod offload;
 mod peer_requests;
 pub mod produce;
+mod proposal;
 mod queries;
 mod topics;
 pub mod transactions;

@@ -9,10 +9,10 @@ use crate::config::address::Addresses;
 use crate::config::{ConnectionLimits, ShardConfig};
 use crate::connection::request_memory::RequestMemory;
 use crate::connection::slots::Slot;
+use crate::connection::stage_stats::StageStats;
 use crate::connection::timings::Timings;
 use crate::connection::{Connection, Lingering, QuotaKey, Timeout};
 use crate::message::{Message, MigratingConnection};
-use crate::metrics::stage_stats::StageStats;
 use crate::timers::{Timer, Timers};
 use crate::workarounds::Workaround;
 use thalweg_base::limits::{

@@ -21,6 +21,7 @@ mod budget;
 mod login_memory;
 mod rate_limiter;
 mod receive;
+mod stages;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

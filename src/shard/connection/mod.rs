@@ -16,6 +16,7 @@ pub mod request_memory;
 pub mod reservation;
 pub mod share_sessions;
 pub mod slots;
+pub mod stage_stats;
 pub mod timings;
 pub mod view;
 

@@ -11,6 +11,4 @@
 pub mod lag;
 mod readings;
 pub mod requests;
-pub mod stage_stats;
-mod stages;
 pub mod topic_traffic;

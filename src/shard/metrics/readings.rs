@@ -189,6 +189,16 @@ impl Shard {
         self.cluster_readings(out);
     }
 
+    /// Appends the report of the stages if it has changed. The first call starts the timing.
+    pub(crate) fn report_stages(&mut self, now: Now, out: &mut Vec<Activity>) {
+        self.replicas.time_appends();
+        self.replicas.journal.time_flushes();
+        let image = self.metadata.image();
+        let name_of = |id| Some(image?.topic_by_id(id)?.name.to_string());
+        let stats = self.clients.connections.stages.get_or_insert_default();
+        out.extend(stats.take_report(now, name_of).map(Activity::Stages));
+    }
+
     /// Reports what has changed in topics, groups and requests; see `Machine::take_activity`.
     pub(crate) fn collect_activity(&mut self, now: Now, out: &mut Vec<Activity>) -> bool {
         self.report_stages(now, out);

@@ -1,6 +1,7 @@
 //! The rules for configs and for the administration of the cluster.
 
 use super::check::{Check, Verdict};
+use crate::api::configs::alter_configs::{edit_result, replacement_result};
 use crate::api::error::ApiError;
 use thalweg_access::acl::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Write};
 use thalweg_access::acl::{Action, CLUSTER_NAME, Operation, ResourceType};
@@ -75,10 +76,8 @@ pub fn alter_configs(check: &mut Check<'_>, request: &mut AlterConfigsRequest) -
     let refused = check.remove_denied(&mut request.resources, |check, it| {
         let configs = it.configs.iter().map(|it| (&it.name, &it.value));
         let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
-        let result = alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_resource_type(it.resource_type)
-            .with_resource_name(it.resource_name.clone());
-        Some((result.with_error_code(error.code.code())).with_error_message(error.message))
+        let resource = (it.resource_type, it.resource_name.clone());
+        Some(replacement_result(resource, error))
     });
     check.append(refused, |it: &mut AlterConfigsResponse| &mut it.responses)
 }
@@ -90,10 +89,8 @@ pub fn incremental_alter_configs(
     let refused = check.remove_denied(&mut request.resources, |check, it| {
         let configs = it.configs.iter().map(|it| (&it.name, &it.value));
         let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
-        let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_resource_type(it.resource_type)
-            .with_resource_name(it.resource_name.clone());
-        Some((result.with_error_code(error.code.code())).with_error_message(error.message))
+        let resource = (it.resource_type, it.resource_name.clone());
+        Some(edit_result(resource, error))
     });
     check.append(refused, |it: &mut IncrementalAlterConfigsResponse| {
         &mut it.responses

@@ -2,21 +2,17 @@
 
 use super::check::{Check, Verdict};
 use crate::api::error::ApiError;
+use crate::api::groups::find_coordinator::{GROUP, KEYS_SINCE, TRANSACTION, no_coordinator};
+use crate::api::shares::groups::heartbeat_refusal;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read};
 use thalweg_access::acl::ResourceType;
 use thalweg_wire::messages::consumer_group_describe_response as consumers;
 use thalweg_wire::messages::delete_groups_response::DeletableGroupResult;
 use thalweg_wire::messages::describe_groups_response as classic;
-use thalweg_wire::messages::find_coordinator_response::Coordinator;
 use thalweg_wire::messages::share_group_describe_response as shares;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, StrBytes, streams};
 
-/// `key_type` of FindCoordinator.
-const GROUP_KEY: i8 = 0;
-const TRANSACTION_KEY: i8 = 1;
-/// The first version of FindCoordinator with several keys (KIP-699).
-const KEYS_SINCE: i16 = 4;
 /// The first version of DescribeGroups with an error message.
 const MESSAGE_SINCE: i16 = 6;
 
@@ -27,8 +23,8 @@ const HIDDEN_TOPICS: StrBytes =
 pub fn find_coordinator(check: &mut Check<'_>, request: &mut FindCoordinatorRequest) -> Verdict {
     let key_type = request.key_type;
     let denial = |check: &mut Check<'_>, key: &str| match key_type {
-        GROUP_KEY => check.denial(Describe.on_group(key)),
-        TRANSACTION_KEY => check.denial(Describe.on_transactional_id(key)),
+        GROUP => check.denial(Describe.on_group(key)),
+        TRANSACTION => check.denial(Describe.on_transactional_id(key)),
         _ => check.denial(ClusterAction.on_cluster()),
     };
     if check.version() < KEYS_SINCE {
@@ -40,10 +36,7 @@ pub fn find_coordinator(check: &mut Check<'_>, request: &mut FindCoordinatorRequ
         return check.respond(&response.with_node_id((-1).into()).with_port(-1));
     }
     let refused = check.remove_denied(&mut request.coordinator_keys, |check, key| {
-        let error = denial(check, key)?;
-        let result = Coordinator::default().with_key(key.clone());
-        let result = result.with_node_id((-1).into()).with_port(-1);
-        Some((result.with_error_code(error.code.code())).with_error_message(error.message))
+        Some(no_coordinator(denial(check, key)?).with_key(key.clone()))
     });
     if request.coordinator_keys.is_empty() && !refused.is_empty() {
         // The handler would create the coordinator's internal topic.
@@ -81,8 +74,7 @@ pub fn share_heartbeat(check: &mut Check<'_>, request: &ShareGroupHeartbeatReque
     let Some(error) = heartbeat_denial(check, &request.group_id, topics.map(|it| &it.0)) else {
         return Verdict::Allow;
     };
-    let response = ShareGroupHeartbeatResponse::default().with_error_code(error.code.code());
-    check.respond(&response.with_error_message(error.message))
+    check.respond(&heartbeat_refusal(error))
 }
 
 pub fn streams_heartbeat(

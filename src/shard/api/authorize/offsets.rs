@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::check::{Check, Verdict, offsets_topic_name};
+use crate::api::groups::offset_fetch::{
+    GROUP_ERROR_SINCE, GROUPS_SINCE, older_topic, refused_topic,
+};
+use crate::api::groups::offsets::{commit_result, delete_result, txn_commit_result};
+use crate::api::shares::groups::{alter_refusal, delete_refusal};
 use thalweg_access::acl::Operation::{Delete, Describe, Read, Write};
 use thalweg_wire::messages::alter_share_group_offsets_response as altered;
 use thalweg_wire::messages::delete_share_group_offsets_response as share_deleted;
-use thalweg_wire::messages::offset_commit_response as committed;
-use thalweg_wire::messages::offset_delete_response as deleted;
 use thalweg_wire::messages::offset_fetch_response as fetched;
-use thalweg_wire::messages::txn_offset_commit_response as txn_committed;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, StrBytes, shares};
-
-/// The first version of OffsetFetch with a top-level error, and the first with several groups.
-const GROUP_ERROR_SINCE: i16 = 2;
-const GROUPS_SINCE: i16 = 8;
 
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 
@@ -23,13 +21,9 @@ pub fn offset_commit(check: &mut Check<'_>, request: &mut OffsetCommitRequest) -
     let of_group = check.denial(Read.on_group(&request.group_id));
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let error = (of_group.clone()).or_else(|| check.offsets_topic_denial(Read, &topic.name))?;
-        let partitions = topic.partitions.iter().map(|partition| {
-            committed::OffsetCommitResponsePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(error.code.code())
-        });
-        let result = committed::OffsetCommitResponseTopic::default().with_name(topic.name.clone());
-        Some(result.with_partitions(partitions.collect()))
+        let partitions = topic.partitions.iter();
+        let codes = partitions.map(|it| (it.partition_index, error.code.code()));
+        Some(commit_result(topic.name.clone(), codes.collect()))
     });
     if of_group.is_some() {
         return check.respond(&OffsetCommitResponse::default().with_topics(refused));
@@ -42,13 +36,9 @@ pub fn txn_offset_commit(check: &mut Check<'_>, request: &mut TxnOffsetCommitReq
     let of_all = of_all.or_else(|| check.denial(Read.on_group(&request.group_id)));
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let error = (of_all.clone()).or_else(|| check.offsets_topic_denial(Read, &topic.name))?;
-        let partitions = topic.partitions.iter().map(|partition| {
-            txn_committed::TxnOffsetCommitResponsePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(error.code.code())
-        });
-        let result = txn_committed::TxnOffsetCommitResponseTopic::default();
-        Some((result.with_name(topic.name.clone())).with_partitions(partitions.collect()))
+        let partitions = topic.partitions.iter();
+        let codes = partitions.map(|it| (it.partition_index, error.code.code()));
+        Some(txn_commit_result(topic.name.clone(), codes.collect()))
     });
     if of_all.is_some() {
         return check.respond(&TxnOffsetCommitResponse::default().with_topics(refused));
@@ -68,14 +58,8 @@ pub fn offset_fetch(check: &mut Check<'_>, request: &mut OffsetFetchRequest) -> 
     let topics = request.topics.as_mut().unwrap_or(&mut none);
     let refused = check.remove_denied(topics, |check, topic| {
         let error = (of_group.clone()).or_else(|| check.denial(Describe.on_topic(&topic.name)))?;
-        let partitions = topic.partition_indexes.iter().map(|index| {
-            fetched::OffsetFetchResponsePartition::default()
-                .with_partition_index(*index)
-                .with_committed_offset(-1)
-                .with_error_code(error.code.code())
-        });
-        let result = fetched::OffsetFetchResponseTopic::default().with_name(topic.name.clone());
-        Some(result.with_partitions(partitions.collect()))
+        let (name, indexes) = (topic.name.clone(), &topic.partition_indexes);
+        Some(older_topic(refused_topic(name, indexes, error.code.code())))
     });
     if of_group.is_some() {
         return check.respond(&OffsetFetchResponse::default().with_topics(refused));
@@ -101,14 +85,8 @@ fn offset_fetch_of_groups(check: &mut Check<'_>, request: &mut OffsetFetchReques
         };
         let refused = check.remove_denied(topics, |check, topic| {
             check.offsets_topic_denial(Describe, &topic.name)?;
-            let partitions = topic.partition_indexes.iter().map(|index| {
-                fetched::OffsetFetchResponsePartitions::default()
-                    .with_partition_index(*index)
-                    .with_committed_offset(-1)
-                    .with_error_code(TOPIC_DENIED)
-            });
-            let result = fetched::OffsetFetchResponseTopics::default();
-            Some((result.with_name(topic.name.clone())).with_partitions(partitions.collect()))
+            let (name, indexes) = (topic.name.clone(), &topic.partition_indexes);
+            Some(refused_topic(name, indexes, TOPIC_DENIED))
         });
         let of_group = refused_topics.entry(group.group_id.0.clone());
         of_group.or_default().extend(refused);
@@ -134,13 +112,9 @@ pub fn offset_delete(check: &mut Check<'_>, request: &mut OffsetDeleteRequest) -
     }
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         check.denial(Read.on_topic(&topic.name))?;
-        let partitions = topic.partitions.iter().map(|partition| {
-            deleted::OffsetDeleteResponsePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(TOPIC_DENIED)
-        });
-        let result = deleted::OffsetDeleteResponseTopic::default().with_name(topic.name.clone());
-        Some(result.with_partitions(partitions.collect()))
+        let partitions = topic.partitions.iter();
+        let codes = partitions.map(|it| (it.partition_index, TOPIC_DENIED));
+        Some(delete_result(topic.name.clone(), codes.collect()))
     });
     check.amend(|_, response: &mut OffsetDeleteResponse| {
         if response.error_code == 0 {
@@ -206,8 +180,7 @@ pub fn alter_share_offsets(
     request: &mut AlterShareGroupOffsetsRequest,
 ) -> Verdict {
     if let Some(error) = check.denial(Read.on_group(&request.group_id)) {
-        let response = AlterShareGroupOffsetsResponse::default().with_error_code(error.code.code());
-        return check.respond(&response.with_error_message(error.message));
+        return check.respond(&alter_refusal(error));
     }
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let mut message = check.denial(Read.on_topic(&topic.topic_name))?.message;
@@ -231,8 +204,7 @@ pub fn delete_share_offsets(
     request: &mut DeleteShareGroupOffsetsRequest,
 ) -> Verdict {
     if let Some(error) = check.denial(Delete.on_group(&request.group_id)) {
-        let response = DeleteShareGroupOffsetsResponse::default().with_error_message(error.message);
-        return check.respond(&response.with_error_code(error.code.code()));
+        return check.respond(&delete_refusal(error));
     }
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let error = check.denial(Read.on_topic(&topic.topic_name))?;

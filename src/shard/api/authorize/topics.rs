@@ -1,13 +1,13 @@
 //! The rules for requests that describe, create or delete topics.
 
 use super::check::{Check, Verdict, topic_name};
-use crate::api::error::ApiError;
+use crate::api::topics::create_partitions;
+use crate::api::topics::delete_topics::topic_result as deletion_result;
 use thalweg_access::acl::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use thalweg_cluster::Uuid;
 use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
-use thalweg_wire::messages::delete_topics_response::DeletableTopicResult;
 use thalweg_wire::messages::*;
 
 /// The first version of CreateTopics whose response describes the new topic (KIP-525).
@@ -61,12 +61,6 @@ pub fn create_topics(check: &mut Check<'_>, request: &mut CreateTopicsRequest) -
 }
 
 pub fn delete_topics(check: &mut Check<'_>, request: &mut DeleteTopicsRequest) -> Verdict {
-    let result = |name: Option<TopicName>, error: ApiError| {
-        DeletableTopicResult::default()
-            .with_name(name)
-            .with_error_code(error.code.code())
-            .with_error_message(error.message)
-    };
     let by_name = |check: &mut Check<'_>, name: &TopicName| {
         let is_visible = check.may(Delete.on_cluster()) || check.may(Describe.on_topic(name));
         let error = match check.denial_unless(Delete.on_cluster(), Delete.on_topic(name)) {
@@ -76,7 +70,7 @@ pub fn delete_topics(check: &mut Check<'_>, request: &mut DeleteTopicsRequest) -
             None if !is_visible => check.denial(Describe.on_topic(name))?,
             None => return None,
         };
-        Some(result(Some(name.clone()), error))
+        Some(deletion_result(Some(name.clone()), Uuid::nil(), error))
     };
     let mut refused = check.remove_denied(&mut request.topic_names, by_name);
     let by_either = |check: &mut Check<'_>, topic: &DeleteTopicState| {
@@ -89,7 +83,7 @@ pub fn delete_topics(check: &mut Check<'_>, request: &mut DeleteTopicsRequest) -
         let is_visible = check.may(Describe.on_topic(name));
         error.message.take_if(|_| !is_visible);
         let name = is_visible.then(|| TopicName(name.to_owned().into()));
-        Some(result(name, error).with_topic_id(topic.topic_id))
+        Some(deletion_result(name, topic.topic_id, error))
     };
     refused.extend(check.remove_denied(&mut request.topics, by_either));
     check.append(refused, |it: &mut DeleteTopicsResponse| &mut it.responses)
@@ -98,8 +92,7 @@ pub fn delete_topics(check: &mut Check<'_>, request: &mut DeleteTopicsRequest) -
 pub fn create_partitions(check: &mut Check<'_>, request: &mut CreatePartitionsRequest) -> Verdict {
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let error = check.denial(Alter.on_topic(&topic.name))?;
-        let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
-        Some((result.with_error_code(error.code.code())).with_error_message(error.message))
+        Some(create_partitions::topic_result(topic.name.clone(), error))
     });
     check.append(refused, |it: &mut CreatePartitionsResponse| &mut it.results)
 }

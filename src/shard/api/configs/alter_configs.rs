@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::loggers::change_loggers;
 use super::memory::ConfigMemory;
 use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
+use crate::api::fields::Encoded;
+use crate::api::proposal::ProposalCall;
 use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -25,24 +25,13 @@ use thalweg_wire::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use thalweg_wire::{ApiKey, ErrorCode, StrBytes, WireError, reply};
+use thalweg_wire::{ApiKey, StrBytes, reply};
 
 /// An alteration that waits for the controller.
-#[derive(Debug)]
-pub struct AlterConfigsCall {
-    pub context: RequestContext,
-    results: Vec<ResourceResult>,
-    /// The index of the result that each proposed command belongs to.
-    proposed: Vec<usize>,
-}
+pub type AlterConfigsCall = ProposalCall<Resource>;
 
-/// The result of one resource.
-#[derive(Debug)]
-struct ResourceResult {
-    kind: i8,
-    name: StrBytes,
-    error: Option<ApiError>,
-}
+/// The type and name of a resource.
+type Resource = (i8, StrBytes);
 
 /// Type and name of a resource, and its alteration if that is valid.
 type ResourceAlteration = (i8, StrBytes, Result<Alteration, AdminError>);
@@ -61,10 +50,10 @@ impl Shard {
         context: RequestContext,
         request: AlterConfigsRequest,
     ) {
-        let Some(known) = self.metadata.image() else {
-            return self.send_reply(context, AlterConfigsCall::new(context).finish(&[]));
+        let Some(image) = self.metadata.image() else {
+            return self.send_frame(context, AlterConfigsCall::new(context).finish(&[]));
         };
-        let alterable = alterable(&self.config, known);
+        let alterable = alterable(&self.config, image);
         let alterations = request.resources.into_iter().map(|resource| {
             let command = replacement(&resource, alterable).map(Alteration::Command);
             (resource.resource_type, resource.resource_name, command)
@@ -78,14 +67,14 @@ impl Shard {
         context: RequestContext,
         request: IncrementalAlterConfigsRequest,
     ) {
-        let Some(known) = self.metadata.image() else {
-            return self.send_reply(context, AlterConfigsCall::new(context).finish(&[]));
+        let Some(image) = self.metadata.image() else {
+            return self.send_frame(context, AlterConfigsCall::new(context).finish(&[]));
         };
-        let alterable = alterable(&self.config, known);
+        let alterable = alterable(&self.config, image);
         let alterations = request.resources.into_iter().map(|resource| {
             let alteration = if resource.resource_type == ResourceKind::BrokerLogger as i8 {
-                let known = self.config.loggers.get();
-                logger_edits(&resource, alterable.site, &known).map(Alteration::Loggers)
+                let loggers = self.config.loggers.get();
+                logger_edits(&resource, alterable.site, &loggers).map(Alteration::Loggers)
             } else {
                 edits(&resource, alterable).map(Alteration::Command)
             };
@@ -122,31 +111,26 @@ impl Shard {
             } else {
                 check_alteration(&self.metadata, alteration, &mut memory)
             };
-            let error = match alteration {
-                Ok(_) if validate_only => None,
-                Ok(Alteration::Loggers(edits)) => {
+            let command = alteration.map(|alteration| match alteration {
+                _ if validate_only => None,
+                Alteration::Loggers(edits) => {
                     change_loggers(&self.config, edits);
                     None
                 }
-                Ok(Alteration::Command(command)) => {
-                    call.proposed.push(call.results.len());
-                    commands.push(command);
-                    None
-                }
-                Err(error) => Some(error),
-            };
-            call.results.push(ResourceResult { kind, name, error });
+                Alteration::Command(command) => Some(command),
+            });
+            commands.extend(call.add((kind, name), command));
         }
         if commands.is_empty() {
-            return self.send_reply(context, call.finish(&[]));
+            return self.send_frame(context, call.finish(&[]));
         }
         self.propose(commands, Proposer::AlterConfigs(Box::new(call)));
     }
 }
 
-fn alterable<'a>(config: &'a ShardConfig, known: &'a Metadata) -> Alterable<'a> {
+fn alterable<'a>(config: &'a ShardConfig, image: &'a Metadata) -> Alterable<'a> {
     Alterable {
-        known,
+        known: image,
         site: config.site(),
         fixed: &config.broker,
     }
@@ -171,65 +155,43 @@ fn check_alteration(
     memory: &mut ConfigMemory,
 ) -> Result<Alteration, ApiError> {
     let alteration = alteration.map_err(|error| ApiError::from(&error))?;
-    let (Alteration::Command(command), Some(known)) = (&alteration, metadata.image()) else {
+    let (Alteration::Command(command), Some(image)) = (&alteration, metadata.image()) else {
         return Ok(alteration);
     };
-    match known.decide(command) {
-        Err(refusal) => {
-            let error = ApiError::from(&refusal);
-            // Changing nothing is not an error.
-            if error.code.is_none() {
-                Ok(alteration)
-            } else {
-                Err(error)
-            }
-        }
-        Ok(change) => memory.take(known, &change.kind).map(|()| alteration),
+    match image.decide(command).map_err(|it| ApiError::from(&it)) {
+        // Changing nothing is not an error.
+        Err(error) if error.code.is_none() => Ok(alteration),
+        Err(error) => Err(error),
+        Ok(change) => memory.take(image, &change.kind).map(|()| alteration),
     }
 }
 
 impl AlterConfigsCall {
-    fn new(context: RequestContext) -> Self {
-        Self {
-            context,
-            results: Vec::new(),
-            proposed: Vec::new(),
-        }
-    }
-
     /// Builds the response, given the outcomes of the proposed commands.
-    pub fn finish(mut self, outcomes: &[Outcome]) -> Result<Vec<Bytes>, WireError> {
-        for (index, outcome) in self.proposed.iter().zip(outcomes) {
-            let error = outcome.as_ref().err().map(ApiError::from);
-            self.results[*index].error = error;
-        }
+    pub fn finish(self, outcomes: &[Outcome]) -> Encoded {
         let to = self.context.to;
-        let results = self.results.into_iter().map(|result| {
-            let error = result.error.unwrap_or(ApiError::code_only(ErrorCode::None));
-            (result.kind, result.name, error)
-        });
-        let frame = if to.api == ApiKey::AlterConfigs {
-            let responses = results.map(|(kind, name, error)| {
-                AlterConfigsResourceResponse::default()
-                    .with_error_code(error.code.code())
-                    .with_error_message(error.message)
-                    .with_resource_type(kind)
-                    .with_resource_name(name)
-            });
-            let response = AlterConfigsResponse::default().with_responses(responses.collect());
-            reply::encode(to, &response)
-        } else {
-            let responses = results.map(|(kind, name, error)| {
-                edited::AlterConfigsResourceResponse::default()
-                    .with_error_code(error.code.code())
-                    .with_error_message(error.message)
-                    .with_resource_type(kind)
-                    .with_resource_name(name)
-            });
-            let responses = responses.collect();
-            let response = IncrementalAlterConfigsResponse::default().with_responses(responses);
-            reply::encode(to, &response)
-        };
-        frame.map(|frame| vec![frame])
+        if to.api == ApiKey::AlterConfigs {
+            let results = self.entries(outcomes, replacement_result);
+            return reply::encode(to, &AlterConfigsResponse::default().with_responses(results));
+        }
+        let results = self.entries(outcomes, edit_result);
+        let response = IncrementalAlterConfigsResponse::default().with_responses(results);
+        reply::encode(to, &response)
     }
+}
+
+pub fn replacement_result(resource: Resource, error: ApiError) -> AlterConfigsResourceResponse {
+    AlterConfigsResourceResponse::default()
+        .with_resource_type(resource.0)
+        .with_resource_name(resource.1)
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
+}
+
+pub fn edit_result(resource: Resource, error: ApiError) -> edited::AlterConfigsResourceResponse {
+    edited::AlterConfigsResourceResponse::default()
+        .with_resource_type(resource.0)
+        .with_resource_name(resource.1)
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
 }

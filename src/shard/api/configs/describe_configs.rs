@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::loggers::described_loggers;
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, invalid_request};
 use crate::api::fields::text_of;
 use crate::config::ShardConfig;
 use crate::message::RequestContext;
@@ -23,7 +23,7 @@ use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use thalweg_wire::reply::Encodable;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, WireError};
+use thalweg_wire::{ReplyTo, StrBytes, WireError};
 
 /// The first version whose response has config types and documentation.
 const TYPES_SINCE: i16 = 3;
@@ -74,7 +74,7 @@ pub fn describe_configs(
         results.push(encoded);
         if bytes >= view.config.request_memory.as_usize() && refusal.is_none() {
             let message = "the response exceeds request.memory.bytes: describe fewer resources";
-            refusal = Some(ApiError::new(ErrorCode::InvalidRequest, message));
+            refusal = Some(invalid_request(message));
         }
     }
     frame_of(context.to, results).ok_or(WireError::Unencodable)
@@ -120,7 +120,7 @@ fn describe_resource(
     let (wanted, broker) = (names.as_deref(), view.metadata.broker_config(view.config));
     let name = &resource.resource_name;
     let show = |described: Described| self::config_result(described, options);
-    let invalid = |message: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    let invalid = |message: &'static str| Err(invalid_request(message));
     match ResourceKind::from_wire(resource.resource_type) {
         Some(ResourceKind::Topic) => {
             let checked = check_topic_name(name);
@@ -148,8 +148,8 @@ fn describe_resource(
         }
         Some(ResourceKind::Group) => {
             let nothing = Overrides::new();
-            let known = view.metadata.image();
-            let set = known.map_or(&nothing, |known| known.group_overrides(name));
+            let image = view.metadata.image();
+            let set = image.map_or(&nothing, |image| image.group_overrides(name));
             let configs = GroupValues { set, broker }.describe(wanted);
             Ok(configs.map(show).collect())
         }
@@ -159,10 +159,8 @@ fn describe_resource(
 
 /// Checks that the resource name is one of this node's broker ids.
 fn check_local_broker_id(config: &ShardConfig, name: &StrBytes) -> Result<(), ApiError> {
-    match config.site().broker(name) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(ApiError::from(&error)),
-    }
+    let node = config.site().broker(name);
+    node.map(drop).map_err(|error| ApiError::from(&error))
 }
 
 /// Returns a key for finding duplicate resources. Broker ids are normalized: 7, 07, +7.
@@ -191,7 +189,7 @@ fn refusal(resources: &[DescribeConfigsResource]) -> Option<ApiError> {
     } else {
         return None;
     };
-    Some(ApiError::new(ErrorCode::InvalidRequest, message))
+    Some(invalid_request(message))
 }
 
 fn config_result(described: Described, options: ResponseOptions) -> DescribeConfigsResourceResult {

@@ -55,8 +55,8 @@ fn names_of(view: &BrokerView<'_>, kind: ResourceKind) -> Vec<String> {
             vec![view.config.node.broker_id().to_string()]
         }
         ResourceKind::Group => {
-            let known = view.metadata.image().into_iter();
-            let groups = known.flat_map(Metadata::configured_groups);
+            let image = view.metadata.image().into_iter();
+            let groups = image.flat_map(Metadata::configured_groups);
             groups.map(|(group, _)| group.to_string()).collect()
         }
         ResourceKind::ClientMetrics => Vec::new(),

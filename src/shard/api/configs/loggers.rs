@@ -15,8 +15,8 @@ pub(super) fn described_loggers(
     config: &ShardConfig,
     wanted: Option<&[&str]>,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let known = config.loggers.get();
-    let all = known.all();
+    let loggers = config.loggers.get();
+    let all = loggers.all();
     let all = all.filter(|(name, _)| wanted.is_none_or(|names| names.contains(name)));
     let described = all.map(|(name, level)| {
         DescribeConfigsResourceResult::default()

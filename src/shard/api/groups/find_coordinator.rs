@@ -19,10 +19,10 @@ use thalweg_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use thalweg_wire::{ErrorCode, StrBytes};
 
 /// `key_type`: group id or transactional id.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub const GROUP: i8 = 0;
+pub const TRANSACTION: i8 = 1;
 /// From this version on a request has several keys (KIP-699).
-const KEYS_SINCE: i16 = 4;
+pub const KEYS_SINCE: i16 = 4;
 /// Kafka 4.1.1's error message for success, in versions with a single key.
 const NO_ERROR: &str = "NONE";
 
@@ -153,7 +153,7 @@ fn not_available() -> ApiError {
     ApiError::code_only(ErrorCode::CoordinatorNotAvailable)
 }
 
-fn no_coordinator(error: ApiError) -> Coordinator {
+pub fn no_coordinator(error: ApiError) -> Coordinator {
     Coordinator::default()
         .with_node_id((-1).into())
         .with_port(-1)

@@ -6,11 +6,11 @@
 pub mod call;
 pub(in crate::api) mod describe;
 pub mod find_coordinator;
+pub mod offset_fetch;
+pub mod offsets;
 
 mod consumer_groups;
 mod members;
-mod offset_fetch;
-mod offsets;
 mod streams_groups;
 
 use std::collections::BTreeSet;

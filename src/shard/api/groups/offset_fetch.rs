@@ -18,9 +18,9 @@ use super::offsets::{has_topic_ids, offsets_topic};
 use super::{ReplyKind, code_of};
 
 /// From this version on OffsetFetch has several groups (KIP-709).
-const GROUPS_SINCE: i16 = 8;
+pub const GROUPS_SINCE: i16 = 8;
 /// Before this version a group's error is repeated for each partition.
-const GROUP_ERROR_SINCE: i16 = 2;
+pub const GROUP_ERROR_SINCE: i16 = 2;
 
 /// One group of an OffsetFetch.
 #[derive(Debug, Default)]
@@ -201,18 +201,20 @@ fn refused_partition(index: i32, code: i16) -> OffsetFetchResponsePartitions {
         .with_error_code(code)
 }
 
+pub fn refused_topic(name: TopicName, indexes: &[i32], code: i16) -> OffsetFetchResponseTopics {
+    let partitions = indexes.iter().map(|it| refused_partition(*it, code));
+    OffsetFetchResponseTopics::default()
+        .with_name(name)
+        .with_partitions(partitions.collect())
+}
+
 fn refused_topics(topics: Vec<(TopicName, Vec<i32>)>, code: i16) -> Vec<OffsetFetchResponseTopics> {
-    let topics = topics.into_iter().map(|(name, indexes)| {
-        let partitions = indexes.into_iter().map(|it| refused_partition(it, code));
-        OffsetFetchResponseTopics::default()
-            .with_name(name)
-            .with_partitions(partitions.collect())
-    });
-    topics.collect()
+    let refuse = |(name, indexes): (_, Vec<i32>)| refused_topic(name, &indexes, code);
+    topics.into_iter().map(refuse).collect()
 }
 
 /// Converts a topic to the type of the versions before `GROUPS_SINCE`.
-fn older_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+pub fn older_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|it| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(it.partition_index)

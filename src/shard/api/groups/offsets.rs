@@ -10,15 +10,9 @@ use crate::metadata::MetadataCopy;
 use thalweg_cluster::{Topic, Uuid};
 use thalweg_groups::request::{CommitRequest, MemberRef, NewOffset, TxnProducer};
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse};
-use thalweg_wire::messages::offset_commit_response::{
-    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-};
-use thalweg_wire::messages::offset_delete_response::{
-    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
-};
-use thalweg_wire::messages::txn_offset_commit_response::{
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
+use thalweg_wire::messages::offset_commit_response::*;
+use thalweg_wire::messages::offset_delete_response::*;
+use thalweg_wire::messages::txn_offset_commit_response::*;
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, later, reply};
 
@@ -237,34 +231,26 @@ fn with_codes(
     topics
 }
 
+fn commit_results(response: Option<GroupResponse>) -> Vec<Result<(), GroupError>> {
+    match response {
+        Some(GroupResponse::Committed(results)) => results,
+        _ => Vec::new(),
+    }
+}
+
 pub(super) fn commit_reply(
     to: ReplyTo,
     checked: CheckedTopics,
     response: Option<GroupResponse>,
 ) -> Encoded {
-    let mut results = match response {
-        Some(GroupResponse::Committed(results)) => results,
-        _ => Vec::new(),
-    };
-    if to.version < NO_GROUP_SINCE {
-        for result in &mut results {
-            if *result == Err(GroupError::GroupNotFound) {
-                *result = Err(GroupError::IllegalGeneration);
-            }
+    let mut results = commit_results(response);
+    for result in results.iter_mut().filter(|_| to.version < NO_GROUP_SINCE) {
+        if *result == Err(GroupError::GroupNotFound) {
+            *result = Err(GroupError::IllegalGeneration);
         }
     }
-    let topics = with_codes(checked, results)
-        .into_iter()
-        .map(|(name, partitions)| {
-            let partition = |(index, code)| {
-                OffsetCommitResponsePartition::default()
-                    .with_partition_index(index)
-                    .with_error_code(code)
-            };
-            OffsetCommitResponseTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.into_iter().map(partition).collect())
-        });
+    let topics = with_codes(checked, results).into_iter();
+    let topics = topics.map(|(name, codes)| commit_result(name, codes));
     let response = OffsetCommitResponse::default().with_topics(topics.collect());
     reply::encode(to, &response)
 }
@@ -274,38 +260,24 @@ pub(super) fn txn_commit_reply(
     checked: CheckedTopics,
     response: Option<GroupResponse>,
 ) -> Encoded {
-    let mut results = match response {
-        Some(GroupResponse::Committed(results)) => results,
-        _ => Vec::new(),
-    };
-    let to = context.to;
+    let mut results = commit_results(response);
     // Before version 6 a client knows neither of these errors (KIP-1319).
     for result in results.iter_mut().filter(|_| !has_topic_ids(context)) {
-        let is_of_epochs = Err(GroupError::StaleMemberEpoch);
-        if *result == Err(GroupError::GroupNotFound) || *result == is_of_epochs {
+        if let Err(GroupError::GroupNotFound | GroupError::StaleMemberEpoch) = result {
             *result = Err(GroupError::IllegalGeneration);
         }
     }
-    let topics = with_codes(checked, results)
-        .into_iter()
-        .map(|(name, partitions)| {
-            let partition = |(index, code)| {
-                let is_abortable = code == ErrorCode::InvalidTxnState.code();
-                let code = if is_abortable && to.version >= ABORTABLE_SINCE {
-                    ErrorCode::TransactionAbortable.code()
-                } else {
-                    code
-                };
-                TxnOffsetCommitResponsePartition::default()
-                    .with_partition_index(index)
-                    .with_error_code(code)
-            };
-            TxnOffsetCommitResponseTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.into_iter().map(partition).collect())
-        });
+    let topics = with_codes(checked, results).into_iter();
+    let topics = topics.map(|(name, mut codes)| {
+        for (_, code) in &mut codes {
+            if *code == ErrorCode::InvalidTxnState.code() && context.to.version >= ABORTABLE_SINCE {
+                *code = ErrorCode::TransactionAbortable.code();
+            }
+        }
+        txn_commit_result(name, codes)
+    });
     let response = TxnOffsetCommitResponse::default().with_topics(topics.collect());
-    reply::encode(to, &response)
+    reply::encode(context.to, &response)
 }
 
 pub(super) fn delete_reply(
@@ -321,20 +293,43 @@ pub(super) fn delete_reply(
         }
         _ => Vec::new(),
     };
-    let topics = with_codes(checked, results)
-        .into_iter()
-        .map(|(name, partitions)| {
-            let partition = |(index, code)| {
-                OffsetDeleteResponsePartition::default()
-                    .with_partition_index(index)
-                    .with_error_code(code)
-            };
-            OffsetDeleteResponseTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.into_iter().map(partition).collect())
-        });
+    let topics = with_codes(checked, results).into_iter();
+    let topics = topics.map(|(name, codes)| delete_result(name, codes));
     let response = OffsetDeleteResponse::default().with_topics(topics.collect());
     reply::encode(to, &response)
+}
+
+pub fn commit_result(name: TopicName, codes: Vec<(i32, i16)>) -> OffsetCommitResponseTopic {
+    let partitions = codes.into_iter().map(|(index, code)| {
+        OffsetCommitResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(code)
+    });
+    OffsetCommitResponseTopic::default()
+        .with_name(name)
+        .with_partitions(partitions.collect())
+}
+
+pub fn txn_commit_result(name: TopicName, codes: Vec<(i32, i16)>) -> TxnOffsetCommitResponseTopic {
+    let partitions = codes.into_iter().map(|(index, code)| {
+        TxnOffsetCommitResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(code)
+    });
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(name)
+        .with_partitions(partitions.collect())
+}
+
+pub fn delete_result(name: TopicName, codes: Vec<(i32, i16)>) -> OffsetDeleteResponseTopic {
+    let partitions = codes.into_iter().map(|(index, code)| {
+        OffsetDeleteResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(code)
+    });
+    OffsetDeleteResponseTopic::default()
+        .with_name(name)
+        .with_partitions(partitions.collect())
 }
 
 #[cfg(test)]

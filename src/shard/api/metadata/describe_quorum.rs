@@ -5,7 +5,6 @@ use crate::message::RequestContext;
 use crate::view::BrokerView;
 use thalweg_admin::creation::METADATA_TOPIC;
 use thalweg_cluster::Metadata;
-use thalweg_wire::messages::describe_quorum_request::TopicData as RequestedTopic;
 use thalweg_wire::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
 use thalweg_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use thalweg_wire::{ErrorCode, StrBytes};
@@ -22,15 +21,9 @@ pub fn describe_quorum(
 ) -> DescribeQuorumResponse {
     // Kafka answers only if the request has this partition and no other.
     let is_known = match &request.topics[..] {
-        [
-            RequestedTopic {
-                topic_name,
-                partitions,
-                ..
-            },
-        ] => {
-            let numbers = partitions.iter().map(|partition| partition.partition_index);
-            topic_name.as_str() == METADATA_TOPIC && numbers.eq([0])
+        [topic] => {
+            let numbers = topic.partitions.iter().map(|it| it.partition_index);
+            topic.topic_name.as_str() == METADATA_TOPIC && numbers.eq([0])
         }
         _ => false,
     };

@@ -6,10 +6,14 @@ use std::vec;
 use crate::api::authorize::RefusedTopics;
 use crate::api::error::ApiError;
 use crate::clients::Clients;
+use crate::connection::client_row::ClientRow;
 use crate::connection::reservation::Reservation;
 use crate::connection::slots::Slot;
 use crate::message::{AckWait, PartIndex, RequestContext};
+use crate::metadata::MetadataCopy;
+use crate::metrics::topic_traffic::TopicTraffic;
 use thalweg_base::Ticks;
+use thalweg_base::activity::TopicCounts;
 use thalweg_base::stages::{AppendStages, Stage};
 use thalweg_cluster::Uuid;
 use thalweg_log::Appended;
@@ -50,6 +54,31 @@ impl ProduceCall {
     pub fn time_forwarded(&self, clients: &mut Clients, now: Ticks) {
         if let Some(timing) = clients.timing(self.context.connection, self.timed_slot) {
             timing.enter(Stage::Mesh, now);
+        }
+    }
+
+    /// Counts the outcome of a Produce request. A retried batch that was not appended again does
+    /// not count.
+    pub fn count_traffic(
+        &self,
+        traffic: &mut TopicTraffic,
+        metadata: &MetadataCopy,
+        mut client: Option<&mut ClientRow>,
+    ) {
+        for parts in self.parts.chunk_by(|a, b| a.topic == b.topic) {
+            let mut counts = TopicCounts::default();
+            for part in parts {
+                match &part.outcome {
+                    Some(Ok(appended)) if appended.duplicate => {}
+                    Some(Ok(_)) => {
+                        counts.in_records += u64::from(part.records);
+                        counts.in_bytes += u64::from(part.bytes);
+                    }
+                    Some(Err(_)) | None => counts.errors += 1,
+                }
+            }
+            let (name, id) = &self.topics[parts[0].topic];
+            traffic.add(metadata, name, *id, counts, client.as_deref_mut());
         }
     }
 

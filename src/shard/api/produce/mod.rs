@@ -194,7 +194,7 @@ impl Shard {
     pub(super) fn reply_to_produce(&mut self, call: &ProduceCall) {
         if let Some(traffic) = &mut self.requests.topic_traffic {
             let client = self.clients.client_row(call.context.connection);
-            traffic.count_produce(&self.metadata, call, client);
+            call.count_traffic(traffic, &self.metadata, client);
         }
         if call.context.slot.is_none() {
             let timed = self.clients.connections.timed(call.context.connection);

@@ -1,9 +1,8 @@
 //! DeleteRecords 0-2: advances the log start offset. Responds once the change is durable, or with a
 //! timeout if too few replicas acknowledged it.
 
-use bytes::Bytes;
-
 use crate::api::error::ApiError;
+use crate::api::fields::Encoded;
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use crate::metadata::MetadataCopy;
@@ -15,7 +14,7 @@ use thalweg_wire::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use thalweg_wire::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
-use thalweg_wire::{ErrorCode, WireError, reply};
+use thalweg_wire::{ErrorCode, reply};
 
 use super::{QueryCall, QueryKind};
 
@@ -63,7 +62,7 @@ fn check_deletion_policy(metadata: &MetadataCopy, name: &TopicName) -> Result<()
     Ok(())
 }
 
-pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
+pub fn encode(call: QueryCall) -> Encoded {
     let to = call.context.to;
     let topics = call.by_topic(|index, outcome| {
         let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
@@ -81,5 +80,5 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
             .with_partitions(partitions)
     });
     let response = DeleteRecordsResponse::default().with_topics(topics.collect());
-    reply::encode(to, &response).map(|frame| vec![frame])
+    reply::encode(to, &response)
 }

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::Encoded;
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use thalweg_cluster::{Refusal, check_topic_name};
@@ -13,7 +12,7 @@ use thalweg_wire::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use thalweg_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use thalweg_wire::{WireError, reply};
+use thalweg_wire::reply;
 
 use super::{QueryCall, QueryKind};
 
@@ -52,7 +51,7 @@ impl Shard {
     }
 }
 
-pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
+pub fn encode(call: QueryCall) -> Encoded {
     let to = call.context.to;
     let topics = call.by_topic(|index, outcome| {
         let response = PartitionResponse::default()
@@ -75,7 +74,7 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
             .with_partitions(partitions)
     });
     let response = DescribeProducersResponse::default().with_topics(topics.collect());
-    reply::encode(to, &response).map(|frame| vec![frame])
+    reply::encode(to, &response)
 }
 
 fn state(producer: ProducerFacts) -> ProducerState {

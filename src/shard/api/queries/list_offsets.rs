@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 use std::vec;
 
-use bytes::Bytes;
-
 use crate::api::error::ApiError;
-use crate::api::fields::{isolation, leader_epoch};
+use crate::api::fields::{Encoded, isolation, leader_epoch};
 use crate::machine::Shard;
 use crate::message::{ListOffsetsQuery, PartitionQuery, QueryResult, RequestContext};
 use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
@@ -18,7 +16,7 @@ use thalweg_wire::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use thalweg_wire::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
-use thalweg_wire::{ErrorCode, WireError, reply};
+use thalweg_wire::{ErrorCode, reply};
 
 use super::slices::QueryItem;
 use super::{QueryCall, QueryKind};
@@ -90,7 +88,7 @@ impl Shard {
     }
 }
 
-pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
+pub fn encode(call: QueryCall) -> Encoded {
     let to = call.context.to;
     let topics = call.by_topic(|index, outcome| {
         let mut response = ListOffsetsPartitionResponse::default().with_partition_index(index);
@@ -117,7 +115,7 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
             .with_partitions(partitions)
     });
     let response = ListOffsetsResponse::default().with_topics(topics.collect());
-    reply::encode(to, &response).map(|frame| vec![frame])
+    reply::encode(to, &response)
 }
 
 /// Returns the partitions that the request names more than once. Sorting is nearly free because

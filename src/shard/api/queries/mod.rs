@@ -235,10 +235,11 @@ impl Shard {
             }
         };
         if partitions <= ELEMENTS_PER_TURN_MAX as usize {
-            return self.send_reply(context, encode(call));
+            return self.send_frame(context, encode(call));
         }
         let held = partitions * ENCODING_BYTES;
-        self.offload(context, held, move || OffloadResult::Reply(encode(call)));
+        let work = move || OffloadResult::Reply(encode(call).map(|frame| vec![frame]));
+        self.offload(context, held, work);
     }
 }
 

@@ -2,9 +2,7 @@
 
 use std::iter;
 
-use bytes::Bytes;
-
-use crate::api::fields::leader_epoch;
+use crate::api::fields::{Encoded, leader_epoch};
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use thalweg_log::LeaderEpoch;
@@ -12,7 +10,7 @@ use thalweg_wire::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use thalweg_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use thalweg_wire::{WireError, reply};
+use thalweg_wire::reply;
 
 use super::slices::QueryItem;
 use super::{QueryCall, QueryKind};
@@ -39,7 +37,7 @@ impl Shard {
     }
 }
 
-pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
+pub fn encode(call: QueryCall) -> Encoded {
     let to = call.context.to;
     let topics = call.by_topic(|index, outcome| {
         let unknown = EpochEndOffset::default()
@@ -62,5 +60,5 @@ pub fn encode(call: QueryCall) -> Result<Vec<Bytes>, WireError> {
             .with_partitions(partitions)
     });
     let response = OffsetForLeaderEpochResponse::default().with_topics(topics.collect());
-    reply::encode(to, &response).map(|frame| vec![frame])
+    reply::encode(to, &response)
 }

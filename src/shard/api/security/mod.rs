@@ -13,20 +13,18 @@ mod throttle;
 pub(super) mod tokens;
 pub(super) mod users;
 
-use bytes::Bytes;
-
 use super::error::ApiError;
 use crate::api::calls::Proposer;
+use crate::api::fields::Encoded;
 use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_access::audit::{AuditEvent, AuditKind};
 use thalweg_access::{AccessCommand, Principal};
 use thalweg_cluster::{ChangeKind, Command};
-use thalweg_wire::WireError;
 use thalweg_wire::reply::{self, Encodable};
 
-type Finish = dyn FnOnce(&[Outcome]) -> Result<Bytes, WireError>;
+type Finish = dyn FnOnce(&[Outcome]) -> Encoded;
 
 /// A request that waits for the controller's decision on its commands.
 pub struct SecurityCall {

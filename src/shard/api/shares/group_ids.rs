@@ -4,6 +4,7 @@
 //! Older versions allowed a consumer group and a share group with the same id. Both keep working.
 
 use crate::api::calls::{Call, Proposer};
+use crate::api::error::ApiError;
 use crate::api::fields::Encoded;
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext};
@@ -11,10 +12,9 @@ use crate::timers::Token;
 use thalweg_base::Quoted;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
-use thalweg_wire::messages::*;
-use thalweg_wire::{ErrorCode, ReplyTo, StrBytes, reply};
+use thalweg_wire::{ErrorCode, ReplyTo, reply};
 
-use super::groups::{Claim, ReplyKind, ShareGroupCall};
+use super::groups::{Claim, ReplyKind, ShareGroupCall, alter_refusal, heartbeat_refusal};
 
 impl Shard {
     /// Starts creating the internal topic if it is missing, and then fails so that the client
@@ -134,19 +134,10 @@ fn share_error(error: GroupError) -> ShareError {
 
 /// Encodes the response to a request whose group id belongs to another group type.
 fn other_kind_reply(to: ReplyTo, kind: &ReplyKind, group: &str) -> Encoded {
-    let code = ErrorCode::GroupIdNotFound.code();
     let message = format!("Group {} is not a share group.", Quoted(group));
-    let message = Some(StrBytes::from_string(message));
+    let error = ApiError::new(ErrorCode::GroupIdNotFound, message);
     match kind {
-        ReplyKind::Heartbeat(_) => {
-            let response = ShareGroupHeartbeatResponse::default();
-            let response = response.with_error_code(code).with_error_message(message);
-            reply::encode(to, &response)
-        }
-        _ => {
-            let response = AlterShareGroupOffsetsResponse::default();
-            let response = response.with_error_code(code).with_error_message(message);
-            reply::encode(to, &response)
-        }
+        ReplyKind::Heartbeat(_) => reply::encode(to, &heartbeat_refusal(error)),
+        _ => reply::encode(to, &alter_refusal(error)),
     }
 }

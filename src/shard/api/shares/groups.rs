@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::api::calls::Call;
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, invalid_request};
 use crate::api::fields::{Encoded, group_operations, text};
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
@@ -89,10 +89,7 @@ impl Shard {
             _ => None,
         };
         if let Some(reason) = refused {
-            let response = ShareGroupHeartbeatResponse::default()
-                .with_error_code(ErrorCode::InvalidRequest.code())
-                .with_error_message(Some(StrBytes::from_static_str(reason)));
-            return self.respond(context, &response);
+            return self.respond(context, &heartbeat_refusal(invalid_request(reason)));
         }
         let topics = request.subscribed_topic_names;
         let joins = request.member_epoch == JOIN_EPOCH;
@@ -348,22 +345,14 @@ fn heartbeat_reply(to: ReplyTo, member: StrBytes, response: Option<ShareResponse
                 .with_heartbeat_interval_ms(heartbeat.interval_ms)
                 .with_assignment(assignment)
         }
-        Err(error) => {
-            let error = ApiError::from(error);
-            ShareGroupHeartbeatResponse::default()
-                .with_error_code(error.code.code())
-                .with_error_message(error.message)
-        }
+        Err(error) => heartbeat_refusal(error.into()),
     };
     reply::encode(to, &response)
 }
 
 fn altered_reply(to: ReplyTo, topics: Vec<Altered>, response: Option<ShareResponse>) -> Encoded {
     if let Err(error) = done(response) {
-        let response = AlterShareGroupOffsetsResponse::default()
-            .with_error_code(error.code.code())
-            .with_error_message(error.message);
-        return reply::encode(to, &response);
+        return reply::encode(to, &alter_refusal(error));
     }
     let topics = topics.into_iter().map(|(name, id, partitions)| {
         let partitions = partitions.into_iter().map(|(index, error)| {
@@ -388,10 +377,7 @@ fn deleted_reply(
     response: Option<ShareResponse>,
 ) -> Encoded {
     if let Err(error) = done(response) {
-        let response = DeleteShareGroupOffsetsResponse::default()
-            .with_error_code(error.code.code())
-            .with_error_message(error.message);
-        return reply::encode(to, &response);
+        return reply::encode(to, &delete_refusal(error));
     }
     let topics = topics.into_iter().map(|(name, id)| {
         let entry = deleted::DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(name);
@@ -411,4 +397,22 @@ fn done(response: Option<ShareResponse>) -> Result<(), ApiError> {
         Some(ShareResponse::Done(result)) => result.map_err(ApiError::from),
         _ => Err(ShareError::NotAvailable.into()),
     }
+}
+
+pub fn heartbeat_refusal(error: ApiError) -> ShareGroupHeartbeatResponse {
+    ShareGroupHeartbeatResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
+}
+
+pub fn alter_refusal(error: ApiError) -> AlterShareGroupOffsetsResponse {
+    AlterShareGroupOffsetsResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
+}
+
+pub fn delete_refusal(error: ApiError) -> DeleteShareGroupOffsetsResponse {
+    DeleteShareGroupOffsetsResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
 }

@@ -6,6 +6,7 @@ use super::memory::TopicMemory;
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
 use crate::api::fields::dedup_by_name;
+use crate::api::proposal::ProposalCall;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -13,16 +14,10 @@ use thalweg_admin::growth::growth;
 use thalweg_cluster::Command;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
-use thalweg_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use thalweg_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse, TopicName};
 
 /// A CreatePartitions that waits for the controller.
-#[derive(Debug)]
-pub struct CreatePartitionsCall {
-    pub context: RequestContext,
-    results: Vec<CreatePartitionsTopicResult>,
-    /// The index of the result that each proposed command belongs to.
-    proposed: Vec<usize>,
-}
+pub type CreatePartitionsCall = ProposalCall<TopicName>;
 
 impl Shard {
     pub(in crate::api) fn create_partitions(
@@ -30,11 +25,7 @@ impl Shard {
         context: RequestContext,
         request: CreatePartitionsRequest,
     ) {
-        let mut call = CreatePartitionsCall {
-            context,
-            results: Vec::with_capacity(request.topics.len()),
-            proposed: Vec::new(),
-        };
+        let mut call = CreatePartitionsCall::new(context);
         let (mut commands, mut memory) = (Vec::new(), TopicMemory::of(&self.view()));
         for (topic, is_repeated) in dedup_by_name(request.topics, |it| it.name.0.clone()) {
             let command = if is_repeated {
@@ -49,18 +40,9 @@ impl Shard {
                 if !request.validate_only {
                     self.charge_mutation(context, added)?;
                 }
-                Ok(command)
+                Ok((!request.validate_only).then_some(command))
             });
-            let mut result = CreatePartitionsTopicResult::default().with_name(topic.name);
-            match command {
-                Ok(_) if request.validate_only => {}
-                Ok(command) => {
-                    call.proposed.push(call.results.len());
-                    commands.push(command);
-                }
-                Err(error) => set_error(&mut result, error),
-            }
-            call.results.push(result);
+            commands.extend(call.add(topic.name, command));
         }
         if commands.is_empty() {
             return self.respond(context, &call.finish(&[]));
@@ -97,17 +79,14 @@ fn create_partitions_command(
 
 impl CreatePartitionsCall {
     /// Builds the response, given the outcomes of the proposed commands.
-    pub fn finish(mut self, outcomes: &[Outcome]) -> CreatePartitionsResponse {
-        for (index, outcome) in self.proposed.iter().zip(outcomes) {
-            if let Err(refusal) = outcome {
-                set_error(&mut self.results[*index], refusal.into());
-            }
-        }
-        CreatePartitionsResponse::default().with_results(self.results)
+    pub fn finish(self, outcomes: &[Outcome]) -> CreatePartitionsResponse {
+        CreatePartitionsResponse::default().with_results(self.entries(outcomes, topic_result))
     }
 }
 
-fn set_error(result: &mut CreatePartitionsTopicResult, error: ApiError) {
-    result.error_code = error.code.code();
-    result.error_message = error.message;
+pub fn topic_result(name: TopicName, error: ApiError) -> CreatePartitionsTopicResult {
+    CreatePartitionsTopicResult::default()
+        .with_name(name)
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
 }

@@ -5,6 +5,7 @@ use super::memory::TopicMemory;
 use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
 use crate::api::fields::{dedup_by_name, text_of};
+use crate::api::proposal::ProposalCall;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -23,13 +24,7 @@ use thalweg_wire::{ErrorCode, StrBytes};
 const DETAILS_SINCE: i16 = 5;
 
 /// A CreateTopics that waits for the controller.
-#[derive(Debug)]
-pub struct CreateTopicsCall {
-    pub context: RequestContext,
-    results: Vec<CreatableTopicResult>,
-    /// The index of the result that each proposed command belongs to.
-    proposed: Vec<usize>,
-}
+pub type CreateTopicsCall = ProposalCall<CreatableTopicResult>;
 
 impl Shard {
     pub(in crate::api) fn create_topics(
@@ -37,11 +32,7 @@ impl Shard {
         context: RequestContext,
         request: CreateTopicsRequest,
     ) {
-        let mut call = CreateTopicsCall {
-            context,
-            results: Vec::with_capacity(request.topics.len()),
-            proposed: Vec::new(),
-        };
+        let mut call = CreateTopicsCall::new(context);
         let (mut commands, mut memory) = (Vec::new(), TopicMemory::of(&self.view()));
         let too_many = request.topics.len() > CREATED_TOPICS_MAX;
         for (topic, is_repeated) in dedup_by_name(request.topics, |topic| topic.name.0.clone()) {
@@ -54,23 +45,16 @@ impl Shard {
                 let id = self.turn.new_topic_id();
                 create_topic_command(&self.view(), &topic, id, &mut memory)
             };
-            let mut result = CreatableTopicResult::default()
-                .with_name(topic.name)
-                .with_error_message(None);
-            match decided {
-                Ok((_, kind)) if request.validate_only => {
+            let mut result = CreatableTopicResult::default().with_name(topic.name);
+            let command = decided.and_then(|(command, kind)| {
+                if request.validate_only {
                     describe_created(&self.view(), &mut result, &kind, context.to.version);
+                    return Ok(None);
                 }
-                Ok((command, kind)) => match self.charge_mutation(context, partitions_of(&kind)) {
-                    Ok(()) => {
-                        call.proposed.push(call.results.len());
-                        commands.push(command);
-                    }
-                    Err(error) => set_error(&mut result, error),
-                },
-                Err(error) => set_error(&mut result, error),
-            }
-            call.results.push(result);
+                self.charge_mutation(context, partitions_of(&kind))?;
+                Ok(Some(command))
+            });
+            commands.extend(call.add(result, command));
         }
         if commands.is_empty() {
             return self.respond(context, &call.finish(&self.view(), &[]));
@@ -146,23 +130,18 @@ impl CreateTopicsCall {
     /// Builds the response, given the outcomes of the proposed commands.
     pub fn finish(mut self, view: &BrokerView<'_>, outcomes: &[Outcome]) -> CreateTopicsResponse {
         let version = self.context.to.version;
-        for (index, outcome) in self.proposed.iter().zip(outcomes) {
-            let result = &mut self.results[*index];
-            match outcome {
-                Ok(change) => describe_created(view, result, &change.kind, version),
-                Err(refusal) => set_error(result, refusal.into()),
+        for (index, outcome) in outcomes.iter().enumerate() {
+            if let Ok(change) = outcome {
+                describe_created(view, self.proposed_mut(index), &change.kind, version);
             }
         }
-        CreateTopicsResponse::default().with_topics(self.results)
+        let topics = self.entries(outcomes, |result, error| {
+            result
+                .with_error_code(error.code.code())
+                .with_error_message(error.message)
+        });
+        CreateTopicsResponse::default().with_topics(topics)
     }
-}
-
-fn set_error(result: &mut CreatableTopicResult, error: ApiError) {
-    result.error_code = error.code.code();
-    result.error_message = error.message;
-    result.num_partitions = -1;
-    result.replication_factor = -1;
-    result.configs = Some(Vec::new());
 }
 
 fn describe_created(

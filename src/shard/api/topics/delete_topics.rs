@@ -3,6 +3,7 @@
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
 use crate::api::fields::{dedup_by_name, text};
+use crate::api::proposal::ProposalCall;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -16,12 +17,7 @@ use thalweg_wire::{ErrorCode, StrBytes};
 const IDS_SINCE: i16 = 6;
 
 /// A DeleteTopics that waits for the controller.
-#[derive(Debug)]
-pub struct DeleteTopicsCall {
-    pub context: RequestContext,
-    results: Vec<DeletableTopicResult>,
-    proposed: Vec<usize>,
-}
+pub type DeleteTopicsCall = ProposalCall<DeleteTopicState>;
 
 impl Shard {
     pub(in crate::api) fn delete_topics(
@@ -35,13 +31,9 @@ impl Shard {
         } else {
             request.topic_names.into_iter().map(named).collect()
         };
-        let mut call = DeleteTopicsCall {
-            context,
-            results: Vec::with_capacity(topics.len()),
-            proposed: Vec::new(),
-        };
+        let mut call = DeleteTopicsCall::new(context);
         let mut commands = Vec::new();
-        for (topic, is_repeated) in dedup_by_name(topics, name_or_id) {
+        for (mut topic, is_repeated) in dedup_by_name(topics, name_or_id) {
             let deletion = match &topic.name {
                 _ if !is_repeated => check_topic_deletion(&self.view(), &topic),
                 Some(name) => Err(ApiError::duplicate_topic(name)),
@@ -50,21 +42,10 @@ impl Shard {
             let deletion = deletion.and_then(|(name, id)| {
                 let partitions = self.metadata.topic_named(&name)?.partition_count();
                 self.charge_mutation(context, partitions)?;
-                Ok((name, id))
+                (topic.name, topic.topic_id) = (Some(name), id);
+                Ok(Some(Command::DeleteTopic { id }))
             });
-            let mut result = DeletableTopicResult::default()
-                .with_name(topic.name.clone())
-                .with_topic_id(topic.topic_id);
-            match deletion {
-                Ok((name, id)) => {
-                    result.name = Some(name);
-                    result.topic_id = id;
-                    call.proposed.push(call.results.len());
-                    commands.push(Command::DeleteTopic { id });
-                }
-                Err(error) => set_error(&mut result, error),
-            }
-            call.results.push(result);
+            commands.extend(call.add(topic, deletion));
         }
         if commands.is_empty() {
             return self.respond(context, &call.finish(&[]));
@@ -99,13 +80,9 @@ fn check_topic_deletion(
 
 impl DeleteTopicsCall {
     /// Builds the response, given the outcomes of the proposed commands.
-    pub fn finish(mut self, outcomes: &[Outcome]) -> DeleteTopicsResponse {
-        for (index, outcome) in self.proposed.iter().zip(outcomes) {
-            if let Err(refusal) = outcome {
-                set_error(&mut self.results[*index], refusal.into());
-            }
-        }
-        DeleteTopicsResponse::default().with_responses(self.results)
+    pub fn finish(self, outcomes: &[Outcome]) -> DeleteTopicsResponse {
+        let entry = |it: DeleteTopicState, error| topic_result(it.name, it.topic_id, error);
+        DeleteTopicsResponse::default().with_responses(self.entries(outcomes, entry))
     }
 }
 
@@ -115,7 +92,10 @@ fn name_or_id(topic: &DeleteTopicState) -> StrBytes {
     name.unwrap_or_else(|| StrBytes::from_string(format!("id {}", topic.topic_id)))
 }
 
-fn set_error(result: &mut DeletableTopicResult, error: ApiError) {
-    result.error_code = error.code.code();
-    result.error_message = error.message;
+pub fn topic_result(name: Option<TopicName>, id: Uuid, error: ApiError) -> DeletableTopicResult {
+    DeletableTopicResult::default()
+        .with_name(name)
+        .with_topic_id(id)
+        .with_error_code(error.code.code())
+        .with_error_message(error.message)
 }

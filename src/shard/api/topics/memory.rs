@@ -26,10 +26,10 @@ pub(in crate::api) struct TopicMemory {
 
 impl TopicMemory {
     pub fn of(view: &BrokerView<'_>) -> Self {
-        let known = view.metadata.image();
-        let brokers = known.map_or(0, |it| it.brokers().count() as u64);
+        let image = view.metadata.image();
+        let brokers = image.map_or(0, |it| it.brokers().count() as u64);
         let partition_bytes = PARTITION_BYTES * REPLICAS / brokers.max(REPLICAS);
-        let used = known.map_or(0, |it| {
+        let used = image.map_or(0, |it| {
             let partitions = u64::from(it.partition_count());
             it.topic_count() as u64 * TOPIC_BYTES + partitions * partition_bytes
         });

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::api::produce::call::ProduceCall;
 use crate::connection::client_row::ClientRow;
 use crate::metadata::MetadataCopy;
 use crate::partitions::ReplicaManager;
@@ -82,31 +81,6 @@ impl TopicTraffic {
         Self {
             reports_shapes: shard == ShardId::ZERO,
             ..Self::default()
-        }
-    }
-
-    /// Counts the outcome of a Produce request. A retried batch that was not appended again does
-    /// not count.
-    pub fn count_produce(
-        &mut self,
-        metadata: &MetadataCopy,
-        call: &ProduceCall,
-        mut client: Option<&mut ClientRow>,
-    ) {
-        for parts in call.parts.chunk_by(|a, b| a.topic == b.topic) {
-            let mut counts = TopicCounts::default();
-            for part in parts {
-                match &part.outcome {
-                    Some(Ok(appended)) if appended.duplicate => {}
-                    Some(Ok(_)) => {
-                        counts.in_records += u64::from(part.records);
-                        counts.in_bytes += u64::from(part.bytes);
-                    }
-                    Some(Err(_)) | None => counts.errors += 1,
-                }
-            }
-            let (name, id) = &call.topics[parts[0].topic];
-            self.add(metadata, name, *id, counts, client.as_deref_mut());
         }
     }
 

@@ -1,5 +1,4 @@
-//! Races that random runs have found. Each test stages its race, and shows with a planted bug or a
-//! log line that it has reached it.
+//! Races that random runs have found, each staged by a script.
 
 use tracing::Level;
 

@@ -1,14 +1,12 @@
-//! Times and reports the stages of Produce and Fetch requests. While metrics have no reader, each
+//! Times the stages of Produce and Fetch requests. While metrics have no reader, each
 //! call costs one comparison.
 
 use crate::clients::Clients;
 use crate::connection::slots::Slot;
 use crate::connection::timings::Timing;
-use crate::machine::Shard;
 use crate::message::RequestContext;
-use thalweg_base::activity::Activity;
+use thalweg_base::Ticks;
 use thalweg_base::stages::Stage;
-use thalweg_base::{Now, Ticks};
 use thalweg_runtime::ConnectionId;
 
 impl Clients {
@@ -36,17 +34,5 @@ impl Clients {
         if let Some(timing) = self.timing(context.connection, context.slot) {
             timing.enter(stage, now);
         }
-    }
-}
-
-impl Shard {
-    /// Appends the report of the stages if it has changed. The first call starts the timing.
-    pub(crate) fn report_stages(&mut self, now: Now, out: &mut Vec<Activity>) {
-        self.replicas.time_appends();
-        self.replicas.journal.time_flushes();
-        let image = self.metadata.image();
-        let name_of = |id| Some(image?.topic_by_id(id)?.name.to_string());
-        let stats = self.clients.connections.stages.get_or_insert_default();
-        out.extend(stats.take_report(now, name_of).map(Activity::Stages));
     }
 }
