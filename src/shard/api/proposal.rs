@@ -47,3 +47,38 @@ impl<R> ProposalCall<R> {
         results.map(|(it, error)| entry(it, error)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_cluster::Refusal;
+    use thalweg_wire::{ApiKey, ReplyTo};
+
+    #[test]
+    fn an_outcome_goes_to_the_resource_that_proposed_its_command() {
+        let mut call = ProposalCall::new(RequestContext {
+            connection: thalweg_runtime::ConnectionId(1),
+            slot: None,
+            to: ReplyTo {
+                api: ApiKey::DeleteTopics,
+                version: 1,
+                correlation_id: 0,
+            },
+            client_version: None,
+            bytes: 0,
+            since: Default::default(),
+            timeout_ms: 0,
+        });
+        let invalid = ApiError::no_topic("a");
+        let checked = [Err(invalid.clone()), Ok(None), Ok(Some(7))];
+
+        let commands = checked.map(|command| call.add((), command));
+        let errors = call.entries(&[Err(Refusal::TimedOut)], |(), error| error);
+
+        assert_eq!(commands, [None, None, Some(7)]);
+        assert_eq!(
+            errors,
+            [invalid, ApiError::NONE, (&Refusal::TimedOut).into()]
+        );
+    }
+}

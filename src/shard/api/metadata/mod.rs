@@ -215,7 +215,11 @@ impl Shard {
             return self.respond_in_slices(context, found, options, None);
         }
         let topics = found.into_iter().map(|entry| match entry {
-            Entry::Topic(topic) => topic_response(&self.view(), &topic, options, visible),
+            Entry::Topic(topic) => {
+                let (view, locations) = (self.view(), topic.partitions());
+                let partitions = locations.map(|it| partition_response(&view, it, options));
+                topic_head(&topic, options, visible).with_partitions(partitions.collect())
+            }
             Entry::Unknown(response) => *response,
         });
         let response = metadata_response(&self.view(), context, topics.collect(), options);
@@ -261,17 +265,6 @@ pub(super) fn metadata_response(
         response.cluster_authorized_operations = operations;
     }
     response
-}
-
-fn topic_response(
-    view: &BrokerView<'_>,
-    topic: &Topic,
-    options: ResponseOptions,
-    visible: Visibility<'_>,
-) -> MetadataResponseTopic {
-    let partitions = topic.partitions();
-    let partitions = partitions.map(|it| partition_response(view, it, options));
-    topic_head(topic, options, visible).with_partitions(partitions.collect())
 }
 
 pub(super) fn partition_response(
@@ -325,9 +318,8 @@ fn is_creatable<'a>(
 }
 
 /// Removes duplicate topics. A topic id takes precedence over the name given with it.
-fn deduplicate(topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+fn deduplicate(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let mut seen = BTreeSet::new();
-    let mut topics = topics;
     topics.retain(|topic| {
         let name = topic.name.as_ref().filter(|_| topic.topic_id.is_nil());
         seen.insert((name.map(|name| name.0.clone()), topic.topic_id))
