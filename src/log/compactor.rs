@@ -35,6 +35,8 @@ pub struct Compactor {
     /// Whether a round has made progress since the last scan, so that more work may be left.
     made_progress: bool,
     backoff_until: Ticks,
+    /// Whether no round may start before the next `poll`.
+    is_suspended: bool,
     /// The partitions in `TOO_LARGE_BACKOFF`, each with its end.
     paused: BTreeMap<StreamId, Ticks>,
     /// The segment last rolled early for the due partitions, so that one round covers all their
@@ -61,6 +63,8 @@ struct ActiveRound {
     next_job: Option<Job>,
     /// The offset up to which batches are rewritten, or `None` while the offset map is built.
     reached: Option<Offset>,
+    /// Whether the round removes no further records, and ends as soon as it can.
+    is_cancelled: bool,
 }
 
 /// Batches to add to the offset map, or to compact.
@@ -126,9 +130,16 @@ impl Compactor {
         journal: &mut Journal,
         time: RetentionTime,
     ) {
+        self.is_suspended = false;
         if self.active.is_none() && self.due.is_empty() && time.ticks >= self.backoff_until {
             self.find(partitions, journal, time);
         }
+    }
+
+    /// Starts no further round until the next `poll`.
+    pub fn suspend(&mut self) {
+        self.is_suspended = true;
+        self.due.clear();
     }
 
     fn find(&mut self, partitions: &mut Partitions, journal: &mut Journal, time: RetentionTime) {
@@ -157,7 +168,7 @@ impl Compactor {
         has_full_isr: &dyn Fn(SetId) -> bool,
         capacity: MapCapacity,
     ) {
-        if self.active.is_some() {
+        if self.active.is_some() || self.is_suspended {
             return;
         }
         if self.due.is_empty() && std::mem::take(&mut self.made_progress) {
@@ -178,6 +189,7 @@ impl Compactor {
                     round: Some(round),
                     next_job: None,
                     reached: None,
+                    is_cancelled: false,
                 }
             });
         }
@@ -199,6 +211,15 @@ impl Compactor {
         self.active.is_none() && !self.due.is_empty() && !self.is_settling(journal, now)
     }
 
+    /// Cancels the round if its partition is no longer compacted, or has had records replaced: the
+    /// offset map would remove the new records at those offsets. Call before each `step`.
+    pub fn cancel_outdated_round(&mut self, partitions: &Partitions) {
+        if let Some(active) = &mut self.active {
+            let compacted = partitions.compacted.get(&active.reads.stream);
+            active.is_cancelled |= compacted.is_none_or(|it| it.is_changed);
+        }
+    }
+
     /// Advances the round; call once per turn. Returns any work for the worker thread, whose result
     /// goes to `worked`, and the round if it has finished.
     #[inline]
@@ -210,13 +231,22 @@ impl Compactor {
             return (active.work(), None);
         }
         let Some(reached) = active.reached else {
-            return (self.build_map(journal, now), None);
+            if !active.is_cancelled {
+                return (self.build_map(journal, now), None);
+            }
+            // The next round would receive the result of a job or a read that is in flight.
+            if active.round.is_none() || active.reads.is_in_flight() {
+                return (None, None);
+            }
+            return (None, self.end(Offset(0), now));
         };
         let Some(round) = &active.round else {
             return (None, None);
         };
         match journal.rewriting() {
             Rewriting::InProgress => {}
+            Rewriting::Entries(unchanged) if active.is_cancelled => journal.rewritten(unchanged),
+            Rewriting::Done(_) if active.is_cancelled => return (None, self.end(Offset(0), now)),
             Rewriting::Entries(waiting) => {
                 let output = Some(Vec::with_capacity(waiting.len()));
                 active.next_job = Some(Job { waiting, output });

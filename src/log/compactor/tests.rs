@@ -1,5 +1,6 @@
 //! Tests of compaction on a real journal: what is retained, and what consumers read.
 
+mod cancellation;
 mod repair;
 mod search;
 
@@ -116,6 +117,7 @@ impl Compacted {
             {
                 self.compactor.worked(work.run(), journal);
             }
+            self.compactor.cancel_outdated_round(partitions);
             let (work, ended) = self.compactor.step(journal, now.ticks);
             assert!(work.is_none() || pending.is_none(), "there is one round");
             pending = work.or(pending);

@@ -1,0 +1,84 @@
+//! Rounds whose partition is truncated or reconfigured, and the suspension of compaction.
+
+use super::*;
+
+/// Returns a log of few keys whose round has run until `is_reached`, and has removed nothing yet.
+fn in_a_round(is_reached: fn(&ActiveRound) -> bool) -> Compacted {
+    let mut log = Compacted::new(&[]);
+    log.fill(300);
+    log.begin(WallMs(BEGIN_MS + 60_000));
+    for _ in 0..100_000 {
+        let Compacted {
+            world, compactor, ..
+        } = &mut log;
+        if let (Some(work), _) = compactor.step(&mut world.journal, world.now.ticks) {
+            compactor.worked(work.run(), &mut world.journal);
+        }
+        if is_reached(compactor.active.as_ref().expect("the log is dirty")) {
+            return log;
+        }
+        world.step();
+        for done in world.journal.take_finished() {
+            compactor.read_ended(done);
+        }
+    }
+    panic!("the round does not advance");
+}
+
+fn has_map(active: &ActiveRound) -> bool {
+    active.round.as_ref().is_some_and(|round| round.is_learned)
+}
+
+#[test]
+fn a_round_removes_no_record_that_was_written_after_a_truncation() {
+    let mut log = in_a_round(has_map);
+    let World {
+        partitions,
+        journal,
+        ..
+    } = &mut log.world;
+    journal.truncate(P, Offset(0).into()).expect("it is taken");
+    let slot = partitions.slot(P).expect("it exists");
+    partitions.truncate_state(slot, Offset(0));
+    log.written.clear();
+    for number in 0..300 {
+        let keys: Vec<i64> = (100..110).map(|key| number * 10 + key).collect();
+        log.write(BatchBuilder::new(), &keys);
+    }
+
+    log.compact(0);
+
+    assert_eq!(log.found().len(), log.written.len());
+}
+
+#[test]
+fn a_round_removes_nothing_once_its_topic_is_no_longer_compacted() {
+    for mut log in [in_a_round(has_map), in_a_round(|it| it.reached.is_some())] {
+        log.world.create(P, &[("cleanup.policy", "delete")]);
+
+        log.compact(0);
+
+        assert_eq!(log.found().len(), log.written.len());
+    }
+}
+
+#[test]
+fn a_suspended_compactor_starts_no_round_until_it_is_polled() {
+    let mut log = Compacted::new(&[]);
+    log.fill(300);
+    let World {
+        partitions,
+        journal,
+        now,
+        ..
+    } = &mut log.world;
+    let time = time_of(WallMs(BEGIN_MS), now.ticks);
+    log.compactor.poll(partitions, journal, time);
+    log.compactor.made_progress = true;
+
+    log.compactor.suspend();
+
+    (log.compactor).begin(partitions, journal, time, &|_| true, CAPACITY);
+    assert_eq!(log.compactor.current(), None);
+    assert!(log.compact_and_check().0 > 0);
+}
