@@ -67,6 +67,7 @@ impl Shard {
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(replicas.partitions.count(), round);
         if is_paused {
+            replicas.compactor.suspend();
             return replicas.partitions.expire_producers(time.ticks, count);
         }
         if let Err(error) = replicas
@@ -83,11 +84,13 @@ impl Shard {
 
     /// Returns whether cleanup must wait because a retention may have been raised without this
     /// node's knowledge. Its log start offsets would apply to all replicas once it leads again.
-    /// A node that cannot write does not wait, because it may need the space to catch up.
+    ///
+    /// A full disk is no exception, because the journal reserves space for the metadata. But a
+    /// change that no node can store must not keep them all from freeing space for it.
     fn awaits_current_configs(&self) -> bool {
-        self.replicas.may_be_deposed(self.turn.now.ticks)
-            && !self.metadata.quorum.is_held_up
-            && !self.replicas.journal.is_full()
+        let now = self.turn.now.ticks;
+        self.replicas.was_paused(now)
+            || self.replicas.may_be_deposed(now) && !self.metadata.quorum.is_held_up_everywhere()
     }
 }
 

@@ -37,6 +37,7 @@ impl ReplicaManager {
     /// Advances compaction by one step. Runs once per turn while a round is in progress.
     #[inline(never)]
     pub(super) fn compact(&mut self, turn: &mut Turn) {
+        self.compactor.cancel_outdated_round(&self.partitions);
         let (work, ended) = self.compactor.step(&mut self.journal, turn.now.ticks);
         if let Some(work) = work {
             let run = move || Message::Compacted(Box::new(work.run()));

@@ -307,10 +307,15 @@ impl ReplicaManager {
         self.stale_until = now + PAUSE_RECOVERY_WAIT;
     }
 
+    /// Returns true if a pause of the process has just ended.
+    pub fn was_paused(&self, now: Ticks) -> bool {
+        now < self.stale_until
+    }
+
     /// Returns true if this node may have lost leadership without knowing it. Its replicas may then
     /// be stale, so it serves no offsets or coordinator state from them.
     pub fn may_be_deposed(&self, now: Ticks) -> bool {
-        self.is_isolated || self.may_be_stale && self.was_current || now < self.stale_until
+        self.is_isolated || self.may_be_stale && self.was_current || self.was_paused(now)
     }
 
     /// Fails requests whose timeout expired while they waited for replication.

@@ -344,7 +344,7 @@ impl ReplicaManager {
         if epoch.is_some() && epoch != partitions.leader_epoch(part.stream) {
             return Some(LogError::NotLeader);
         }
-        let was_paused = now < self.stale_until;
+        let was_paused = self.was_paused(now);
         let may_be_stale = self.is_isolated || was_paused;
         if is_client && may_be_stale && partitions.is_shared(part.stream) {
             return Some(LogError::NotLeader);

@@ -4,7 +4,7 @@ use super::scripted::TOPIC;
 use super::{Cluster, NODES};
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::{batch_of, produce_of};
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::{MetadataVersion, Recovery};
 use thalweg_shard::testing::{OlderRelease, Overrides};
 
@@ -78,24 +78,70 @@ fn a_shorter_default_applies_once_every_broker_has_restarted_with_it() {
     }
 }
 
+#[track_caller]
+fn set_retention(cluster: &mut Cluster, node: usize, value: &str) {
+    let edit = edit_of(BROKER, "", &[(KEY, SET, Some(value))]);
+    assert_eq!(cluster.call(node, &edit, 1).responses[0].error_code, 0);
+}
+
 /// Gives the records 40 s, and lifts that limit while node 0 is cut off.
 fn with_a_missed_change() -> Cluster {
     let mut cluster = with_one_short_retention();
-    let set = |cluster: &mut Cluster, value: &str| {
-        let edit = edit_of(BROKER, "", &[(KEY, SET, Some(value))]);
-        assert_eq!(cluster.call(1, &edit, 1).responses[0].error_code, 0);
-    };
-    set(&mut cluster, "40000");
+    set_retention(&mut cluster, 1, "40000");
     cluster.advance(Span::seconds(1));
     cluster.isolate(0);
     cluster.advance(Span::seconds(10));
-    set(&mut cluster, "-1");
+    set_retention(&mut cluster, 1, "-1");
     cluster
 }
 
 #[test]
 fn a_leader_that_is_cut_off_does_not_apply_a_retention_that_was_lifted() {
     assert_eq!(kept(&mut with_a_missed_change()), NODES);
+}
+
+/// Fills all disks, and gives the records two minutes. Returns their leader too.
+fn with_full_disks() -> (Cluster, usize) {
+    let mut cluster = Cluster::down(6_743, 1);
+    let reserve = ByteCount(4 * cluster.journal.segment_bytes.0);
+    cluster.journal.reserve_bytes = reserve;
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, 1);
+    cluster.produce("first");
+    cluster.fill_all_disks(reserve);
+    set_retention(&mut cluster, 0, "120000");
+    cluster.advance(Span::seconds(1));
+    let leader = cluster.leader(0, TOPIC, 0).expect("there is one");
+    (cluster, leader)
+}
+
+/// Returns whether the node still has the first record after five minutes.
+fn keeps_first_record(cluster: &mut Cluster, node: usize) -> bool {
+    let stream = cluster.place(TOPIC, 0).stream;
+    cluster.advance(Span::seconds(300));
+    let shard = cluster.net.world(node).machine(ShardId::ZERO);
+    let parts = shard.expect("it runs").parts();
+    let (first, _) = parts.replicas.journal.range(stream).expect("it is stored");
+    first.0 == 0
+}
+
+#[test]
+fn a_cut_off_leader_with_a_full_disk_does_not_apply_a_retention_that_was_lifted() {
+    let (mut cluster, leader) = with_full_disks();
+    cluster.isolate(leader);
+    cluster.advance(Span::seconds(10));
+
+    set_retention(&mut cluster, (leader + 1) % NODES, "-1");
+
+    assert!(keeps_first_record(&mut cluster, leader));
+}
+
+#[test]
+fn a_cluster_with_all_disks_full_applies_its_retention() {
+    let (mut cluster, leader) = with_full_disks();
+
+    assert!(!keeps_first_record(&mut cluster, leader));
 }
 
 #[test]

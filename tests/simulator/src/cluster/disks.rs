@@ -32,8 +32,12 @@ impl Cluster {
 
     /// Limits the disk to its current usage, so that no new file fits.
     fn fill_disk(&mut self, node: usize) {
+        self.limit_free_space(node, ByteCount(0));
+    }
+
+    fn limit_free_space(&mut self, node: usize, free: ByteCount) {
         let disk = self.net.world(node).disk(ShardId::ZERO);
-        let capacity = ByteCount(disk.used().0);
+        let capacity = ByteCount(disk.used().0 + free.0);
         disk.set_faults(DiskFaults {
             capacity,
             ..DiskFaults::NONE
@@ -63,6 +67,25 @@ impl Cluster {
             let value = format!("{}{}", acked.len(), ".".repeat(LARGE));
             self.produce(&value);
             acked.push(value);
+        }
+        acked
+    }
+
+    /// Writes large records until all disks are full but for `reserve`. Returns the acknowledged
+    /// values.
+    pub fn fill_all_disks(&mut self, reserve: ByteCount) -> Vec<String> {
+        (0..NODES).for_each(|node| self.limit_free_space(node, reserve));
+        let mut acked = Vec::new();
+        while !(0..NODES).all(|node| self.is_known_offline(node)) {
+            let value = format!("{}{}", acked.len(), ".".repeat(LARGE));
+            let leader = self.leader(0, TOPIC, 0).expect("there is one");
+            if self.produce_within(Span::seconds(1), leader, &value) == Some(0) {
+                acked.push(value);
+                continue;
+            }
+            // Under min ISR, only `acks=1` writes can still fill the leader's disk.
+            let acks_one = produce_of(TOPIC, 0, 1, batch_of(value.as_bytes()));
+            self.call_within(Span::seconds(1), leader, &acks_one, 9);
         }
         acked
     }
@@ -165,20 +188,8 @@ fn a_follower_with_a_full_disk_does_not_block_producers() {
 #[test]
 fn a_cluster_with_all_disks_full_keeps_its_leaders_and_serves_consumers() {
     let (mut cluster, leader) = with_topic(43);
-    (0..NODES).for_each(|node| cluster.fill_disk(node));
 
-    let mut acked = Vec::new();
-    while !(0..NODES).all(|node| cluster.is_known_offline(node)) {
-        let value = format!("{}{}", acked.len(), ".".repeat(LARGE));
-        let leader = cluster.leader(0, TOPIC, 0).expect("there is one");
-        if cluster.produce_within(Span::seconds(1), leader, &value) == Some(0) {
-            acked.push(value);
-            continue;
-        }
-        // Under min ISR, only `acks=1` writes can still fill the leader's disk.
-        let acks_one = produce_of(TOPIC, 0, 1, batch_of(value.as_bytes()));
-        cluster.call_within(Span::seconds(1), leader, &acks_one, 9);
-    }
+    let mut acked = cluster.fill_all_disks(ByteCount(0));
     let (epoch, last) = (cluster.epoch(leader), cluster.leader(0, TOPIC, 0));
     let last = last.expect("there is one");
     cluster.advance(Span::seconds(60));
