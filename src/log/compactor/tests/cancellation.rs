@@ -37,9 +37,9 @@ fn a_round_removes_no_record_that_was_written_after_a_truncation() {
         journal,
         ..
     } = &mut log.world;
-    journal.truncate(P, Offset(0).into()).expect("it is taken");
-    let slot = partitions.slot(P).expect("it exists");
-    partitions.truncate_state(slot, Offset(0));
+    let truncated = partitions.truncate_to_leader(journal, P, (Offset(0), Offset(0)));
+    truncated.expect("the leader is complete");
+    log.world.flush();
     log.written.clear();
     for number in 0..300 {
         let keys: Vec<i64> = (100..110).map(|key| number * 10 + key).collect();
