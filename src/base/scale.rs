@@ -22,6 +22,7 @@ macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// A limit that a run can scale down, whatever it does with the others.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
         pub enum Limit {
             $($(#[$doc])* $name,)*
         }
