@@ -29,9 +29,7 @@ pub fn encode<R: Message>(
         correlation_id,
     };
     write_request_header(&mut out, api, to, client_id);
-    request
-        .encode(&mut out, version)
-        .map_err(|_| WireError::Unencodable)?;
+    reply::put_message(&mut out, version, request)?;
     reply::finish(out)
 }
 

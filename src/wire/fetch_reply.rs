@@ -6,17 +6,14 @@
 use std::slice::Iter;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::protocol::Encodable;
 
 use super::header::ReplyTo;
 use super::messages::fetch_response::NodeEndpoint;
+use super::writer::{COPY_BELOW_BYTES, Writer};
 use super::{ErrorCode, StrBytes, WireError, reply};
 
 /// From this version on a reply may have the addresses of leaders.
 const ENDPOINTS_SINCE: i16 = 16;
-
-/// The size below which copying a record buffer is cheaper than sending it as a separate slice.
-const COPY_BELOW_BYTES: usize = 4 << 10;
 
 /// Upper limits on the encoding overhead per response, per topic (excluding its name) and per
 /// partition.
@@ -137,191 +134,112 @@ pub fn encode_with_replicas(
     preferred: &[i32],
 ) -> Result<Vec<Bytes>, WireError> {
     let mut out = Writer::new(to, reply.copied_bytes());
-    out.reply(reply, &mut preferred.iter())?;
+    put_reply(&mut out, reply, &mut preferred.iter())?;
     if endpoints.is_empty() || to.version < ENDPOINTS_SINCE {
         out.no_tags()
     } else {
-        out.endpoints_tag(endpoints)?
+        put_endpoints_tag(&mut out, endpoints)?
     }
     out.finish()
 }
 
-/// A frame writer that shares large record buffers instead of copying them.
-pub(super) struct Writer {
-    version: i16,
-    flexible: bool,
-    /// All bytes of the frame except the shared record buffers.
-    pub(super) buffer: BytesMut,
-    /// The shared record buffers, each with its position in `buffer`.
-    shared: Vec<(usize, Bytes)>,
-    /// The total size of the shared record buffers.
-    shared_bytes: usize,
+fn put_reply(
+    out: &mut Writer,
+    reply: FetchReply,
+    preferred: &mut Iter<'_, i32>,
+) -> Result<(), WireError> {
+    out.buffer.put_i32(reply.throttle_time_ms);
+    if out.version >= 7 {
+        out.buffer.put_i16(reply.error.code());
+        out.buffer.put_i32(reply.session_id);
+    }
+    out.length(reply.topics.len())?;
+    for topic in reply.topics {
+        put_topic(out, topic, preferred)?;
+    }
+    Ok(())
 }
 
-impl Writer {
-    /// Starts a frame with a length placeholder and the header. `bytes` estimates the bytes to be
-    /// copied.
-    pub(super) fn new(to: ReplyTo, bytes: usize) -> Self {
-        let mut buffer = BytesMut::with_capacity(bytes);
-        buffer.put_i32(0);
-        to.write_header(&mut buffer);
-        Self {
-            version: to.version,
-            flexible: to.is_flexible(),
-            buffer,
-            shared: Vec::new(),
-            shared_bytes: 0,
-        }
+fn put_endpoints_tag(out: &mut Writer, endpoints: &[NodeEndpoint]) -> Result<(), WireError> {
+    let mut field = BytesMut::new();
+    reply::put_length(&mut field, true, endpoints.len())?;
+    for endpoint in endpoints {
+        reply::put_message(&mut field, out.version, endpoint)?;
     }
+    // One tagged field: tag 0 (NodeEndpoints).
+    out.buffer.put_slice(&[1, 0]);
+    reply::put_uvarint(&mut out.buffer, field.len());
+    out.buffer.put_slice(&field);
+    Ok(())
+}
 
-    fn reply(&mut self, reply: FetchReply, preferred: &mut Iter<'_, i32>) -> Result<(), WireError> {
-        self.buffer.put_i32(reply.throttle_time_ms);
-        if self.version >= 7 {
-            self.buffer.put_i16(reply.error.code());
-            self.buffer.put_i32(reply.session_id);
-        }
-        self.length(reply.topics.len())?;
-        for topic in reply.topics {
-            self.topic(topic, preferred)?;
-        }
-        Ok(())
+fn put_topic(
+    out: &mut Writer,
+    topic: TopicReply,
+    preferred: &mut Iter<'_, i32>,
+) -> Result<(), WireError> {
+    if out.version >= 13 {
+        out.buffer.put_slice(&topic.id);
+    } else {
+        out.text(Some(&topic.name))?;
     }
-
-    fn endpoints_tag(&mut self, endpoints: &[NodeEndpoint]) -> Result<(), WireError> {
-        let mut field = BytesMut::new();
-        reply::put_length(&mut field, true, endpoints.len())?;
-        for endpoint in endpoints {
-            let encoded = endpoint.encode(&mut field, self.version);
-            encoded.map_err(|_| WireError::Unencodable)?;
-        }
-        // One tagged field: tag 0 (NodeEndpoints). Its size is a plain varint, and a compact length
-        // is written as one more than its value.
-        self.buffer.put_slice(&[1, 0]);
-        self.length(field.len().saturating_sub(1))?;
-        self.buffer.put_slice(&field);
-        Ok(())
+    out.length(topic.partitions.len())?;
+    for partition in topic.partitions {
+        put_partition(out, partition, preferred.next().copied().unwrap_or(-1))?;
     }
+    out.no_tags();
+    Ok(())
+}
 
-    fn topic(&mut self, topic: TopicReply, preferred: &mut Iter<'_, i32>) -> Result<(), WireError> {
-        if self.version >= 13 {
-            self.buffer.put_slice(&topic.id);
-        } else if self.flexible {
-            self.length(topic.name.len())?;
-            self.buffer.put_slice(topic.name.as_bytes());
+fn put_partition(
+    out: &mut Writer,
+    partition: PartitionReply,
+    preferred: i32,
+) -> Result<(), WireError> {
+    out.buffer.put_i32(partition.index);
+    out.buffer.put_i16(partition.error.code());
+    out.buffer.put_i64(partition.high_watermark);
+    out.buffer.put_i64(partition.last_stable_offset);
+    if out.version >= 5 {
+        out.buffer.put_i64(partition.log_start_offset);
+    }
+    put_aborted(out, partition.aborted.as_deref())?;
+    if out.version >= 11 {
+        out.buffer.put_i32(preferred);
+    }
+    out.records(partition.records)?;
+    put_partition_tags(out, partition.current_leader);
+    Ok(())
+}
+
+fn put_aborted(out: &mut Writer, aborted: Option<&[AbortedTransaction]>) -> Result<(), WireError> {
+    let Some(aborted) = aborted else {
+        if out.flexible {
+            out.buffer.put_u8(0);
         } else {
-            let length = i16::try_from(topic.name.len()).map_err(|_| WireError::Unencodable)?;
-            self.buffer.put_i16(length);
-            self.buffer.put_slice(topic.name.as_bytes());
+            out.buffer.put_i32(-1);
         }
-        self.length(topic.partitions.len())?;
-        for partition in topic.partitions {
-            self.partition(partition, preferred.next().copied().unwrap_or(-1))?;
-        }
-        self.no_tags();
-        Ok(())
+        return Ok(());
+    };
+    out.length(aborted.len())?;
+    for transaction in aborted {
+        out.buffer.put_i64(transaction.producer_id);
+        out.buffer.put_i64(transaction.first_offset);
+        out.no_tags();
     }
+    Ok(())
+}
 
-    fn partition(&mut self, partition: PartitionReply, preferred: i32) -> Result<(), WireError> {
-        self.buffer.put_i32(partition.index);
-        self.buffer.put_i16(partition.error.code());
-        self.buffer.put_i64(partition.high_watermark);
-        self.buffer.put_i64(partition.last_stable_offset);
-        if self.version >= 5 {
-            self.buffer.put_i64(partition.log_start_offset);
-        }
-        self.aborted(partition.aborted.as_deref())?;
-        if self.version >= 11 {
-            self.buffer.put_i32(preferred);
-        }
-        self.records(partition.records)?;
-        self.partition_tags(partition.current_leader);
-        Ok(())
-    }
-
-    fn aborted(&mut self, aborted: Option<&[AbortedTransaction]>) -> Result<(), WireError> {
-        let Some(aborted) = aborted else {
-            if self.flexible {
-                self.buffer.put_u8(0);
-            } else {
-                self.buffer.put_i32(-1);
-            }
-            return Ok(());
-        };
-        self.length(aborted.len())?;
-        for transaction in aborted {
-            self.buffer.put_i64(transaction.producer_id);
-            self.buffer.put_i64(transaction.first_offset);
-            self.no_tags();
-        }
-        Ok(())
-    }
-
-    pub(super) fn records(&mut self, pieces: Vec<Bytes>) -> Result<(), WireError> {
-        let total = pieces
-            .iter()
-            .fold(0usize, |sum, piece| sum.saturating_add(piece.len()));
-        self.length(total)?;
-        for piece in pieces {
-            if piece.len() < COPY_BELOW_BYTES {
-                self.buffer.put_slice(&piece);
-                continue;
-            }
-            self.shared_bytes = self.shared_bytes.saturating_add(piece.len());
-            self.shared.push((self.buffer.len(), piece));
-        }
-        Ok(())
-    }
-
-    fn partition_tags(&mut self, leader: Option<LeaderAndEpoch>) {
-        let Some(leader) = leader else {
-            return self.no_tags();
-        };
-        if self.flexible {
-            // One tagged field: tag 1 (CurrentLeader), nine bytes, no tags of its own.
-            self.buffer.put_slice(&[1, 1, 9]);
-            self.buffer.put_i32(leader.broker_id);
-            self.buffer.put_i32(leader.epoch);
-            self.buffer.put_u8(0);
-        }
-    }
-
-    #[inline(always)]
-    pub(super) fn length(&mut self, length: usize) -> Result<(), WireError> {
-        reply::put_length(&mut self.buffer, self.flexible, length)
-    }
-
-    pub(super) fn no_tags(&mut self) {
-        if self.flexible {
-            self.buffer.put_u8(0);
-        }
-    }
-
-    pub(super) fn finish(mut self) -> Result<Vec<Bytes>, WireError> {
-        let total = self.buffer.len().saturating_add(self.shared_bytes);
-        let length = total
-            .checked_sub(4)
-            .and_then(|length| i32::try_from(length).ok());
-        let length = length.ok_or(WireError::Unencodable)?;
-        let prefix = self
-            .buffer
-            .first_chunk_mut::<4>()
-            .ok_or(WireError::Unencodable)?;
-        *prefix = length.to_be_bytes();
-
-        let mut buffer = self.buffer.freeze();
-        let mut start = 0usize;
-        let mut slices = Vec::with_capacity(self.shared.len().saturating_mul(2).saturating_add(1));
-        for (position, piece) in self.shared {
-            if position > start {
-                slices.push(buffer.split_to(position.saturating_sub(start)));
-                start = position;
-            }
-            slices.push(piece);
-        }
-        if !buffer.is_empty() {
-            slices.push(buffer);
-        }
-        Ok(slices)
+fn put_partition_tags(out: &mut Writer, leader: Option<LeaderAndEpoch>) {
+    let Some(leader) = leader else {
+        return out.no_tags();
+    };
+    if out.flexible {
+        // One tagged field: tag 1 (CurrentLeader), nine bytes, no tags of its own.
+        out.buffer.put_slice(&[1, 1, 9]);
+        out.buffer.put_i32(leader.broker_id);
+        out.buffer.put_i32(leader.epoch);
+        out.buffer.put_u8(0);
     }
 }
 

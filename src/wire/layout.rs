@@ -10,6 +10,8 @@ use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::ByteBuf;
 use uuid::Uuid;
 
+use super::reply::put_uvarint;
+
 /// A type that can be encoded as a message field.
 pub trait Value: Sized + Default {
     fn put<B: BufMut>(&self, out: &mut B, version: i16);
@@ -153,16 +155,6 @@ fn put_length<B: BufMut>(out: &mut B, length: usize) {
     put_uvarint(out, length.saturating_add(1));
 }
 
-/// Writes an unsigned varint: seven bits per byte, least significant first.
-fn put_uvarint<B: BufMut>(out: &mut B, value: usize) {
-    let mut rest = value;
-    while rest >= 0x80 {
-        out.put_u8((rest & 0x7F) as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.put_u8(rest as u8);
-}
-
 fn take_length<B: ByteBuf>(at: &mut B) -> anyhow::Result<usize> {
     let length = take_uvarint(at)?.checked_sub(1);
     length.ok_or_else(|| anyhow!("a null where a value must be"))
@@ -227,10 +219,10 @@ macro_rules! layouts {
                 let _ = version;
                 Ok(Self {
                     $($field: if true $(&& $versions.contains(&version))? {
-Value::take(at, version)?
-} else {
-Default::default()
-},)*
+                        Value::take(at, version)?
+                    } else {
+                        Default::default()
+                    },)*
                     unknown_tagged_fields: take_tags(at)?,
                 })
             }

@@ -47,6 +47,7 @@ pub mod share_fetch_reply;
 pub mod shares;
 pub mod streams;
 pub mod throttle;
+mod writer;
 
 #[doc(hidden)]
 pub mod awaited;

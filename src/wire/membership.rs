@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::WireError;
+use super::{WireError, reply};
 use thalweg_base::limits::TOPIC_NAME_BYTES_MAX;
 
 /// The consumer protocol version used. Later versions only append fields.
@@ -120,19 +120,12 @@ fn user_data(at: &mut Bytes) -> Option<Option<Bytes>> {
 fn encode_versioned<M: Encodable>(message: &M) -> Result<Bytes, WireError> {
     let mut out = BytesMut::new();
     out.put_i16(VERSION);
-    message
-        .encode(&mut out, VERSION)
-        .map_err(|_| WireError::Unencodable)?;
+    reply::put_message(&mut out, VERSION, message)?;
     Ok(out.freeze())
 }
 
 fn skip_version(bytes: &Bytes) -> Option<Bytes> {
-    let mut bytes = bytes.clone();
-    if bytes.len() < 2 {
-        return None;
-    }
-    bytes.advance(2);
-    Some(bytes)
+    (bytes.len() >= 2).then(|| bytes.slice(2..))
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ const ERROR_CODE_SINCE: i16 = 13;
 #[derive(Debug)]
 pub struct MetadataReply {
     to: ReplyTo,
-    full: Vec<Bytes>,
+    full: Vec<BytesMut>,
     out: BytesMut,
     /// The encoded fields that follow the last topic.
     tail: Bytes,
@@ -49,9 +49,7 @@ impl MetadataReply {
         topics: usize,
     ) -> Result<Self, WireError> {
         debug_assert!(response.topics.is_empty(), "they come one by one");
-        let mut out = BytesMut::with_capacity(PIECE_BYTES);
-        out.extend_from_slice(&[0; 4]);
-        to.write_header(&mut out);
+        let mut out = reply::begin(to, PIECE_BYTES);
         let trailing = match to.version {
             version if CLUSTER_OPERATIONS.contains(&version) => 4,
             version if version >= ERROR_CODE_SINCE => 2,
@@ -102,12 +100,11 @@ impl MetadataReply {
     pub fn partition(&mut self, partition: &MetadataResponsePartition) -> Result<(), WireError> {
         let left = self.partitions_left.checked_sub(1);
         self.partitions_left = left.ok_or(WireError::Unencodable)?;
-        encode(self.to, partition, &mut self.out)?;
+        reply::put_message(&mut self.out, self.to.version, partition)?;
         self.end_topic();
         if self.out.len() >= PIECE_BYTES {
             let next = BytesMut::with_capacity(PIECE_BYTES.saturating_add(1 << 10));
-            self.full
-                .push(std::mem::replace(&mut self.out, next).freeze());
+            self.full.push(std::mem::replace(&mut self.out, next));
         }
         Ok(())
     }
@@ -128,15 +125,12 @@ impl MetadataReply {
         }
         self.out.extend_from_slice(&self.tail);
         let mut pieces = self.full;
-        pieces.push(self.out.freeze());
-        reply::close_frame(&mut pieces)?;
-        Ok(pieces)
+        pieces.push(self.out);
+        let frame_bytes = pieces.iter().map(BytesMut::len).sum();
+        let first = pieces.first_mut().ok_or(WireError::Unencodable)?;
+        reply::set_frame_length(first, frame_bytes)?;
+        Ok(pieces.into_iter().map(BytesMut::freeze).collect())
     }
-}
-
-fn encode<M: Encodable>(to: ReplyTo, message: &M, out: &mut BytesMut) -> Result<(), WireError> {
-    let encoded = message.encode(out, to.version);
-    encoded.map_err(|_| WireError::Unencodable)
 }
 
 /// Encodes the fields before the array into `out`, and returns those after it: `fixed` bytes and
@@ -147,7 +141,7 @@ fn encode_split<M: Encodable>(
     fixed: usize,
     out: &mut BytesMut,
 ) -> Result<Bytes, WireError> {
-    encode(to, message, out)?;
+    reply::put_message(out, to.version, message)?;
     let (count, tags) = if to.version >= FLEXIBLE_SINCE {
         (1, 1)
     } else {
@@ -161,8 +155,7 @@ fn encode_split<M: Encodable>(
     // Copied, because splitting the buffer would drop its spare capacity and reallocate for each
     // topic.
     let kept = Bytes::copy_from_slice(out.get(tail..).unwrap_or_default());
-    out.truncate(tail);
-    let before = out.len().checked_sub(count).ok_or(WireError::Unencodable)?;
+    let before = tail.checked_sub(count).ok_or(WireError::Unencodable)?;
     out.truncate(before);
     Ok(kept)
 }

@@ -3,9 +3,10 @@
 //! This is a hot path with small batches. The `kafka-protocol` encoder needs nested structs and
 //! traverses them twice.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 
 use super::header::ReplyTo;
+use super::writer::Writer;
 use super::{ErrorCode, WireError, reply};
 
 /// The initial buffer size: enough for one partition, unless the topic name is long.
@@ -48,94 +49,53 @@ pub fn encode<'a, P>(
 where
     P: ExactSizeIterator<Item = PartitionReply<'a>>,
 {
-    let mut writer = Writer {
-        version: to.version,
-        flexible: to.is_flexible(),
-        out: BytesMut::with_capacity(USUAL_BYTES),
-    };
-    writer.out.put_i32(0);
-    to.write_header(&mut writer.out);
-    writer.length(topics.len())?;
+    let mut out = Writer::new(to, USUAL_BYTES);
+    out.length(topics.len())?;
     for topic in topics {
-        writer.topic(topic)?;
+        put_topic(&mut out, topic)?;
     }
     // throttle_time_ms
-    writer.out.put_i32(0);
-    writer.no_tags();
-    reply::finish(writer.out)
+    out.buffer.put_i32(0);
+    out.no_tags();
+    reply::finish(out.buffer)
 }
 
-struct Writer {
-    version: i16,
-    flexible: bool,
-    out: BytesMut,
+fn put_topic<'a, P>(out: &mut Writer, topic: TopicReply<'a, P>) -> Result<(), WireError>
+where
+    P: ExactSizeIterator<Item = PartitionReply<'a>>,
+{
+    if out.version >= 13 {
+        out.buffer.put_slice(&topic.id);
+    } else {
+        out.text(Some(topic.name))?;
+    }
+    out.length(topic.partitions.len())?;
+    for partition in topic.partitions {
+        put_partition(out, partition)?;
+    }
+    out.no_tags();
+    Ok(())
 }
 
-impl Writer {
-    fn topic<'a, P>(&mut self, topic: TopicReply<'a, P>) -> Result<(), WireError>
-    where
-        P: ExactSizeIterator<Item = PartitionReply<'a>>,
-    {
-        if self.version >= 13 {
-            self.out.put_slice(&topic.id);
-        } else {
-            self.text(Some(topic.name))?;
-        }
-        self.length(topic.partitions.len())?;
-        for partition in topic.partitions {
-            self.partition(partition)?;
-        }
-        self.no_tags();
-        Ok(())
+fn put_partition(out: &mut Writer, partition: PartitionReply<'_>) -> Result<(), WireError> {
+    out.buffer.put_i32(partition.index);
+    out.buffer.put_i16(partition.error.code());
+    out.buffer.put_i64(partition.base_offset);
+    out.buffer.put_i64(partition.log_append_time);
+    if out.version >= 5 {
+        out.buffer.put_i64(partition.log_start_offset);
     }
-
-    fn partition(&mut self, partition: PartitionReply<'_>) -> Result<(), WireError> {
-        self.out.put_i32(partition.index);
-        self.out.put_i16(partition.error.code());
-        self.out.put_i64(partition.base_offset);
-        self.out.put_i64(partition.log_append_time);
-        if self.version >= 5 {
-            self.out.put_i64(partition.log_start_offset);
+    if out.version >= 8 {
+        out.length(usize::from(partition.blamed_record.is_some()))?;
+        if let Some(record) = partition.blamed_record {
+            out.buffer.put_u32(record);
+            out.text(partition.message)?;
+            out.no_tags();
         }
-        if self.version >= 8 {
-            self.length(usize::from(partition.blamed_record.is_some()))?;
-            if let Some(record) = partition.blamed_record {
-                self.out.put_u32(record);
-                self.text(partition.message)?;
-                self.no_tags();
-            }
-            self.text(partition.message)?;
-        }
-        self.no_tags();
-        Ok(())
+        out.text(partition.message)?;
     }
-
-    #[inline(always)]
-    fn text(&mut self, text: Option<&str>) -> Result<(), WireError> {
-        match (text, self.flexible) {
-            (Some(text), true) => self.length(text.len())?,
-            (Some(text), false) => {
-                let length = i16::try_from(text.len()).map_err(|_| WireError::Unencodable)?;
-                self.out.put_i16(length);
-            }
-            (None, true) => self.out.put_u8(0),
-            (None, false) => self.out.put_i16(-1),
-        }
-        self.out.put_slice(text.unwrap_or_default().as_bytes());
-        Ok(())
-    }
-
-    #[inline(always)]
-    fn length(&mut self, length: usize) -> Result<(), WireError> {
-        reply::put_length(&mut self.out, self.flexible, length)
-    }
-
-    #[inline]
-    fn no_tags(&mut self) {
-        if self.flexible {
-            self.out.put_u8(0);
-        }
-    }
+    out.no_tags();
+    Ok(())
 }
 
 #[cfg(test)]

@@ -15,12 +15,8 @@ pub fn encode<M: Encodable>(to: ReplyTo, message: &M) -> Result<Bytes, WireError
     let size = message
         .compute_size(to.version)
         .map_err(|_| WireError::Unencodable)?;
-    let mut out = BytesMut::with_capacity(size.saturating_add(9));
-    out.put_i32(0);
-    to.write_header(&mut out);
-    message
-        .encode(&mut out, to.version)
-        .map_err(|_| WireError::Unencodable)?;
+    let mut out = begin(to, size.saturating_add(9));
+    put_message(&mut out, to.version, message)?;
     finish(out)
 }
 
@@ -57,6 +53,24 @@ pub fn unsupported_api_versions(correlation_id: i32) -> Result<Bytes, WireError>
     )
 }
 
+/// Starts a response frame with a placeholder for its length, and the header.
+#[inline]
+pub(super) fn begin(to: ReplyTo, capacity: usize) -> BytesMut {
+    let mut out = BytesMut::with_capacity(capacity);
+    out.put_i32(0);
+    to.write_header(&mut out);
+    out
+}
+
+pub(super) fn put_message(
+    out: &mut BytesMut,
+    version: i16,
+    message: &impl Encodable,
+) -> Result<(), WireError> {
+    let encoded = message.encode(out, version);
+    encoded.map_err(|_| WireError::Unencodable)
+}
+
 /// Writes the length of an array, a record set or a compact string, as this version has it.
 #[inline(always)]
 pub(super) fn put_length(
@@ -72,14 +86,14 @@ pub(super) fn put_length(
     } else if compact < 0x80 {
         out.put_u8(compact as u8);
     } else {
-        put_uvarint(out, compact);
+        put_uvarint(out, compact as usize);
     }
     Ok(())
 }
 
 /// Writes seven bits a byte, the lowest first.
 #[inline(never)]
-fn put_uvarint(out: &mut BytesMut, mut rest: u32) {
+pub(super) fn put_uvarint(out: &mut impl BufMut, mut rest: usize) {
     while rest >= 0x80 {
         out.put_u8((rest & 0x7F) as u8 | 0x80);
         rest >>= 7;
@@ -90,28 +104,17 @@ fn put_uvarint(out: &mut BytesMut, mut rest: u32) {
 /// Writes the frame length into the placeholder at the start of `out`.
 #[inline]
 pub(super) fn finish(mut out: BytesMut) -> Result<Bytes, WireError> {
-    let length = out
-        .len()
-        .checked_sub(4)
-        .and_then(|length| i32::try_from(length).ok());
-    let length = length.ok_or(WireError::Unencodable)?;
-    let prefix = out.first_chunk_mut::<4>().ok_or(WireError::Unencodable)?;
-    *prefix = length.to_be_bytes();
+    let frame_bytes = out.len();
+    set_frame_length(&mut out, frame_bytes)?;
     Ok(out.freeze())
 }
 
-/// Writes the length of a chunked frame into the placeholder at the start of its first chunk.
-pub(super) fn close_frame(pieces: &mut [Bytes]) -> Result<(), WireError> {
-    let all: usize = pieces.iter().map(Bytes::len).sum();
-    let length = all.checked_sub(4).and_then(|it| i32::try_from(it).ok());
-    let length = length.ok_or(WireError::Unencodable)?;
-    let first = pieces.first_mut().ok_or(WireError::Unencodable)?;
-    let mut opened = BytesMut::from(std::mem::take(first));
-    let prefix = opened
-        .first_chunk_mut::<4>()
-        .ok_or(WireError::Unencodable)?;
-    *prefix = length.to_be_bytes();
-    *first = opened.freeze();
+/// Fills the placeholder in the `first` chunk of a frame. `frame_bytes` includes the placeholder.
+#[inline]
+pub(super) fn set_frame_length(first: &mut [u8], frame_bytes: usize) -> Result<(), WireError> {
+    let length = i32::try_from(frame_bytes.saturating_sub(4));
+    let prefix = first.first_chunk_mut().ok_or(WireError::Unencodable)?;
+    *prefix = length.map_err(|_| WireError::Unencodable)?.to_be_bytes();
     Ok(())
 }
 

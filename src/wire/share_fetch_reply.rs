@@ -3,10 +3,10 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::fetch_reply::Writer;
+use super::WireError;
 use super::header::ReplyTo;
 use super::shares::{FetchedPartition, ShareFetchResponse};
-use super::{StrBytes, WireError};
+use super::writer::Writer;
 
 /// Encodes the response frame as slices to be sent in order. `records` has the batches of each
 /// partition in order, and replaces those in `reply`. Node endpoints are not written.
@@ -21,7 +21,7 @@ pub fn encode(
     let mut records = records.into_iter();
     out.buffer.put_i32(reply.throttle_time_ms);
     out.buffer.put_i16(reply.error_code);
-    put_text(&mut out, reply.error_message.as_ref())?;
+    out.text(reply.error_message.as_deref())?;
     out.buffer.put_i32(reply.acquisition_lock_timeout_ms);
     out.length(reply.responses.len())?;
     for topic in &reply.responses {
@@ -44,9 +44,9 @@ fn put_partition(
 ) -> Result<(), WireError> {
     out.buffer.put_i32(partition.partition_index);
     out.buffer.put_i16(partition.error_code);
-    put_text(out, partition.error_message.as_ref())?;
+    out.text(partition.error_message.as_deref())?;
     out.buffer.put_i16(partition.acknowledge_error_code);
-    put_text(out, partition.acknowledge_error_message.as_ref())?;
+    out.text(partition.acknowledge_error_message.as_deref())?;
     out.buffer.put_i32(partition.current_leader.leader_id);
     out.buffer.put_i32(partition.current_leader.leader_epoch);
     out.no_tags();
@@ -62,22 +62,11 @@ fn put_partition(
     Ok(())
 }
 
-/// Writes a compact nullable string.
-fn put_text(out: &mut Writer, text: Option<&StrBytes>) -> Result<(), WireError> {
-    let Some(text) = text else {
-        out.buffer.put_u8(0);
-        return Ok(());
-    };
-    out.length(text.len())?;
-    out.buffer.put_slice(text.as_bytes());
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::shares::{AcquiredRecords, FetchedTopic, Leader, ShareFetchRequest};
-    use crate::{ApiKey, client};
+    use crate::{ApiKey, StrBytes, client};
 
     #[test]
     fn a_response_round_trips_with_small_and_large_buffers() {

@@ -110,14 +110,21 @@ impl BatchBuilder {
         header.last_offset_delta = header.count;
         header.count = header.count.saturating_add(1);
 
-        let deltas = Deltas {
-            time: record.timestamp.wrapping_sub(header.base_timestamp),
-            offset: i64::from(header.last_offset_delta),
-        };
-        let headers = record.headers.iter();
-        let headers = headers.map(|(key, value)| (key.as_bytes(), *value));
-        let content = (record.key, record.value, headers);
-        put_record(&mut self.records, &mut self.scratch, deltas, content);
+        // The record's length precedes it as a varint, so the rest is encoded first.
+        let body = &mut self.scratch;
+        body.clear();
+        body.put_u8(0);
+        put_varlong(body, record.timestamp.wrapping_sub(header.base_timestamp));
+        put_varlong(body, i64::from(header.last_offset_delta));
+        put_nullable(body, record.key);
+        put_nullable(body, record.value);
+        put_varlong(body, record.headers.len() as i64);
+        for (key, value) in record.headers {
+            put_nullable(body, Some(key.as_bytes()));
+            put_nullable(body, *value);
+        }
+        put_varlong(&mut self.records, body.len() as i64);
+        self.records.put_slice(body);
     }
 
     pub fn count(&self) -> i32 {
@@ -157,42 +164,10 @@ pub(super) fn seal(mut header: BatchHeader, records: &[u8]) -> (BatchHeader, Byt
     batch.put_slice(&header.encode());
     batch.put_slice(records);
     header.crc = batch_crc(&batch);
-    if let Some(place) = batch.get_mut(17..21) {
-        place.copy_from_slice(&header.crc.to_be_bytes());
+    if let Some(field) = batch.get_mut(17..21) {
+        field.copy_from_slice(&header.crc.to_be_bytes());
     }
     (header, batch.freeze())
-}
-
-/// A record's timestamp and offset deltas.
-pub(super) struct Deltas {
-    pub time: i64,
-    pub offset: i64,
-}
-
-/// Encodes one record, using `scratch` as a temporary buffer.
-pub(super) fn put_record<'a>(
-    out: &mut Vec<u8>,
-    scratch: &mut Vec<u8>,
-    deltas: Deltas,
-    (key, value, headers): (
-        Option<&[u8]>,
-        Option<&[u8]>,
-        impl ExactSizeIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-    ),
-) {
-    scratch.clear();
-    scratch.put_u8(0);
-    put_varlong(scratch, deltas.time);
-    put_varlong(scratch, deltas.offset);
-    put_nullable(scratch, key);
-    put_nullable(scratch, value);
-    put_varlong(scratch, headers.len() as i64);
-    for (key, value) in headers {
-        put_nullable(scratch, Some(key));
-        put_nullable(scratch, value);
-    }
-    put_varlong(out, scratch.len() as i64);
-    out.put_slice(scratch);
 }
 
 /// Writes a zigzag varint, in which small numbers of either sign are short.

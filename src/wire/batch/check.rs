@@ -105,9 +105,7 @@ impl CheckedBatch {
     /// Wraps a batch built by the broker, without the checks that apply to clients.
     pub fn of_broker(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(&bytes)?;
-        let codec = header.codec().ok_or(BatchError::UnknownCodec {
-            bits: header.attributes & 7,
-        })?;
+        let codec = header.valid_codec()?;
         Ok(Self {
             header,
             codec,
@@ -127,10 +125,10 @@ pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
     }
     check_magic(records)?;
     let header = BatchHeader::parse(records)?;
-    check_length(&header, records.len())?;
-    let codec = header.codec().ok_or(BatchError::UnknownCodec {
-        bits: header.attributes & 7,
-    })?;
+    if header.size_within(records.len())? < records.len() {
+        return Err(BatchError::MoreThanOne);
+    }
+    let codec = header.valid_codec()?;
     check_counts(&header, codec)?;
     if header.is_control() {
         return Err(BatchError::ControlFromClient);
@@ -155,29 +153,12 @@ pub fn check_produced(records: &Bytes) -> Result<CheckedBatch, BatchError> {
 fn check_magic(records: &[u8]) -> Result<(), BatchError> {
     match records.get(16) {
         Some(2) => Ok(()),
-        Some(&(0 | 1)) => Err(BatchError::OldMagic {
-            found: records.get(16).map_or(0, |&m| m as i8),
-        }),
+        Some(&old @ (0 | 1)) => Err(BatchError::OldMagic { found: old as i8 }),
         Some(&other) => Err(BatchError::UnknownMagic { found: other as i8 }),
         None => Err(BatchError::TooShort {
             found: records.len(),
         }),
     }
-}
-
-fn check_length(header: &BatchHeader, found: usize) -> Result<(), BatchError> {
-    let mismatch = BatchError::LengthMismatch {
-        claimed: header.batch_length,
-        found,
-    };
-    let size = header.size().ok_or(mismatch)?;
-    if size < BATCH_HEADER_BYTES || size > found {
-        return Err(mismatch);
-    }
-    if size < found {
-        return Err(BatchError::MoreThanOne);
-    }
-    Ok(())
 }
 
 /// Checks that the claimed record count could fit in the batch, without counting the records. An

@@ -156,6 +156,14 @@ impl BatchHeader {
             .checked_add(LENGTH_END)
     }
 
+    /// Returns the total batch size, if it covers the header and is at most the bytes `found`.
+    pub(super) fn size_within(&self, found: usize) -> Result<usize, BatchError> {
+        let claimed = self.batch_length;
+        self.size()
+            .filter(|size| (BATCH_HEADER_BYTES..=found).contains(size))
+            .ok_or(BatchError::LengthMismatch { claimed, found })
+    }
+
     /// Returns the last record's offset.
     pub fn last_offset(&self) -> i64 {
         self.base_offset
@@ -165,6 +173,11 @@ impl BatchHeader {
     /// Returns the compression codec, or `None` if it is unknown.
     pub fn codec(&self) -> Option<Codec> {
         Codec::from_bits(self.attributes)
+    }
+
+    pub(super) fn valid_codec(&self) -> Result<Codec, BatchError> {
+        let bits = self.attributes & CODEC_MASK;
+        self.codec().ok_or(BatchError::UnknownCodec { bits })
     }
 
     pub fn timestamp_type(&self) -> TimestampType {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::check::BatchError;
 use super::decompress::{self, Stream};
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, Codec, TimestampType};
-use crate::cursor::{Cursor, ReadError};
+use crate::cursor::Cursor;
 
 /// A decoded record. Its fields are slices of the batch, or of a copy if the batch is compressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,22 +65,9 @@ pub fn records(batch: &Bytes, bytes_max: usize) -> Result<Records, BatchError> {
             found: header.magic,
         });
     }
-    let claimed = header.batch_length;
-    let mismatch = BatchError::LengthMismatch {
-        claimed,
-        found: batch.len(),
-    };
-    let size = header
-        .size()
-        .filter(|&size| size <= batch.len())
-        .ok_or(mismatch)?;
-    if size < BATCH_HEADER_BYTES {
-        return Err(mismatch);
-    }
+    let size = header.size_within(batch.len())?;
     let body = batch.slice(BATCH_HEADER_BYTES..size);
-    let codec = header.codec().ok_or(BatchError::UnknownCodec {
-        bits: header.attributes & 7,
-    })?;
+    let codec = header.valid_codec()?;
     let source = match codec {
         Codec::None => Source::Plain(body),
         Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => {
@@ -216,14 +203,11 @@ impl Source {
             }
             Source::Compressed(stream) => {
                 let mut prefix = [0; 5];
-                for index in 0..prefix.len() {
-                    let slot = prefix
-                        .get_mut(index..=index)
-                        .ok_or(BatchError::RecordMalformed)?;
+                for byte in &mut prefix {
                     stream
-                        .read_exact(slot)
+                        .read_exact(std::slice::from_mut(byte))
                         .map_err(|_| BatchError::Decompression)?;
-                    if slot.iter().all(|byte| byte & 0x80 == 0) {
+                    if *byte < 0x80 {
                         break;
                     }
                 }
@@ -354,13 +338,10 @@ fn offset_and_timestamp(header: &BatchHeader, at: &mut Cursor<'_>) -> Option<(i6
 
 /// Reads varint-prefixed bytes. The outer `None` is an error, the inner one a null.
 fn nullable(at: &mut Cursor<'_>, whole: &Bytes) -> Option<Option<Bytes>> {
-    let read = |at: &mut Cursor<'_>| -> Result<Option<Bytes>, ReadError> {
-        let length = at.varint()?;
-        if length == -1 {
-            return Ok(None);
-        }
-        let length = usize::try_from(length).map_err(|_| ReadError::Truncated)?;
-        Ok(Some(whole.slice_ref(at.take(length)?)))
-    };
-    read(at).ok()
+    let length = at.varint().ok()?;
+    if length == -1 {
+        return Some(None);
+    }
+    let bytes = at.take(usize::try_from(length).ok()?).ok()?;
+    Some(Some(whole.slice_ref(bytes)))
 }

@@ -62,9 +62,7 @@ pub fn thin(
     if header.timestamp_type() == TimestampType::CreateTime {
         header.max_timestamp = latest;
     }
-    let codec = header.codec().ok_or(BatchError::UnknownCodec {
-        bits: header.attributes,
-    })?;
+    let codec = header.valid_codec()?;
     let limit = kept.len();
     let (_, batch) = pack(header, codec.into(), &kept).ok_or(BatchError::TooLarge { limit })?;
     Ok(Thinned::Fewer(batch))

@@ -106,20 +106,20 @@ impl From<ReadError> for GuardError {
 /// with three extra bytes.
 pub fn check(api: &Api, version: i16, body: &[u8], elements_max: u32) -> Result<usize, GuardError> {
     let shape = layouts::of(api.key).ok_or(GuardError::NoLayout)?;
-    let budget = body
-        .len()
-        .saturating_mul(MEMORY_PER_BYTE_MAX)
-        .max(MEMORY_FLOOR_BYTES);
     let mut walk = Walk {
         at: Cursor::new(body),
         version,
         flexible: api.is_flexible(version),
         elements_left: elements_max,
         has_replica_lists: api.key == ApiKey::AlterPartitionReassignments,
-        memory_left: budget,
+        memory_left: memory_budget(body.len()),
     };
     walk.shape(shape)?;
     Ok(walk.at.remaining())
+}
+
+fn memory_budget(received_bytes: usize) -> usize {
+    MEMORY_FLOOR_BYTES.max(received_bytes.saturating_mul(MEMORY_PER_BYTE_MAX))
 }
 
 /// Reads a non-compact nullable string, as used in every request header.
@@ -141,10 +141,7 @@ pub(super) fn skip_tags(at: &mut Cursor<'_>) -> Result<(), GuardError> {
         flexible: true,
         elements_left: ELEMENTS_MAX,
         has_replica_lists: false,
-        memory_left: at
-            .remaining()
-            .saturating_mul(MEMORY_PER_BYTE_MAX)
-            .max(MEMORY_FLOOR_BYTES),
+        memory_left: memory_budget(at.remaining()),
     };
     walk.tags(&[])?;
     *at = walk.at;
@@ -183,14 +180,14 @@ impl Walk<'_> {
                 Ok(())
             }
             Kind::Text => self.text(field.nullable),
-            Kind::Bytes => match self.bytes_length()? {
+            Kind::Bytes => match self.length()? {
                 Some(length) => {
                     self.at.take(length)?;
                     Ok(())
                 }
                 None => null(field.nullable),
             },
-            Kind::List(element) => match self.list_length()? {
+            Kind::List(element) => match self.length()? {
                 Some(count) => self.list(element, count),
                 None => null(field.nullable),
             },
@@ -220,8 +217,9 @@ impl Walk<'_> {
         }
     }
 
+    /// Reads the length of an array or a byte string, or `None` for null.
     #[inline]
-    fn bytes_length(&mut self) -> Result<Option<usize>, GuardError> {
+    fn length(&mut self) -> Result<Option<usize>, GuardError> {
         if self.flexible {
             return Ok(self
                 .at
@@ -235,11 +233,6 @@ impl Walk<'_> {
                 .map(Some)
                 .map_err(|_| GuardError::NegativeLength),
         }
-    }
-
-    /// Reads an array length, which is encoded like the length of a byte string.
-    fn list_length(&mut self) -> Result<Option<usize>, GuardError> {
-        self.bytes_length()
     }
 
     fn list(&mut self, element: &Element, count: usize) -> Result<(), GuardError> {

@@ -155,11 +155,6 @@ impl Sampler<'_> {
     }
 
     fn uvarint(&mut self, value: u32) {
-        let mut rest = value;
-        while rest >= 0x80 {
-            self.out.push((rest & 0x7f) as u8 | 0x80);
-            rest >>= 7;
-        }
-        self.out.push(rest as u8);
+        thalweg_base::varint::put(&mut self.out, value);
     }
 }
