@@ -13,6 +13,8 @@ mod identity;
 mod internals;
 #[path = "tidy/manual.rs"]
 mod manual;
+#[path = "tidy/planted.rs"]
+mod planted;
 #[path = "tidy/source.rs"]
 mod source;
 #[path = "tidy/submodules.rs"]
