@@ -84,8 +84,13 @@ class Tree:
         for dependency in package["dependencies"]:
             if dependency["kind"] is None and not dependency["optional"]:
                 command.append(self.extern_option(dependency))
-        variables = {"RUSTC_BOOTSTRAP": name, "CARGO_PKG_VERSION": package["version"]}
-        subprocess.run(command, check=True, env=os.environ | self.artifacts.variables | variables)
+        variables = self.artifacts.variables | {
+            "RUSTC_BOOTSTRAP": name,
+            "CARGO_PKG_VERSION": package["version"],
+            "CARGO_PKG_DESCRIPTION": package["description"] or "",
+        }
+        if subprocess.run(command, check=False, env=os.environ | variables).returncode:
+            raise SystemExit(f"{program[0]} failed on {source}")
         return file
 
     def extern_option(self, dependency: Json) -> str:
