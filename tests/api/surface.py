@@ -87,6 +87,10 @@ class Surface:
         for path, item in paths:
             if isinstance(item, Item):
                 self.names.setdefault(item, path)
+        # A type that had no public path in the release is printed as it was there.
+        self.printed_names = {
+            item: name for item, name in self.names.items() if not released or name in released
+        }
         for path, item in paths:
             if isinstance(item, str):
                 self.facts[path, "re-export"] = item
@@ -95,11 +99,11 @@ class Surface:
                 if self.names[item] == path:
                     self.add_type(path, item)
             else:
-                self.add_item(path, item, Printer(self.names, item.crate, "Self"))
+                self.add_item(path, item, Printer(self.printed_names, item.crate, "Self"))
 
     def add_type(self, path: str, item: Item) -> None:
         details, crate = item.details, item.crate
-        printer = Printer(self.names, crate, path)
+        printer = Printer(self.printed_names, crate, path)
         self.facts[path, "generics"] = printer.text(details["generics"])
         if item.kind == "struct":
             self.add_fields(path, item, printer)
@@ -219,5 +223,6 @@ class Printer:
 
     def name(self, item_id: int) -> str:
         item = self.crate.definition(item_id)
-        public_name = self.names.get(item.without_alias()) if item else None
-        return public_name or foreign_name(self.crate, item_id)
+        if item and item.kind == "type_alias" and not item.details["generics"]["params"]:
+            return Printer(self.names, item.crate, self.self_name).text(item.details["type"])
+        return self.names[item] if item in self.names else foreign_name(self.crate, item_id)

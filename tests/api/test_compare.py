@@ -52,6 +52,11 @@ COMPATIBLE = {
     "provided": ("pub trait T {}", "pub trait T { fn f(&self) {} }"),
     "glob": (STRUCT, f"mod inner {{ {STRUCT} }} pub use inner::*;"),
     "moved": (STRUCT + "pub fn f(a: S) {}", "pub use other::S; pub fn f(a: S) {}"),
+    "alias": ("pub fn f(a: u8) {}", "pub type A = u8; pub fn f(a: A) {}"),
+    "exported": (
+        "mod m { pub struct P; } pub fn f(a: m::P) {}",
+        "pub mod m { pub struct P; } pub fn f(a: m::P) {}",
+    ),
     "renamed": (
         STRUCT + "pub fn f(a: S) {}",
         "pub struct New { pub a: u8 } pub type S = New; pub fn f(a: New) {}",
