@@ -7,13 +7,17 @@ use std::collections::BTreeSet;
 use super::check;
 use super::source::{Source, all_rust_files};
 
-/// Returns the string literals that are the first argument of `call`.
-fn arguments<'a>(text: &'a str, call: &'a str) -> impl Iterator<Item = &'a str> {
-    let calls = text
-        .match_indices(call)
-        .filter(|(at, _)| !text[..*at].ends_with('_'));
-    let rests = calls.map(|(at, _)| &text[at + call.len()..]);
-    rests.filter_map(|it| it.trim_start().strip_prefix('"')?.split('"').next())
+/// Returns the text after each quote, with the name of the function whose call begins there.
+fn literals(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split('"')
+        .zip(text.split('"').skip(1))
+        .map(|(before, literal)| {
+            let call = before.trim_end().strip_suffix('(').unwrap_or_default();
+            let name = call
+                .rsplit(|c: char| !c.is_alphanumeric() && c != '_')
+                .next();
+            (name.unwrap_or_default(), literal)
+        })
 }
 
 /// Splits a literal such as "one + other" into its bugs. It may be continued over several lines.
@@ -23,22 +27,25 @@ fn bugs(literal: &str) -> impl Iterator<Item = String> {
 }
 
 fn mismatches(sources: &[Source]) -> Vec<String> {
-    let [mut hooks, mut planted, mut named] = [const { BTreeSet::new() }; 3];
+    let all = || sources.iter().flat_map(|it| literals(&it.text));
+    let hooks = all().filter(|(call, _)| *call == "is_planted");
+    let hooks: BTreeSet<String> = hooks.flat_map(|(_, it)| bugs(it)).collect();
+    let mut planted = BTreeSet::new();
     for source in sources {
-        let (product, tests) = match source.product_code() {
-            "" => ("", source.text.as_str()),
-            _ => source
-                .text
-                .split_once("mod tests {")
-                .unwrap_or((&source.text, "")),
+        let tests = match source.product_code() {
+            "" => &source.text,
+            _ => source.text.split_once("mod tests {").unwrap_or_default().1,
         };
-        hooks.extend(arguments(product, "is_planted(").flat_map(bugs));
-        planted.extend(arguments(tests, "plant(").flat_map(bugs));
-        // Many tests take their bugs from a table or pass them to a function.
-        named.extend(tests.split('"').flat_map(bugs));
+        for (call, literal) in literals(tests).filter(|(call, _)| *call != "is_planted") {
+            // Many tests take their bugs from a table or pass them to a function. So any literal
+            // that names a hook counts, with all its bugs except a placeholder of `format!`.
+            if call == "plant" || bugs(literal).any(|bug| hooks.contains(&bug)) {
+                planted.extend(bugs(literal).filter(|bug| !bug.starts_with('{')));
+            }
+        }
     }
     let unused = hooks
-        .difference(&named)
+        .difference(&planted)
         .map(|it| format!("no test plants '{it}'"));
     let unknown = planted
         .difference(&hooks)
@@ -57,9 +64,12 @@ fn every_planted_bug_has_a_hook_and_a_test() {
 #[test]
 fn a_hook_without_a_test_and_a_bug_without_a_hook_are_reported() {
     let text = r#"is_planted("a"); is_planted("b"); is_planted("c");
-        mod tests { plant("a + d"); for bug in ["b"] { plant(bug); } }"#;
+        mod tests { plant("d"); for bug in ["a", "b + e"] { plant(bug); } }"#;
 
     let found = mismatches(&[Source::new("src/log/lib.rs".into(), text.into())]);
 
-    assert_eq!(found, ["no test plants 'c'", "no hook for 'd'"]);
+    assert_eq!(
+        found,
+        ["no test plants 'c'", "no hook for 'd'", "no hook for 'e'"]
+    );
 }
