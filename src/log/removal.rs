@@ -15,6 +15,7 @@ use super::offset::{LeaderEpoch, Offset};
 use super::partitions::{Partitions, partition_at};
 use super::replicated::SetId;
 use super::streams::StreamMap;
+use thalweg_base::is_planted;
 use thalweg_journal::{Journal, StreamId};
 
 /// What the metadata says about the other replicas of a partition.
@@ -213,7 +214,7 @@ impl Partitions {
     ) -> Result<Proof, LogError> {
         let partition = self.find(stream).ok_or(LogError::UnknownPartition)?;
         let records: Range<Offset> = from..self.lost_tail(stream).unwrap_or(partition.end);
-        if records.is_empty() {
+        if records.is_empty() || is_planted("records are removed without proof") {
             return Ok(Proof::NoRecords);
         }
         // A decision to keep records stands, whatever the next reason for their removal is.
