@@ -20,6 +20,21 @@ pub fn encode<M: Encodable>(to: ReplyTo, message: &M) -> Result<Bytes, WireError
     finish(out)
 }
 
+/// Builds the frame of a response that has only a throttle time and an array of encoded results.
+pub fn of_results(to: ReplyTo, mut results: Vec<Bytes>) -> Result<Vec<Bytes>, WireError> {
+    let mut head = begin(to, 0);
+    head.put_i32(0); // `throttle_time_ms`
+    put_length(&mut head, to.is_flexible(), results.len())?;
+    if to.is_flexible() {
+        results.push(Bytes::from_static(&[0])); // no tagged fields
+    }
+    let rest = results.iter().map(Bytes::len).sum();
+    let frame_bytes = head.len().saturating_add(rest);
+    set_frame_length(&mut head, frame_bytes)?;
+    results.insert(0, head.freeze());
+    Ok(results)
+}
+
 /// Decodes a response frame that this broker has encoded, changes it, and encodes it again.
 pub fn amend<M: Decodable + Encodable>(
     to: ReplyTo,

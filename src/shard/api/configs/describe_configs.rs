@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 use super::loggers::described_loggers;
 use crate::api::error::{ApiError, invalid_request};
@@ -22,8 +22,8 @@ use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use thalweg_wire::reply::Encodable;
-use thalweg_wire::{ReplyTo, StrBytes, WireError};
+use thalweg_wire::reply::{self, Encodable};
+use thalweg_wire::{StrBytes, WireError};
 
 /// The first version whose response has config types and documentation.
 const TYPES_SINCE: i16 = 3;
@@ -77,36 +77,13 @@ pub fn describe_configs(
             refusal = Some(invalid_request(message));
         }
     }
-    frame_of(context.to, results).ok_or(WireError::Unencodable)
+    reply::of_results(context.to, results)
 }
 
 fn encode_result(result: &DescribeConfigsResult, version: i16) -> Option<Bytes> {
     let mut out = BytesMut::with_capacity(result.compute_size(version).ok()?);
     result.encode(&mut out, version).ok()?;
     Some(out.freeze())
-}
-
-/// Builds a response frame around its encoded results.
-fn frame_of(to: ReplyTo, results: Vec<Bytes>) -> Option<Vec<Bytes>> {
-    let mut head = BytesMut::new();
-    head.put_i32(0); // the frame length
-    to.write_header(&mut head);
-    head.put_i32(0); // `throttle_time_ms`
-    let mut tagged_fields = None;
-    if to.is_flexible() {
-        // The length of a compact array is the varint of its count plus one (KIP-482).
-        let mut count = Vec::new();
-        thalweg_base::varint::put(&mut count, u32::try_from(results.len() + 1).ok()?);
-        head.put_slice(&count);
-        tagged_fields = Some(Bytes::from_static(&[0]));
-    } else {
-        head.put_i32(i32::try_from(results.len()).ok()?);
-    }
-    let rest: usize = results.iter().chain(&tagged_fields).map(Bytes::len).sum();
-    let length = i32::try_from(head.len() - 4 + rest).ok()?;
-    head[..4].copy_from_slice(&length.to_be_bytes());
-    let pieces = std::iter::once(head.freeze()).chain(results);
-    Some(pieces.chain(tagged_fields).collect())
 }
 
 fn describe_resource(
