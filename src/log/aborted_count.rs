@@ -1,9 +1,9 @@
 //! The limit on the aborted transactions that a shard's partitions keep in memory.
 //!
 //! `read_committed` consumers need the entry of an aborted transaction for as long as its records
-//! exist, so none can be evicted. Instead, a leader refuses new transactions while the shard is at
-//! its limit, but only in partitions that hold more than an equal share. An application that aborts
-//! in a loop therefore stops only its own partitions, and the total stays below twice the limit.
+//! exist, so none can be evicted. Instead, a leader refuses new transactions in a partition that
+//! holds as many as are still free, and at least an equal share. An application that aborts
+//! in a loop therefore leaves capacity for the others, and the total stays below twice the limit.
 
 use std::collections::BTreeMap;
 
@@ -31,10 +31,15 @@ impl AbortedCount {
         partitions: usize,
     ) -> bool {
         let count = self.update(partition);
-        let is_exceeded = |limit| self.total >= limit && count > 0 && count >= limit / partitions;
-        self.limit.is_some_and(is_exceeded)
+        self.is_too_many(count, partitions)
             && !header.is_control()
             && partition.open_transaction(header.producer_id).is_none()
+    }
+
+    /// Returns whether one of `partitions` partitions is at its limit with `count`.
+    pub fn is_too_many(&self, count: usize, partitions: usize) -> bool {
+        let allowed = |limit: usize| limit.saturating_sub(self.total).max(limit / partitions);
+        count > 0 && self.limit.is_some_and(|limit| count >= allowed(limit))
     }
 
     /// Counts the aborted transactions of a partition, and returns their number.
@@ -60,12 +65,12 @@ mod tests {
     use crate::error::LogError;
     use crate::test_world::{P, Q, World, batch, marker, transactional};
 
-    /// Returns two partitions with a limit of ten. The first has ten aborted transactions, and an
+    /// Returns two partitions with a limit of 20. The first has ten aborted transactions, and an
     /// open one of producer 100.
     fn at_the_limit() -> World {
         let mut world = World::with(&[]);
         world.create(Q, &[]);
-        world.partitions.limit_aborted_transactions(10);
+        world.partitions.limit_aborted_transactions(20);
         world.append(&transactional(100, 5)).expect("appended");
         for producer in 0..10 {
             world.append(&transactional(producer, 5)).expect("appended");
@@ -86,6 +91,24 @@ mod tests {
         assert!(world.append(&marker(100, true, 5)).is_ok());
         assert!(world.append(&batch(&[5])).is_ok());
         assert!(world.append_to(Q, &transactional(10, 5)).is_ok());
+    }
+
+    #[test]
+    fn a_partition_at_its_limit_leaves_the_others_more_than_an_equal_share() {
+        let mut count = super::AbortedCount {
+            limit: Some(1_000),
+            ..Default::default()
+        };
+
+        let filled = [(); 3].map(|()| {
+            let before = count.total;
+            while !count.is_too_many(count.total - before, 100) {
+                count.total += 1;
+            }
+            count.total - before
+        });
+
+        assert_eq!(filled, [500, 250, 125]);
     }
 
     #[test]

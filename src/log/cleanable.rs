@@ -6,6 +6,7 @@
 //! would have rolled. `compactor` limits how often.
 
 use std::collections::HashSet;
+use std::ops::Range;
 
 use super::compaction::{MapCapacity, Round, Task};
 use super::config::TopicConfig;
@@ -30,6 +31,8 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 pub(super) struct Compacted {
     /// The first dirty offset: no round has covered the records from here on.
     pub until: Offset,
+    /// The offset below which two rounds have covered the records. It is not stored.
+    pub twice_until: Offset,
     /// Records were truncated or repaired since the last round began, so that round has not seen
     /// the log as it is now.
     pub is_changed: bool,
@@ -93,6 +96,7 @@ impl Partitions {
         }
         if let Some(compacted) = self.compacted.get_mut(&stream).filter(|it| !it.is_changed) {
             compacted.until = round.learned;
+            compacted.twice_until = round.task.from;
             let partition = self.find_mut(stream);
             if let Some(known) = partition.and_then(|it| it.transactions.as_mut()) {
                 known
@@ -128,7 +132,10 @@ impl Partitions {
             let from = cleanable
                 .waits_from
                 .filter(|from| partition.last_stable_offset() > *from);
-            if from.is_some_and(|from| cleanable.needs_roll(&partition.config, age_ms(from))) {
+            if from.is_some_and(|from| cleanable.needs_roll(&partition.config, age_ms(from)))
+                || (self.excess_aborts(partition))
+                    .is_some_and(|range| awaits_roll(journal, *stream, range.end))
+            {
                 waiting.push(*stream);
             }
         }
@@ -146,7 +153,7 @@ impl Partitions {
     }
 
     /// Returns whether the partition has cleanable records and exceeds its dirty ratio or maximum
-    /// lag. It is not due while it moves between shards.
+    /// lag, or has too many aborted transactions. It is not due while it moves between shards.
     fn is_due(
         &self,
         journal: &Journal,
@@ -160,7 +167,24 @@ impl Partitions {
             let lag = config.max_compaction_lag_ms;
             lag < i64::MAX && self.age_ms(journal, partition.stream, oldest, time) >= lag
         };
-        cleanable.dirty > 0 && partition.copy == CopyState::None && (is_dirty || is_late())
+        let frees_aborts = || {
+            let excess = self.excess_aborts(partition);
+            cleanable.until >= oldest && excess.is_some_and(|range| cleanable.until > range.start)
+        };
+        partition.copy == CopyState::None
+            && (cleanable.dirty > 0 && (is_dirty || is_late()) || frees_aborts())
+    }
+
+    /// Returns the offsets to compact if the partition is at its limit of aborted transactions. One
+    /// round removes their records, and the next their entries. The dirty ratio would start
+    /// neither, because the partition refuses the writes that raise it.
+    fn excess_aborts(&self, partition: &Partition) -> Option<Range<Offset>> {
+        let aborted = &partition.transactions.as_ref()?.aborted;
+        let compacted = self.compacted.get(&partition.stream)?;
+        let start = compacted.twice_until.min(compacted.until);
+        let end = aborted.last()?.last.plus(1);
+        let is_too_many = (self.aborted_count).is_too_many(aborted.len(), self.slot_of.len());
+        (is_too_many && start < end).then_some(start..end.max(compacted.until))
     }
 
     /// Estimates how long ago the first record at or after `from` was appended.
@@ -255,6 +279,12 @@ impl Partitions {
             }
         }
     }
+}
+
+/// Returns whether records below `end` can be rewritten only after a segment roll.
+fn awaits_roll(journal: &Journal, stream: StreamId, end: Offset) -> bool {
+    let mut extents = journal.extents(stream);
+    extents.any(|(extent, reach)| reach == Reach::Later && Offset::from(extent.first) < end)
 }
 
 fn cleanable_of(

@@ -204,7 +204,7 @@ impl Partitions {
         self.producer_count.refused_from = count;
     }
 
-    /// Refuses new transactions in the partitions with most aborted ones, while all have `count`.
+    /// Refuses new transactions in the partitions with most aborted ones, as all near `count`.
     pub fn limit_aborted_transactions(&mut self, count: usize) {
         self.aborted_count.limit = Some(count);
     }

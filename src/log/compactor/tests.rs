@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::test_world::{P, World};
-use crate::{COMPACTION_READ, keys_in};
+use crate::{COMPACTION_READ, LogError, keys_in};
 use thalweg_base::limits::{BATCH_BYTES_MAX, TICK_WAIT};
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, WallMs};
@@ -334,6 +334,36 @@ fn aborted_records_are_removed_at_once_and_markers_after_their_last_batch() {
 
     assert_eq!(left(&mut log), [5], "a committed record is still there");
     assert!(log.found().contains(&(4, 102, Some(4))));
+}
+
+#[test]
+fn a_partition_with_too_many_aborted_transactions_is_compacted_without_further_writes() {
+    let mut log = Compacted::new(&[]);
+    log.world.partitions.limit_aborted_transactions(20);
+    let of = |sequence| BatchBuilder::new().producer(1, 0, sequence).transactional();
+    log.write(BatchBuilder::new(), &[1]);
+
+    // The entry of the producer's last batch remains, so nine more reach the limit again.
+    for sequences in [0..10, 10..19] {
+        let mut next = of(sequences.end);
+        for sequence in sequences {
+            log.write(of(sequence), &[1]);
+            log.end_transaction(1, false);
+        }
+        next.push(NewRecord {
+            timestamp: BEGIN_MS,
+            key: Some(b"key"),
+            value: None,
+            headers: &[],
+        });
+        let next = check_produced(&next.build()).expect("a valid batch");
+        let refused = log.world.append(&next).err();
+        assert_eq!(refused, Some(LogError::TooManyAbortedTransactions));
+
+        assert_eq!(log.compact_in_time(0), (2, log.world.end(P)));
+        assert_eq!(log.compact_in_time(0), (0, 0));
+        assert_eq!(log.found(), [(0, 1, Some(0))]);
+    }
 }
 
 #[test]

@@ -86,7 +86,7 @@ const TOO_MANY_PRODUCERS: &str = "the broker's memory for idempotent producers i
     those of the last hour: reuse producers, or raise the broker's memory limit";
 
 const TOO_MANY_ABORTED: &str = "the broker's memory for aborted transactions is used up: delete \
-    the old records of this partition, or raise the broker's memory limit";
+    the old records of this partition, wait for its compaction, or raise the broker's memory limit";
 
 impl From<LogError> for ApiError {
     fn from(error: LogError) -> Self {

@@ -219,6 +219,13 @@ impl ReplicaManager {
                     );
                     return refused;
                 }
+                refused @ Err(LogError::TooManyAbortedTransactions) => {
+                    thalweg_base::warn!(
+                        "a new transaction is refused, because its partition has too many aborted \
+                         ones: delete old records, or restart the broker with a higher memory limit"
+                    );
+                    return refused;
+                }
                 other => return other,
             }
         }
