@@ -24,6 +24,7 @@ use crate::api::transactions::markers::MarkersCall;
 use crate::api::update_features;
 use crate::machine::Shard;
 use crate::message::{Message, Outcome, RequestContext};
+use crate::metadata::proposed_growth::ProposedGrowth;
 use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_base::limits::MESH_CALLS_MAX;
@@ -119,6 +120,7 @@ pub struct Calls {
     /// The total partition count of all fetches in `open`.
     fetched_parts: usize,
     queried_parts: usize,
+    pub growth: ProposedGrowth,
     /// DescribeLogDirs requests for all partitions, queued until `queried_parts` drops.
     pub waiting_log_dirs: VecDeque<RequestContext>,
     /// Committed changes of members and voters that the controller has yet to carry out.
@@ -156,7 +158,7 @@ impl Calls {
         commands: Vec<Command>,
         call: Proposer,
         turn: &mut Turn,
-    ) {
+    ) -> Token {
         let token = self.start(Call::Proposal(call), turn);
         let message = match deadline {
             Some(deadline) => Message::ProposeUntil {
@@ -167,6 +169,7 @@ impl Calls {
             None => Message::Propose { token, commands },
         };
         turn.send(ShardId::ZERO, message);
+        token
     }
 
     pub fn get_mut(&mut self, token: Token) -> Option<&mut Call> {
@@ -216,7 +219,7 @@ impl Shard {
     /// Proposes commands to the controller, with the deadline of the call's request if it has one.
     pub(crate) fn propose(&mut self, commands: Vec<Command>, call: Proposer) {
         let deadline = self.deadline_of(&call);
-        (self.requests.calls).propose_until(deadline, commands, call, &mut self.turn);
+        self.propose_counted(deadline, commands, call);
     }
 
     pub(crate) fn propose_until(
@@ -225,7 +228,25 @@ impl Shard {
         commands: Vec<Command>,
         call: Proposer,
     ) {
-        (self.requests.calls).propose_until(Some(deadline), commands, call, &mut self.turn);
+        self.propose_counted(Some(deadline), commands, call);
+    }
+
+    /// Proposes commands, which count against the memory limits until they are decided.
+    fn propose_counted(
+        &mut self,
+        deadline: Option<Deadline>,
+        commands: Vec<Command>,
+        call: Proposer,
+    ) {
+        let config_bytes = match &call {
+            Proposer::CreateTopics(call) => call.config_bytes,
+            Proposer::AlterConfigs(call) => call.config_bytes,
+            _ => 0,
+        };
+        let (calls, metadata) = (&mut self.requests.calls, self.metadata.loaded());
+        let growth = metadata.map(|it| calls.growth.estimate(&commands, config_bytes, it));
+        let token = calls.propose_until(deadline, commands, call, &mut self.turn);
+        calls.growth.insert(token, growth.unwrap_or_default());
     }
 
     /// Proposes each command on its own, and ignores the outcomes.
@@ -254,6 +275,7 @@ impl Shard {
 
     /// Completes the call whose metadata proposal shard 0 has decided.
     pub(crate) fn on_proposal_decided(&mut self, token: Token, outcomes: Vec<Outcome>) {
+        self.requests.calls.growth.remove(token);
         let proposer = match self.requests.calls.close(token) {
             Some(Call::Proposal(proposer)) => proposer,
             Some(call) => unreachable!("{call:?} proposes nothing"),

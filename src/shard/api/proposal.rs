@@ -10,11 +10,14 @@ pub struct ProposalCall<R> {
     results: Vec<(R, ApiError)>,
     /// The index of the result that each proposed command belongs to.
     proposed: Vec<usize>,
+    /// The memory of the proposed configs.
+    pub config_bytes: u64,
 }
 
 impl<R> ProposalCall<R> {
     pub fn new(context: RequestContext) -> Self {
         Self {
+            config_bytes: 0,
             context,
             results: Vec::new(),
             proposed: Vec::new(),

@@ -9,6 +9,7 @@
 
 pub mod controller;
 pub mod log_reports;
+pub mod proposed_growth;
 pub mod quorum_status;
 pub mod start_position;
 pub mod topic_configs;

@@ -12,14 +12,19 @@ use thalweg_wire::ErrorCode;
 pub(in crate::api) struct ConfigMemory {
     limit: ByteCount,
     free: u64,
+    pub taken: u64,
 }
 
 impl ConfigMemory {
     pub fn of(view: &BrokerView<'_>) -> Self {
         let limit = view.config.defaults.memory.configs;
         let used = view.metadata.loaded().map_or(0, Metadata::config_bytes);
-        let free = limit.0.saturating_sub(used);
-        Self { limit, free }
+        let free = limit.0.saturating_sub(used + view.proposed.config_bytes);
+        Self {
+            limit,
+            free,
+            taken: 0,
+        }
     }
 
     /// Takes the memory for the configs that `change` would add to `metadata`.
@@ -35,6 +40,7 @@ impl ConfigMemory {
             );
             ApiError::new(ErrorCode::InvalidRequest, message)
         })?;
+        self.taken += needed;
         Ok(())
     }
 }

@@ -59,6 +59,7 @@ impl Shard {
         if commands.is_empty() {
             return self.respond(context, &call.finish(&self.view(), &[]));
         }
+        call.config_bytes = memory.configs.taken;
         self.propose_placed(commands, Proposer::CreateTopics(Box::new(call)));
     }
 }
@@ -83,8 +84,11 @@ pub(in crate::api) fn create_topic_command(
     let command = command.map_err(|error| ApiError::from(&error))?;
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
-    memory.configs.take(metadata, &change.kind)?;
-    memory.take_topic(partitions_of(&change.kind))?;
+    // The second client that creates a topic must get TOPIC_ALREADY_EXISTS from the controller.
+    if !view.proposed.topics.contains(topic.name.as_str()) {
+        memory.configs.take(metadata, &change.kind)?;
+        memory.take_topic(partitions_of(&change.kind))?;
+    }
     Ok((command, change.kind))
 }
 

@@ -30,8 +30,9 @@ impl TopicMemory {
         let brokers = image.map_or(0, |it| it.brokers().count() as u64);
         let partition_bytes = PARTITION_BYTES * REPLICAS / brokers.max(REPLICAS);
         let used = image.map_or(0, |it| {
-            let partitions = u64::from(it.partition_count());
-            it.topic_count() as u64 * TOPIC_BYTES + partitions * partition_bytes
+            let partitions = u64::from(it.partition_count()) + view.proposed.partitions;
+            let topics = it.topic_count() + view.proposed.topics.len();
+            topics as u64 * TOPIC_BYTES + partitions * partition_bytes
         });
         let limit = view.config.defaults.memory.topics;
         Self {

@@ -96,6 +96,44 @@ fn topics_beyond_the_memory_are_refused_by_each_request_that_creates_them() {
 }
 
 #[test]
+fn pipelined_requests_for_topics_and_configs_share_the_free_memory() {
+    let mut broker = Broker::start_with(1, |config| {
+        config.defaults.memory.topics = ByteCount::kib(9);
+        config.defaults.memory.configs = ByteCount::kib(2);
+    });
+    let (creator, editor) = (broker.connect(), broker.connect());
+
+    for subject in ["a", "a", "b"] {
+        let topic = CreatableTopic::default().with_name(name(subject));
+        let topic = topic.with_num_partitions(2).with_replication_factor(1);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+        broker.send(creator, &request, 2);
+    }
+    for group in ["a", "b"] {
+        let config = AlterableConfig::default().with_name(text("share.auto.offset.reset"));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(32)
+            .with_resource_name(text(group))
+            .with_configs(vec![config.with_value(Some(text("earliest")))]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        broker.send(editor, &request, 1);
+    }
+
+    for expected in [
+        ErrorCode::None,
+        ErrorCode::TopicAlreadyExists,
+        ErrorCode::PolicyViolation,
+    ] {
+        let (_, response) = broker.reply::<CreateTopicsRequest>(creator, 2);
+        assert_eq!(response.topics[0].error_code, expected.code());
+    }
+    for expected in [ErrorCode::None, ErrorCode::InvalidRequest] {
+        let (_, response) = broker.reply::<IncrementalAlterConfigsRequest>(editor, 1);
+        assert_eq!(response.responses[0].error_code, expected.code());
+    }
+}
+
+#[test]
 fn configs_of_further_groups_beyond_the_memory_are_refused_and_existing_ones_change() {
     let mut broker = Broker::start_with(1, |config| {
         config.defaults.memory.configs = ByteCount::kib(3)
