@@ -85,6 +85,8 @@ pub(super) struct Net {
     pub(super) scratch: Scratch,
     /// The time until which `limit_socket_memory` does nothing.
     pub(super) scan_paused_until: Ticks,
+    /// When the memory for socket buffers was last short.
+    pub(super) short_at: Option<Ticks>,
     /// The external executor that takes over each socket, if the driver has one.
     pub(super) executor: Option<Rc<dyn Executor>>,
 }
@@ -103,6 +105,7 @@ impl Net {
             steps: Steps::new(runner),
             scratch: Scratch::default(),
             scan_paused_until: Ticks(0),
+            short_at: None,
             executor: None,
         }
     }
@@ -496,6 +499,7 @@ impl Net {
     }
 
     pub(super) fn end<M>(&mut self, inboxes: &mut Inboxes<M>, number: u64, reason: CloseReason) {
+        self.free_buffers_if_short(number);
         let id = self.id_of(number);
         let Some(connection) = self.find(number) else {
             return;

@@ -18,7 +18,7 @@ use super::net::Net;
 use crate::event::CloseReason;
 use crate::probe::{SocketCgroup, SocketUsage};
 use crate::system;
-use thalweg_base::ByteCount;
+use thalweg_base::{ByteCount, Span};
 
 /// The free memory below which connections are reset, in a cgroup of 256 MiB to 1 GiB.
 const RESERVE_BYTES: ByteCount = ByteCount::mib(32);
@@ -30,6 +30,9 @@ const SOCKET_SHARE: u64 = 16;
 const FILL_BYTES_PER_MS: u64 = 2 << 20;
 const INTERVAL_MS_MIN: u64 = 5;
 const INTERVAL_MS_MAX: u64 = 1_000;
+
+/// How long after a shortage the closing of a connection discards its buffers.
+const SHORTAGE_SPAN: Span = Span::seconds(5);
 
 /// A handle to the thread that watches the cgroups. The thread exits when this is dropped.
 pub(super) struct SocketMonitor {
@@ -111,6 +114,7 @@ impl Net {
     #[cold]
     pub(super) fn limit_socket_memory<M>(&mut self, inboxes: &mut Inboxes<M>, limit: ByteCount) {
         let began = system::ticks();
+        self.short_at = Some(began);
         if began < self.scan_paused_until {
             return;
         }
@@ -132,11 +136,20 @@ impl Net {
             );
         }
         for number in chosen {
-            if let Some(connection) = self.find(number) {
-                // The socket is closed only after its polls, which takes long on a busy core.
-                system::disconnect(connection.socket.as_raw_fd());
-            }
             self.end(inboxes, number, CloseReason::Reset);
+        }
+    }
+
+    /// Resets a connection that ends with buffered bytes during a shortage. Its socket is closed
+    /// only after its polls, and the kernel would then keep unsent bytes for minutes, out of reach.
+    pub(super) fn free_buffers_if_short(&mut self, number: u64) {
+        if self
+            .short_at
+            .is_some_and(|at| system::ticks() < at + SHORTAGE_SPAN)
+            && let Some(connection) = self.find(number)
+            && system::socket_buffer_bytes(connection.socket.as_raw_fd()) > 0
+        {
+            system::disconnect(connection.socket.as_raw_fd());
         }
     }
 }

@@ -254,6 +254,22 @@ fn a_close_does_not_wait_for_the_peer_and_keeps_the_memory() {
 }
 
 #[test]
+fn a_lack_of_socket_memory_resets_connections_that_are_full_or_close_with_unsent_bytes() {
+    for (limit, expected) in [(0, CloseReason::Reset), (u64::MAX, CloseReason::Requested)] {
+        let mut core = TestCore::new(ZeroCopyMode::On);
+        let (connection, peer) = core.connect_stalled();
+
+        let limit = thalweg_base::ByteCount(limit);
+        core.net.limit_socket_memory(&mut core.inboxes, limit);
+        core.net.close(&mut core.inboxes, 0, (connection, false));
+
+        assert!(matches!(core.next_event(), Event::Closed { reason, .. } if reason == expected));
+        super::net::within("reset", || peer.take_error().expect("it can be asked"));
+        core.check_all_is_freed();
+    }
+}
+
+#[test]
 fn a_connection_migrates_while_its_old_core_holds_memory() {
     let [mut old, mut new] = [ZeroCopyMode::On; 2].map(TestCore::new);
     let (connection, peer) = old.connect_stalled();
