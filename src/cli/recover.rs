@@ -85,8 +85,8 @@ fn acceptance_text(shards: &[u16], unknown: usize, is_executed: bool) -> String 
          deletes the records of {unknown} partitions that it does not know;\n  \
          has shard 0's partitions as they were in its backup, and uses later offsets again;\n  \
          may serve the records of a lost topic as those of one that was created on a backup;\n  \
-         applies its own topic configs. Retention and compaction pause for an hour or until a \
-         restart, so that you can correct them.\n{next}"
+         applies its own topic configs. Retention and compaction pause for an hour, so that you \
+         can correct them.\n{next}"
     )
 }
 
@@ -154,7 +154,7 @@ fn to_text(report: &RecoveryReport, options: &Recover) -> String {
         &report.lost,
     );
     text += "Records, topics and settings that the other nodes accepted without this node are \
-         lost, too. Retention and compaction pause for an hour, or until this node restarts, \
+         lost, too. Retention and compaction pause for an hour, \
          so that you can check their configs.\n";
     let others = if report.has_separate_brokers {
         "Do not empty the brokers' data directories: they have the only records."
@@ -190,7 +190,7 @@ fn unknown_warning(report: &RecoveryReport, exception: &str) -> String {
     match report.unknown {
         0 if report.has_newer_shards => "\nWARNING: the directory of shard 0 is older than the \
             others, and so are its partitions and the configs of topics. Retention and \
-            compaction pause for an hour, or until this node restarts: check those configs."
+            compaction pause for an hour: check those configs."
             .to_owned(),
         0 => String::new(),
         count => format!(

@@ -34,6 +34,9 @@ impl StreamId {
     pub const HISTORY: Self = Self(7);
     /// A stream without entries, whose first index encodes the segments that a start has missed.
     pub const MISSING_SEGMENTS: Self = Self(8);
+    /// A stream without entries, whose first index is the time until which retention and compaction
+    /// are paused, in Unix milliseconds.
+    pub const CLEANUP_PAUSE: Self = Self(9);
     /// The first id for partitions.
     pub const FIRST_FREE: u64 = 16;
 

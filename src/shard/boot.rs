@@ -120,6 +120,7 @@ impl Shard {
             config,
         };
         shard.metadata.history.is_tail_lost = is_tail_lost;
+        shard.load_cleanup_pause();
         if is_recovered {
             shard.pause_cleanup();
         }

@@ -11,16 +11,17 @@
 
 use crate::machine::Shard;
 use crate::message::Message;
-use thalweg_base::{ShardId, WallMs, is_planted};
+use thalweg_base::{ShardId, is_planted};
 use thalweg_cluster::history::HistoryPosition;
-
-/// The time that the operator has to repeat a lost change of a retention or a cleanup policy.
-const CLEANUP_PAUSE_MS: i64 = 3_600_000;
 
 impl Shard {
     /// Stores the position of the metadata if that is due. If the journal is busy, the next tick
     /// does. The partitions must be open, or a foreign position could replace their own.
     pub(crate) fn store_history_position(&mut self) {
+        // With the new position stored, a restart would no longer see the need for a pause.
+        if !self.store_cleanup_pause() {
+            return;
+        }
         // A shard opens its partitions when its metadata becomes current, and exits if that fails.
         let is_open = self.metadata.is_current && self.lifecycle.exit_code.is_none();
         let Some(image) = self.metadata.image().filter(|_| is_open) else {
@@ -79,26 +80,10 @@ impl Shard {
             thalweg_base::warn!(
                 shard = %self.id,
                 "the metadata lacks changes that this shard had applied, so retention and \
-                 compaction pause on all nodes for an hour, or until this one restarts: check the \
-                 configs of the topics"
+                 compaction pause on all nodes for an hour: check the configs of the topics"
             );
         }
         false
-    }
-
-    pub(crate) fn pause_cleanup(&mut self) {
-        let end = WallMs(self.turn.now.wall.0 + CLEANUP_PAUSE_MS);
-        self.metadata.history.cleanup_resumes_at = Some(end);
-    }
-
-    /// Returns whether this node has begun a pause, or another that has not restarted since.
-    /// Partitions and their leaders move, so a pause holds on every shard of every node.
-    pub(crate) fn is_cleanup_paused(&self) -> bool {
-        let image = self.metadata.image().filter(|_| self.cluster.is_some());
-        let members = image.into_iter().flat_map(|it| it.registrations());
-        let ends = members.filter_map(|it| it.cleanup_resumes_at);
-        let mut ends = ends.chain(self.metadata.history.cleanup_resumes_at);
-        ends.any(|end| self.turn.now.wall < end)
     }
 }
 

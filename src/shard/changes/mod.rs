@@ -10,6 +10,7 @@
 //! Start reading at `Shard::apply_changes`. A new effect of a change needs its counterpart in
 //! `snapshot`.
 
+mod cleanup_pause;
 mod former_replicas;
 mod history;
 mod moves;

@@ -111,7 +111,9 @@ fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause(
     cluster.kill(0);
     cluster.accepts_metadata = None;
     assert!(starts(&mut cluster, 0, false));
-    cluster.advance(Span::seconds(60));
+    cluster.advance(Span::seconds(3_400));
+    assert!(has_records(&mut cluster, 0, stream));
+    cluster.advance(Span::seconds(200));
     assert!(!has_records(&mut cluster, 0, stream));
 }
 
