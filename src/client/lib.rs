@@ -44,6 +44,7 @@ pub mod member;
 mod membership;
 
 pub mod admin;
+pub mod values;
 
 #[doc(hidden)]
 pub mod compat;

@@ -4,6 +4,6 @@
 //! Must not know: which file or flag has a value.
 //! May use: no other submodule.
 
-pub mod byte_count;
-pub mod duration;
 pub mod paths;
+
+pub use thalweg_client::values::{byte_count, duration};
