@@ -1,4 +1,4 @@
-//! Checks that the documented table of config keys matches the tables in this module.
+//! Checks that the documented broker keys match the tables in this module.
 
 use crate::{BrokerKey, Update};
 
@@ -7,60 +7,70 @@ const END: &str = "<!-- broker configuration: end -->";
 /// Keys whose listed default applies only to a single node.
 const BY_CLUSTER_SIZE: [&str; 2] = ["default.replication.factor", "min.insync.replicas"];
 
-fn table() -> String {
-    let mut lines = vec![
-        "| TOML | Kafka's name | default | meaning |".to_owned(),
-        "|---|---|---|---|".to_owned(),
-    ];
-    for key in BrokerKey::all().filter(|key| key.acts) {
-        let kafkas = if key.is_kafkas() {
-            format!("`{}`", key.name)
-        } else {
-            String::new()
-        };
-        let default = key.default.filter(|default| !default.is_empty());
-        let default = match (default, key.default.is_some()) {
-            _ if BY_CLUSTER_SIZE.contains(&key.name) => "by cluster size".to_owned(),
-            (Some("9223372036854775807"), _) if key.name.ends_with(".rate") => {
-                "no limit".to_owned()
-            }
-            (Some("9223372036854775807"), _) => "never".to_owned(),
-            (Some(default), _) if default.len() > 40 => "Kafka's".to_owned(),
-            (Some(default), _) => format!("`{default}`"),
-            (None, true) => "empty".to_owned(),
-            (None, false) => "not set".to_owned(),
-        };
-        let dynamic = match key.update {
-            Update::PerBroker | Update::ClusterWide => " *",
-            Update::ReadOnly => "",
-        };
-        let (toml, doc) = (key.toml_name(), key.doc);
-        lines.push(format!(
-            "| `{toml}` | {kafkas}{dynamic} | {default} | {doc} |"
-        ));
+/// Returns the key's name with its marks, and with its short name if it has one.
+fn label(key: &BrokerKey) -> String {
+    let mut label = format!("`{}`", key.name);
+    if matches!(key.update, Update::PerBroker | Update::ClusterWide) {
+        label += "\\*";
     }
-    let idle = BrokerKey::all().filter(|key| !key.acts);
-    let idle: Vec<String> = idle.map(|key| format!("`{}`", key.name)).collect();
-    lines.push(String::new());
-    lines.push(format!(
-        "Accepted and shown, without effect: {}.",
-        idle.join(", ")
-    ));
-    lines.join("\n") + "\n"
+    if !key.is_kafkas() {
+        label += "†";
+    }
+    if key.toml_name() != key.name.replace('.', "-") {
+        label += &format!(" (`{}`)", key.toml_name());
+    }
+    label
+}
+
+fn default(key: &BrokerKey) -> String {
+    match key.default {
+        _ if BY_CLUSTER_SIZE.contains(&key.name) => "by cluster size".to_owned(),
+        Some("9223372036854775807") if key.name.ends_with(".rate") => "no limit".to_owned(),
+        Some("9223372036854775807") => "never".to_owned(),
+        Some("") => "empty".to_owned(),
+        Some(default) if default.len() > 40 => "Kafka's".to_owned(),
+        Some(default) => format!("`{default}`"),
+        None => "not set".to_owned(),
+    }
+}
+
+/// Returns the tables of keys, and the list of the keys without effect.
+fn sections() -> (&'static str, &'static str) {
+    let page = include_str!("../../docs/configuration.md");
+    let (_, rest) = page.split_once(BEGIN).expect("the first mark");
+    let (keys, _) = rest.split_once(END).expect("the second mark");
+    keys.split_once("### Keys without effect").expect("a list")
 }
 
 #[test]
-fn the_readmes_configuration_table_equals_the_keys() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
-    let readme = std::fs::read_to_string(path).expect("a page of the manual");
-    let (_, rest) = readme.split_once(BEGIN).expect("the table's begin");
-    let (found, _) = rest.split_once(END).expect("the table's end");
+fn the_manual_has_each_key_once_with_its_marks_and_default() {
+    let mut missing: Vec<_> = BrokerKey::all().filter(|key| key.acts).collect();
 
-    let wanted = table();
+    for row in sections().0.lines().filter(|it| it.starts_with("| `")) {
+        let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let take = |name: &str| {
+            let at = missing.iter().position(|key| label(key) == name);
+            missing.remove(at.unwrap_or_else(|| panic!("{name} is unknown, mismarked or repeated")))
+        };
+        let keys: Vec<_> = cells[0].split(", ").map(take).collect();
+        let defaults: Vec<_> = keys.iter().copied().map(default).collect();
+        assert_eq!(cells[1], defaults.join(", "), "{row}");
+        // Related keys share a row, which then has a text of its own.
+        if let [key] = keys[..] {
+            assert_eq!(cells[2], key.doc);
+        }
+    }
 
-    let same = found == wanted;
-    assert!(
-        same,
-        "the table in configuration.md should be, between its marks:\n{wanted}"
-    );
+    let row = |key: &BrokerKey| format!("| {} | {} | {} |", label(key), default(key), key.doc);
+    let rows: Vec<_> = missing.into_iter().map(row).collect();
+    assert!(rows.is_empty(), "the manual lacks:\n{}", rows.join("\n"));
+}
+
+#[test]
+fn the_manual_lists_the_keys_without_effect() {
+    let listed: Vec<_> = sections().1.split('`').skip(1).step_by(2).collect();
+
+    let idle = BrokerKey::all().filter(|key| !key.acts);
+
+    assert_eq!(listed, idle.map(|key| key.name).collect::<Vec<_>>());
 }
