@@ -33,12 +33,12 @@ use thalweg::log::TOPIC_CONFIGS;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const THALWEG: &str = env!("CARGO_BIN_EXE_thalweg");
-/// The path by which README's commands invoke the binary.
-const BUILT: &str = "target/release/thalweg ";
+/// The name by which README's commands invoke the binary.
+const INSTALLED: &str = "thalweg ";
 /// Lines that are not run as written: the prefix of each, and what is done instead.
 const SPECIAL_CASES: [(&str, &str); 5] = [
     (
-        "cargo build ",
+        "cargo install ",
         "cargo has built what is tested: its flags are read",
     ),
     (
@@ -75,7 +75,9 @@ pub enum Rule {
 
 /// Returns the rule for testing a command line, or `None` if no rule matches.
 fn rule_of(line: &str) -> Option<Rule> {
-    if let Some((_, ours)) = line.split_once(BUILT) {
+    // The program may be the last stage of a pipeline.
+    let command = line.rsplit("| ").next()?;
+    if let Some(ours) = command.strip_prefix(INSTALLED) {
         return match ours.split(' ').next()? {
             "serve" => Some(Rule::Serve),
             "topic" | "produce" | "consume" | "config" | "group" => Some(Rule::Client),
@@ -85,15 +87,14 @@ fn rule_of(line: &str) -> Option<Rule> {
         };
     }
     let prefixes = [
-        ("cargo build ", Rule::Build),
+        ("cargo install ", Rule::Build),
         ("cargo run --release -- demo", Rule::Demo),
         ("./tests/run", Rule::TestRun),
         ("docker ", Rule::Docker),
         ("loadgen versus ", Rule::Loadgen),
     ];
     let matched = prefixes.iter().find(|(prefix, _)| line.starts_with(prefix));
-    // The tool may be the last stage of a pipeline.
-    let foreign = match line.split("| ").last()?.split(' ').next()? {
+    let foreign = match command.split(' ').next()? {
         "kcat" => Some(Rule::Kcat),
         name if session::APACHE.iter().any(|(script, _)| *script == name) => Some(Rule::Apache),
         _ => None,
@@ -109,6 +110,8 @@ struct Examples {
     unexecuted: Vec<String>,
     /// Configuration files in Kafka's properties format.
     properties: Vec<String>,
+    /// Configuration files in TOML.
+    toml: Vec<String>,
     /// Client programs, as (language, source).
     programs: Vec<(String, String)>,
 }
@@ -137,6 +140,9 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "text" if block.commands().iter().all(|it| it.starts_with("curl ")) => {}
             // tests/nodes/alert_rules.py checks Prometheus' configuration.
             "yaml" if block.text.contains("scrape_configs") => {}
+            // The end of the demo's recorded output.
+            "text" if include_str!("readme/demo.txt").ends_with(&block.text) => {}
+            "toml" => examples.toml.push(block.text.clone()),
             "properties" => examples.properties.push(block.text.clone()),
             "python" | "java" => examples
                 .programs
@@ -215,14 +221,46 @@ fn the_whole_quick_start_works_where_io_uring_is_refused() {
 }
 
 #[test]
+fn a_broker_runs_with_the_example_configuration_file() {
+    let examples = classify(&split(&readme()).0).unwrap_or_else(|why| panic!("{why}"));
+    assert_eq!(examples.toml.len(), 1);
+
+    let configs = Session::new("example-file").configs_from_toml(&examples.toml[0]);
+
+    // Three days, and 50 GiB.
+    for value in ["259200000", "53687091200"] {
+        assert!(configs.contains(value), "{configs}");
+    }
+}
+
+#[test]
+fn the_results_on_the_first_screen_are_in_the_generated_table() {
+    let readme = readme();
+    let cells = table(&readme, "## Performance").concat();
+    let (opening, _) = readme.split_once("```").expect("a block");
+    let words: Vec<&str> = opening.split([' ', '\n', '*', ',', ';']).collect();
+
+    let figures = words
+        .windows(2)
+        .filter(|it| ["M", "k", "ms"].contains(&it[1].trim_end_matches('.')));
+    let figures: Vec<String> = figures.map(|it| it.join(" ")).collect();
+
+    assert!(figures.len() >= 3, "{figures:?}");
+    for figure in figures {
+        let figure = figure.trim_end_matches('.');
+        assert!(cells.iter().any(|it| it == figure), "{figure}");
+    }
+}
+
+#[test]
 fn a_block_or_line_without_a_rule_is_rejected() {
     let refused = |readme: &str| classify(&split(readme).0).is_err();
 
-    assert!(!refused("```sh\ntarget/release/thalweg topic list\n```\n"));
-    assert!(refused("```sh\ntarget/release/thalweg frobnicate\n```\n"));
+    assert!(!refused("```sh\nthalweg topic list\n```\n"));
+    assert!(refused("```sh\nthalweg frobnicate\n```\n"));
     assert!(refused("```sh\nmake install\n```\n"));
-    assert!(refused("```\ntarget/release/thalweg topic list\n```\n"));
-    assert!(refused("```toml\ncores = 2\n```\n"));
+    assert!(refused("```\nthalweg topic list\n```\n"));
+    assert!(refused("```ini\ncores = 2\n```\n"));
     assert!(refused("```text\nsomething\n```\n"));
 }
 
@@ -309,20 +347,30 @@ fn inline_commands_use_only_valid_arguments() {
 #[test]
 fn the_table_of_topic_configs_equals_the_programs() {
     let documented = table(&readme(), "## Topic configs").into_iter();
-    let documented: BTreeSet<Vec<String>> = documented.map(|cells| cells[..3].to_vec()).collect();
+    let documented: BTreeSet<Vec<String>> = documented.map(|cells| cells[..2].to_vec()).collect();
 
     let code = |text: &str| match text {
         "" => String::new(),
         text => format!("`{text}`"),
     };
-    let actual = TOPIC_CONFIGS.iter().map(|key| {
-        let acts = if key.acts { "yes" } else { "no" };
-        vec![code(key.name), code(key.default), acts.to_owned()]
-    });
+    let actual = TOPIC_CONFIGS.iter().filter(|key| key.acts);
+    let actual = actual.map(|key| vec![code(key.name), code(key.default)]);
 
     let actual: BTreeSet<Vec<String>> = actual.collect();
     let wrong: Vec<_> = documented.symmetric_difference(&actual).collect();
     assert!(wrong.is_empty(), "README or the program only: {wrong:?}");
+}
+
+#[test]
+fn the_topic_configs_without_effect_are_listed() {
+    let readme = readme();
+    let mut paragraphs = readme.split("\n\n");
+    let list = paragraphs.find(|it| it.starts_with("These topic configs have no effect"));
+
+    let idle = TOPIC_CONFIGS.iter().filter(|key| !key.acts);
+
+    let idle: BTreeSet<String> = idle.map(|key| key.name.to_owned()).collect();
+    assert_eq!(BTreeSet::from_iter(spans(list.expect("a list"))), idle);
 }
 
 #[test]

@@ -270,6 +270,7 @@ fn one_preset_updates_only_its_charts_and_table_rows() {
     assert!(output.status.success(), "{printed}");
     let after = fs::read_to_string(&readme).expect("text");
     let lines = after.lines().zip(before.lines());
+    let lines = lines.filter(|it| !it.0.starts_with("Measured: "));
     let renewed: Vec<&str> = lines.filter(|it| it.0 != it.1).map(|it| it.0).collect();
     assert_eq!(renewed.len(), 1, "{renewed:?}");
     assert!(renewed[0].starts_with("| produce, 64 KiB batches"));

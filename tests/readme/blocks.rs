@@ -12,13 +12,15 @@ pub struct Block {
 
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 18] = [
+const PAGES: [&str; 22] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/upgrading.md",
     "src/docs/compatibility.md",
     "src/docs/guarantees.md",
     "src/docs/cluster.md",
+    "src/docs/recovery.md",
+    "src/docs/set-aside.md",
     "src/docs/security.md",
     "src/docs/operations.md",
     "src/docs/console.md",
@@ -29,6 +31,8 @@ const PAGES: [&str; 18] = [
     "src/docs/replication.md",
     "src/docs/contributing.md",
     "src/docs/benchmarks.md",
+    "src/docs/measuring.md",
+    "src/docs/low-latency.md",
     "loadgen/README.md",
     "tuning/README.md",
 ];

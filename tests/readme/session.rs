@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
 
 use super::support::{Broker, Scratch, skip, system};
-use super::{BUILT, ROOT, Rule, THALWEG, loadgen, transcript};
+use super::{INSTALLED, ROOT, Rule, THALWEG, loadgen, transcript};
 
 /// The broker address used in README.
 const LISTEN: &str = "localhost:9092";
@@ -125,8 +125,22 @@ impl Session {
         self.ran += 1;
     }
 
+    /// Starts a broker with a TOML file, but on free local ports and in the scratch directory.
+    /// Returns the description of its configs.
+    pub fn configs_from_toml(&mut self, text: &str) -> String {
+        std::fs::write(self.scratch.path("thalweg.toml"), text).expect("a file");
+        self.serve(&format!(
+            "{THALWEG} serve --config thalweg.toml --data-dir thalweg-data --listen {LISTEN} \
+             --metrics {FREE} --console off"
+        ));
+        let address = self.address();
+        self.check(&format!(
+            "{THALWEG} config describe --broker-id 1 --output json --bootstrap-server {address}"
+        ))
+    }
+
     pub fn run(&mut self, line: &str, rule: Rule) {
-        let ours = line.replace(BUILT, &format!("{THALWEG} "));
+        let ours = line.replacen(INSTALLED, &format!("{THALWEG} "), 1);
         match rule {
             Rule::Build => drop(self.check(&format!("cd {ROOT} && {line} -h"))),
             Rule::Demo => {

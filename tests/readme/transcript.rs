@@ -2,7 +2,7 @@
 //!
 //! Figures, times, addresses, paths and sizes vary between runs and are ignored. All other words
 //! and the line order must match. To regenerate the transcript, save the output of `thalweg demo`
-//! and shorten the path of its directory to `~/thalweg/NAME`.
+//! and shorten the path of its directory to `~/thalweg/NAME`. Then copy its end to README.
 
 use std::path::Path;
 

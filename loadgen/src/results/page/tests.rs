@@ -205,7 +205,7 @@ fn a_round_that_is_missing_does_not_shift_the_others() {
 }
 
 #[test]
-fn relaxed_runs_bare_servers_and_shared_cores_are_on_both_pages() {
+fn relaxed_runs_bare_servers_and_shared_cores_are_on_the_page() {
     let scratch = Scratch::new("page-relaxed");
     let note = "all 3 brokers and the client shared 2 cores";
     scratch.add("one-in-flight", |json| {
@@ -222,13 +222,25 @@ fn relaxed_runs_bare_servers_and_shared_cores_are_on_both_pages() {
     });
 
     let page = compose(&scratch.0).unwrap();
-    let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
 
     assert!(page.contains("| 100 | 0.25 [0.25 .. 0.25] |\n"), "{page}");
     assert!(page.contains("page cache: p50 30 us"), "{page}");
-    assert!(readme.contains("p99.9 |  | 0.10, "), "{readme}");
-    assert!(readme.contains("|  | 0.03, 0.08, 0.14 ms |"), "{readme}");
-    assert!(page.contains(note) && readme.contains(note));
+    assert!(page.contains(note), "{page}");
+}
+
+#[test]
+fn the_readme_names_the_conditions_of_all_its_rows() {
+    let scratch = Scratch::new("page-conditions");
+    scratch.add("two-million", |json| json["date"] = "2026-01-01".into());
+    scratch.add("batch-1k", |json| {
+        json["date"] = "2026-02-02".into();
+        json["reports"][0]["shared_cores"] = "on shared cores".into();
+    });
+
+    let readme = update_readme("| | Thalweg |\n", &scratch.0).unwrap();
+
+    assert!(readme.contains("2026-01-01 or 2026-02-02, "), "{readme}");
+    assert!(readme.ends_with("; on shared cores.\n"), "{readme}");
 }
 
 #[test]
@@ -255,7 +267,7 @@ fn the_committed_picture_is_what_the_committed_runs_say() {
 }
 
 #[test]
-fn a_fixed_rate_has_its_floor_on_both_pages_and_its_chart_replaces_the_sweeps() {
+fn a_fixed_rate_has_its_floor_on_the_page_and_its_chart_replaces_the_sweeps() {
     let scratch = Scratch::new("page-floor");
     scratch.add("open-50k", |json| {
         for report in json["reports"].as_array_mut().unwrap() {
@@ -283,7 +295,6 @@ fn a_fixed_rate_has_its_floor_on_both_pages_and_its_chart_replaces_the_sweeps() 
 
     assert!(page.contains("durability | 800 [700 .. 900] |"), "{page}");
     assert!(page.contains("not idle for thalweg in round 1"), "{page}");
-    assert!(readme.contains(", 0.80, "), "{readme}");
     assert!(readme.starts_with("![latency over time]"), "{readme}");
     assert_eq!(readme.matches(".svg").count(), 1, "{readme}");
     assert_eq!(update_readme(&readme, &scratch.0).unwrap(), readme);
