@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range, RangeInclusive};
 use std::sync::Arc;
 
-use thalweg_base::activity::{Activity, GroupActivity, TopicLag};
+use thalweg_base::activity::{Activity, GroupActivity, GroupStatus, TopicLag};
 use thalweg_base::limits::ACTIVITY_ROWS_MAX;
 use thalweg_base::{IdMap, Now, Ticks, WallMs};
 use thalweg_groups::GroupProgress;
@@ -13,6 +13,7 @@ use thalweg_log::{Backlog, Offset};
 
 use super::changes::Changes;
 use super::status::{Findings, GroupHistory, PartitionHistory};
+use super::status_notes::{Evidence, StuckPartition, StuckPartitions};
 use super::warnings::{HELD_WAIT, Warnings};
 
 /// The offsets of one group within one slice.
@@ -31,6 +32,7 @@ pub struct GroupPart {
 #[derive(Debug)]
 pub struct Commit {
     pub topic: Arc<str>,
+    pub partition: i32,
     pub stream: StreamId,
     /// The committed offset, or a share partition's start offset.
     pub offset: Offset,
@@ -91,6 +93,7 @@ struct Sums {
     topics: BTreeMap<Arc<str>, Option<Lag>>,
     partitions: usize,
     findings: Findings,
+    stuck: StuckPartitions,
     warnings: Warnings,
     basis: Basis,
 }
@@ -170,7 +173,7 @@ impl TrackedGroups {
             members: u32::try_from(progress.members).unwrap_or(u32::MAX),
             rebalances: progress.rebalances,
             status,
-            notes: sums.warnings.sentences(),
+            notes: sums.notes(status, &lags, &group.history, now.wall),
             lags,
         };
         if group.activity.as_ref() != Some(&activity) {
@@ -234,6 +237,14 @@ impl TrackedGroup {
         let lag = (partition.backlog).and_then(|backlog| Lag::of(backlog, &commit.finished));
         let (records, findings) = (lag.map(|lag| lag.records), &mut sums.findings);
         (partition.history).observe(commit.offset, records, now.ticks, findings);
+        if let Some(waited) = partition.history.stuck_for(now.ticks) {
+            sums.stuck.add(StuckPartition {
+                topic: commit.topic.clone(),
+                partition: commit.partition,
+                offset: commit.offset,
+                waited,
+            });
+        }
         if !partition.backlog.is_some_and(|it| it.is_complete()) {
             findings.may_change_at(Some(now.ticks));
         }
@@ -276,6 +287,27 @@ impl Sums {
         let sum = sum.or_insert(Some(Lag::default()));
         *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
         self.partitions += 1;
+    }
+
+    fn notes(
+        &self,
+        status: GroupStatus,
+        lags: &[TopicLag],
+        history: &GroupHistory,
+        now: WallMs,
+    ) -> Vec<String> {
+        let evidence = Evidence {
+            lags,
+            topics: self.topics.len(),
+            has_history: history.is_complete(),
+        };
+        let mut notes = match status {
+            GroupStatus::Ok => Vec::from_iter(evidence.unknown_note(now)),
+            GroupStatus::Stalled => self.stuck.notes(lags),
+            GroupStatus::Rewound | GroupStatus::FallingBehind | GroupStatus::Stopped => Vec::new(),
+        };
+        notes.extend(self.warnings.sentences());
+        notes
     }
 
     /// Returns the lag in all topics, or `None` if any is unknown.

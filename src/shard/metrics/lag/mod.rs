@@ -7,14 +7,15 @@
 //! answered or have timed out. Leaders keep no state for a coordinator, and answer at once. After a
 //! lost message the lag is unknown, and is queried again.
 //!
-//! Start reading at `LagMonitor`, then `slice`, then `group_state`. `status` and `warnings`
-//! assess a group. `requests` carries the queries to the leaders.
+//! Start reading at `LagMonitor`, then `slice`, then `group_state`. `status`, `status_notes` and
+//! `warnings` assess a group. `requests` carries the queries to the leaders.
 
 mod changes;
 mod group_state;
 mod requests;
 mod slice;
 mod status;
+mod status_notes;
 mod warnings;
 
 use std::collections::VecDeque;

@@ -260,6 +260,7 @@ impl Collector<'_> {
         let is_compacted = config.cleanup.compact;
         let mut commit = Commit {
             topic: topic.name.clone(),
+            partition,
             stream: location.stream,
             offset: Offset(offset),
             finished,

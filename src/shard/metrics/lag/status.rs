@@ -73,6 +73,12 @@ impl PartitionHistory {
         findings.is_stuck |= self.has_waited(STATUS_WAIT, now, findings);
     }
 
+    /// Returns how long records have waited at this offset, if that is long enough for a stall.
+    pub fn stuck_for(&self, now: Ticks) -> Option<Span> {
+        let waited = self.waiting_since.map(|since| now.since(since));
+        waited.filter(|waited| *waited >= STATUS_WAIT)
+    }
+
     /// Returns whether there has been lag at this offset for `span`. If not yet, `findings` gets
     /// the time at which there will have been.
     pub fn has_waited(&self, span: Span, now: Ticks, findings: &mut Findings) -> bool {
@@ -107,6 +113,11 @@ impl GroupHistory {
             }
             _ => GroupStatus::Ok,
         }
+    }
+
+    /// Returns whether the lag has been known for long enough to find a stall or a trend.
+    pub fn is_complete(&self) -> bool {
+        self.periods.iter().all(Option::is_some)
     }
 
     /// Returns when `assess` must be called again if the lag stays as it is.

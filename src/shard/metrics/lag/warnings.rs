@@ -5,10 +5,10 @@
 
 use thalweg_base::{Now, Span, Ticks, WallMs};
 
-/// How long a transaction may hold a group before that is warningd. Most end within a second.
+/// How long a transaction may hold a group before that is noted. Most end within a second.
 pub const HELD_WAIT: Span = Span::seconds(10);
 
-/// Retention is warningd once half of `retention.ms` has passed, but at most this long in advance.
+/// Retention is noted once half of `retention.ms` has passed, but at most this long in advance.
 const RETENTION_NOTICE_MS_MAX: i64 = 24 * 60 * MINUTE_MS;
 const MINUTE_MS: i64 = 60_000;
 
@@ -58,7 +58,7 @@ impl Warnings {
 }
 
 /// Formats minutes, rounded down.
-fn rounded(minutes: u64) -> String {
+pub fn rounded(minutes: u64) -> String {
     match minutes {
         ..15 => counted(minutes, "minute"),
         15..120 => counted(minutes / 5 * 5, "minute"),
@@ -66,7 +66,7 @@ fn rounded(minutes: u64) -> String {
     }
 }
 
-fn counted(count: u64, noun: &str) -> String {
+pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

@@ -16,6 +16,9 @@ pub const ACCURATE_WITHIN: Span = Span::seconds(6);
 /// The timestamp of `batch_of`.
 const TIME: i64 = 1_760_000_000_000;
 
+/// The start of the note that turns `GroupStatus::Ok` into "unknown".
+const UNKNOWN: &str = "The status is unknown: ";
+
 /// A topic, its lag in records, and the oldest timestamp less `TIME`.
 pub type Lag<'a> = (&'a str, u64, Option<i64>);
 
@@ -157,9 +160,9 @@ fn nothing_is_measured_until_metrics_have_a_reader() {
 fn a_group_is_reported_only_when_it_changes_as_when_it_stops_or_rewinds() {
     let mut observed = Observed::start(2);
     observed.broker.create_topic("t", 1);
-    observed.produce("t", 0, &[10, 20]);
+    observed.produce("t", 0, &[-90_000, -80_000]);
     observed.commit("g", "t", &[(0, 1)]);
-    assert_eq!(observed.group().status, GroupStatus::Ok);
+    assert!(observed.group().notes[0].starts_with(UNKNOWN));
 
     observed.advance(Span::seconds(45));
     assert_eq!(observed.observer.reports, 1);
@@ -169,7 +172,7 @@ fn a_group_is_reported_only_when_it_changes_as_when_it_stops_or_rewinds() {
     observed.commit("g", "t", &[(0, 0)]);
     let group = observed.group();
     assert_eq!(group.status, GroupStatus::Rewound);
-    assert_eq!(lags(group), [("t", 2, Some(10))]);
+    assert_eq!(lags(group), [("t", 2, Some(-90_000))]);
     assert_eq!(observed.observer.reports, 3);
 }
 
@@ -297,6 +300,8 @@ fn a_consumer_group_whose_member_does_not_commit_is_stalled() {
     assert_eq!(observed.members_and_rebalances(), (1, 1));
     assert_eq!(observed.group().status, GroupStatus::Stalled);
     assert_eq!(observed.group().kind, "consumer");
+    let note = "Stuck on t-0 at offset 0 for at least 1 minute.";
+    assert_eq!(observed.group().notes[0], note);
 }
 
 #[test]
@@ -410,12 +415,12 @@ fn a_long_transaction_is_noted_and_leaves_no_lag_when_it_aborts() {
     let mut producer = Producer::init_with_timeout(broker, 600_000);
     assert_eq!(producer.add(broker, &[0]), [0]);
     assert_eq!(producer.send(broker, 0, b"a value"), 0);
-    assert_eq!(observed.group().notes, [""; 0]);
+    assert!((observed.group().notes.iter()).all(|it| it.starts_with(UNKNOWN)));
 
     observed.advance(Span::seconds(10));
     let id = producer.id;
     let note = format!("Held by the open transaction of producer {id}, if it is read_committed.");
-    assert_eq!(observed.group().notes, [note]);
+    assert_eq!(observed.group().notes.last(), Some(&note));
 
     assert_eq!(producer.end(&mut observed.broker, false), 0);
     observed.advance(Span::seconds(60));

@@ -88,3 +88,24 @@ fn a_burst_that_is_being_consumed_is_not_falling_behind() {
 
     assert_eq!(changes(true, |at| [(at, Some(lag(at)))]), []);
 }
+
+#[test]
+fn the_history_is_complete_after_90_s_and_starts_again_with_an_unknown_lag() {
+    let mut group = GroupHistory::default();
+    let samples = [
+        (0, true),
+        (30, true),
+        (60, true),
+        (90, true),
+        (94, false),
+        (98, true),
+    ];
+
+    let complete = samples.map(|(second, is_known)| {
+        let now = Ticks(0) + Span::seconds(second);
+        group.assess(Findings::default(), is_known.then_some(7), true, now);
+        group.is_complete()
+    });
+
+    assert_eq!(complete, [false, false, false, true, false, false]);
+}
