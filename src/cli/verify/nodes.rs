@@ -70,8 +70,11 @@ impl Nodes {
     pub fn new(connector: &Connector, metadata: &MetadataResponse, rate: u64) -> Self {
         let brokers = metadata.brokers.iter();
         let addresses = brokers.map(|it| (it.node_id.0, address_of(it.host.as_str(), it.port)));
+        let mut connector = connector.clone();
+        // Brokers do not count the reads of this client id as a topic's traffic.
+        connector.config.client_id = "thalweg-verify";
         Self {
-            connector: connector.clone(),
+            connector,
             addresses: addresses.collect(),
             clients: BTreeMap::new(),
             unreachable: BTreeMap::new(),

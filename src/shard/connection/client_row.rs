@@ -8,6 +8,10 @@ use thalweg_base::limits::{ACTIVITY_TEXT_BYTES_MAX, CLIENT_TOPICS_MAX};
 use thalweg_base::{Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
+/// The client ids of the console and of `thalweg cluster verify`. One search can read more than all
+/// consumers do in an hour, which would hide their traffic in a chart.
+const INSPECTOR_IDS: [&str; 2] = ["thalweg-console", "thalweg-verify"];
+
 /// The names and totals of one connection.
 #[derive(Debug, Default)]
 pub struct ClientRow {
@@ -17,6 +21,8 @@ pub struct ClientRow {
     pub is_listed: bool,
     /// Whether this shard has reported the connection, and so must report its end.
     pub is_reported: bool,
+    /// Whether the client id is one of `INSPECTOR_IDS`, whose reads are not a topic's traffic.
+    pub is_inspector: bool,
     throttled: Span,
     /// The time from which the current pause for a quota is not in `throttled`.
     paused_since: Option<Ticks>,
@@ -45,6 +51,7 @@ impl ClientRow {
         let client_id = cut(client_id);
         if *self.activity.client_id != *client_id {
             self.activity.client_id = client_id.into();
+            self.is_inspector = INSPECTOR_IDS.contains(&client_id);
         }
     }
 

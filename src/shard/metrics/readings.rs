@@ -85,7 +85,7 @@ static LED: Metric = Metric::gauge(
 );
 static UNDER_REPLICATED: Metric = Metric::gauge(
     "thalweg_under_replicated_partitions",
-    "Partitions led by this shard whose ISR lacks a replica.",
+    "Partitions led by this shard whose ISR lacks a replica, except those that a move adds.",
 );
 static UNDER_MINIMUM: Metric = Metric::gauge(
     "thalweg_under_min_isr_partitions",
@@ -136,7 +136,8 @@ impl LeaderCounts {
     fn add(&mut self, set: &ReplicaSet, partitions: u32, missed: &[NodeId]) {
         let in_sync = set.in_sync.iter().filter(|it| !missed.contains(it)).count();
         self.all += partitions;
-        if in_sync < set.nodes.len() {
+        // As in Kafka (KIP-352), the replicas that a reassignment adds are not expected yet.
+        if in_sync < set.nodes.len() && in_sync < set.former().len() {
             self.under_replicated += partitions;
         }
         if in_sync < usize::from(set.min_isr()) {

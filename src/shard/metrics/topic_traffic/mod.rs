@@ -91,6 +91,9 @@ impl TopicTraffic {
         reply: &FetchReply,
         mut client: Option<&mut ClientRow>,
     ) {
+        if client.as_ref().is_some_and(|it| it.is_inspector) {
+            return;
+        }
         let records_in = |batch: &Bytes| match BatchHeader::parse(batch) {
             Ok(header) if !header.is_control() => u64::from(header.count.unsigned_abs()),
             Ok(_) | Err(_) => 0,
