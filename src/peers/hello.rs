@@ -32,6 +32,11 @@ pub type Proof = [u8; 32];
 /// Why a handshake failed, for the log.
 pub(crate) type HandshakeError = &'static str;
 
+/// Returns whether a frame is a hello or a query of a node. No Kafka API key begins like either.
+pub fn is_peer_greeting(frame: &[u8]) -> bool {
+    In(frame).u32() == Some(MAGIC) || crate::discovery::query::is_query(frame)
+}
+
 /// Describes why these bytes are not a valid hello.
 pub fn invalid_hello_reason(bytes: &[u8]) -> &'static str {
     match In(bytes).u32() {

@@ -62,6 +62,7 @@ pub use discovery::join::{JoinClient, JoinProgress};
 pub use downgrades::Downgrades;
 pub use failure_detector::{Contact, Liveness};
 pub use handshake_probe::{HandshakeProbe, ProbeResult};
+pub use hello::is_peer_greeting;
 pub use isolation::FencedLeaders;
 pub use membership_log::{LeaderChanges, MembershipEvent, MembershipLog, fence_reason};
 pub use migration::MigratingPeer;

@@ -101,6 +101,12 @@ impl Shard {
         let quorum = self.controller.as_ref().and_then(Controller::quorum_ref);
         let metadata = quorum.map(QuorumLog::metadata).or(self.metadata.image());
         let update = cluster.peers.discover(metadata, now);
+        if quorum.is_some_and(|it| it.leads()) {
+            let known = &cluster.peers.update().removed;
+            for node in update.removed.iter().filter(|it| !known.contains(it)) {
+                thalweg_base::info!("node {} was removed from the cluster", node.0);
+            }
+        }
         self.update_peers(&update);
     }
 
@@ -282,8 +288,33 @@ fn log_event(
             thalweg_base::info!("node {number} is about to stop: {moved}")
         }
         MembershipEvent::Rejoined => {
-            thalweg_base::info!("node {number} is back: its replicas are catching up");
+            let before = metadata.member(node).map_or(&[][..], |it| &it.journals);
+            let after = change.node.as_ref().map_or(&[][..], |(_, it)| &it.journals);
+            let disks = replaced_disks(before, after);
+            thalweg_base::info!("node {number} is back{disks}: its replicas are catching up");
         }
         MembershipEvent::Joined => thalweg_base::info!("node {number} is new in the cluster"),
+    }
+}
+
+/// Completes "the node is back", from the incarnations of its journals before and after.
+fn replaced_disks(before: &[u64], after: &[u64]) -> &'static str {
+    let pairs = before.iter().zip(after);
+    match pairs.clone().filter(|(old, new)| old != new).count() {
+        0 => "",
+        replaced if replaced == pairs.len() => " with an empty disk",
+        _ => " with an empty disk for some of its shards",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_journal_is_an_empty_disk_unless_its_shard_is_new() {
+        assert_eq!(replaced_disks(&[1], &[1, 2]), "");
+        assert_eq!(replaced_disks(&[1, 2], &[3, 4]), " with an empty disk");
+        assert!(replaced_disks(&[1, 2], &[1, 4]).ends_with("some of its shards"));
     }
 }

@@ -8,6 +8,7 @@ the log once, and only the nodes that the test stops may restart.
 
 import json
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -77,14 +78,27 @@ def remove_empty_node(cluster, java):
     assert any("node 4 was removed from the cluster" in line for line in cluster.log(4))
     cluster.nodes.remove(4)
     cluster.await_check(1)
+    assert any("node 4 was removed" in line for it in cluster.nodes for line in cluster.log(it))
+
+
+def join_on_the_client_port(cluster):
+    host, port = cluster.addresses[1].split(":")
+    query = b"TWQ1".ljust(64)
+    for _ in range(10):
+        with socket.create_connection((host, int(port)), TIMEOUT_S) as connection:
+            connection.sendall(len(query).to_bytes(4, "big") + query)
+            assert connection.recv(1) == b""
 
 
 def main():
     thalweg, folder, *java = sys.argv[1:]
     with GrowingCluster(thalweg, folder) as cluster:
         cluster.await_check(1)
+        join_on_the_client_port(cluster)
         cluster.join(2)
         cluster.join(3)
+        warnings = [it for it in cluster.log(1) if "tried to join on the client port" in it]
+        assert len(warnings) in (1, 2), f"not once for each shard: {warnings}"
         subprocess.run([thalweg, "topic", "create", TOPIC, "--partitions", str(PARTITIONS),
                         "--bootstrap-server", cluster.servers], check=True, timeout=TIMEOUT_S)
         command = [sys.executable, "tests/clients/writer.py"]

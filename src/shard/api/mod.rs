@@ -167,6 +167,12 @@ impl Shard {
     /// as do Produce versions advertised only for old clients, and requests of old admin tools. Any
     /// other frame closes the connection.
     fn on_decode_error(&mut self, id: ConnectionId, error: WireError, frame: &Bytes) {
+        if thalweg_peers::is_peer_greeting(frame) {
+            return self
+                .clients
+                .connections
+                .refuse_node(id, self.turn.now.ticks);
+        }
         let WireError::UnsupportedVersion {
             key,
             version,

@@ -29,6 +29,8 @@ use std::net::SocketAddr;
 
 /// The minimum interval between warnings about rejected requests.
 const WARNING_WAIT: Span = Span::seconds(10);
+/// The same for nodes that dial a client port, which they repeat until they are stopped.
+const NODE_WARNING_WAIT: Span = Span::seconds(600);
 
 /// The client connections of a shard, and their work queues.
 #[derive(Debug)]
@@ -57,6 +59,8 @@ pub struct Connections {
     limits: ConnectionLimits,
     /// Limits the rate of `warn_throttled`.
     warned: LogThrottle,
+    /// Limits the warnings of `refuse_node`.
+    warned_of_node: LogThrottle,
     /// `client.workarounds.enable`
     has_workarounds: bool,
 }
@@ -77,6 +81,7 @@ impl Connections {
             limited: BTreeSet::new(),
             stages: None,
             limits: config.connections,
+            warned_of_node: LogThrottle::default(),
             warned: LogThrottle::default(),
             has_workarounds: config.broker.is_on("client.workarounds.enable"),
         }
@@ -270,6 +275,17 @@ impl Connections {
         if let Some(connection) = self.map.get_mut(&id) {
             connection.close_gracefully();
             touch(&mut self.touched, id, connection);
+        }
+    }
+
+    /// Closes a connection on which another node speaks the peer protocol.
+    pub fn refuse_node(&mut self, id: ConnectionId, now: Ticks) {
+        if self.warned_of_node.allow(now, NODE_WARNING_WAIT) {
+            let why = "a node tried to join on the client port; --join and --peers take the \
+                       peer port";
+            self.refuse(id, &why, false);
+        } else {
+            self.close_rejected(id);
         }
     }
 
