@@ -82,18 +82,38 @@ impl LeaderClients {
 
     /// Queries all leaders concurrently.
     fn query(&mut self, send: fn(&mut Client, &[Partition]) -> Figures) -> Figures {
+        self.query_each(send).into_iter().flatten().collect()
+    }
+
+    /// Like `query`, with separate figures for each connection.
+    fn query_each(&mut self, send: fn(&mut Client, &[Partition]) -> Figures) -> Vec<Figures> {
         thread::scope(|scope| {
             let threads = self.0.iter_mut().map(|(client, partitions)| {
                 scope.spawn(move || {
                     let batches = partitions.chunks(PARTITIONS_PER_REQUEST);
-                    Vec::from_iter(batches.flat_map(|batch| send(client, batch)))
+                    Figures::from_iter(batches.flat_map(|batch| send(client, batch)))
                 })
             });
             let threads: Vec<_> = threads.collect();
             let joined = threads.into_iter().map(|thread| thread.join());
-            joined.flat_map(|it| it.expect("no query panics")).collect()
+            joined.map(|it| it.expect("no query panics")).collect()
         })
     }
+}
+
+/// Returns the sizes of replicas, whether they lead or follow. Takes each broker's address, with
+/// its id and the partitions to query there.
+pub(super) fn sizes_by_broker(
+    connector: &Connector,
+    brokers: impl Iterator<Item = (String, (i32, Vec<Partition>))>,
+) -> BTreeMap<i32, Figures> {
+    let opened = connector
+        .query_each(brokers, CONNECT_TIMEOUT, Some)
+        .into_iter();
+    let opened = opened.map(|((id, partitions), client)| (id, (client, partitions)));
+    let (ids, clients): (Vec<i32>, Vec<_>) = opened.unzip();
+    let sizes = LeaderClients(clients).query_each(replica_sizes);
+    ids.into_iter().zip(sizes).collect()
 }
 
 /// Sends a request whose response the command can do without. A timeout closes the connection, so

@@ -33,12 +33,16 @@ impl Status {
         self
     }
 
-    /// Returns the cluster's health problems; empty if it is healthy.
+    /// Returns the cluster's health problems, and the moves, whose end `--wait` awaits too.
     pub fn problems(&self) -> Vec<String> {
-        self.findings().into_iter().map(|it| it.message).collect()
+        let count = self.moves.assignments().len();
+        let is_moving = self.copying > 0 || self.moves.removing() > 0;
+        let moving = is_moving.then(|| format!("partitions that are moving: {count}"));
+        let faults = self.findings().into_iter().map(|it| it.message);
+        faults.chain(moving).collect()
     }
 
-    /// Like `problems`, with what the operator can do.
+    /// Returns the faults, with what the operator can do. A move is not one.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         if self.has_no_controller {
@@ -64,21 +68,12 @@ impl Status {
                 remedy: self.election_remedy(),
             });
         }
-        if self.under_replicated > 0 {
-            let count = self.under_replicated;
+        if self.degraded() > 0 {
+            let count = self.degraded();
             findings.push(Finding {
                 message: format!("partitions that lack a replica in sync: {count}"),
                 is_outage: false,
                 remedy: self.sync_remedy(),
-            });
-        }
-        if self.moves.removing() > 0 {
-            let lines = self.moves.to_string();
-            let lines: Vec<&str> = lines.lines().map(str::trim).collect();
-            findings.push(Finding {
-                message: format!("partitions that are moving: {}", self.moves.removing()),
-                is_outage: false,
-                remedy: Some(format!("They are {}.", lines.join("; "))),
             });
         }
         findings

@@ -4,6 +4,7 @@
 mod copies;
 mod health;
 mod moves;
+mod progress;
 mod racks;
 mod remedies;
 mod report;
@@ -201,6 +202,8 @@ pub struct Status {
     partitions: usize,
     /// The number of under-replicated partitions.
     under_replicated: usize,
+    /// How many of those lack only the new replicas of a move; see `Moves::is_copying`.
+    copying: usize,
     /// The number of partitions that are under min ISR or have no leader.
     under_min_isr: usize,
     /// The names of the unhealthy and the unreplicated partitions.
@@ -214,7 +217,7 @@ impl Status {
         let cluster = client.describe_cluster(&[WITH_CONTROLLERS])?;
         // A user who may not list them may see no topics either, and every cluster would look
         // healthy.
-        let listed = assignments::list(client)?;
+        let mut listed = assignments::list(client)?;
         let reply = client.metadata(None)?;
         let minimums = minimums(client, &reply.topics)?;
         let growing = growing(&listed);
@@ -233,19 +236,23 @@ impl Status {
         status.cluster_id = cluster.cluster_id.to_string();
         status.numbers = client.node_numbers();
         status.named.numbers = status.numbers;
+        if status.under_replicated > 0 {
+            // A move that began after the first listing would look like a failed replica.
+            listed.topics.extend(assignments::list(client)?.topics);
+        }
+        if !listed.topics.is_empty() {
+            let is_up = |id| status.nodes.get(&id).is_some_and(|node| node.is_up);
+            status.moves = Moves::of(Assignment::all(&listed, &reply), status.numbers, is_up);
+        }
         let racks = Racks::of(&cluster.brokers);
         for (name, minimum, partition) in partitions {
-            status.named.add(name, minimum, partition);
+            status.classify(name, minimum, partition);
             if racks.could_spread(&partition.replica_nodes) {
                 status.named.add_sharing_a_rack(name, partition);
             }
         }
         if let Some(tag) = cluster.unknown_tagged_fields.get(&AWAITED_TAG) {
             status.add_unregistered(&Awaited::decode(tag).unwrap_or_default());
-        }
-        if !listed.topics.is_empty() {
-            let is_up = |id| status.nodes.get(&id).is_some_and(|node| node.is_up);
-            status.moves = Moves::of(Assignment::all(&listed, &reply), status.numbers, is_up);
         }
         status.is_stalled = (cluster.unknown_tagged_fields).contains_key(&METADATA_STALLED);
         status.reported_by = cluster.controller_id.0;
@@ -303,6 +310,19 @@ impl Status {
             }
         }
         status
+    }
+
+    fn classify(&mut self, topic: &str, minimum: usize, partition: &MetadataResponsePartition) {
+        if self.moves.is_copying(topic, partition) {
+            self.copying += 1;
+        } else {
+            self.named.add(topic, minimum, partition);
+        }
+    }
+
+    /// Counts the partitions that lack a replica for another reason than a move.
+    fn degraded(&self) -> usize {
+        self.under_replicated - self.copying
     }
 
     pub fn to_json(&self) -> serde_json::Value {
@@ -480,10 +500,14 @@ impl std::fmt::Display for Status {
         }
         writeln!(f, "{table}")?;
         self.write_quorum(f)?;
-        let (partitions, lacking, below) =
-            (self.partitions, self.under_replicated, self.under_min_isr);
+        let (partitions, lacking, below) = (self.partitions, self.degraded(), self.under_min_isr);
         match (lacking, below) {
             (0, 0) if partitions == 0 => writeln!(f, "There are no partitions yet.")?,
+            (0, 0) if self.copying > 0 => writeln!(
+                f,
+                "Of {partitions} partitions {} are being copied. All other replicas are in sync.",
+                self.copying
+            )?,
             (0, 0) => writeln!(f, "All replicas of {partitions} partitions are in sync.")?,
             _ => writeln!(
                 f,

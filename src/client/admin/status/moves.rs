@@ -5,9 +5,11 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use super::progress::Progress;
 use super::unhealthy::Partitions;
 use crate::NodeNumbers;
 use crate::admin::assignments::{Assignment, Wait};
+use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
 /// Maximum number of lines in text output. JSON lists all moves.
 const LINES_MAX: usize = 10;
@@ -17,6 +19,7 @@ const REPORTED_MAX: usize = 200;
 #[derive(Debug, Default)]
 pub struct Moves {
     numbers: NodeNumbers,
+    /// Sorted by topic and partition.
     all: Vec<(Assignment, Wait)>,
 }
 
@@ -31,6 +34,25 @@ impl Moves {
     pub fn removing(&self) -> usize {
         let all = self.all.iter();
         all.filter(|(it, _)| !it.removing.is_empty()).count()
+    }
+
+    pub fn assignments(&self) -> impl ExactSizeIterator<Item = &Assignment> {
+        self.all.iter().map(|(it, _)| it)
+    }
+
+    /// Returns whether a partition lacks only the new replicas of a move, on nodes that are up. It
+    /// then has as many replicas in sync as before the move.
+    pub fn is_copying(&self, topic: &str, partition: &MetadataResponsePartition) -> bool {
+        let key = (topic, partition.partition_index);
+        let found = self
+            .all
+            .binary_search_by_key(&key, |(it, _)| (&it.topic, it.partition));
+        let Ok((it, Wait::CatchUp(_))) = found.map(|index| &self.all[index]) else {
+            return false;
+        };
+        let (replicas, isr) = (&partition.replica_nodes, &partition.isr_nodes);
+        isr.len() < replicas.len()
+            && (replicas.iter()).all(|id| isr.contains(id) || it.adding.contains(&id.0))
     }
 
     pub fn to_json(&self) -> Value {
@@ -48,19 +70,32 @@ impl Moves {
     }
 
     /// Returns the number of moves and the first of them, with node ids, for the console.
-    pub fn to_report(&self) -> Value {
+    pub fn to_report(&self, progress: &Progress) -> Value {
         let nodes = |ids: &[i32]| Vec::from_iter(ids.iter().map(|id| self.numbers.of(*id)));
         let row = |(it, wait): &(Assignment, Wait)| {
+            let bytes = progress.bytes_of(it);
             json!({
                 "topic": it.topic,
                 "partition": it.partition,
                 "adding": nodes(&it.adding),
                 "removing": nodes(&it.removing),
+                "copied_bytes": bytes.map(|it| it.copied),
+                "total_bytes": bytes.map(|it| it.total),
                 "waits_for": wait.shown(self.numbers).to_string(),
             })
         };
         let rows: Value = self.all.iter().take(REPORTED_MAX).map(row).collect();
-        json!({ "total": self.all.len(), "rows": rows })
+        let left = self
+            .assignments()
+            .map(|it| progress.bytes_of(it).map(|it| it.total - it.copied));
+        let left: Option<u64> = left.chain([progress.queued.map(|it| it.bytes)]).sum();
+        json!({
+            "total": self.all.len(),
+            "queued": progress.queued.map(|it| it.moves),
+            "bytes_left": left,
+            "at_ms": jiff::Timestamp::now().as_millisecond(),
+            "rows": rows,
+        })
     }
 }
 

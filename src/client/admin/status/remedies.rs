@@ -34,8 +34,7 @@ impl Status {
     pub(super) fn sync_remedy(&self) -> Option<String> {
         let remedy = "All nodes are up. If these replicas do not catch up, run 'thalweg doctor' \
                       with each node's --peers and --node-id: the nodes may not reach each other.";
-        let applies = self.under_replicated > self.moves.removing()
-            && self.nodes.values().all(|node| node.is_up);
+        let applies = self.degraded() > 0 && self.nodes.values().all(|node| node.is_up);
         applies.then(|| remedy.to_owned())
     }
 

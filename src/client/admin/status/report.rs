@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::progress::Progress;
 use super::{Node, Status};
 use crate::{Client, Failure};
 
@@ -35,7 +36,7 @@ pub fn report(mut client: Client) -> Result<(Value, usize), Failure> {
         "controller": status.metadata_leader.map(|id| status.numbers.of(id)),
         "is_healthy": findings.is_empty(),
         "nodes": nodes.collect::<Value>(),
-        "moves": status.moves.to_report(),
+        "moves": status.moves.to_report(&Progress::gather(&status, client)),
         "findings": rows.collect::<Value>(),
     });
     Ok((report, status.partitions))

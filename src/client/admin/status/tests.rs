@@ -221,3 +221,31 @@ fn two_voters_are_named_with_what_to_do() {
     let text = status.to_string();
     assert!(text.contains("Only nodes 1 and 2 vote"), "{text}");
 }
+
+#[test]
+fn a_move_is_no_fault_while_the_former_replicas_are_in_sync_and_its_target_is_up() {
+    let status_with = |isr: &[i32], missing| {
+        let one = partition(1, &[1, 3, 2], isr);
+        let mut status = Status::of(&brokers(missing), [(1, &one)].into_iter());
+        let assignment = Assignment {
+            topic: "t".to_owned(),
+            partition: 0,
+            leader: Some(1),
+            replicas: vec![1, 3, 2],
+            isr: isr.to_vec(),
+            adding: vec![3],
+            removing: vec![2],
+        };
+        status.moves = Moves::of(vec![assignment], status.numbers, |id| id != missing);
+        status.classify("t", 1, &one);
+        status
+    };
+
+    let routine = status_with(&[1, 2], 0);
+
+    assert!(routine.findings().is_empty());
+    assert_eq!(routine.problems(), ["partitions that are moving: 1"]);
+    assert!(!routine.to_string().contains("lack"), "{routine}");
+    assert_eq!(status_with(&[1], 0).degraded(), 1);
+    assert_eq!(status_with(&[1, 2], 3).degraded(), 1);
+}
