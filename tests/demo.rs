@@ -114,7 +114,7 @@ fn check_console(output: &[String]) {
     let url = output
         .iter()
         .find_map(|it| it.strip_prefix("The console is at http://"));
-    let address = url.and_then(|it| it.trim_end_matches('/').parse().ok());
+    let address = url.and_then(|it| it.split_once("/#/?since=")?.0.parse().ok());
     let address: SocketAddr = address.expect("the console's address");
     let sum = |group: &str, field: &str| {
         let path = format!("/api/v1/group?name={group}");

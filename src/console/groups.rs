@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_base::activity::{GroupActivity, GroupStatus};
+use thalweg_base::activity::GroupActivity;
 use thalweg_base::limits::{GROUP_LABEL_BYTES_MAX, GROUP_SERIES_MAX, LAG_SERIES_MAX};
 use thalweg_base::{Metric, ShardId, WallMs};
 
 use super::labels::Labels;
+use super::status_notes::status_of;
 use super::text::{OVERFLOW, add_samples, label};
 
 static MEMBERS: Metric = Metric::gauge("thalweg_group_members", "Members of the group.");
@@ -17,7 +18,7 @@ static REBALANCES: Metric = Metric::counter(
 );
 static STATUS: Metric = Metric::gauge(
     "thalweg_group_status",
-    "1 for the group's status: ok, rewound, falling_behind, stopped or stalled.",
+    "1 for the group's status: ok, unknown, rewound, falling_behind, stopped or stalled.",
 );
 static LAG_RECORDS: Metric = Metric::gauge(
     "thalweg_group_lag_records",
@@ -131,19 +132,18 @@ impl Groups {
 
     /// Renders members, rebalances and status. The overflow has the number of groups by status.
     fn render_groups(&self, out: &mut String) {
-        let with_status = |labels: &str, status: GroupStatus| {
-            format!("{labels},{}", label("status", status.name()))
-        };
+        let with_status =
+            |labels: &str, status: &str| format!("{labels},{}", label("status", status));
         let (mut rows, mut statuses) = (Vec::new(), Vec::new());
         let (mut overflow_members, mut overflow) = (0, BTreeMap::new());
         for (name, (group, rebalances)) in &self.groups {
             if self.labels.contains(name) {
                 let labels = label("group", name);
-                statuses.push((with_status(&labels, group.status), 1));
+                statuses.push((with_status(&labels, status_of(group)), 1));
                 rows.push((labels, (u64::from(group.members), *rebalances)));
             } else {
                 overflow_members += u64::from(group.members);
-                *overflow.entry(group.status).or_insert(0_u64) += 1;
+                *overflow.entry(status_of(group)).or_insert(0_u64) += 1;
             }
         }
         if !overflow.is_empty() || self.overflow_rebalances > 0 {

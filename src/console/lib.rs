@@ -24,6 +24,7 @@ mod health;
 mod labels;
 mod server;
 mod stages;
+mod status_notes;
 mod text;
 mod topics;
 mod web;

@@ -76,7 +76,7 @@ module.exports = {
   async "the overview has live rates, latency and charts"({ tab }) {
     await tab.go("");
 
-    await tab.shows(/Healthy[^]*3 nodes · 3 topics · 8 partitions · 3 groups/);
+    await tab.shows(/Healthy[^]*3 nodes · 3 topics · 58 partitions \(50 internal\) · 3 groups/);
     for (const label of ["Records in", "Records out", "Produce p99", "Stored"]) {
       await eventually(async () => assert.match(await tab.stat(label), NONZERO, label));
     }
@@ -234,6 +234,7 @@ module.exports = {
     await tab.go("cluster");
 
     await tab.shows(/node \d to catch up/, card("Moves"));
+    await tab.shows(/Balancing[^]*Moving 1 partition · [\d.]+ KiB to copy[^]*B of [\d.]+ KiB/);
     await tab.showsRows(card("Moves"), ["Topic", "Partition", "To node", "Waits for"], async () => {
       const { moves } = await cluster.command("cluster status");
       return moves.map((it) => [it.topic, it.partition, nodeOf(it.adding[0]), it.waits_for]);

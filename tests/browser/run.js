@@ -16,8 +16,10 @@ const { Workload } = require("./workload.js");
 
 const TESTS = {
   ...require("./figures.js"),
+  ...require("./statuses.js").early,
   ...require("./messages.js"),
   ...require("./access.js"),
+  ...require("./statuses.js").late,
   ...require("./usability.js"),
 };
 

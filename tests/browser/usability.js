@@ -120,9 +120,10 @@ module.exports = {
 
     await lost.shows(/Node 2 does not respond[^]*ledger/);
     await tab.page.getByRole("img", { name: "Node 1: Up, Node 2: Down, Node 3: Up" }).waitFor();
-    await tab.shows(/These figures are \d.* old/, card("Node 2"));
+    await tab.shows(/These figures are \d.* old[^]*Leader of\s+0\s/, card("Node 2"));
     await tab.shows(/Do not stop[^]*To node 2\s+Link down/, card("Node 1"));
     await tab.go("");
+    await tab.shows("Node 2 sends no figures, so the rates below do not include it.");
     await eventually(async () => {
       const { problems } = await cluster.command("cluster status");
       const shown = (await tab.text()).toLowerCase();

@@ -20,6 +20,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// The slow group reads half of what is written for four minutes, and catches up in the fifth.
 const LAG_PERIOD_SECONDS: u64 = 300;
 const SLOW_SECONDS: u64 = 240;
+/// How long the console's figures still include the benchmark. Its charts start after that, since
+/// the benchmark's peak would flatten this load.
+const FIGURES_DELAY_SECONDS: i64 = 8;
 
 struct Stream {
     topic: &'static str,
@@ -91,9 +94,10 @@ pub fn start(servers: &str, console: Option<&str>) -> String {
             });
         }
     }
-    let load = "\nA light load goes on in orders, payments and page-views; the group analytics \
-                falls behind.\n";
-    let console = console.map(|url| format!("The console is at {url}\n"));
+    let load = "\nA light load goes on in orders, payments and page-views.\nThe group analytics \
+                reads too slowly, which its status shows after about 100 s.\n";
+    let since = jiff::Timestamp::now().as_second() + FIGURES_DELAY_SECONDS;
+    let console = console.map(|url| format!("The console is at {url}#/?since={since}\n"));
     load.to_owned() + &console.unwrap_or_default()
 }
 

@@ -11,6 +11,7 @@ use super::model::Model;
 use super::page::{Cell, matches, page};
 use super::rows::{ClientKey, ClientRow, Lag, TOPIC_RATES, TopicRow};
 use crate::api::{ApiError, ApiRequest, Visibility};
+use crate::status_notes::{UNKNOWN, stuck_partition};
 
 /// The length of a row's sparkline.
 const RECENT_SECONDS: usize = 30;
@@ -105,12 +106,19 @@ impl<'a> VisibleGroup<'a> {
         })
     }
 
+    fn status(&self) -> &str {
+        match self.group.state.is_silent() {
+            true => UNKNOWN,
+            false => &self.group.row.status,
+        }
+    }
+
     fn cell(&self, column: &str) -> Option<Cell<'_>> {
         let row = self.group.row;
         Some(match column {
             "name" => Cell::Text(self.group.name),
             "kind" => Cell::Text(&row.kind),
-            "status" => Cell::Text(&row.status),
+            "status" => Cell::Text(self.status()),
             "node" => Cell::of(self.group.node.0.into()),
             "members" => Cell::of(row.members.into()),
             "rebalances" => Cell::of(row.rebalances as f64),
@@ -135,13 +143,15 @@ impl<'a> VisibleGroup<'a> {
             true => (&row.notes[..], recent(model, &Subject::Group(name.clone()))),
             false => (&[][..], json!([])),
         };
+        let notes = if state.is_silent() { &[] } else { notes };
         json!({
             "name": name,
             "kind": row.kind,
             "members": row.members,
             "rebalances": row.rebalances,
-            "status": row.status,
+            "status": self.status(),
             "notes": notes,
+            "stuck": notes.iter().filter_map(|it| stuck_partition(it)).collect::<Value>(),
             "node": self.group.node,
             "is_silent": state.is_silent(),
             "lag_records": self.lag_records.map(|it| it.to_string()),

@@ -57,7 +57,9 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
         }
     }
     let shapes = cluster.shapes.values();
-    let shapes = shapes.filter(|it| !it.is_internal && visibility.has_topic(&it.name));
+    let shapes = shapes.filter(|it| visibility.has_topic(&it.name));
+    let internal = shapes.clone().filter(|it| it.is_internal);
+    let shapes = shapes.filter(|it| !it.is_internal);
     let groups = cluster.groups().into_iter();
     let groups = groups.filter_map(|group| VisibleGroup::of(group, visibility, None, now));
     let lags: Vec<Option<f64>> = groups.map(|group| group.lag_seconds).collect();
@@ -69,6 +71,7 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
     let overview = json!({
         "topics": shapes.clone().count(),
         "partitions": shapes.map(|it| u64::from(it.partitions)).sum::<u64>(),
+        "internal_partitions": internal.map(|it| u64::from(it.partitions)).sum::<u64>(),
         "groups": lags.len(),
         "stored_bytes": sum.stored_bytes,
         "max_lag_seconds": lags.into_iter().flatten().reduce(f64::max),
@@ -85,6 +88,8 @@ fn overview(cluster: &Cluster, visibility: &Visibility, now: WallMs) -> Value {
 fn nodes(cluster: &Cluster) -> Value {
     let rows = cluster.nodes.iter().map(|(node, state)| {
         let figures = &state.figures;
+        // Other nodes may have taken over a silent node's partitions, and count them too.
+        let if_current = |count: u64| (!state.is_silent()).then_some(count);
         let row = json!({
             "node": node,
             "is_local": *node == cluster.local,
@@ -94,8 +99,8 @@ fn nodes(cluster: &Cluster) -> Value {
             "is_controller": figures.is_controller,
             "is_disk_full": figures.is_disk_full,
             "connections": figures.shards.iter().map(|it| it.connections).sum::<u64>(),
-            "leader_partitions": figures.leader_partitions,
-            "under_replicated_partitions": figures.under_replicated_partitions,
+            "leader_partitions": if_current(figures.leader_partitions),
+            "under_replicated_partitions": if_current(figures.under_replicated_partitions),
             "flush_mean_seconds": figures.latencies.get(FLUSH).and_then(|it| it.mean_seconds()),
             "shards": figures.shards,
             "disks": figures.disks,

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use thalweg_base::WallMs;
 use thalweg_base::activity::GroupActivity;
 
+use crate::status_notes::status_of;
+
 /// How many of a group's topics a summary names.
 const SHARED_LAGS_MAX: usize = 50;
 
@@ -114,7 +116,7 @@ impl From<&GroupActivity> for GroupRow {
             kind: group.kind.to_owned(),
             members: group.members,
             rebalances: group.rebalances,
-            status: group.status.name().to_owned(),
+            status: status_of(group).to_owned(),
             notes: group.notes.clone(),
             lags: lags.collect(),
         }

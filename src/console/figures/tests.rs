@@ -233,6 +233,8 @@ fn a_silent_node_is_marked_and_its_groups_have_no_lag_until_another_node_reports
     );
     let group_at = |world: &mut World| world.get(0, "groups?filter=BILL")["rows"][0].clone();
     assert_eq!(group_at(&mut world)["lag_seconds"], Value::Null);
+    assert_eq!(group_at(&mut world)["status"], "unknown");
+    assert_eq!(node["leader_partitions"], Value::Null);
 
     world.report(2, group("billing", &[("orders", 3)]));
     (0..2).for_each(|_| world.step(|sender| sender != 1));
@@ -370,4 +372,38 @@ fn the_lag_of_a_group_that_advances_does_not_grow_between_measurements() {
     let mut seconds = |url| world.get(0, url)["rows"][0]["lag_seconds"].clone();
     assert_eq!(seconds("groups?topic=advancing"), 0.25);
     assert_eq!(seconds("groups"), 12.0);
+}
+
+/// Returns a cluster in which node 2 has reported the group `g` with a note.
+fn world_with_note(note: &str) -> World {
+    let mut world = World::new();
+    let Activity::Group(mut report) = group("g", &[("page-views", 1)]) else {
+        unreachable!("it is a group");
+    };
+    report.notes = vec![note.to_owned()];
+    world.report(1, Activity::Group(report));
+    world.run(2);
+    world
+}
+
+#[test]
+fn a_group_that_is_not_assessed_is_unknown_in_the_api_and_the_metrics() {
+    let mut world = world_with_note("The status is unknown: it is too early.");
+
+    let mut metrics = String::new();
+    world.nodes[1].0.groups.render(world.wall(), &mut metrics);
+
+    assert_eq!(world.get(0, "groups")["rows"][0]["status"], "unknown");
+    assert!(metrics.contains(r#"status="unknown"} 1"#), "{metrics}");
+    assert!(!metrics.contains(r#"status="ok""#), "{metrics}");
+}
+
+#[test]
+fn a_stuck_partition_has_its_topic_and_offset() {
+    let note = "Stuck on page-views-2 at offset 20 for at least 1 minute.";
+
+    let groups = world_with_note(note).get(0, "groups");
+
+    let stuck = json!([{"topic": "page-views", "partition": 2, "offset": "20", "note": note}]);
+    assert_eq!(groups["rows"][0]["stuck"], stuck);
 }

@@ -1,13 +1,15 @@
 // Line charts, sparklines and stacked bars, as SVG that stretches to its container.
 
 import { h } from "./dom.js";
-import { bytes, byteRate, clock, duration } from "./format.js";
+import { bytes, byteRate, clock, duration, latency } from "./format.js";
 
 /** @typedef {{name: string, label: string, color: string}} Series */
 
 const GRID_LINES = 4;
 /** A young history is stretched over the chart, but not beyond this many points. */
 const POINTS_MIN = 60;
+/** Beyond `POINTS_MIN`, lines show the mean of this many points, or noise would draw a band. */
+const SMOOTHED_POINTS = 5;
 
 /** The point under the pointer or the arrow keys, as a share of its chart's width. */
 const cursor = { chart: "", share: 1 };
@@ -44,13 +46,25 @@ const largest = (values) => Math.max(0, ...values.map((value) => value ?? 0));
  * @param {number} value @param {import("./format.js").Format} format
  */
 function axisTop(value, format) {
-  const step = value / GRID_LINES || (format === duration ? 1 : 0.25);
-  let unit = 1;
-  if (format === bytes || format === byteRate) while (step >= unit * 1000) unit *= 1024;
-  if (format === duration) unit = [86400, 3600, 60].find((it) => step >= it) ?? 1;
+  const step = format === latency ? value / GRID_LINES || 1e-3 : Math.max(1, value / GRID_LINES);
+  if (format === bytes || format === byteRate) return 2 ** Math.ceil(Math.log2(step)) * GRID_LINES;
+  const unit = format === duration ? ([86400, 3600, 60].find((it) => 2 * step > it) ?? 1) : 1;
+  if (unit > 1 && step < unit) return unit * GRID_LINES;
   const power = unit * 10 ** Math.floor(Math.log10(step / unit));
-  const factor = [1, 1.5, 2, 2.5, 3, 4, 5, 7.5].find((it) => it * power >= step) ?? 10;
+  const factor = [1, 2, 3, 5].find((it) => it * power >= step) ?? 10;
   return factor * power * GRID_LINES;
+}
+
+/**
+ * Replaces each value by the mean of the last `width`. Gaps remain.
+ * @param {Figure[]} values @param {number} width
+ */
+function smoothed(values, width) {
+  return values.map((value, index) => {
+    const last = values.slice(Math.max(0, index + 1 - width), index + 1);
+    const known = last.flatMap((it) => it ?? []);
+    return value === null ? null : known.reduce((sum, it) => sum + it) / known.length;
+  });
 }
 
 /** @param {Figure[]} values */
@@ -64,15 +78,20 @@ export function sparkline(values, color = "first") {
  * @param {Timeline} timeline
  * @param {Series[]} series
  * @param {import("./format.js").Format} format
- * @param {boolean} isZoomed Shows only the last minute, which an earlier peak would flatten.
+ * @param {number} startMs Hides the points until then, whose peaks would flatten the later ones.
  */
-export function lineChart(label, timeline, series, format, isZoomed) {
-  const all = series.map(({ name }) => timeline.series[name] ?? []);
+export function lineChart(label, timeline, series, format, startMs) {
+  const shown = Math.floor((timeline.end_ms - startMs) / (timeline.step_seconds * 1000));
+  const all = series.map(({ name }) => (shown > 0 && timeline.series[name]?.slice(-shown)) || []);
   const known = all.map((it) => it.length - [...it, 0].findIndex((value) => value !== null));
-  const count = isZoomed ? POINTS_MIN : Math.max(POINTS_MIN, ...known);
-  const lines = all.map((it) =>
+  const count = Math.max(POINTS_MIN, ...known);
+  const points = all.map((it) =>
     Array.from({ length: count }, (_, index) => it[it.length - count + index] ?? null),
   );
+  // A latency already covers several seconds, and its peaks are what matters.
+  const width = count > POINTS_MIN && format !== latency ? SMOOTHED_POINTS : 1;
+  const lines = points.map((it) => smoothed(it, width));
+  const means = width > 1 && `Means of ${duration(width * timeline.step_seconds)}`;
   const top = axisTop(largest(lines.flat()), format);
   const hasCursor = cursor.chart === label;
   const at = hasCursor ? Math.round(cursor.share * (count - 1)) : count - 1;
@@ -99,7 +118,7 @@ export function lineChart(label, timeline, series, format, isZoomed) {
   return h(
     "div.chart",
     { class: series.length > 2 && "many" },
-    h("div.legend", {}, legend, hasCursor && h("time", {}, time(at))),
+    h("div.legend", {}, legend, hasCursor ? h("time", {}, time(at)) : h("small", {}, means)),
     axis(
       "div.y-axis",
       grid.map((share) => (known.some(Boolean) ? format(top * (1 - share)) : "")),

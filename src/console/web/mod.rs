@@ -17,7 +17,7 @@ const ASSETS: &[(&str, &[u8])] = embedded! {
     "pages/login.js" "pages/overview.js" "pages/cluster.js" "pages/topics.js" "pages/topic.js"
     "pages/messages.js" "pages/reader.js" "pages/records.js" "pages/produce.js"
     "pages/groups.js" "pages/group.js" "pages/reset.js"
-    "pages/clients.js" "pages/latency.js" "pages/security.js"
+    "pages/moves.js" "pages/clients.js" "pages/latency.js" "pages/security.js"
 };
 
 /// Returns the content type and the bytes of the asset at a URL path.

@@ -26,6 +26,7 @@ interface Rates {
 interface Overview extends Rates {
   topics: number;
   partitions: number;
+  internal_partitions: number;
   groups: number;
   stored_bytes: Figure;
   max_lag_seconds: Figure;
@@ -77,6 +78,7 @@ interface GroupRow {
   rebalances: number;
   status: string;
   notes: string[];
+  stuck: { topic: string; partition: number; offset: Decimal; note: string }[];
   is_silent: boolean;
   node: number;
   lag_records: Decimal | null;
@@ -157,6 +159,7 @@ interface NodeStatus {
   roles: string;
   is_voter: boolean;
   may_stop: boolean;
+  leads: number;
 }
 
 interface Cluster {
@@ -164,8 +167,14 @@ interface Cluster {
   controller: Figure;
   is_healthy: boolean;
   nodes: NodeStatus[];
-  moves: { total: number; rows: Move[] };
+  moves: Moves;
   findings: { severity: string; message: string; remedy: string | null }[];
+}
+
+interface Moves extends List<Move> {
+  queued: Figure;
+  bytes_left: Figure;
+  at_ms: number;
 }
 
 interface Move {
@@ -173,6 +182,8 @@ interface Move {
   partition: number;
   adding: number[];
   removing: number[];
+  copied_bytes: Figure;
+  total_bytes: Figure;
   waits_for: string;
 }
 

@@ -3,7 +3,7 @@
 import { session } from "./api.js";
 import { lineChart } from "./charts.js";
 import { find, h } from "./dom.js";
-import { printable, sentence, words } from "./format.js";
+import { clock, printable, sentence, words } from "./format.js";
 import { load } from "./poll.js";
 import { href, parameter, setQuery } from "./route.js";
 
@@ -64,8 +64,8 @@ export function topicLinks(topics, shown = 3) {
 }
 
 /** @param {GroupRow} group */
-export function groupStatus({ status, is_silent: isSilent }) {
-  if (isSilent) return badge("Unknown");
+export function groupStatus({ status }) {
+  if (status === "unknown") return badge("Unknown");
   const tone = { ok: "good", stalled: "bad", stopped: "bad" }[status] ?? "warn";
   return badge(status === "ok" ? "OK" : words(status), tone);
 }
@@ -170,11 +170,26 @@ export function toggle(label, name) {
 /** @param {Event} event */
 export const valueOf = (event) => /** @type {HTMLInputElement} */ (event.target).value;
 
+const DEFAULT_RANGE_MS = 600_000;
+let sinceMs = 0;
+
+/** Returns the address's `since`, which other pages keep, while it shortens the default range. */
+function chartsStartMs() {
+  sinceMs = Number(parameter("since")) * 1000 || sinceMs;
+  return Math.abs(Date.now() - sinceMs) < DEFAULT_RANGE_MS ? sinceMs : 0;
+}
+
 /** Returns the buttons that choose the range of a page's charts. */
 export function rangePicker() {
   const choice = (/** @type {string} */ label, /** @type {string} */ range) =>
     button(label, () => setQuery({ range }), { "aria-pressed": parameter("range") === range });
-  const choices = [choice("1 min", "1m"), choice("10 min", ""), choice("24 h", "24h")];
+  const since = chartsStartMs();
+  const choices = [
+    since > 0 && choice(`Since ${clock(since)}`, ""),
+    choice("1 min", "1m"),
+    choice("10 min", since > 0 || parameter("range") === "10m" ? "10m" : ""),
+    choice("24 h", "24h"),
+  ];
   return h("div.segments", { role: "group", "aria-label": "Time range" }, choices);
 }
 
@@ -190,9 +205,11 @@ export function historyCard(title, subject, series, format) {
   const history = load("history", { ...subject, range }, subject.of + (subject.name ?? ""));
   return card(
     title,
-    loaded(history, (timeline) =>
-      lineChart(title, timeline, series, format, parameter("range") === "1m"),
-    ),
+    loaded(history, (timeline) => {
+      const since = parameter("range") ? 0 : chartsStartMs();
+      const start = parameter("range") === "1m" ? timeline.end_ms - 60_000 : since;
+      return lineChart(title, timeline, series, format, start);
+    }),
   );
 }
 

@@ -14,40 +14,33 @@ import {
   words,
 } from "../format.js";
 import { load } from "../poll.js";
-import { href } from "../route.js";
-import { table } from "../table.js";
 import { badge, card, loaded, muted, notice, pageHeader } from "../widgets.js";
+import { movesCard, movesNotice } from "./moves.js";
 
 /**
  * What the cluster's status and the node's own summary say. Either may be missing.
  * @typedef {{id: number, status?: NodeStatus, figures?: NodeRow, isController: boolean}} MapNode
  */
 
-const BOX = { width: 164, height: 62 };
+const BOX = { width: 182, height: 62 };
 /** With more nodes, only the links with a problem have a label. */
-const LABELLED_NODES_MAX = 3;
-
-/** @type {Column<Move>[]} */
-const MOVE_COLUMNS = [
-  { label: "Topic", cell: (it) => h("a", { href: href("topics", it.topic) }, it.topic) },
-  { label: "Partition", kind: "number", cell: (it) => String(it.partition) },
-  { label: "To node", cell: (it) => it.adding.join(", ") },
-  { label: "Off node", cell: (it) => it.removing.join(", ") },
-  { label: "Waits for", cell: (it) => it.waits_for },
-];
+const LABELLED_NODES_MAX = 5;
 
 /** @type {Page} */
 export const clusterPage = () => () => {
   const [cluster, summaries] = [load("cluster"), load("nodes")];
   const nodes = merge(cluster.data, summaries.data?.rows ?? []);
   const summary = cluster.data && `${plural(nodes.length, "node")} · id ${cluster.data.cluster_id}`;
+  const caption =
+    nodes.length <= LABELLED_NODES_MAX
+      ? "Links show what followers have yet to copy, apart from moves"
+      : "Only links that are down or behind have a label";
   return [
     pageHeader(["Cluster", cluster.data && health(cluster.data)], summary),
     (cluster.data || cluster.error) && loaded(cluster, findings),
-    cluster.data && moves(cluster.data.moves),
+    cluster.data && movesCard(cluster.data.moves),
     loaded(summaries, () => [
-      nodes.length > 1 &&
-        card("Map", map(nodes), muted("Links show what followers have yet to copy")),
+      nodes.length > 1 && card("Map", [map(nodes), mapList(nodes)], muted(caption)),
       h("div.nodes", {}, nodes.map(nodeCard)),
     ]),
   ];
@@ -55,10 +48,11 @@ export const clusterPage = () => () => {
 
 /** @param {Cluster} cluster */
 export function health(cluster) {
-  return cluster.is_healthy ? badge("Healthy", "good") : badge("Needs attention", "bad");
+  if (!cluster.is_healthy) return badge("Needs attention", "bad");
+  return cluster.moves.total > 0 ? badge("Balancing") : badge("Healthy", "good");
 }
 
-/** Shows the findings of `thalweg cluster status`. @param {Cluster} cluster */
+/** Shows the findings of `thalweg cluster status`, and any moves. @param {Cluster} cluster */
 export function findings(cluster) {
   const prose = (/** @type {string} */ text) =>
     text.split(/'(thalweg [^']+)'/).map((part, index) => (index % 2 ? h("code", {}, part) : part));
@@ -66,14 +60,7 @@ export function findings(cluster) {
     h("p", {}, h("b", {}, sentence(message), ". "), remedy && prose(remedy)),
   );
   const isOutage = cluster.findings.some((it) => it.severity === "error");
-  return lines.length > 0 && notice(isOutage ? "bad" : "warn", lines);
-}
-
-/** Lists the reassignments in progress, if there are any. @param {Cluster["moves"]} moves */
-function moves({ total, rows }) {
-  const body = () => table(MOVE_COLUMNS, rows, (it) => `${it.topic}-${it.partition}`);
-  const count = rows.length < total && muted(`The first ${rows.length} of ${exact(total)}`);
-  return total > 0 && card("Moves", body(), count);
+  return [lines.length > 0 && notice(isOutage ? "bad" : "warn", lines), movesNotice(cluster.moves)];
 }
 
 /** @param {Cluster | undefined} cluster @param {NodeRow[]} rows @returns {MapNode[]} */
@@ -106,12 +93,14 @@ function map(nodes) {
     return { node, x: radius.x * Math.cos(angle), y: radius.y * Math.sin(angle) };
   });
   const links = places.flatMap((from, index) =>
-    places.slice(index + 1).map((to) => {
+    places.slice(index + 1).map((to, skipped) => {
       const { text, tone } = linkState(from.node, to.node);
-      const middle = { x: (from.x + to.x) / 2, y: (from.y + to.y) / 2 + 4 };
+      // The links between opposite nodes all cross in the centre, where labels would overlap.
+      const share = skipped > 0 && 2 * (skipped + 1) === nodes.length ? 0.33 : 0.5;
+      const at = { x: from.x + (to.x - from.x) * share, y: from.y + (to.y - from.y) * share + 4 };
       const hasLabel = tone !== "good" || nodes.length <= LABELLED_NODES_MAX;
       const line = h("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y });
-      return h("g.link", { class: tone }, line, hasLabel && h("text", middle, text));
+      return h("g.link", { class: tone }, line, hasLabel && h("text", at, text));
     }),
   );
   const top = -radius.y - BOX.height / 2 - 4;
@@ -122,17 +111,34 @@ function map(nodes) {
   return h("svg.map", { ...frame, role: "img", "aria-label": label }, links, places.map(mapBox));
 }
 
+/** Replaces the map in a narrow window, where its text is too small. @param {MapNode[]} nodes */
+function mapList(nodes) {
+  /** @param {string} label @param {string[]} state */
+  const row = (label, [text, tone]) => h("div.peer", {}, label, badge(text, tone));
+  const links = nodes.flatMap((from, index) =>
+    nodes.slice(index + 1).map((to) => {
+      const { text, tone } = linkState(from, to);
+      const isListed = tone !== "good" || nodes.length <= LABELLED_NODES_MAX;
+      return isListed && row(`Link ${from.id}–${to.id}`, [text, tone]);
+    }),
+  );
+  const states = nodes.map((node) => row(titleOf(node), stateOf(node)));
+  return h("div.map-list", {}, states, links);
+}
+
+/** @param {MapNode} node */
+const titleOf = (node) => `Node ${node.id}${node.isController ? " · controller" : ""}`;
+
 /** @param {{node: MapNode, x: number, y: number}} place */
 function mapBox({ node, x, y }) {
   const [state, tone] = stateOf(node);
-  const role = node.isController ? " · controller" : "";
   const traffic = `${byteRate(node.figures?.in_bytes_per_second)} in`;
   return h(
     "g.box",
     { class: tone, transform: `translate(${x - BOX.width / 2} ${y - BOX.height / 2})` },
     h("rect", { ...BOX, rx: 10 }),
     h("circle", { cx: 18, cy: 22, r: 4 }),
-    h("text.title", { x: 30, y: 27 }, `Node ${node.id}${role}`),
+    h("text.title", { x: 30, y: 27 }, titleOf(node)),
     h("text", { x: 30, y: 46 }, tone === "good" ? traffic : state),
   );
 }
@@ -177,20 +183,20 @@ function nodeCard(node) {
           ? "This node has sent no figures."
           : `These figures are ${duration(figures.age_seconds)} old.`,
       ),
-    figures ? nodeFigures(figures) : h("p.muted", {}, "This node has sent no figures."),
+    figures ? nodeFigures(figures, status) : h("p.muted", {}, "This node has sent no figures."),
   );
   const mayStop =
     status?.state === "up" && (status.may_stop ? badge("May stop") : badge("Do not stop", "warn"));
   return card(`Node ${node.id}`, body, mayStop, badge(state, tone));
 }
 
-/** @param {NodeRow} it */
-function nodeFigures(it) {
+/** @param {NodeRow} it @param {NodeStatus} [status] */
+function nodeFigures(it, status) {
   const facts = [
     ["In", byteRate(it.in_bytes_per_second)],
     ["Out", byteRate(it.out_bytes_per_second)],
     ["Flush time", latency(it.flush_mean_seconds)],
-    ["Leader of", exact(it.leader_partitions)],
+    ["Leader of", exact(status?.leads ?? it.leader_partitions)],
     ["Under-replicated", exact(it.under_replicated_partitions)],
     ["Connections", exact(it.connections)],
   ];

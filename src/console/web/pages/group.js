@@ -1,10 +1,12 @@
 // One group: lag over time, members and committed offsets.
 
 import { h } from "../dom.js";
-import { compact, duration, exact, plural, sentence, words } from "../format.js";
+import { compact, duration, exact, plural, words } from "../format.js";
 import { load } from "../poll.js";
+import { href } from "../route.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
 import {
+  badge,
   breadcrumb,
   button,
   card,
@@ -24,7 +26,7 @@ import { openReset } from "./reset.js";
 
 const STATUS_MEANINGS = new Map([
   ["falling_behind", "The group commits, but its lag keeps growing. It may need more members."],
-  ["stalled", "The group has members and lag, but its offsets do not advance."],
+  ["stalled", "The group has members, but does not advance in at least one partition."],
   ["stopped", "The group has lag, and nobody is consuming for it."],
   ["rewound", "The group's offsets have moved back, so it reads records again."],
 ]);
@@ -59,9 +61,6 @@ export const groupPage = (group) => () => {
   ];
   const subject = { of: "group", name: group };
   const series = (/** @type {string} */ name) => [{ name, label: "Lag", color: "second" }];
-  const meaning = row?.is_silent
-    ? "The group's coordinator sends no figures."
-    : STATUS_MEANINGS.get(row?.status ?? "");
   return [
     pageHeader(
       [breadcrumb("groups", group), row && groupStatus(row)],
@@ -70,7 +69,7 @@ export const groupPage = (group) => () => {
       reset,
     ),
     row && [
-      [meaning, ...row.notes].map((note) => note && notice("warn", sentence(note))),
+      explanation(row),
       stats(row),
       h(
         "div.columns",
@@ -84,9 +83,27 @@ export const groupPage = (group) => () => {
           table(TOPIC_LAG_COLUMNS, row.topics, (it) => it.topic),
         ),
     ],
-    loaded(described, (it) => [offsets(it), members(it)]),
+    loaded(described, (it) => [offsets(it, row?.stuck ?? []), members(it)]),
   ];
 };
+
+/** Explains the status, with a link to each record that blocks the group. @param {GroupRow} row */
+function explanation(row) {
+  const meaning = row.is_silent
+    ? "The group's coordinator sends no figures."
+    : row.stuck.length === 0 && STATUS_MEANINGS.get(row.status);
+  const lines = [...(meaning ? [meaning] : []), ...row.notes].map((note) => {
+    const stuck = row.stuck.find((it) => it.note === note);
+    return h("p", {}, note, stuck && [" ", recordLink(stuck, stuck.offset, "Show the record")]);
+  });
+  return lines.length > 0 && notice("warn", lines);
+}
+
+/** @param {{topic: string, partition: number}} at @param {Decimal} offset @param {string} text */
+function recordLink({ topic, partition }, offset, text) {
+  const query = `?partition=${partition}&from=offset:${offset}`;
+  return h("a", { href: href("topics", topic, "messages") + query }, text);
+}
 
 /** @param {GroupRow} row */
 function stats(row) {
@@ -99,26 +116,42 @@ function stats(row) {
   );
 }
 
-/** @param {Group} group */
-function offsets(group) {
+/** @param {Group} group @param {GroupRow["stuck"]} stuck */
+function offsets(group, stuck) {
+  const isStuck = (/** @type {Commit} */ { topic, partition }) =>
+    stuck.some((it) => it.topic === topic && it.partition === partition);
+  const rows = group.offsets.map((it) => ({ ...it, rank: isStuck(it) ? 0 : 1 }));
+  const state = listing(stuck.length > 0 ? "rank" : "topic");
   const clients = new Map(group.members.map((it) => [it.member_id, it.client_id]));
   /** @type {Column<Commit>[]} */
   const columns = [
     { label: "Topic", sort: "topic", cell: (it) => link("topics", it.topic) },
-    { label: "Partition", sort: "partition", cell: (it) => it.partition },
+    {
+      label: "Partition",
+      sort: "partition",
+      cell: (it) => [it.partition, isStuck(it) && [" ", badge("Stuck", "bad")]],
+    },
     {
       label: "Client",
       kind: "optional",
       cell: (it) => name(clients.get(it.member_id ?? "") ?? null),
     },
-    numberColumn("Committed", "committed", exact),
+    {
+      label: "Committed",
+      sort: "committed",
+      kind: "number",
+      cell: (it) =>
+        it.committed !== null && Number(it.lag) > 0
+          ? recordLink(it, it.committed, exact(it.committed))
+          : exact(it.committed),
+    },
     numberColumn("End offset", "end_offset", exact),
     numberColumn("Lag", "lag", exact),
   ];
   const body =
     group.offsets.length === 0
       ? empty("No committed offsets")
-      : localTable(columns, group.offsets, (it) => `${it.topic} ${it.partition}`, listing("topic"));
+      : localTable(columns, rows, (it) => `${it.topic} ${it.partition}`, state);
   return card("Offsets", body);
 }
 

@@ -2,7 +2,7 @@
 
 import { session } from "../api.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, duration, latency, plural, rate } from "../format.js";
+import { byteRate, bytes, duration, exact, latency, plural, rate } from "../format.js";
 import { load } from "../poll.js";
 import { href } from "../route.js";
 import { table } from "../table.js";
@@ -38,8 +38,7 @@ export const overviewPage = () => () => {
       cluster && rangePicker(),
     ),
     cluster && (cluster.data || cluster.error) && loaded(cluster, findings),
-    silent.length > 0 &&
-      notice("warn", `The rates below lack node ${silent.join(", ")}, which sends none.`),
+    silent.length > 0 && notice("warn", silence(silent)),
     loaded(overview, stats),
     cluster &&
       h(
@@ -52,17 +51,28 @@ export const overviewPage = () => () => {
   ];
 };
 
+/** @param {number[]} nodes */
+function silence(nodes) {
+  const list = new Intl.ListFormat("en-GB").format(nodes.map(String));
+  return nodes.length === 1
+    ? `Node ${list} sends no figures, so the rates below do not include it.`
+    : `Nodes ${list} send no figures, so the rates below do not include them.`;
+}
+
+/** Counts as the findings and the nodes do: with internal topics. @param {Overview} it */
+const allPartitions = (it) => it.partitions + it.internal_partitions;
+
 /** @param {Overview} it */
 function summary(it) {
-  /** @type {[Figure, string][]} */
+  const internal = it.internal_partitions > 0 ? ` (${exact(it.internal_partitions)} internal)` : "";
   const counts = [
-    [it.nodes, "node"],
-    [it.topics, "topic"],
-    [it.partitions, "partition"],
-    [it.groups, "group"],
-    [it.clients, "client"],
+    it.nodes !== null && plural(it.nodes, "node"),
+    plural(it.topics, "topic"),
+    plural(allPartitions(it), "partition") + internal,
+    plural(it.groups, "group"),
+    it.clients !== null && plural(it.clients, "client"),
   ];
-  return counts.flatMap(([count, noun]) => (count === null ? [] : plural(count, noun))).join(" · ");
+  return counts.filter(Boolean).join(" · ");
 }
 
 /** @param {Overview} it */
@@ -80,7 +90,7 @@ function stats(it) {
       ),
     stat("Largest lag", duration(it.max_lag_seconds), `of ${plural(it.groups, "group")}`),
     stat("Errors", rate(it.errors_per_second), "in Produce and Fetch"),
-    stat("Stored", bytes(it.stored_bytes), `in ${plural(it.partitions, "partition")}`),
+    stat("Stored", bytes(it.stored_bytes), `in ${plural(allPartitions(it), "partition")}`),
   );
 }
 
