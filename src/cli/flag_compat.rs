@@ -1,4 +1,4 @@
-//! Accepts flags of kcat and the Kafka tools, or rejects them with the Thalweg equivalent.
+//! Accepts flags of kcat, rpk and the Kafka tools, or rejects them with the Thalweg equivalent.
 
 use std::ffi::OsString;
 
@@ -6,6 +6,7 @@ use clap::Error;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use super::command_hints::{self, starts_with};
 use super::command_line::{self, CommandLine};
 
 /// Flags of other tools whose value is a positional argument here.
@@ -22,12 +23,58 @@ const SUBCOMMAND_FLAGS: [&str; 6] = [
 /// The flags that are also accepted before the subcommand.
 const GLOBAL_FLAGS: [&str; 2] = ["--bootstrap-server", "--command-config"];
 
-/// A command, flags of other tools that it does not accept, and their equivalent.
+/// A command, flags of other tools that it does not accept, and their equivalent. The first match
+/// counts, and an empty command matches all.
 type Equivalent = (&'static str, &'static [&'static str], &'static str);
 const EQUIVALENTS: &[Equivalent] = &[
     ("serve", &["--port", "--host", "-p"], "--listen HOST:PORT"),
     ("serve", &["--log-dirs", "--log-dir"], "--data-dir DIR"),
     ("serve", &["--broker-id"], "--node-id N"),
+    ("serve", &["--kafka-addr"], "--listen HOST:PORT"),
+    (
+        "serve",
+        &["--advertise-kafka-addr"],
+        "--advertise HOST:PORT",
+    ),
+    ("serve", &["--rpc-addr"], "--peer-address HOST:PORT"),
+    ("serve", &["--seeds"], "--join HOST:PORT"),
+    ("serve", &["--smp"], "--cores N"),
+    ("serve", &["--set", "-X"], "--override KEY=VALUE"),
+    ("topic create", &["-p"], "--partitions N"),
+    (
+        "topic create",
+        &["-r", "--replicas"],
+        "--replication-factor R",
+    ),
+    (
+        "topic create",
+        &["-c", "--topic-config"],
+        "--config KEY=VALUE",
+    ),
+    ("topic alter", &["-s", "--set"], "--config KEY=VALUE"),
+    ("topic alter", &["-d", "--delete"], "--unset KEY"),
+    ("topic alter", &["-n", "--num"], "--partitions TOTAL"),
+    (
+        "topic describe",
+        &["-c", "--print-configs"],
+        "thalweg config describe --topic NAME",
+    ),
+    (
+        "topic describe",
+        &["-p", "--print-partitions"],
+        "thalweg topic describe NAME",
+    ),
+    (
+        "topic list",
+        &["-d", "--detailed"],
+        "thalweg topic describe",
+    ),
+    ("topic", &["--format"], "--output json"),
+    (
+        "produce",
+        &["-k", "--key", "-f", "--format"],
+        "--key-separator S",
+    ),
     ("produce", &["-p"], "--partition P"),
     (
         "produce",
@@ -40,15 +87,20 @@ const EQUIVALENTS: &[Equivalent] = &[
         &["-z", "--compression-codec"],
         "--compression CODEC",
     ),
-    ("consume", &["-p"], "--partition P"),
+    ("consume", &["-p", "--partitions"], "--partition P"),
     (
         "consume",
         &["-o"],
         "--from-beginning, --offset N or --at TIME",
     ),
     ("consume", &["-e", "--timeout-ms"], "--until-end"),
-    ("consume", &["-c"], "--max-messages N"),
-    ("consume", &["-G"], "--group GROUP"),
+    ("consume", &["-c", "-n", "--num"], "--max-messages N"),
+    ("consume", &["-G", "-g"], "--group GROUP"),
+    (
+        "consume",
+        &["--read-committed"],
+        "--isolation-level read_committed",
+    ),
     (
         "consume",
         &["-X", "--consumer-property", "--command-property"],
@@ -56,7 +108,7 @@ const EQUIVALENTS: &[Equivalent] = &[
     ),
     (
         "consume",
-        &["-J", "-K", "--property", "--formatter-property"],
+        &["-J", "-K", "-f", "--property", "--formatter-property"],
         "--format json",
     ),
     (
@@ -71,13 +123,23 @@ const EQUIVALENTS: &[Equivalent] = &[
     ),
     ("config", &["--delete-config"], "config unset KEY"),
     ("group", &["--all-groups"], "group list"),
+    (
+        "group reset-offsets",
+        &["--to"],
+        "--to-earliest, --to-latest or --to-datetime TIME",
+    ),
+    ("group reset-offsets", &["--topics"], "--topic TOPIC"),
+    ("group", &["--format"], "--output json"),
+    ("cluster status", &["-e", "--exit-when-healthy"], "--wait"),
+    ("cluster status", &["-w", "--watch"], "thalweg top"),
+    ("cluster", &["--format"], "--output json"),
     ("acl", &["--add"], "acl grant"),
     ("acl", &["--remove"], "acl revoke"),
     ("acl", &["--allow-principal"], "--user NAME"),
     ("acl", &["--deny-principal"], "--deny --user NAME"),
     ("acl", &["--allow-host", "--deny-host"], "--host ADDRESS"),
     ("acl", &["--resource-pattern-type"], "--topic-prefix PREFIX"),
-    ("user", &["--password"], "--password-file FILE"),
+    ("user", &["--password", "-p"], "--password-file FILE"),
     (
         "top",
         &[
@@ -86,17 +148,34 @@ const EQUIVALENTS: &[Equivalent] = &[
             "--host",
             "-b",
             "--broker-list",
+            "--brokers",
         ],
         "--console URL",
     ),
     (
         "",
-        &["--producer.config", "--consumer.config", "-F"],
+        &[
+            "--producer.config",
+            "--consumer.config",
+            "-F",
+            "-X",
+            "--profile",
+            "--password",
+            "--sasl-mechanism",
+            "--tls-enabled",
+        ],
         "--command-config FILE",
     ),
     (
         "",
-        &["--port", "--host", "-b", "--broker-list", "--zookeeper"],
+        &[
+            "--port",
+            "--host",
+            "-b",
+            "--broker-list",
+            "--brokers",
+            "--zookeeper",
+        ],
         "--bootstrap-server HOST:PORT",
     ),
 ];
@@ -113,12 +192,14 @@ fn read(mut args: Vec<OsString>) -> Result<CommandLine, Error> {
             Ok(arguments) => return Ok(arguments),
             Err(error) => error,
         };
-        let Some(flag) = unexpected(&error) else {
-            return Err(error);
-        };
         let usage = usage_of(&error);
-        if let Some(equivalent) = equivalent_of(&flag, &usage) {
-            return Err(with_tip(error, &equivalent));
+        let command = command_of(&usage);
+        let words: Vec<&str> = args.iter().skip(1).filter_map(|it| it.to_str()).collect();
+        let Some(flag) = unexpected(&error) else {
+            return Err(with_command_hint(error, &command, &words));
+        };
+        if let Some(tips) = flag_tips(&flag, &command, &words) {
+            return Err(with_tips(error, tips));
         }
         // Rewrite each flag only once: if it is still rejected, the error is real.
         match rewrite_flag(args, &flag, &usage) {
@@ -167,12 +248,64 @@ fn rewrite_flag(mut args: Vec<OsString>, flag: &str, usage: &str) -> Option<Vec<
     Some(args)
 }
 
-/// Returns Thalweg's equivalent of a flag of kcat or the Kafka tools.
-fn equivalent_of(flag: &str, usage: &str) -> Option<String> {
-    // Whole words, since `top` is a prefix of `topic`.
-    let words = usage.split_once("thalweg ").map(|(_, rest)| rest);
-    let used = words.and_then(|it| it.split_whitespace().next());
-    let is_of = |command: &str| command.is_empty() || used == Some(command);
+/// Returns the subcommands in a usage line, such as `topic` and `create`.
+fn command_of(usage: &str) -> Vec<&str> {
+    // The first words are "Usage:" and the program.
+    let words = usage.split_whitespace().skip(2);
+    words
+        .take_while(|it| it.starts_with(char::is_lowercase))
+        .collect()
+}
+
+/// Adds a hint to `error` if it is about an unknown subcommand of `command`.
+fn with_command_hint(error: Error, command: &[&str], words: &[&str]) -> Error {
+    let typed = error
+        .get(ContextKind::InvalidSubcommand)
+        .map(ToString::to_string);
+    let Some(typed) = typed.filter(|_| error.kind() == ErrorKind::InvalidSubcommand) else {
+        return error;
+    };
+    let rest = words.iter().skip_while(|it| **it != typed);
+    let theirs: Vec<&str> = command.iter().chain(rest).copied().collect();
+    match command_hints::equivalent_of(&theirs) {
+        Some(ours) => with_tips(error, vec![format!("use '{ours}' instead")]),
+        None => command_hints::without_destructive_guesses(error, &typed),
+    }
+}
+
+/// Returns a tip for `flag`, and one for each later short flag, which would be rejected next.
+fn flag_tips(flag: &str, command: &[&str], words: &[&str]) -> Option<Vec<String>> {
+    let at = words.iter().position(|it| it.starts_with(flag))?;
+    let ours = |flag, at: usize| equivalent_of(long_form(flag, &words[at..]), command);
+    let mut tips = vec![format!("use '{}' instead", ours(flag, at)?)];
+    for (at, word) in words.iter().enumerate().skip(at + 1) {
+        if word.len() == 2
+            && let Some(ours) = ours(word, at)
+            && !tips.iter().any(|it| it.contains(&ours))
+        {
+            tips.push(format!("use '{ours}' instead of '{word}'"));
+        }
+    }
+    Some(tips)
+}
+
+/// Returns the flag that `-X KEY=VALUE` at the start of `words` stands for, or else `flag`.
+fn long_form<'a>(flag: &'a str, words: &[&str]) -> &'a str {
+    let setting = match words {
+        ["-X", setting, ..] => setting,
+        [joined, ..] if flag == "-X" => joined.trim_start_matches(['-', 'X', '=']),
+        _ => return flag,
+    };
+    match setting.split(['=', '.']).next() {
+        Some("brokers" | "bootstrap" | "admin") => "--brokers",
+        Some("user" | "pass" | "sasl" | "security" | "ssl" | "tls") => "--profile",
+        _ => flag,
+    }
+}
+
+/// Returns Thalweg's equivalent of a flag of another tool.
+fn equivalent_of(flag: &str, used: &[&str]) -> Option<String> {
+    let is_of = |command: &str| starts_with(used, command);
     let mut entries = EQUIVALENTS.iter();
     let entry = entries.find(|(command, flags, _)| is_of(command) && flags.contains(&flag));
     let is_file = flag.ends_with(".properties") || flag.ends_with(".toml");
@@ -182,130 +315,14 @@ fn equivalent_of(flag: &str, usage: &str) -> Option<String> {
     }
 }
 
-fn with_tip(mut error: Error, equivalent: &str) -> Error {
-    // Drop clap's spelling-based suggestion, which would be misleading.
+fn with_tips(mut error: Error, tips: Vec<String>) -> Error {
+    // Drop clap's spelling-based suggestions, which would be misleading.
     error.remove(ContextKind::SuggestedArg);
-    let tip = StyledStr::from(format!("use '{equivalent}' instead"));
-    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    error.remove(ContextKind::SuggestedSubcommand);
+    let tips = tips.into_iter().map(StyledStr::from).collect();
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     error
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn typed(args: &str) -> Result<String, String> {
-        let args = std::iter::once("thalweg").chain(args.split(' '));
-        match read(args.map(OsString::from).collect()) {
-            Ok(arguments) => Ok(format!("{:?}", arguments.command)),
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    #[test]
-    fn top_names_its_own_flag_for_a_broker_address_and_topic_does_not() {
-        for args in [
-            "top --bootstrap-server a:1",
-            "--bootstrap-server a:1 top",
-            "top -b a:1",
-        ] {
-            let error = typed(args).unwrap_err();
-            assert!(error.contains("use '--console URL' instead"), "{error}");
-        }
-        let error = typed("topic list -b a:1").unwrap_err();
-        assert!(error.contains("use '--bootstrap-server HOST"), "{error}");
-    }
-
-    #[test]
-    fn a_topic_or_group_may_be_given_by_flag_as_in_the_kafka_tools() {
-        for (theirs, ours) in [
-            (
-                "consume --topic orders --from-beginning",
-                "consume orders --from-beginning",
-            ),
-            ("produce --topic=orders", "produce orders"),
-            ("produce -t orders --acks 1", "produce orders --acks 1"),
-            (
-                "topic create --partitions 3 --topic orders",
-                "topic create --partitions 3 orders",
-            ),
-            ("topic describe --topic orders", "topic describe orders"),
-            ("group describe --group billing", "group describe billing"),
-            ("group --describe --group billing", "group describe billing"),
-            (
-                "topic --bootstrap-server a:1 --create --topic orders --partitions 3",
-                "topic create orders --partitions 3 --bootstrap-server a:1",
-            ),
-            (
-                "group reset-offsets --group billing --topic orders --to-earliest",
-                "group reset-offsets billing --topic orders --to-earliest",
-            ),
-            (
-                "--bootstrap-server a:1 topic list",
-                "topic list --bootstrap-server a:1",
-            ),
-            (
-                "topic --bootstrap-server=a:1 list",
-                "topic list --bootstrap-server a:1",
-            ),
-            (
-                "--bootstrap-server a:1 consume --topic orders",
-                "consume orders --bootstrap-server a:1",
-            ),
-        ] {
-            let ours = typed(ours).expect("our own form");
-            assert_eq!(typed(theirs), Ok(ours), "{theirs}");
-        }
-    }
-
-    #[test]
-    fn a_flag_of_other_tools_is_rejected_with_its_equivalent() {
-        for (args, tip) in [
-            ("serve --broker-id 2", "--node-id N"),
-            ("serve --port 9093", "--listen HOST:PORT"),
-            (
-                "serve config/server.properties",
-                "--config config/server.properties",
-            ),
-            ("topic list --port 9093", "--bootstrap-server HOST:PORT"),
-            (
-                "consume orders -b localhost:9092",
-                "--bootstrap-server HOST:PORT",
-            ),
-            ("consume orders -o beginning", "--from-beginning"),
-            (
-                "consume orders -X isolation.level=read_committed",
-                "--isolation-level",
-            ),
-            ("consume orders --property print.key=true", "--format json"),
-            (
-                "produce orders --property parse.key=true",
-                "--key-separator S",
-            ),
-            (
-                "config --alter --entity-type topics",
-                "config set KEY=VALUE",
-            ),
-        ] {
-            let refusal = typed(args).expect_err(args);
-            assert!(
-                refusal.contains("tip: ") && refusal.contains(tip),
-                "{args}: {refusal}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_flag_that_no_rewrite_can_fix_is_rejected() {
-        for args in [
-            "serve --bootstrap-server a:1",
-            "topic list --topic a",
-            // Must not create a topic named `list`.
-            "topic create --list",
-            "--bootstrap-server",
-        ] {
-            let refusal = typed(args).expect_err(args);
-            assert!(refusal.starts_with("error: "), "{args}: {refusal}");
-        }
-    }
-}
+mod tests;

@@ -11,6 +11,7 @@ pub mod acl;
 pub mod arguments;
 pub mod balance;
 pub mod command_config;
+mod command_hints;
 mod command_line;
 pub mod config;
 pub mod consume;
