@@ -26,7 +26,7 @@ use compare::{Kind, Outcome, Read, Replicas, compare};
 use nodes::{End, Ends, Nodes};
 use report::Report;
 use thalweg_client::{Client, Connector, metadata_request, shown};
-use thalweg_server::values::byte_count::parse_bytes;
+use thalweg_server::values::byte_count::parse_byte_rate;
 
 /// Flags of `cluster verify`.
 #[derive(Args, Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct Verify {
     /// Verify only this topic; may be repeated [default: all, including internal topics].
     #[arg(long = "topic", value_name = "NAME")]
     pub topics: Vec<String>,
-    /// Maximum bytes to read per second, across all nodes.
+    /// Maximum bytes to read per second, across all nodes, such as 100MiB or 100MiB/s.
     #[arg(long, value_name = "BYTES", default_value = "50MiB", value_parser = parse_rate)]
     pub rate: u64,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub struct Verify {
 }
 
 fn parse_rate(text: &str) -> Result<u64, String> {
-    match parse_bytes(text)? {
+    match parse_byte_rate(text)? {
         0 => Err("the rate must be above 0".to_owned()),
         rate => Ok(rate),
     }

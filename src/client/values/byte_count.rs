@@ -33,25 +33,34 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("'{text}' is too large"))
 }
 
-/// Converts the value of a size or time config to the plain number that brokers expect.
+/// Parses bytes per second: a byte count, optionally followed by `/s`.
+pub fn parse_byte_rate(text: &str) -> Result<u64, String> {
+    parse_bytes(text.strip_suffix("/s").unwrap_or(text))
+}
+
+/// Converts the value of a size, rate or time config to the plain number that brokers expect.
 ///
 /// # Errors
-/// The key is a size, and the value has an unknown unit.
+/// The key is a size or a rate, and the value has an unknown unit.
 pub fn without_unit(key: &str, value: &str) -> Result<String, String> {
     if let Some(count) = duration::in_unit_of(key, value) {
         return Ok(count.to_string());
     }
     let key = key.replace('-', ".");
-    let counts_bytes = [".bytes", ".buffer.size"]
-        .iter()
-        .any(|end| key.ends_with(end));
-    let counts_bytes = counts_bytes || key.contains(".bytes.");
+    let ends_with = |ends: [&str; 2]| ends.iter().any(|end| key.ends_with(end));
+    let is_rate = ends_with([".throttled.rate", ".bytes.per.second"]);
+    let counts_bytes = is_rate || ends_with([".bytes", ".buffer.size"]) || key.contains(".bytes.");
     let begins = value.starts_with(|letter: char| letter.is_ascii_digit());
     // Some sizes are fractional. Other invalid numbers are reported by the key's range check.
     if !counts_bytes || !begins || value.parse::<f64>().is_ok() {
         return Ok(value.to_owned());
     }
-    parse_bytes(value).map(|count| count.to_string())
+    let parse = if is_rate {
+        parse_byte_rate
+    } else {
+        parse_bytes
+    };
+    parse(value).map(|count| count.to_string())
 }
 
 /// Parses a `KEY=VALUE` config as in a file: trims both parts and converts size and time units.

@@ -296,3 +296,62 @@ fn byte_counts_take_units_and_other_values_stay_as_they_are() {
     assert_eq!(config.number("cache.bytes"), Some(512 << 20));
     assert_eq!(config.given("log.dirs"), Some("9k"));
 }
+
+#[test]
+fn an_invisible_character_in_toml_is_named_only_if_it_is_the_cause() {
+    let no_break = "a no-break space (U+00A0)";
+    for (text, line, column, expected) in [
+        ("cores\u{a0}= 1", 1, 6, no_break),
+        ("# a\u{a0}b\ncores =\u{a0}1\n", 2, 8, no_break),
+        ("cores\u{a0}=\u{a0}1\nshards\u{a0}=\u{a0}1", 1, 6, no_break),
+        ("a = \"\u{a0}\"\u{a0}\n", 1, 8, no_break),
+        ("a = 1\r\n\u{a0}\r\n", 2, 1, no_break),
+        ("co\u{200b}res = 1", 1, 3, "an invisible character (U+200B)"),
+        ("a = b # c\u{a0}d", 1, 5, "must be quoted"),
+    ] {
+        let error = toml_file::parse(text).expect_err(text);
+
+        assert!(error.message.contains(expected), "{text:?}: {error:?}");
+        assert_eq!(error.at, Position { line, column }, "{text:?}");
+    }
+}
+
+#[test]
+fn every_key_for_a_size_or_a_byte_rate_takes_units_and_no_other_does() {
+    use crate::values::byte_count::parse_setting;
+    use thalweg_log::TOPIC_CONFIGS;
+
+    // These count members, threads and connections. Any other size or rate must be in bytes.
+    let is_count = |name: &str| {
+        name.starts_with("group.") && name.ends_with(".max.size")
+            || name.ends_with(".thread.pool.size")
+            || name == "max.connection.creation.rate"
+    };
+    let names = BrokerKey::all()
+        .map(|it| it.name)
+        .chain(thalweg_admin::SecurityKey::all());
+    for name in names.chain(TOPIC_CONFIGS.iter().map(|it| it.name)) {
+        let is_rate = name.ends_with(".rate") || name.ends_with(".per.second");
+        let is_size = name.contains("bytes") || name.ends_with(".size");
+        let has_bytes = (is_rate || is_size) && !is_count(name);
+        for (value, is_taken) in [("128MiB", has_bytes), ("128 MiB/s", has_bytes && is_rate)] {
+            let of_flag = parse_setting(&format!("{name}={value}"));
+            assert_eq!(
+                of_flag.is_ok_and(|it| it.1 == "134217728"),
+                is_taken,
+                "{name}={value}"
+            );
+
+            if let Some(key) = BrokerKey::find(name).filter(|_| is_taken) {
+                // A key may refuse this amount, but then in both spellings alike.
+                let of_file = |value: &str| {
+                    let mut config = BrokerConfig::default();
+                    let entries = toml_file::parse(&format!("{} = '{value}'", key.toml_name()));
+                    let applied = apply(&entries.expect(name), KeyPolicy::Toml, &mut config);
+                    applied.map(|_| config.given(name).map(str::to_owned))
+                };
+                assert_eq!(of_file(value), of_file("134217728"), "{name}");
+            }
+        }
+    }
+}

@@ -3,18 +3,71 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::{ConfigFileError, Entry, position_in};
+use super::{ConfigFileError, Entry, Position, position_in};
+
+/// How many characters are tried as the cause of an error. Each try parses the file again.
+const SPACES_TRIED_MAX: usize = 16;
 
 /// Returns the settings in file order.
 pub fn parse(text: &str) -> Result<Vec<Entry>, ConfigFileError> {
-    let table = DeTable::parse(text).map_err(|error| ConfigFileError {
-        at: position_in(text, error.span().map_or(0, |span| span.start)),
-        message: error.message().replace('\n', ", "),
-    })?;
+    let table = DeTable::parse(text).map_err(|error| explain(text, &error))?;
     let mut found = Vec::new();
     gather(text, "", table.get_ref(), &mut found)?;
     found.sort_by_key(|entry| (entry.at.line, entry.at.column));
     Ok(found)
+}
+
+/// Converts a syntax error, and names an invisible character if that is its cause.
+fn explain(text: &str, error: &toml::de::Error) -> ConfigFileError {
+    let at = position_of(text, error);
+    match misplaced_space(text, at.line) {
+        Some((byte, letter)) => {
+            let name = match letter {
+                '\u{a0}' | '\u{2007}' | '\u{202f}' => "a no-break space",
+                _ => "an invisible character",
+            };
+            position_in(text, byte).error(format!(
+                "this is {name} (U+{:04X}), which TOML allows only in strings and comments; \
+                 delete it, or type an ordinary space",
+                u32::from(letter)
+            ))
+        }
+        None => at.error(error.message().replace('\n', ", ")),
+    }
+}
+
+fn position_of(text: &str, error: &toml::de::Error) -> Position {
+    position_in(text, error.span().map_or(0, |span| span.start))
+}
+
+fn is_unusual_space(letter: char) -> bool {
+    !letter.is_ascii() && letter.is_whitespace()
+        || matches!(letter, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+}
+
+/// Finds an unusual space that alone makes `line` invalid, and returns it with its byte offset. The
+/// parser decides, because such a space is valid in a string or a comment.
+fn misplaced_space(text: &str, line: usize) -> Option<(usize, char)> {
+    let fails_with_only = |kept: Option<usize>| {
+        let letters = text.char_indices();
+        let letters = letters.filter(|(at, it)| Some(*at) == kept || !is_unusual_space(*it));
+        let text: String = letters.map(|(_, letter)| letter).collect();
+        DeTable::parse(&text).is_err_and(|error| position_of(&text, &error).line == line)
+    };
+    if fails_with_only(None) {
+        return None;
+    }
+    let start: usize = text
+        .split_inclusive('\n')
+        .take(line - 1)
+        .map(str::len)
+        .sum();
+    let spaces = text
+        .char_indices()
+        .filter(|(at, it)| *at >= start && is_unusual_space(*it));
+    spaces
+        .take(SPACES_TRIED_MAX)
+        .find(|(at, _)| fails_with_only(Some(*at)))
 }
 
 fn gather(
