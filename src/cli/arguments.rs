@@ -29,9 +29,9 @@ use thalweg_server::values::byte_count::{parse_bytes, parse_setting};
 
 pub use thalweg_client::offsets::IsolationLevel;
 
-/// A commit log that speaks the Kafka protocol.
+/// Thalweg is a message broker that speaks the Kafka protocol, with a built-in web console.
 #[derive(Debug, Parser)]
-#[command(name = "thalweg", version = VERSION, about, propagate_version = true)]
+#[command(name = "thalweg", version = VERSION, propagate_version = true)]
 #[command(after_help = format!("Example:\n  thalweg demo\n\n{}", exit_codes_help()))]
 pub struct Arguments {
     #[command(subcommand)]
@@ -46,7 +46,7 @@ pub enum Command {
         thalweg serve --config server.properties --override log.retention.hours=24"
     )]
     Serve(Serve),
-    /// Create, list, describe, alter and delete topics, on any Kafka broker.
+    /// Create, list, describe, alter, replicate and delete topics, on any Kafka broker.
     #[command(
         subcommand,
         after_help = "Example:\n  thalweg topic create orders --partitions 6"
@@ -72,7 +72,7 @@ pub enum Command {
         after_help = "Example:\n  thalweg doctor --data-dir ./thalweg-data --listen localhost:9092"
     )]
     Doctor(Doctor),
-    /// Show and change configs of topics and brokers, on any Kafka broker.
+    /// Describe, set and unset configs of topics and brokers, on any Kafka broker.
     #[command(
         subcommand,
         after_help = "Example:\n  thalweg config set --topic orders retention.ms=3600000"
@@ -81,10 +81,10 @@ pub enum Command {
     /// List, describe and delete consumer groups and reset their offsets, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg group describe billing")]
     Group(Group),
-    /// Find and abort transactions that block read_committed consumers, on any Kafka broker.
+    /// List, describe and abort transactions, which can block consumers, on any Kafka broker.
     #[command(subcommand, after_help = "Example:\n  thalweg transaction list")]
     Transaction(Transaction),
-    /// Create the certificates, secrets and configuration of a secured cluster.
+    /// Create the certificates, secrets and configuration of a secured cluster: init, add, renew.
     #[command(
         subcommand,
         after_help = "Example:\n  thalweg secure init --hosts a,b,c"
@@ -99,7 +99,7 @@ pub enum Command {
         after_help = "Example:\n  thalweg acl grant --user alice --producer --topic orders"
     )]
     Acl(AclCommand),
-    /// Show cluster status (on any Kafka broker), verify replicas, or recover from lost nodes.
+    /// Operate a cluster: status, verify, balance, remove-node, elect, recover, set-aside.
     #[command(subcommand, after_help = "Example:\n  thalweg cluster status")]
     Cluster(Cluster),
     /// Show the contents of a stopped broker's data directory, and report corruption.

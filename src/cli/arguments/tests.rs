@@ -18,6 +18,56 @@ fn every_command_has_help_with_an_example_that_is_a_command() {
     }
 }
 
+#[test]
+fn the_help_begins_with_what_the_product_is() {
+    let mut root = command_line::definition();
+
+    for help in [root.render_help(), root.render_long_help()] {
+        assert!(
+            help.to_string().starts_with("Thalweg is a message broker"),
+            "{help}"
+        );
+    }
+}
+
+#[test]
+fn the_summary_of_a_command_names_all_its_subcommands() {
+    for (path, command) in commands().into_iter().skip(1) {
+        let summary = command.get_about().expect(&path).to_string().to_lowercase();
+        let words: Vec<&str> = summary.split(|it: char| !it.is_alphabetic()).collect();
+
+        for name in command.get_subcommands().map(clap::Command::get_name) {
+            let is_named = name.split('-').all(|part| words.contains(&part));
+            assert!(is_named, "the summary of '{path}' omits {name}");
+        }
+    }
+}
+
+#[test]
+fn every_flag_for_a_size_or_rate_takes_units() {
+    let mut checked = 0;
+    for (path, command) in leaves() {
+        let flags = command.get_arguments().filter_map(Arg::get_long);
+        let is_amount = |word| ["bytes", "size", "rate", "memory"].contains(&word);
+        for flag in flags.filter(|it| it.split('-').any(is_amount)) {
+            let unit = if flag.ends_with("rate") {
+                "MiB/s"
+            } else {
+                "MiB"
+            };
+            let parse = |value: &str| {
+                let line = format!("{path} --{flag} {value}");
+                let args = Vec::from_iter(line.split(' ').map(Into::into));
+                format!("{:?}", command_line::parse(&args).expect(&line).command)
+            };
+
+            assert_eq!(parse(&format!("2{unit}")), parse("2097152"));
+            checked += 1;
+        }
+    }
+    assert!(checked >= 2);
+}
+
 /// Returns the commands that have no subcommands, with their full names.
 fn leaves() -> Vec<(String, clap::Command)> {
     let all = commands().into_iter();
