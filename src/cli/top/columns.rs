@@ -41,6 +41,8 @@ pub struct Column {
     /// The field of a row in the API.
     pub field: &'static str,
     pub kind: Kind,
+    /// Whether a narrow screen drops this column before the others.
+    pub is_minor: bool,
 }
 
 const fn column(heading: &'static str, field: &'static str, kind: Kind) -> Column {
@@ -48,6 +50,14 @@ const fn column(heading: &'static str, field: &'static str, kind: Kind) -> Colum
         heading,
         field,
         kind,
+        is_minor: false,
+    }
+}
+
+const fn minor(column: Column) -> Column {
+    Column {
+        is_minor: true,
+        ..column
     }
 }
 
@@ -62,8 +72,8 @@ const NODES: &[Column] = &[
     column("state", "age_seconds", Kind::State),
     column("load", "shards", Kind::Load),
     IN_BYTES,
-    OUT_BYTES,
-    column("leaders", "leader_partitions", Kind::Exact),
+    minor(OUT_BYTES),
+    minor(column("leaders", "leader_partitions", Kind::Exact)),
     column(
         "under-replicated",
         "under_replicated_partitions",
@@ -71,13 +81,13 @@ const NODES: &[Column] = &[
     ),
     column("flush", "flush_mean_seconds", Kind::Seconds),
     column("disk free", "disks", Kind::FreeBytes),
-    CONNECTIONS,
+    minor(CONNECTIONS),
 ];
 const TOPICS: &[Column] = &[
     column("topic", "name", Kind::Name),
     IN_RECORDS,
     IN_BYTES,
-    OUT_RECORDS,
+    minor(OUT_RECORDS),
     OUT_BYTES,
     column("errors/s", "errors_per_second", Kind::Rate),
     column("stored", "stored_bytes", Kind::Bytes),
