@@ -1,5 +1,6 @@
 //! The findings of all partitions, as text or JSON, and the exit code that follows from them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde_json::{Value, json};
@@ -9,8 +10,10 @@ use thalweg_base::failure::{FAILED, TRY_AGAIN};
 use thalweg_client::NodeNumbers;
 use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
-/// Maximum number of uncompared ranges in text output. JSON lists all.
+/// Maximum number of unreadable ranges in text output. JSON lists all.
 const NOT_COMPARED_LINES_MAX: usize = 20;
+/// Maximum number of topics that a summary names.
+const SUMMARY_TOPICS_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -89,6 +92,45 @@ impl Report {
             "not_compared": list(&self.not_compared),
         })
     }
+
+    /// Writes one line for each reason for which a healthy cluster has uncompared records.
+    fn summarize_expected(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (kind, what) in [
+            (
+                Kind::Compacted,
+                "records that some replicas have already compacted away",
+            ),
+            (
+                Kind::Trimmed,
+                "records that some replicas have already deleted",
+            ),
+            (Kind::Deleted, "records whose topic was deleted"),
+        ] {
+            let entries = self
+                .not_compared
+                .iter()
+                .filter(|it| it.finding.kind == kind);
+            let partitions = BTreeSet::from_iter(entries.map(|it| (&*it.topic, it.partition)));
+            let count = match partitions.len() {
+                0 => continue,
+                1 => "1 partition".to_owned(),
+                count => format!("{count} partitions"),
+            };
+            let mut topics = Vec::from_iter(partitions.iter().map(|(topic, _)| *topic));
+            topics.dedup();
+            let (named, others) = topics.split_at(topics.len().min(SUMMARY_TOPICS_MAX));
+            write!(
+                f,
+                "not compared: {what}, in {count} of {}",
+                named.join(", ")
+            )?;
+            if !others.is_empty() {
+                write!(f, " and {} more", others.len())?;
+            }
+            writeln!(f, "; --output json lists them")?;
+        }
+        Ok(())
+    }
 }
 
 impl fmt::Display for Report {
@@ -96,15 +138,14 @@ impl fmt::Display for Report {
         for entry in &self.faults {
             writeln!(f, "{entry}")?;
         }
-        let (mut listed, expected): (Vec<&Entry>, Vec<&Entry>) =
-            self.not_compared.iter().partition(|it| it.is_unavailable());
-        listed.extend(expected);
+        let listed = Vec::from_iter(self.not_compared.iter().filter(|it| it.is_unavailable()));
         for entry in listed.iter().take(NOT_COMPARED_LINES_MAX) {
             writeln!(f, "not compared: {entry}")?;
         }
         if let Some(more @ 1..) = listed.len().checked_sub(NOT_COMPARED_LINES_MAX) {
             writeln!(f, "not compared: {more} more, which --output json lists")?;
         }
+        self.summarize_expected(f)?;
         writeln!(
             f,
             "partitions: {} ({} with one replica); batches compared: {}; bytes read: {}",
@@ -220,5 +261,24 @@ mod tests {
         outcome.note_topic_exists();
 
         assert_eq!(report(3, outcome).exit_code(), TRY_AGAIN);
+    }
+
+    #[test]
+    fn expected_gaps_share_a_line_and_an_unreadable_replica_has_its_own() {
+        let mut report = report(3, with_finding(Kind::Unavailable("it is down".into())));
+        for (topic, index) in [("a", 0), ("a", 0), ("a", 1), ("b", 0), ("c", 0), ("d", 0)] {
+            let partition = MetadataResponsePartition::default().with_partition_index(index);
+            report.add(topic, &partition, with_finding(Kind::Compacted));
+        }
+
+        let text = report.to_string();
+
+        assert_eq!(text.matches("not compared:").count(), 2, "{text}");
+        assert!(text.contains("t partition 0, offsets 0 to 0, node 1: it is down"));
+        assert!(
+            text.contains("away, in 5 partitions of a, b, c and 1 more;"),
+            "{text}"
+        );
+        assert_eq!(report.to_json()["not_compared"][6]["topic"], "d");
     }
 }

@@ -136,7 +136,7 @@ impl Wait {
             Self::Nodes(ids) => format!("node {} to return", nodes(ids)),
             Self::CatchUp(ids) => format!("node {} to catch up", nodes(ids)),
             Self::Handover => "the handover of the leadership".to_owned(),
-            Self::Confirmation => "the leader to confirm or repair its log".to_owned(),
+            Self::Confirmation => "the leader to confirm its log".to_owned(),
         }
     }
 }
@@ -226,5 +226,12 @@ mod tests {
         assert_eq!(waits_for(Some(1), &[1, 3, 4]), Some(Wait::Handover));
         assert_eq!(waits_for(Some(3), &[3, 4]), Some(Wait::Confirmation));
         assert_eq!(Assignment::default().waits_for(|_| true), None);
+    }
+
+    #[test]
+    fn the_last_step_of_a_healthy_move_does_not_suggest_damage() {
+        let shown = Wait::Confirmation.shown(NodeNumbers::default());
+
+        assert_eq!(shown.to_string(), "the leader to confirm its log");
     }
 }
