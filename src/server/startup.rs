@@ -218,11 +218,12 @@ impl Startup<'_> {
         let (security, disks) = (self.security.clone(), DataDisks::of(&homes, &shards));
         let memory = self.memory;
         memory.limit_buffers();
+        let node = self.data_dir.manifest.node;
         let of_process = move || {
             let (security, disks) = (security.readings(), disks.readings());
-            [security, disks, logs::readings(), memory.readings()].concat()
+            let info = vec![crate::http::metrics::node_info(node)];
+            [info, security, disks, logs::readings(), memory.readings()].concat()
         };
-        let node = self.data_dir.manifest.node;
         let (servers, history) = (self.servers, memory.history());
         let served = servers.start(stats.clone(), node, version, history, of_process);
         served.map_err(|error| Failure::unavailable(format!("console and metrics: {error}")))?;

@@ -21,6 +21,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import urlencode
@@ -28,6 +29,7 @@ from urllib.request import ProxyHandler, build_opener
 
 from alert_rules import MANUAL
 from confluent_kafka import Consumer, Producer, TopicPartition
+from dashboard import HEALTH, first_queries, load
 from loopback import TIMEOUT_S, Cluster, free_ports
 from secured_keys import Keys
 
@@ -51,7 +53,6 @@ RECORD_BYTES = 900_000
 FIRST, SECOND, LAST = 1, 2, 3
 #: These depend on the machine, or on the elections of a start.
 MAY_ALWAYS_FIRE = {"DiskSpaceLow", "ProduceSlow", "EventLoopSlow", "LeadersFlapping"}
-VARIABLES = {"$job": "thalweg", "$topic": ".*", "$group": ".*", "$__rate_interval": "5m"}
 
 http = build_opener(ProxyHandler({}))
 
@@ -125,6 +126,9 @@ class Prometheus:
 
     def values(self, query: str) -> list[float]:
         return [float(it["value"][1]) for it in self.get("query", query=query)["result"]]
+
+    def labels(self, query: str, label: str) -> list[str]:
+        return sorted(it["metric"][label] for it in self.get("query", query=query)["result"])
 
     def await_values(self, query: str, *expected: float) -> None:
         await_equal(query, lambda: self.values(query), list(expected))
@@ -270,15 +274,12 @@ def check_format(nodes: Nodes) -> None:
 
 def check_queries(nodes: Nodes, prometheus: Prometheus) -> None:
     """Checks that no query is empty, as it would be with a wrong name or label."""
-    dashboard = nodes.printed("dashboard")
-    for variable, value in VARIABLES.items():
-        dashboard = dashboard.replace(variable, value)
-    dashboard = json.loads(dashboard)
+    dashboard = load(nodes.thalweg)
     queries = [it["expr"] for panel in dashboard["panels"] for it in panel.get("targets", [])]
     queries += re.findall(r"```text\n([^`]*\(thalweg_[^`]*)```", MANUAL.read_text())
     for variable in dashboard["templating"]["list"][1:]:
-        name, label = re.fullmatch(r"label_values\((\w+).*, (\w+)\)", variable["query"]).groups()
-        queries.append(f'{name}{{{label}!=""}}')
+        series, label = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]).groups()
+        assert prometheus.labels(series, label), variable
     for group in prometheus.get("rules")["groups"]:
         assert all(it["health"] != "err" for it in group["rules"]), group
         # Without its limit, a rule selects every series that it watches. A group has a series only
@@ -286,6 +287,21 @@ def check_queries(nodes: Nodes, prometheus: Prometheus) -> None:
         queries += [re.sub(r" [<>=!]=? [\d.]+$", "", it["query"]).replace('="stalled"', '!=""')
                     for it in group["rules"]]
     await_equal("empty queries", lambda: [it for it in queries if not prometheus.values(it)], [])
+
+
+def check_healthy_dashboard(nodes: Nodes, prometheus: Prometheus) -> None:
+    panels = first_queries(nodes.thalweg)
+    of_last = first_queries(nodes.thalweg, node=nodes.metrics[LAST])
+
+    for title in *HEALTH, "Largest lag":
+        await_equal(title, partial(prometheus.values, panels[title]), [0])
+    for title in "Connections", "Follower lag":
+        for queries, names in (panels, nodes.metrics.values()), (of_last, [nodes.metrics[LAST]]):
+            shown = partial(prometheus.labels, queries[title], "instance")
+            await_equal(title, shown, sorted(names))
+    prometheus.await_values('group(thalweg_topic_stored_bytes{topic="__consumer_offsets"})', 1)
+    topics = prometheus.labels(panels["Stored bytes"], "topic")
+    assert "orders" in topics and "__consumer_offsets" not in topics, topics
 
 
 def check_security_alerts(nodes: Nodes, prometheus: Prometheus) -> None:
@@ -358,6 +374,9 @@ def check_slow_follower(nodes: Nodes, prometheus: Prometheus) -> None:
 
     # One pause is not enough if it is the first request of a series, which then has no rate.
     await_equal("ProduceSlow", fires_after_pause, True)
+    panels = first_queries(nodes.thalweg)
+    ordered = " < ".join(panels[f"Produce {it}"] for it in ("p50", "p99"))
+    assert prometheus.values(f"{ordered} and {panels['Produce p99.9']} > 0.5")
 
 
 def check_full_disk(nodes: Nodes, prometheus: Prometheus, disk: Path | None,
@@ -445,6 +464,10 @@ def check_killed_node(nodes: Nodes, prometheus: Prometheus) -> None:
     firing = prometheus.await_alerts("NodeDown", "PartitionsOffline", "PartitionsUnderMinIsr",
                                      "PartitionsUnderReplicated", "LeadersFlapping")
     assert nodes.metrics[FIRST] in firing["NodeDown"], firing
+    panels = first_queries(nodes.thalweg)
+    for title in HEALTH[:-1]:
+        await_equal(title, partial(prometheus.values, f"({panels[title]}) > bool 0"), [1])
+    assert not prometheus.values(panels[HEALTH[-1]]), "the killed node's disk is unknown"
     await_equal("end offsets", lambda: end_offsets(nodes, "unreplicated"),
                 [None if it == FIRST else 0 for it in leaders])
     await_equal("lag", lambda: listed_lags(nodes).get("audit", "unlisted"), None)
@@ -495,6 +518,7 @@ def main(thalweg: str, folder: str) -> None:
         check_stored_bytes(nodes, prometheus)
         prometheus.await_values("thalweg_group_lag_seconds", 0)
         check_queries(nodes, prometheus)
+        check_healthy_dashboard(nodes, prometheus)
         check_format(nodes)
         prometheus.await_silence()
 

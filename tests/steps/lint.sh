@@ -24,7 +24,7 @@ step_python_lint() {
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
         tests/nodes/{beside_moves,beside_release,elastic,http_api,resizing,upgraded}.py \
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
-        tests/nodes/stalled_core.py tests/clients/security.py \
+        tests/nodes/{dashboard,stalled_core}.py tests/clients/security.py \
         tests/nodes/{memory_cap,memory_state,raw_client,small_volume}.py
 }
 

@@ -7,10 +7,10 @@ step_prometheus() {
     local script private=()
     # The test mounts a file system, which then ends with it.
     is_root && private=(unshare --mount)
-    for script in alert_rules prometheus; do
+    for script in alert_rules dashboard prometheus; do
         PATH=$PROMETHEUS:$PATH timeout -k 9 300 "${private[@]}" "$CACHE/venv/bin/python" -B \
             "tests/nodes/$script.py" "$TARGET/tests/thalweg" "$SCRATCH" && continue
-        [ $script = alert_rules ] || log_ends "$SCRATCH"/*.log
+        [ $script != prometheus ] || log_ends "$SCRATCH"/*.log
         return 1
     done
 }

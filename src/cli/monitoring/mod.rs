@@ -3,6 +3,7 @@
 
 mod dashboard;
 mod panels;
+mod promql;
 
 use clap::Subcommand;
 

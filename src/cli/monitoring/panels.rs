@@ -1,12 +1,17 @@
-//! The dashboard's panels and their queries. One Prometheus job is one cluster.
+//! The dashboard's panels: their queries, descriptions and thresholds.
 
-/// Label matchers, to follow that of the job.
-const ALL: &str = "";
-const TOPIC: &str = r#",topic=~"$topic""#;
-const GROUP: &str = r#",group=~"$group""#;
-const GROUP_AND_TOPIC: &str = r#",group=~"$group",topic=~"$topic""#;
-const PRODUCE: &str = r#",api="Produce""#;
-const FETCH: &str = r#",api="Fetch""#;
+use super::promql::{
+    ALL, FETCH, GROUP, NODE, NOT_INTERNAL, PRODUCE, Query, TOPIC, by, faults, follower_lag, gauge,
+    offline_partitions, p99, per_node, produce_quantile, rate, replication_faults, top, total,
+};
+
+// The limits of the alerts in `rules.yml`.
+const SLOW_PRODUCE: Limit = Limit::From(0.5);
+const SLOW_TURN: Limit = Limit::From(0.01);
+const LAGGING: Limit = Limit::From(300.0);
+const OLD_TRANSACTION: Limit = Limit::From(300.0);
+const LOW_SPACE: Limit = Limit::Below(0.1);
+const EXPIRING: Limit = Limit::Below(14.0 * 86_400.0);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -15,165 +20,271 @@ pub(super) enum Kind {
     Stacked,
 }
 
+/// The values of a panel that are bad.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Limit {
+    None,
+    /// Any but 0. Only such a panel turns green, so its query must omit a 0 that is not certain.
+    NotZero,
+    From(f64),
+    Below(f64),
+}
+
 pub(super) struct Panel {
     pub kind: Kind,
     pub title: &'static str,
+    pub description: &'static str,
     /// Grafana's id of the unit.
     pub unit: &'static str,
+    pub limit: Limit,
     pub queries: Vec<Query>,
 }
 
-/// A legend and a PromQL expression.
-type Query = (String, String);
+impl Panel {
+    fn about(self, description: &'static str) -> Self {
+        Self {
+            description,
+            ..self
+        }
+    }
+
+    fn bad(self, limit: Limit) -> Self {
+        Self { limit, ..self }
+    }
+}
 
 /// Returns the title and panels of each row.
-pub(super) fn rows() -> [(&'static str, Vec<Panel>); 7] {
+pub(super) fn rows() -> [(&'static str, Vec<Panel>); 8] {
     [
-        ("Overview", overview()),
-        ("Consumer groups", groups()),
+        ("Health", health()),
+        ("Latency and lag", latency_and_lag()),
         ("Topics", topics()),
-        ("Latency", latency()),
+        ("Consumer groups", groups()),
+        ("Requests", requests()),
         ("Nodes", nodes()),
         ("Replication", replication()),
         ("Security", security()),
     ]
 }
 
-fn overview() -> Vec<Panel> {
-    let number = |title, unit, function: &str, series: String| Panel {
+fn health() -> Vec<Panel> {
+    let count = |title, query| number(title, "short", query).bad(Limit::NotZero);
+    let up = gauge("up", ALL);
+    let nodes = vec![
+        total("up", up.clone()),
+        ("total".to_owned(), format!("count({up})")),
+    ];
+    let nodes = Panel {
         kind: Kind::Number,
-        ..lines(
-            title,
-            unit,
-            (String::new(), format!("{function}({series})")),
-        )
+        ..several("Nodes", "short", nodes)
     };
-    let lag = gauge("thalweg_group_lag_seconds", ALL);
-    let free = gauge("thalweg_disk_free_bytes", ALL);
-    let [records, bytes_in, bytes_out] = [
-        "thalweg_topic_in_records_total",
-        "thalweg_topic_in_bytes_total",
-        "thalweg_topic_out_bytes_total",
-    ]
-    .map(|metric| rate(metric, ALL));
+    let [offline, below_minimum, under_replicated] = unhealthy_partitions().map(|it| it.1);
+    let failed = gauge("thalweg_journal_failed", ALL);
+    let full = gauge("thalweg_journal_full", ALL);
+    let (_, disks) = per_node("max", format!("{failed} + {full} > bool 0"));
     vec![
-        number("Nodes up", "short", "sum", gauge("up", ALL)),
-        number("Records in per second", "short", "sum", records),
-        number("Bytes in", "Bps", "sum", bytes_in),
-        number("Bytes out", "Bps", "sum", bytes_out),
-        number("Largest lag", "s", "max", lag),
-        number("Least free disk space", "bytes", "min", free),
+        nodes.about("Nodes that respond to Prometheus, and all that it scrapes."),
+        count("Nodes down", format!("sum(1 - {up})"))
+            .about("Nodes that do not respond to Prometheus. See `thalweg cluster status`."),
+        count("Offline partitions", offline)
+            .about("Partitions of the whole cluster without a leader. Clients cannot use them."),
+        count("Below min ISR", below_minimum)
+            .about("Partitions that reject acks=all. Shows 0 only if all nodes respond."),
+        count("Under-replicated", under_replicated)
+            .about("Partitions with a replica out of sync. Shows 0 only if all nodes respond."),
+        count("Failed or full disks", faults(&disks))
+            .about("Nodes whose disk takes no records. Shows 0 only if all nodes respond."),
     ]
 }
 
-fn groups() -> Vec<Panel> {
-    let lag = |function, metric| top(function, "group, topic", gauge(metric, GROUP_AND_TOPIC));
-    let seconds = lag("max", "thalweg_group_lag_seconds");
-    let records = lag("sum", "thalweg_group_lag_records");
-    let status = by("sum", "status", gauge("thalweg_group_status", GROUP));
-    let members = top("sum", "group", gauge("thalweg_group_members", GROUP));
-    let rebalances = top(
-        "sum",
-        "group",
-        rate("thalweg_group_rebalances_total", GROUP),
-    );
-    let oldest = per_node("max", gauge("thalweg_oldest_transaction_seconds", ALL));
+fn unhealthy_partitions() -> [Query; 3] {
+    let below_minimum = replication_faults("thalweg_under_min_isr_partitions");
+    let under_replicated = replication_faults("thalweg_under_replicated_partitions");
+    [
+        ("offline".to_owned(), offline_partitions()),
+        ("below min.insync.replicas".to_owned(), below_minimum),
+        ("under-replicated".to_owned(), under_replicated),
+    ]
+}
+
+fn latency_and_lag() -> Vec<Panel> {
+    const LATENCY: &str = "Time in the broker from a Produce request to its response, with any \
+        flush and replication that it waits for. Estimated from histogram buckets.";
+    let produce = |title, quantile| {
+        let panel = number(title, "s", produce_quantile(quantile));
+        panel.about(LATENCY).bad(SLOW_PRODUCE)
+    };
+    let quantiles = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
+    let quantiles = quantiles.map(|(name, it)| (name.to_owned(), produce_quantile(it)));
+    let seconds = gauge("thalweg_group_lag_seconds", &[GROUP, TOPIC].concat());
+    let records = gauge("thalweg_group_lag_records", &[GROUP, TOPIC].concat());
+    let status = |matcher| gauge("thalweg_group_status", &[GROUP, matcher].concat());
+    let behind = status(r#",status=~"stalled|falling_behind""#);
+    let behind = format!("sum({behind} or 0 * {})", status(r#",status!="unknown""#));
     vec![
-        lines("Lag in seconds", "s", seconds),
-        lines("Lag in records", "short", records),
-        stacked("Groups by status", "short", status),
-        lines("Members", "short", members),
-        lines("Rebalances per second", "short", rebalances),
-        lines("Oldest open transaction", "s", oldest),
+        produce("Produce p50", 0.5),
+        produce("Produce p99", 0.99),
+        produce("Produce p99.9", 0.999),
+        number("Largest lag", "s", format!("max({seconds})"))
+            .about("Age of the oldest record that a group has not committed, where it is known.")
+            .bad(LAGGING),
+        number("Total lag", "short", format!("sum({records})"))
+            .about("Records that groups have not committed, where that is known."),
+        number("Groups behind", "short", behind)
+            .about("Groups that are known to be stalled or falling behind.")
+            .bad(Limit::From(1.0)),
+        several("Produce latency", "s", quantiles.into())
+            .about(LATENCY)
+            .bad(SLOW_PRODUCE),
+        lines("Lag in seconds", "s", top("max", "group, topic", seconds))
+            .about("Age of the oldest uncommitted record, for the 20 largest. A gap is unknown.")
+            .bad(LAGGING),
+        lines(
+            "Lag in records",
+            "short",
+            top("sum", "group, topic", records),
+        )
+        .about("Uncommitted records by group and topic, for the 20 largest."),
     ]
 }
 
 fn topics() -> Vec<Panel> {
-    let per_second = |metric| top("sum", "topic", rate(metric, TOPIC));
-    let records_in = per_second("thalweg_topic_in_records_total");
-    let records_out = per_second("thalweg_topic_out_records_total");
-    let errors = per_second("thalweg_topic_errors_total");
-    let stored = top("sum", "topic", gauge("thalweg_topic_stored_bytes", TOPIC));
+    let selected = [NODE, TOPIC, NOT_INTERNAL].concat();
+    let [records_in, records_out, bytes_in, bytes_out, errors] = [
+        "thalweg_topic_in_records_total",
+        "thalweg_topic_out_records_total",
+        "thalweg_topic_in_bytes_total",
+        "thalweg_topic_out_bytes_total",
+        "thalweg_topic_errors_total",
+    ]
+    .map(|metric| rate(metric, &selected));
+    let stored = gauge("thalweg_topic_stored_bytes", &selected);
+    let by_topic = |title, unit, series| lines(title, unit, top("sum", "topic", series));
     vec![
-        lines("Records in per second", "short", records_in),
-        lines("Records out per second", "short", records_out),
-        lines("Errors per second", "short", errors),
-        lines(
-            "Bytes in",
-            "Bps",
-            per_second("thalweg_topic_in_bytes_total"),
-        ),
-        lines(
-            "Bytes out",
-            "Bps",
-            per_second("thalweg_topic_out_bytes_total"),
-        ),
-        lines("Stored bytes, in all replicas", "bytes", stored),
+        number(
+            "Total records in per second",
+            "short",
+            format!("sum({records_in})"),
+        )
+        .about("Records written to the selected topics. This row omits internal topics."),
+        number("Total bytes in", "binBps", format!("sum({bytes_in})"))
+            .about("Bytes that producers write to the selected topics."),
+        number("Total bytes out", "binBps", format!("sum({bytes_out})"))
+            .about("Bytes that consumers read from the selected topics."),
+        by_topic("Records in per second", "short", records_in)
+            .about("Records written to the 20 busiest topics."),
+        by_topic("Records out per second", "short", records_out)
+            .about("Records sent to consumers from the 20 busiest topics."),
+        by_topic("Errors per second", "short", errors)
+            .about("Partition errors in Produce and Fetch. A change of leader causes a few.")
+            .bad(Limit::From(1.0)),
+        by_topic("Bytes in", "binBps", bytes_in)
+            .about("Batches as producers sent them, for the 20 busiest topics."),
+        by_topic("Bytes out", "binBps", bytes_out)
+            .about("Batches sent to consumers, without replication, for the 20 busiest topics."),
+        by_topic("Stored bytes", "bytes", stored)
+            .about("The 20 largest topics, with all their replicas on the selected nodes."),
     ]
 }
 
-fn latency() -> Vec<Panel> {
+fn groups() -> Vec<Panel> {
+    let status = by("sum", "status", gauge("thalweg_group_status", GROUP));
+    let members = gauge("thalweg_group_members", GROUP);
+    let rebalances = rate("thalweg_group_rebalances_total", GROUP);
+    let oldest = per_node("max", gauge("thalweg_oldest_transaction_seconds", NODE));
+    vec![
+        stacked("Groups by status", "short", status)
+            .about("A stalled group has members but does not advance. A stopped one has none."),
+        lines("Members", "short", top("sum", "group", members))
+            .about("Members of the 20 largest groups."),
+        lines(
+            "Rebalances per second",
+            "short",
+            top("sum", "group", rebalances),
+        )
+        .about("A steady rate means that members keep joining, leaving or timing out."),
+        lines("Oldest open transaction", "s", oldest)
+            .about("It blocks read_committed consumers. `thalweg transaction list` shows it.")
+            .bad(OLD_TRANSACTION),
+    ]
+}
+
+fn requests() -> Vec<Panel> {
     let stages = |api| {
-        let (legend, seconds) = by(
-            "sum",
-            "stage",
-            rate("thalweg_request_stage_seconds_sum", api),
-        );
+        let seconds = rate("thalweg_request_stage_seconds_sum", api);
+        let (legend, seconds) = by("sum", "stage", seconds);
         let requests = rate("thalweg_request_seconds_count", api);
         (legend, format!("{seconds} / scalar(sum({requests}))"))
     };
     let produce = p99("instance", "thalweg_request_seconds_bucket", PRODUCE);
     let by_stage = p99("stage", "thalweg_request_stage_seconds_bucket", PRODUCE);
-    let turns = p99("instance", "thalweg_turn_seconds_bucket", ALL);
-    let requests = by("sum", "api", rate("thalweg_requests_total", ALL));
+    let turns = p99("instance", "thalweg_turn_seconds_bucket", NODE);
+    let requests = by("sum", "api", rate("thalweg_requests_total", NODE) + " > 0");
     vec![
-        lines("Produce, p99", "s", produce),
-        stacked("Produce, mean time by stage", "s", stages(PRODUCE)),
-        lines("Produce, p99 by stage", "s", by_stage),
-        stacked("Fetch, mean time by stage", "s", stages(FETCH)),
-        lines("Event loop iteration, p99", "s", turns),
-        lines("Requests per second", "short", requests),
+        lines("Produce, p99 by node", "s", produce)
+            .about("If one node is slower than the others, check its disk and its load.")
+            .bad(SLOW_PRODUCE),
+        stacked("Produce, mean time by stage", "s", stages(PRODUCE))
+            .about("Where the average Produce request spends its time in the broker."),
+        lines("Produce, p99 by stage", "s", by_stage)
+            .about("The stage that delays slow requests. Percentiles do not add up.")
+            .bad(SLOW_PRODUCE),
+        stacked("Fetch, mean time by stage", "s", stages(FETCH))
+            .about("Includes the wait for new records that consumers ask for, which is harmless."),
+        lines("Event loop iteration, p99", "s", turns)
+            .about("A long iteration delays all requests of a shard. Look for load on its core.")
+            .bad(SLOW_TURN),
+        lines("Requests per second", "short", requests)
+            .about("Requests by Kafka API. An API is left out while it is idle."),
     ]
 }
 
 fn nodes() -> Vec<Panel> {
-    let per_second = |metric| per_node("sum", rate(metric, ALL));
-    let free = by(
-        "min",
-        "instance, path",
-        gauge("thalweg_disk_free_bytes", ALL),
-    );
+    let per_second = |metric| per_node("sum", rate(metric, NODE));
+    let per_disk = |series| by("min", "instance, path", series);
+    let free = gauge("thalweg_disk_free_bytes", NODE);
+    let reserve = gauge("thalweg_disk_reserve_bytes", NODE);
+    let size = gauge("thalweg_disk_size_bytes", NODE);
+    let usable = per_disk(format!("clamp_min({free} - {reserve}, 0) / {size}"));
     let written = per_second("thalweg_journal_written_bytes_total");
     let flushes = per_second("thalweg_journal_flushes_total");
-    let busy = per_node("max", rate("thalweg_turn_seconds_sum", ALL));
+    let busy = per_node("max", rate("thalweg_turn_seconds_sum", NODE));
     let misses = per_second("thalweg_cache_misses_total");
-    let connections = per_node("sum", gauge("thalweg_connections", ALL));
+    let connections = per_node("sum", gauge("thalweg_connections", NODE));
     vec![
-        lines("Free disk space", "bytes", free),
-        lines("Disk writes", "Bps", written),
-        lines("Flushes per second", "short", flushes),
-        lines("Load of the busiest shard", "percentunit", busy),
-        lines("Reads from disk per second", "short", misses),
-        lines("Connections", "short", connections),
+        lines("Free disk space above the reserve", "percentunit", usable)
+            .about("As a share of the file system. At 0, the node refuses producers.")
+            .bad(LOW_SPACE),
+        lines("Free disk space", "bytes", per_disk(free))
+            .about("Free bytes in the file system of each data directory, with the reserve."),
+        lines("Disk writes", "binBps", written)
+            .about("Bytes written to the journals, as a leader and as a follower."),
+        lines("Flushes per second", "short", flushes)
+            .about("Flushes of the journals. One flush serves many requests."),
+        lines("Load of the busiest shard", "percentunit", busy)
+            .about("The share of time in which it handles events. Near 100 %, requests queue.")
+            .bad(Limit::From(0.9)),
+        lines("Reads from disk per second", "short", misses)
+            .about("Reads that miss the cache, such as those of lagging consumers."),
+        lines("Connections", "short", connections).about("Open connections of clients."),
     ]
 }
 
 fn replication() -> Vec<Panel> {
-    let unhealthy = [
-        ("offline", "thalweg_offline_partitions"),
-        (
-            "below min.insync.replicas",
-            "thalweg_under_min_isr_partitions",
-        ),
-        ("under-replicated", "thalweg_under_replicated_partitions"),
-    ];
-    let unhealthy = unhealthy.map(|(legend, metric)| total(legend, gauge(metric, ALL)));
-    let leaders = per_node("sum", gauge("thalweg_leader_partitions", ALL));
-    let lag = by("max", "node", gauge("thalweg_follower_owed_seconds", ALL));
+    let leaders = per_node("sum", gauge("thalweg_leader_partitions", NODE));
     vec![
-        several("Unhealthy partitions", unhealthy.into()),
-        lines("Partitions led", "short", leaders),
-        lines("Follower lag, by broker id", "s", lag),
+        several(
+            "Unhealthy partitions",
+            "short",
+            unhealthy_partitions().into(),
+        )
+        .about("In the whole cluster. `thalweg cluster status` names them, and the remedy.")
+        .bad(Limit::From(1.0)),
+        lines("Partitions led", "short", leaders)
+            .about("Replicated partitions by their leader. A standalone node has no data."),
+        lines("Follower lag", "s", follower_lag())
+            .about("Age of the oldest data that a connected follower has not acknowledged.")
+            .bad(SLOW_PRODUCE),
     ]
 }
 
@@ -183,21 +294,26 @@ fn security() -> Vec<Panel> {
         ("ACL denials", "thalweg_acl_denials_total"),
         ("quota throttles", "thalweg_quota_throttles_total"),
     ];
-    let refusals = refusals.map(|(legend, metric)| total(legend, rate(metric, ALL)));
-    let logins = per_node("sum", rate("thalweg_logins_total", ALL));
-    let remaining = gauge("thalweg_certificate_remaining_seconds", ALL);
+    let refusals = refusals.map(|(legend, metric)| total(legend, rate(metric, NODE)));
+    let logins = per_node("sum", rate("thalweg_logins_total", NODE));
+    let remaining = gauge("thalweg_certificate_remaining_seconds", NODE);
     let remaining = by("min", "instance, listener", remaining);
     vec![
-        lines("Logins per second", "short", logins),
-        several("Refusals per second", refusals.into()),
-        lines("Time until certificates expire", "s", remaining),
+        lines("Logins per second", "short", logins)
+            .about("SASL logins, re-authentications and accepted client certificates."),
+        several("Refusals per second", "short", refusals.into())
+            .about("Failed logins and TLS handshakes, denied actions, and pauses for a quota.")
+            .bad(Limit::From(1.0)),
+        lines("Time until certificates expire", "s", remaining)
+            .about("For each TLS listener. A node loads replaced files without a restart.")
+            .bad(EXPIRING),
     ]
 }
 
-fn lines(title: &'static str, unit: &'static str, query: Query) -> Panel {
+fn number(title: &'static str, unit: &'static str, query: String) -> Panel {
     Panel {
-        unit,
-        ..several(title, vec![query])
+        kind: Kind::Number,
+        ..lines(title, unit, (title.to_owned(), query))
     }
 }
 
@@ -208,45 +324,17 @@ fn stacked(title: &'static str, unit: &'static str, query: Query) -> Panel {
     }
 }
 
-fn several(title: &'static str, queries: Vec<Query>) -> Panel {
+fn lines(title: &'static str, unit: &'static str, query: Query) -> Panel {
+    several(title, unit, vec![query])
+}
+
+fn several(title: &'static str, unit: &'static str, queries: Vec<Query>) -> Panel {
     Panel {
         kind: Kind::Lines,
         title,
-        unit: "short",
+        description: "",
+        unit,
+        limit: Limit::None,
         queries,
     }
-}
-
-fn gauge(metric: &str, matchers: &str) -> String {
-    format!(r#"{metric}{{job="$job"{matchers}}}"#)
-}
-
-fn rate(metric: &str, matchers: &str) -> String {
-    format!("rate({}[$__rate_interval])", gauge(metric, matchers))
-}
-
-fn total(legend: &str, series: String) -> Query {
-    (legend.to_owned(), format!("sum({series})"))
-}
-
-/// Aggregates `series` by the comma-separated `labels`, which also form the legend.
-fn by(function: &str, labels: &str, series: String) -> Query {
-    let legend = format!("{{{{{}}}}}", labels.replace(", ", "}} {{"));
-    (legend, format!("{function} by ({labels}) ({series})"))
-}
-
-fn per_node(function: &str, series: String) -> Query {
-    by(function, "instance", series)
-}
-
-/// Keeps the 20 largest, because a node exports up to 1,000 topics and groups.
-fn top(function: &str, labels: &str, series: String) -> Query {
-    let (legend, query) = by(function, labels, series);
-    (legend, format!("topk(20, {query})"))
-}
-
-fn p99(label: &str, buckets: &str, matchers: &str) -> Query {
-    let (_, sums) = by("sum", &format!("{label}, le"), rate(buckets, matchers));
-    let query = format!("histogram_quantile(0.99, {sums})");
-    (format!("{{{{{label}}}}}"), query)
 }

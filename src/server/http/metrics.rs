@@ -4,9 +4,20 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 
 use thalweg_base::failure::Failure;
+use thalweg_base::{Metric, NodeId, Reading};
 use thalweg_runtime::real::listen_dual_stack;
 
 use crate::settings::Settings;
+
+static NODE_INFO: Metric = Metric::gauge(
+    "thalweg_node_info",
+    "Always 1. The label is the broker id by which the metrics of other nodes name this one.",
+);
+
+/// Returns the sample with which a query joins the labels `node` and `instance`.
+pub(crate) fn node_info(node: NodeId) -> Reading {
+    Reading::whole(&NODE_INFO, 1).of("node", node.broker_id().to_string())
+}
 
 /// Binds the `--metrics` address. Returns `None` if metrics are disabled.
 pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
