@@ -8,7 +8,7 @@ use super::table::Table;
 use super::{Failure, print_line};
 use thalweg_admin::{BrokerKey, Update};
 use thalweg_client::admin::configs::{
-    ALL_BROKERS_SOURCE, BROKER_SOURCE, Changes, ConfigResource, DEFAULT_SOURCE, TOPIC_SOURCE,
+    BROKER_SOURCE, Changes, ConfigResource, DEFAULT_SOURCE, source_name,
 };
 use thalweg_client::{Admin, Connector};
 use thalweg_server::values::byte_count::parse_setting;
@@ -214,19 +214,4 @@ fn to_json(config: &DescribeConfigsResourceResult) -> Value {
         "read_only": config.read_only,
         "sensitive": config.is_sensitive,
     })
-}
-
-/// Returns the display name of a ConfigSource.
-fn source_name(source: i8) -> &'static str {
-    match source {
-        TOPIC_SOURCE => "topic",
-        BROKER_SOURCE => "broker",
-        ALL_BROKERS_SOURCE => "all brokers",
-        4 => "start of the broker",
-        DEFAULT_SOURCE => "default",
-        6 => "broker's logger",
-        7 => "client metrics",
-        8 => "group",
-        _ => "unknown",
-    }
 }

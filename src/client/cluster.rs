@@ -350,9 +350,11 @@ impl Cluster {
         self.clients
             .retain(|id, client| *id != broker || client.is_open());
         let address = self.leaders.brokers.get(&broker).ok_or_else(|| {
+            let topic = &self.topic;
+            let command = format!("'thalweg topic describe {topic}'");
+            let place = self.connector.interface.choose(&*command, "its page");
             Failure::try_again(format!(
-                "a partition of {} has no leader now; 'thalweg topic describe {}' shows which",
-                self.topic, self.topic
+                "a partition of {topic} has no leader now; {place} shows which"
             ))
         })?;
         match self.clients.entry(broker) {

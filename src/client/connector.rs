@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::failures::{connection_failure, waits};
 use crate::retry::RETRY_TIMEOUT;
-use crate::{Client, ClientError, ClientSecurity, Connection, ConnectionConfig};
+use crate::{Client, ClientError, ClientSecurity, Connection, ConnectionConfig, Interface};
 use crate::{Failure, Pool, first_answer, lock};
 use thalweg_base::address::HostPort;
 use thalweg_wire::awaited::{Awaited, OWN_SOFTWARE};
@@ -23,6 +23,8 @@ const DEFAULT_CONFIG: ConnectionConfig = ConnectionConfig {
     timeout: REQUEST_TIMEOUT,
 };
 
+const NODE_STATE_ADVICE: &str = "the Cluster page shows each node's state and advertised address";
+
 /// Opens connections with one identity. Everything that connects takes one and keeps a clone, which
 /// is cheap, so one process can act as several users and on several clusters.
 #[derive(Clone, Debug)]
@@ -35,6 +37,7 @@ pub struct Connector {
     pub retry_timeout: Duration,
     /// The ACLs that the caller's work needs, for the message about a denial.
     pub needed_acls: Option<&'static str>,
+    pub interface: Interface,
     /// Receives notices for the user, such as that of an outage. The default drops them.
     pub notify: fn(&str),
     /// Keeps the connection of a dropped `Client` for reuse.
@@ -54,6 +57,7 @@ impl Connector {
             config: DEFAULT_CONFIG,
             retry_timeout: RETRY_TIMEOUT,
             needed_acls: None,
+            interface: Interface::Commands,
             notify: |_| {},
             pool: None,
             local_addresses: Arc::default(),
@@ -73,6 +77,7 @@ impl Connector {
         let connect = |connector: &Self, server: &str| {
             let remedy = "start one with 'thalweg serve', or name another with --bootstrap-server \
                         HOST:PORT";
+            let remedy = connector.interface.choose(remedy, NODE_STATE_ADVICE);
             connector.connect_ready(server, remedy)
         };
         let servers = split_servers(bootstrap_servers);
@@ -86,7 +91,7 @@ impl Connector {
         let remedy = "this is its advertised address: start the broker, or advertise an address \
                       that is reachable from here (advertised.listeners, 'thalweg serve \
                       --advertise')";
-        self.connect_ready(address, remedy)
+        self.connect_ready(address, self.interface.choose(remedy, NODE_STATE_ADVICE))
     }
 
     /// Connects to a broker that must be ready. `remedy` is appended to a connection error.

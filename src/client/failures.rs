@@ -9,6 +9,23 @@ use crate::{ClientError, Connection, Connector, Failure};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::awaited::Awaited;
 
+/// Where the user reads an error. Its advice names only what exists there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interface {
+    Commands,
+    Console,
+}
+
+impl Interface {
+    /// Returns the wording for this interface.
+    pub(crate) fn choose<T>(self, for_commands: T, for_console: T) -> T {
+        match self {
+            Self::Commands => for_commands,
+            Self::Console => for_console,
+        }
+    }
+}
+
 impl Connector {
     /// Turns a non-zero error code into a failure with its name, the broker's message and a hint.
     pub fn check(&self, code: i16, message: Option<&str>, what: &str) -> Result<(), Failure> {
@@ -30,7 +47,8 @@ impl Connector {
         let error = ErrorCode::from_i16(code);
         let name = error.map_or("an unknown error", ErrorCode::name);
         let denial = error.is_some_and(is_denial).then(|| self.missing_acl());
-        let details = [message, denial.as_deref(), error.and_then(next_step)];
+        let advice = error.and_then(|it| self.interface.choose(next_step(it), console_step(it)));
+        let details = [message, denial.as_deref(), advice];
         let details: Vec<&str> = details.into_iter().flatten().collect();
         let suffix = if details.is_empty() {
             String::new()
@@ -49,10 +67,14 @@ impl Connector {
     pub fn missing_acl(&self) -> String {
         let user = self.security.user();
         let who = user.map_or("this client".to_owned(), |it| format!("user {}", shown(it)));
-        let needed = (self.needed_acls).map(|it| format!(": this command needs {it}"));
+        let work = self.interface.choose("this command", "this");
+        let needed = (self.needed_acls).map(|it| format!(": {work} needs {it}"));
+        let remedy = self.interface.choose(
+            "check that with `thalweg acl explain`, and allow it with `thalweg acl grant`",
+            "allow it on the Security page",
+        );
         format!(
-            "{who} lacks an ACL, or one denies it{}; an administrator can check that with `thalweg \
-             acl explain`, and allow it with `thalweg acl grant`",
+            "{who} lacks an ACL, or one denies it{}; an administrator can {remedy}",
             needed.unwrap_or_default()
         )
     }
@@ -218,5 +240,25 @@ fn next_step(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::GroupIdNotFound => "`thalweg group list` shows the existing groups",
         ErrorCode::NonEmptyGroup => "stop its members first: `thalweg group describe` shows them",
         _ => return None,
+    })
+}
+
+/// Like `next_step`, in the words of the console's pages.
+fn console_step(error: ErrorCode) -> Option<&'static str> {
+    Some(match error {
+        ErrorCode::UnknownTopicOrPartition => "the Topics page lists the existing topics",
+        ErrorCode::TopicAlreadyExists => "choose another name",
+        ErrorCode::InvalidReplicationFactor => "choose another replication factor",
+        ErrorCode::MessageTooLarge => "shorten the record, or raise the topic's max.message.bytes",
+        ErrorCode::OffsetOutOfRange => "the offset was deleted or does not exist yet",
+        ErrorCode::CorruptMessage => "records are corrupt, and the broker's log lists them",
+        ErrorCode::CoordinatorNotAvailable | ErrorCode::NotController => {
+            "the Cluster page shows whether a node is missing or a disk is full"
+        }
+        ErrorCode::RequestTimedOut => "check whether it has taken effect before you repeat it",
+        ErrorCode::GroupIdNotFound => "the Groups page lists the existing groups",
+        ErrorCode::NonEmptyGroup => "stop its members first",
+        ErrorCode::InvalidConfig => return None,
+        _ => return next_step(error),
     })
 }

@@ -65,7 +65,7 @@ pub use connector::Connector;
 pub use consumer::{Consumer, ConsumerConfig};
 pub use coordinator::Coordinator;
 pub use error::ClientError;
-pub use failures::{shown, waits};
+pub use failures::{Interface, shown, waits};
 pub use leaders::{Leaders, metadata_request};
 pub use login::LOGIN_FAILED;
 pub use membership::Membership;

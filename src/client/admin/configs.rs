@@ -193,6 +193,21 @@ impl Client {
     }
 }
 
+/// Returns the display name of a ConfigSource.
+pub fn source_name(source: i8) -> &'static str {
+    match source {
+        TOPIC_SOURCE => "topic",
+        BROKER_SOURCE => "broker",
+        ALL_BROKERS_SOURCE => "all brokers",
+        4 => "start of the broker",
+        DEFAULT_SOURCE => "default",
+        6 => "broker's logger",
+        7 => "client metrics",
+        8 => "group",
+        _ => "unknown",
+    }
+}
+
 /// Returns an error message if any of `keys` is not among the configs that are `set`.
 fn unset_error(keys: &[String], set: &[&str]) -> Option<String> {
     let absent = keys.iter().filter(|key| !set.contains(&key.as_str()));

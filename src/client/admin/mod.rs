@@ -4,6 +4,7 @@
 //! one connection is a method of `Client` instead.
 
 pub mod configs;
+pub mod durability;
 pub mod partition_stats;
 mod topics;
 

@@ -1,16 +1,22 @@
-//! Creates, describes, grows and deletes topics.
+//! Creates, describes, grows, empties and deletes topics.
+
+use std::collections::BTreeMap;
 
 use super::{ADMIN_TIMEOUT_MS, Admin};
-use crate::{Client, Failure, NEWEST, shown, text};
+use crate::{Client, Failure, NEWEST, Round, shown, text};
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
 use thalweg_wire::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataResponse, TopicName,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    MetadataResponse, TopicName,
 };
 
 /// The last DeleteTopics version with `topic_names`; later versions use `topics`.
 const DELETE_BY_NAME: i16 = 5;
+/// The DeleteRecords offset that stands for the high watermark.
+const HIGH_WATERMARK: i64 = -1;
 
 /// The partition and replica counts of a new topic; -1 means the broker's default.
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +72,44 @@ impl Admin {
         Ok(())
     }
 
+    /// Deletes all committed records, and returns each partition's new start offset.
+    ///
+    /// # Errors
+    /// The deletion is not atomic: the message counts the partitions that were emptied.
+    pub fn empty_topic(&self, name: &str) -> Result<BTreeMap<i32, i64>, Failure> {
+        let mut starts = BTreeMap::new();
+        let Err(mut failure) = self.delete_records(name, &mut starts) else {
+            return Ok(starts);
+        };
+        if !starts.is_empty() {
+            failure.message += &format!("; emptied so far: {} of its partitions", starts.len());
+        }
+        Err(failure)
+    }
+
+    fn delete_records(&self, name: &str, starts: &mut BTreeMap<i32, i64>) -> Result<(), Failure> {
+        let mut cluster = self.leaders_of(name)?;
+        let mut remaining = cluster.partitions();
+        while !remaining.is_empty() {
+            let mut round = Round::default();
+            for (leader, partitions) in cluster.by_leader(&remaining) {
+                let request = delete_records_request(name, &partitions);
+                let result = cluster.client(leader).and_then(|it| it.call(&request));
+                let Some((_, reply)) = round.note(result)? else {
+                    continue;
+                };
+                for it in reply.topics.iter().flat_map(|topic| &topic.partitions) {
+                    if round.note_code(self.connector(), it.error_code, &shown(name))? {
+                        starts.insert(it.partition_index, it.low_watermark);
+                    }
+                }
+            }
+            remaining.retain(|it| !starts.contains_key(it));
+            cluster.after(round)?;
+        }
+        Ok(())
+    }
+
     pub fn delete_topic(&self, name: &str) -> Result<(), Failure> {
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![TopicName(text(name))])
@@ -96,4 +140,18 @@ impl Client {
 
 pub fn name_of(topic: &MetadataResponseTopic) -> Option<&str> {
     topic.name.as_ref().map(|name| name.0.as_str())
+}
+
+fn delete_records_request(name: &str, partitions: &[i32]) -> DeleteRecordsRequest {
+    let partitions = partitions.iter().map(|index| {
+        DeleteRecordsPartition::default()
+            .with_partition_index(*index)
+            .with_offset(HIGH_WATERMARK)
+    });
+    let topic = DeleteRecordsTopic::default()
+        .with_name(TopicName(text(name)))
+        .with_partitions(partitions.collect());
+    DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(ADMIN_TIMEOUT_MS)
 }

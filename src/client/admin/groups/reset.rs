@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Admin, Offsets, shares};
 use crate::coordinator::KeyType;
 use crate::member::{self, GroupMember};
-use crate::{EARLIEST, Failure, LATEST};
+use crate::{EARLIEST, Failure, Interface, LATEST};
 use thalweg_base::escape;
 
 /// The `topic` of a reset for all of the group's topics. It is not a legal topic name.
@@ -128,19 +128,24 @@ impl<'r> OffsetReset<'r> {
     ) -> Result<Offsets, Failure> {
         let mut earliest = admin.offsets_at(topic, EARLIEST)?;
         let latest = admin.offsets_at(topic, LATEST)?;
+        let interface = admin.connector().interface;
         let exists = |number: &&i32| earliest.contains_key(&(topic.to_owned(), **number));
         if let Some(absent) = only.iter().find(|number| !exists(number)) {
+            let place = interface.choose("`thalweg topic describe`", "the topic's page");
             return Err(Failure::failed(format!(
-                "there is no partition {topic}:{absent}; `thalweg topic describe` shows the \
-                 existing partitions"
+                "there is no partition {topic}:{absent}; {place} shows the existing partitions"
             )));
         }
         earliest.retain(|(_, number), _| only.is_empty() || only.contains(number));
         match self.to {
-            ResetTo::Timestamp(time) => {
-                self.targets(topic, &earliest, &latest, &admin.offsets_at(topic, time)?)
-            }
-            _ => self.targets(topic, &earliest, &latest, current),
+            ResetTo::Timestamp(time) => self.targets(
+                topic,
+                &earliest,
+                &latest,
+                &admin.offsets_at(topic, time)?,
+                interface,
+            ),
+            _ => self.targets(topic, &earliest, &latest, current, interface),
         }
     }
 
@@ -151,9 +156,10 @@ impl<'r> OffsetReset<'r> {
         earliest: &Offsets,
         latest: &Offsets,
         base: &Offsets,
+        interface: Interface,
     ) -> Result<Offsets, Failure> {
         if let ResetTo::Shift(_) = self.to {
-            self.check_committed(topic, earliest, base)?;
+            self.check_committed(topic, earliest, base, interface)?;
         }
         let targets = earliest.iter().filter_map(|(at, first)| {
             let end = *latest.get(at)?;
@@ -176,19 +182,22 @@ impl<'r> OffsetReset<'r> {
         topic: &str,
         wanted: &Offsets,
         current: &Offsets,
+        interface: Interface,
     ) -> Result<(), Failure> {
         let absent = wanted.keys().filter(|at| !current.contains_key(*at));
         let absent: Vec<String> = absent.map(|(_, number)| number.to_string()).collect();
         if absent.is_empty() {
             return Ok(());
         }
-        Err(Failure::failed(format!(
-            "--shift-by: group {} has no current committed offset in {topic} partition {}; \
-             'thalweg group describe {}' shows where it has one, and --to-earliest, --to-latest \
-             and --to-offset need none",
-            self.group,
-            absent.join(", "),
-            self.group
+        let (group, absent) = (self.group, absent.join(", "));
+        let cause =
+            format!("group {group} has no current committed offset in {topic} partition {absent}");
+        Err(Failure::failed(interface.choose(
+            format!(
+                "--shift-by: {cause}; 'thalweg group describe {group}' shows where it has one, and \
+                 --to-earliest, --to-latest and --to-offset need none"
+            ),
+            format!("{cause}; only a shift needs one"),
         )))
     }
 }
@@ -217,7 +226,7 @@ mod tests {
         let reset = reset("t", to);
         let all = |offset| Offsets::from([0, 1].map(|number| (("t".to_owned(), number), offset)));
         let current = Offsets::from([(("t".to_owned(), 0), 5)]);
-        let targets = reset.targets("t", &all(2), &all(9), &current)?;
+        let targets = reset.targets("t", &all(2), &all(9), &current, Interface::Commands)?;
         Ok(targets.into_values().collect())
     }
 

@@ -1,0 +1,70 @@
+//! A topic's durability: one word for Kafka's `flush.messages` and `flush.ms`.
+
+use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
+
+pub const FLUSH_MESSAGES: &str = "flush.messages";
+pub const FLUSH_MS: &str = "flush.ms";
+/// Kafka's default for both keys.
+const UNLIMITED: i64 = i64::MAX;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+pub enum Durability {
+    /// Acknowledge after the flush: records survive a power loss.
+    Flushed,
+    /// Acknowledge before the flush, Kafka's default: records survive a broker crash.
+    Relaxed,
+}
+
+impl Durability {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Flushed => "flushed",
+            Self::Relaxed => "relaxed",
+        }
+    }
+
+    /// Adds this mode's keys to `configs` unless already set.
+    ///
+    /// # Errors
+    /// The `KEY=VALUE` of a config that implies the other mode.
+    pub fn add_to(self, configs: &mut Vec<(String, String)>) -> Result<(), String> {
+        if let Some((key, value)) = configs.iter().find(|it| self.conflicts_with(&it.0, &it.1)) {
+            return Err(format!("{key}={value}"));
+        }
+        let keys: &[_] = match self {
+            // Without `flush.ms`, the broker's `log.flush.interval.ms` could relax the topic.
+            Self::Flushed => &[(FLUSH_MESSAGES, 1), (FLUSH_MS, UNLIMITED)],
+            Self::Relaxed => &[(FLUSH_MESSAGES, UNLIMITED)],
+        };
+        for (key, value) in keys {
+            if !configs.iter().any(|it| it.0 == *key) {
+                configs.push(((*key).to_owned(), value.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if the config implies the other mode. Non-numeric values are left to the
+    /// broker.
+    fn conflicts_with(self, key: &str, value: &str) -> bool {
+        match (self, key, value.parse::<i64>()) {
+            (Self::Flushed, FLUSH_MESSAGES, Ok(count)) => count != 1,
+            (Self::Flushed, FLUSH_MS, Ok(ms)) => ms != UNLIMITED,
+            (Self::Relaxed, FLUSH_MESSAGES, Ok(count)) => count == 1,
+            _ => false,
+        }
+    }
+
+    /// Returns the mode of a topic with these configs, or `None` if they lack `flush.messages`.
+    pub fn of(configs: &[DescribeConfigsResourceResult]) -> Option<Self> {
+        let number = |key: &str| {
+            let config = configs.iter().find(|it| it.name.as_str() == key)?;
+            config.value.as_deref()?.parse::<i64>().ok()
+        };
+        Some(match (number(FLUSH_MESSAGES)?, number(FLUSH_MS)) {
+            (..=1, None | Some(UNLIMITED)) => Self::Flushed,
+            _ => Self::Relaxed,
+        })
+    }
+}
