@@ -7,6 +7,10 @@ mod browser;
 mod guards;
 #[path = "console/login.rs"]
 mod login;
+#[path = "console/manage.rs"]
+mod manage;
+#[path = "console/openapi.rs"]
+mod openapi;
 #[path = "console/routes.rs"]
 mod routes;
 #[path = "console/start.rs"]

@@ -17,6 +17,7 @@
 
 pub mod api;
 mod backend;
+mod catalog;
 mod collector;
 mod figures;
 mod groups;

@@ -1,9 +1,9 @@
 // Runs the console's pages in headless Chromium, against three nodes under load.
 //
-// usage: node run.js THALWEG FOLDER
+// usage: node run.js THALWEG FOLDER [FILE]
 //
 // The tests share the cluster and run in order. A failure leaves screenshots in FOLDER. CHROMIUM
-// names the browser, if it is not `chromium` on the PATH.
+// names the browser, if it is not `chromium` on the PATH. FILE has tests to run instead.
 
 "use strict";
 
@@ -31,7 +31,7 @@ function launchBrowser() {
   });
 }
 
-async function main(thalweg, folder) {
+async function main(thalweg, folder, file) {
   const cluster = new Cluster(thalweg, folder);
   const workload = new Workload(cluster);
   const [browser] = await Promise.all([
@@ -51,7 +51,7 @@ async function main(thalweg, folder) {
       await tab.shows("Overview");
     }
     const world = { cluster, workload, tabs, tab: tabs[0], openTab };
-    for (const [name, test] of Object.entries(TESTS)) {
+    for (const [name, test] of Object.entries(file ? require(`./${file}`) : TESTS)) {
       const started = Date.now();
       await test(world);
       // This page polls nothing, which also ends the requests that the test expected to fail.

@@ -11,6 +11,7 @@ const { MARKUP } = require("./workload.js");
 const PAGES = [
   ["", ".plot"],
   ["cluster", ".gauge"],
+  ["cluster/1/configs", "td"],
   ["topics", "td"],
   ["topics/orders", ".plot"],
   ["topics/ledger/messages?from=offset:115", "td"],

@@ -175,9 +175,19 @@ pub fn acl(user: &str, operation: &str, resource_type: &str, resource: &str) -> 
 
 /// Returns a request for each route that changes something, about the topic `orders`, the group
 /// `billing` and the user `admin`.
-pub fn changes() -> [(&'static str, &'static str, Value); 7] {
+pub fn changes() -> [(&'static str, &'static str, Value); 14] {
     let reset = json!({"name": "billing", "topic": "orders", "to": "latest", "execute": true});
+    let confirm = |name| json!({ "confirm": name });
+    let relax = json!({"durability": "relaxed"});
+    let skip = json!({"topic": "orders", "to": "latest", "execute": true});
     [
+        ("POST", "topics/orders/configs", relax),
+        ("POST", "topics/orders/partitions", json!({"partitions": 9})),
+        ("POST", "topics/orders/empty", confirm("orders")),
+        ("DELETE", "topics/orders", confirm("orders")),
+        ("POST", "groups/billing/reset", skip),
+        ("DELETE", "groups/billing", confirm("billing")),
+        ("DELETE", "group?name=billing", confirm("billing")),
         ("POST", "topics", json!({"name": "new", "partitions": 1})),
         (
             "POST",

@@ -9,7 +9,9 @@ use super::support::wait_for;
 use super::{ANY_PORT, Node, PASSWORD};
 
 /// The routes that are about the cluster, the topic `orders` or the group `billing`.
-const GUARDED: [&str; 13] = [
+const GUARDED: [&str; 15] = [
+    "nodes/1/configs",
+    "groups/billing",
     "nodes",
     "clients",
     "latency",

@@ -70,6 +70,8 @@ def check_examples(node: Node) -> None:
         assert time.monotonic() < deadline, node.curl(groups)
         time.sleep(POLL_S)
     assert node.curl(overview)["groups"] == 2
+    route, response = re.search(r"(?s)`GET (\S+)`:\s+```json(.*?)```", MANUAL.read_text()).groups()
+    assert node.curl(f"curl localhost:9592/api/v1/{route}") == json.loads(response)
     assert values(node.curl(newest)) == list("abcde")
     assert values(node.curl(search)) == ORDERS[:1]
     assert node.curl(post) == {"records": [{"partition": 0, "offset": "7"}]}

@@ -14,6 +14,9 @@ pub(super) struct Body(Map<String, Value>);
 
 impl Body {
     pub fn parse(bytes: &[u8]) -> Result<Self, ApiError> {
+        if bytes.is_empty() {
+            return Ok(Self(Map::new()));
+        }
         match serde_json::from_slice(bytes) {
             Ok(Value::Object(fields)) => Ok(Self(fields)),
             Ok(_) => Err(ApiError::bad_request("the body must be a JSON object")),
@@ -43,6 +46,15 @@ impl Body {
         let text = self.get(field).and_then(Value::as_str);
         let checked = text.and_then(|it| checked_name(it).ok());
         checked.ok_or_else(|| invalid(field, &format!("a string of 1 to {NAME_BYTES_MAX} bytes")))
+    }
+
+    /// Checks that the field `confirm` repeats `name`. `loss` says what the request destroys.
+    pub fn check_confirmed(&self, name: &str, loss: &str) -> Result<(), ApiError> {
+        if self.get("confirm").is_some_and(|it| it == name) {
+            return Ok(());
+        }
+        let message = format!("{loss}; to go on, give the name in the field confirm");
+        Err(ApiError::new(409, "confirmation_required", message))
     }
 
     /// Returns an optional count, which must be at least 1.

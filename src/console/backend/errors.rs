@@ -42,7 +42,22 @@ pub(super) fn has_error(message: &str, error: ErrorCode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use thalweg_client::Connector;
+    use thalweg_client::{Connector, Interface};
+
+    #[test]
+    fn no_error_of_a_broker_gets_advice_for_the_command_line() {
+        let mut connector = Connector::plaintext();
+        connector.interface = Interface::Console;
+
+        for code in 1..200 {
+            let message = connector.check(code, None, "orders").unwrap_err().message;
+
+            assert!(
+                !message.contains("thalweg ") && !message.contains("--"),
+                "{message}"
+            );
+        }
+    }
 
     #[test]
     fn the_status_follows_the_error_of_the_broker() {

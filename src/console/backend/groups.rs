@@ -1,4 +1,4 @@
-//! The routes that describe a group and reset its offsets.
+//! The routes that describe and delete a group, and reset its offsets.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +46,16 @@ pub(super) fn describe(name: &str, admin: &Admin) -> Result<Value, ApiError> {
     }))
 }
 
-pub(super) fn reset(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
-    let reset = parse_reset(body)?;
+pub(super) fn delete(name: &str, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
+    body.allow_only(&["confirm"])?;
+    body.check_confirmed(name, "this deletes the group and its committed offsets")?;
+    admin.delete_group(name).map_err(api_error)?;
+    Ok(json!({ "name": name }))
+}
+
+/// Resets the group that the path names, or else that of the field `name`.
+pub(super) fn reset(name: Option<&str>, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
+    let reset = parse_reset(name, body)?;
     let done = admin.reset_offsets(&reset).map_err(api_error)?;
     let rows = done.targets.iter().map(|(at, offset)| {
         json!({
@@ -60,8 +68,11 @@ pub(super) fn reset(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     Ok(json!({"executed": reset.execute, "rows": rows.collect::<Value>()}))
 }
 
-fn parse_reset(body: &Body) -> Result<OffsetReset<'_>, ApiError> {
-    body.allow_only(&["name", "topic", "to", "execute"])?;
+fn parse_reset<'a>(name: Option<&'a str>, body: &'a Body) -> Result<OffsetReset<'a>, ApiError> {
+    body.allow_only(match name {
+        Some(_) => &["topic", "to", "execute"],
+        None => &["name", "topic", "to", "execute"],
+    })?;
     let execute = body.get("execute").map_or(Some(false), Value::as_bool);
     let topic = body.get("topic").map(|_| body.text("topic")).transpose()?;
     let to = body.get("to").unwrap_or(&Value::Null);
@@ -77,7 +88,7 @@ fn parse_reset(body: &Body) -> Result<OffsetReset<'_>, ApiError> {
     };
     let expected = r#""earliest", "latest", {"offset": N}, {"timestamp_ms": N} or {"shift": N}"#;
     Ok(OffsetReset {
-        group: body.text("name")?,
+        group: name.map_or_else(|| body.text("name"), Ok)?,
         topic: topic.unwrap_or(ALL_TOPICS),
         topic_option: "the field topic",
         execute: execute.ok_or_else(|| invalid("execute", "true or false"))?,

@@ -9,6 +9,7 @@ mod visibility;
 
 mod access;
 mod body;
+mod configs;
 mod groups;
 mod records;
 mod topics;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::api::{ApiError, ApiRequest, ApiResponse, Caller, Method, Visibility};
-use crate::{Backend, Grant, TlsSource, login_required};
+use crate::{Backend, Grant, TlsSource, catalog, login_required};
 use body::{Body, checked_name};
 use cache::Cache;
 use errors::api_error;
@@ -30,7 +31,7 @@ use thalweg_access::acl::AuthorizerConfig;
 use thalweg_access::sasl::ScramMechanism;
 use thalweg_base::failure::Failure;
 use thalweg_client::admin::status;
-use thalweg_client::{Admin, Client, ClientSecurity, Connector, Pool};
+use thalweg_client::{Admin, Client, ClientSecurity, Connector, Interface, Pool};
 use thalweg_tls::rustls::ClientConfig;
 
 /// The user of connections without a login, as in Kafka.
@@ -97,6 +98,7 @@ impl KafkaBackend {
         connector.config.connect_timeout = CONNECT_TIMEOUT;
         connector.config.timeout = REQUEST_TIMEOUT;
         connector.retry_timeout = RETRY_TIMEOUT;
+        connector.interface = Interface::Console;
         connector.pool = Some(Arc::clone(&self.pool));
         connector.local_addresses = Arc::clone(&self.listener.local_addresses);
         connector
@@ -145,6 +147,10 @@ impl KafkaBackend {
         admin: &Admin,
     ) -> Result<Value, ApiError> {
         let (user, body) = (user_of(caller), || Body::parse(&request.body));
+        let group = || request.required::<String>("name");
+        if let Some(name) = request.path.get(1) {
+            checked_name(name)?;
+        }
         match (request.method, &request.segments()[..]) {
             (Method::Get, ["cluster"]) => {
                 let report = || status::report(self.connect(caller)?);
@@ -152,23 +158,33 @@ impl KafkaBackend {
             }
             (Method::Get, ["topics", name]) => {
                 let describe = || topics::describe(name, admin);
-                let found = self.topics.get(user, checked_name(name)?, describe);
+                let found = self.topics.get(user, name, describe);
                 found.map_err(api_error)
             }
             (Method::Post, ["topics"]) => topics::create(&body()?, admin),
-            (Method::Get, ["group"]) => {
-                groups::describe(checked_name(&request.required::<String>("name")?)?, admin)
+            (Method::Delete, ["topics", name]) => topics::delete(name, &body()?, admin),
+            (Method::Post, ["topics", name, "configs"]) => configs::alter(name, &body()?, admin),
+            (Method::Post, ["topics", name, "partitions"]) => {
+                topics::add_partitions(name, &body()?, admin)
             }
-            (Method::Post, ["group", "reset"]) => groups::reset(&body()?, admin),
+            (Method::Post, ["topics", name, "empty"]) => topics::empty(name, &body()?, admin),
+            (Method::Get, ["nodes", node, "configs"]) => configs::of_node(node, admin),
+            (Method::Get, ["groups", name]) => groups::describe(name, admin),
+            (Method::Delete, ["groups", name]) => groups::delete(name, &body()?, admin),
+            (Method::Post, ["groups", name, "reset"]) => groups::reset(Some(name), &body()?, admin),
+            // A group may be named `..`, which browsers remove from a path.
+            (Method::Get, ["group"]) => groups::describe(checked_name(&group()?)?, admin),
+            (Method::Delete, ["group"]) => {
+                groups::delete(checked_name(&group()?)?, &body()?, admin)
+            }
+            (Method::Post, ["group", "reset"]) => groups::reset(None, &body()?, admin),
             (Method::Get, ["users"]) => access::users(admin),
             (Method::Post, ["users"]) => access::add_user(&body()?, admin),
             (Method::Delete, ["users"]) => access::remove_user(&body()?, admin),
             (Method::Get, ["acls"]) => access::acls(admin),
             (Method::Post, ["acls"]) => access::add_acl(&body()?, admin),
             (Method::Delete, ["acls"]) => access::remove_acl(&body()?, admin),
-            _ => Err(ApiError::not_found(
-                "the API has no such path, or not with this method",
-            )),
+            _ => Err(catalog::no_such_route()),
         }
     }
 }
@@ -213,7 +229,9 @@ impl Backend for KafkaBackend {
     }
 
     fn respond(&self, request: &ApiRequest, caller: &Caller) -> Result<ApiResponse, ApiError> {
-        let admin = &Admin::new(&self.connector(caller), &caller.bootstrap);
+        let mut connector = self.connector(caller);
+        connector.needed_acls = catalog::find(request)?.needed_acls;
+        let admin = &Admin::new(&connector, &caller.bootstrap);
         if let ["topics", topic, "records"] = request.segments()[..] {
             return records::respond(
                 request,

@@ -1,17 +1,21 @@
-//! The routes that describe and create a topic.
+//! The routes that describe, create, grow, empty and delete a topic.
 
 use std::time::Instant;
 
 use serde_json::{Value, json};
 
 use crate::api::ApiError;
+use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::BrokerId;
 
 use super::api_error;
-use super::body::{Body, exact};
+use super::body::{Body, exact, invalid};
+use super::configs::{self, Requested};
+use super::errors::has_error;
 use thalweg_base::failure::Failure;
 use thalweg_client::admin::TopicCounts;
-use thalweg_client::admin::configs::{ConfigResource, DEFAULT_SOURCE};
+use thalweg_client::admin::configs::ConfigResource;
+use thalweg_client::admin::durability::Durability;
 use thalweg_client::admin::partition_stats::Logs;
 use thalweg_client::{Admin, shown};
 
@@ -40,16 +44,13 @@ pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Fail
     });
     // DescribeConfigs needs a permission that Metadata does not.
     let configs = admin.describe_configs(ConfigResource::Topic(name));
-    let config_rows = configs.iter().flatten().map(|it| {
-        json!({
-            "name": it.name.as_str(),
-            "value": it.value.as_deref(),
-            "is_default": it.config_source == DEFAULT_SOURCE,
-        })
-    });
+    let config_rows = configs.iter().flatten().map(configs::row);
+    let durability = configs.as_deref().ok().and_then(Durability::of);
     let description = json!({
         "name": name,
         "id": topic.topic_id.to_string(),
+        "is_internal": topic.is_internal,
+        "durability": durability.map(Durability::name),
         "at_ms": at_ms,
         "partitions": rows.collect::<Value>(),
         "configs": config_rows.collect::<Value>(),
@@ -59,12 +60,51 @@ pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Fail
 }
 
 pub(super) fn create(body: &Body, admin: &Admin) -> Result<Value, ApiError> {
-    body.allow_only(&["name", "partitions", "replication_factor"])?;
+    body.allow_only(&[
+        "name",
+        "partitions",
+        "replication_factor",
+        "durability",
+        "configs",
+    ])?;
     let name = body.text("name")?;
     let counts = TopicCounts {
         partitions: body.count("partitions")?.unwrap_or(-1),
         replication_factor: body.count("replication_factor")?.unwrap_or(-1),
     };
-    admin.create_topic(name, counts, &[]).map_err(api_error)?;
+    let configs = Requested::parse(body)?.set;
+    admin
+        .create_topic(name, counts, &configs)
+        .map_err(api_error)?;
+    Ok(json!({ "name": name }))
+}
+
+/// Takes the new total, so that a repeated request adds no more.
+pub(super) fn add_partitions(name: &str, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
+    body.allow_only(&["partitions"])?;
+    let missing = || invalid("partitions", "the new number of partitions");
+    let count: i32 = body.count("partitions")?.ok_or_else(missing)?;
+    admin.create_partitions(name, count).map_err(api_error)?;
+    Ok(json!({ "name": name }))
+}
+
+pub(super) fn empty(name: &str, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
+    body.allow_only(&["confirm"])?;
+    body.check_confirmed(name, "this deletes all records of the topic")?;
+    let starts = admin.empty_topic(name).map_err(|mut failure| {
+        if has_error(&failure.message, ErrorCode::PolicyViolation) {
+            failure.message += ": a topic can be emptied only if its cleanup.policy has delete";
+        }
+        api_error(failure)
+    })?;
+    let rows = (starts.iter())
+        .map(|(index, start)| json!({"partition": index, "start_offset": start.to_string()}));
+    Ok(json!({"name": name, "partitions": rows.collect::<Value>()}))
+}
+
+pub(super) fn delete(name: &str, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
+    body.allow_only(&["confirm"])?;
+    body.check_confirmed(name, "this deletes the topic and all its records")?;
+    admin.delete_topic(name).map_err(api_error)?;
     Ok(json!({ "name": name }))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use thalweg_base::stages::TimedApi;
 
+/// Enough for about 1,000 topics or 2,000 groups.
 pub(super) const HISTORY_BYTES_MAX: usize = 32 << 20;
 
 const SECONDS: usize = 600;

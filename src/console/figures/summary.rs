@@ -16,7 +16,7 @@ use super::cluster::NodeState;
 use super::node::NodeFigures;
 use super::rows::{Change, Key};
 
-/// The largest summary that a peer link takes.
+/// The largest summary that a peer link takes: a node's totals and about 300 rows.
 pub(super) const SUMMARY_BYTES_MAX: usize = 64 << 10;
 
 /// The bytes that changed rows leave to the pass over all rows. A longer row is never shared.

@@ -19,9 +19,9 @@ use super::response::{self, Response};
 use super::workers::Workers;
 use super::{Backend, ConsoleConfig, Endpoint, Grant, guards, target};
 use crate::api::{ApiError, ApiRequest, ApiResponse, Method};
+use crate::catalog::{self, API_PREFIX, OPENAPI};
 use crate::{Figures, web};
 
-const API_PREFIX: &str = "/api/v1/";
 const LIMITS: Limits = Limits {
     connections_max: 128,
     scarce_connections_max: 8,
@@ -89,6 +89,11 @@ impl Console {
                 return Err(ApiError::new(405, "method_not_allowed", message));
             }
         };
+        if method == Method::Get
+            && let Some(description) = describe_api(head.uri.path())
+        {
+            return Ok(description);
+        }
         let Some(path) = head.uri.path().strip_prefix(API_PREFIX) else {
             let asset = web::asset(head.uri.path()).filter(|_| method == Method::Get);
             let missing = "there is no such page; the API is below /api/v1/, and metrics are at \
@@ -112,6 +117,7 @@ impl Console {
             return Ok(response::of_api(ApiResponse::Json(answer.await?)));
         }
         let grant = self.gate.admit(&head.headers, peer.address).await?;
+        catalog::find(&request)?;
         let answer = self.answer(request, body, grant, peer).await?;
         Ok(response::of_api(answer))
     }
@@ -205,13 +211,27 @@ impl Console {
     }
 }
 
+/// Serves the index and the OpenAPI description. Like the pages, they are the same on every
+/// cluster, and need no login.
+fn describe_api(path: &str) -> Option<Response> {
+    match path.strip_prefix(API_PREFIX.trim_end_matches('/'))? {
+        "" | "/" => Some(response::of_api(ApiResponse::Json(catalog::index()))),
+        "/openapi.json" => Some(response::new(200, response::JSON, OPENAPI)),
+        _ => None,
+    }
+}
+
 /// Returns false for a GET, and for the preview of an offset reset.
 fn is_change(request: &ApiRequest) -> bool {
     let is_preview = || {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         body["execute"] != true
     };
-    request.method != Method::Get && !(request.path == ["group", "reset"] && is_preview())
+    let is_reset = matches!(
+        request.segments()[..],
+        ["group", "reset"] | ["groups", _, "reset"]
+    );
+    request.method != Method::Get && !(is_reset && is_preview())
 }
 
 async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, ApiError> {

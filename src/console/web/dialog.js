@@ -2,7 +2,6 @@
 
 import { toApiError } from "./api.js";
 import { find, h, patch, redraw } from "./dom.js";
-import { sentence } from "./format.js";
 import { refresh } from "./poll.js";
 import { button, notice, toast } from "./widgets.js";
 
@@ -45,7 +44,8 @@ export function submission(action) {
   const state = {
     isBusy: false,
     error: "",
-    problem: () => state.error && notice("bad", sentence(state.error)),
+    // A message may begin with a name, so its first letter stays as it is.
+    problem: () => state.error && notice("bad", h("b", {}, "Error: "), state.error),
     /** @param {Event} event */
     async onsubmit(event) {
       event.preventDefault();
@@ -66,7 +66,7 @@ export function submission(action) {
  * @param {() => Child} form.body
  * @param {string | (() => string)} form.verb The label of the submit button.
  * @param {(fields: Fields) => Promise<string | undefined>} form.action
- * @param {boolean} [form.isDestructive]
+ * @param {boolean | (() => boolean)} [form.isDestructive]
  * @param {(fields: Fields) => void} [form.onChange]
  */
 export function openForm({ title, body, verb, action, isDestructive, onChange }) {
@@ -91,7 +91,8 @@ export function openForm({ title, body, verb, action, isDestructive, onChange })
     },
   };
   openDialog(title, () => {
-    const look = { class: isDestructive ? "danger" : "primary", "aria-disabled": state.isBusy };
+    const isDanger = typeof isDestructive === "function" ? isDestructive() : isDestructive;
+    const look = { class: isDanger ? "danger" : "primary", "aria-disabled": state.isBusy };
     const submit = h(
       "button",
       { key: "submit", ...look },

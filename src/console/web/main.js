@@ -5,6 +5,7 @@ import { closeDialog, drawDialog } from "./dialog.js";
 import { find, h, onRedraw, patch, redraw } from "./dom.js";
 import { clientsPage } from "./pages/clients.js";
 import { clusterPage } from "./pages/cluster.js";
+import { nodeConfigsPage } from "./pages/configs.js";
 import { groupPage } from "./pages/group.js";
 import { groupsPage } from "./pages/groups.js";
 import { latencyPage } from "./pages/latency.js";
@@ -74,6 +75,7 @@ function pageOfRoute() {
   const pages = new Map([
     ["", overviewPage],
     ["cluster", clusterPage],
+    ["cluster/NAME/configs", nodeConfigsPage],
     ["topics", topicsPage],
     ["topics/NAME/", topicPage],
     ["topics/NAME/messages", messagesPage],

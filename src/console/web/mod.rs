@@ -18,6 +18,7 @@ const ASSETS: &[(&str, &[u8])] = embedded! {
     "pages/messages.js" "pages/reader.js" "pages/records.js" "pages/produce.js"
     "pages/groups.js" "pages/group.js" "pages/reset.js"
     "pages/moves.js" "pages/clients.js" "pages/latency.js" "pages/security.js"
+    "pages/configs.js" "pages/manage.js"
 };
 
 /// Returns the content type and the bytes of the asset at a URL path.
@@ -42,10 +43,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_assets_take_less_than_150_kib() {
+    fn the_assets_take_less_than_200_kib() {
         let bytes: usize = ASSETS.iter().map(|(_, bytes)| bytes.len()).sum();
 
-        assert!(bytes < 150 << 10, "{bytes} bytes");
+        assert!(bytes < 200 << 10, "{bytes} bytes");
     }
 
     #[test]

@@ -8,6 +8,7 @@ const INTERVALS_MS = new Map([
   ["cluster", 2000],
   ["topic", 2000],
   ["group", 2000],
+  ["configs", 5000],
   ["users", 5000],
   ["acls", 5000],
   ["session", 5000],
@@ -36,7 +37,7 @@ export const polling = { isPaused: false };
  * @param {string} slot Distinguishes several uses of one route on a page.
  */
 export function load(route, query = {}, slot = "") {
-  const path = route === "topic" ? topicPath(String(query.name)) : route + queryString(query);
+  const path = pathOf(route, query);
   const intervalMs = INTERVALS_MS.get(route) ?? 1000;
   const fresh = { path: "", intervalMs, sentMs: 0, isUsed: true };
   const poll = polls.get(route + slot) ?? fresh;
@@ -47,6 +48,13 @@ export function load(route, query = {}, slot = "") {
     void request(poll);
   }
   return /** @type {Resource<Routes[Route]>} */ (poll);
+}
+
+/** @param {keyof Routes} route @param {Query} query */
+function pathOf(route, query) {
+  if (route === "topic") return topicPath(String(query.name));
+  if (route === "configs") return `nodes/${encodeURIComponent(String(query.node))}/configs`;
+  return route + queryString(query);
 }
 
 /** Stops the polls that were not used since the last call. */

@@ -204,7 +204,17 @@ interface Topic {
   at_ms: number;
   partitions: Partition[];
   configs_error: string | null;
-  configs: { name: string; value: string | null; is_default: boolean }[];
+  configs: Config[];
+  is_internal: boolean;
+  durability: "flushed" | "relaxed" | null;
+}
+
+interface Config {
+  name: string;
+  value: string | null;
+  source: string;
+  is_default: boolean;
+  is_sensitive: boolean;
 }
 
 interface Member {
@@ -283,6 +293,7 @@ interface Routes {
   history: Timeline;
   cluster: Cluster;
   topic: Topic;
+  configs: { node: number; configs: Config[] };
   group: Group;
   users: { rows: { name: string; mechanisms: string[] }[] };
   acls: { is_enabled: boolean; rows: Acl[] };

@@ -3,7 +3,7 @@
 import { session } from "./api.js";
 import { lineChart } from "./charts.js";
 import { find, h } from "./dom.js";
-import { clock, printable, sentence, words } from "./format.js";
+import { clock, printable, words } from "./format.js";
 import { load } from "./poll.js";
 import { href, parameter, setQuery } from "./route.js";
 
@@ -128,7 +128,7 @@ export function failure(error) {
     403: "No permission",
     404: "Not found",
   };
-  return empty(Reflect.get(titles, error.status) ?? "Not available", sentence(error.message));
+  return empty(Reflect.get(titles, error.status) ?? "Not available", error.message);
 }
 
 /**

@@ -14,6 +14,7 @@ import {
   words,
 } from "../format.js";
 import { load } from "../poll.js";
+import { href } from "../route.js";
 import { badge, card, loaded, muted, notice, pageHeader } from "../widgets.js";
 import { movesCard, movesNotice } from "./moves.js";
 
@@ -175,7 +176,7 @@ function nodeCard(node) {
   const body = h(
     "div.node",
     {},
-    h("p.muted", {}, roles.filter(Boolean).join(" · ")),
+    h("p.muted", {}, roles.filter(Boolean).join(" · "), configsLink(node)),
     isOld &&
       notice(
         "warn",
@@ -226,4 +227,10 @@ function nodeFigures(it, status) {
   });
   const list = facts.map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value)));
   return [h("dl.facts", {}, list), h("div.gauges", {}, shards, disks, !it.is_silent && links)];
+}
+
+/** Only a running broker describes its configs. @param {MapNode} node */
+function configsLink({ id, status }) {
+  const link = h("a", { href: href("cluster", String(id), "configs") }, "Configs");
+  return status?.state === "up" && status.roles !== "controller" && [" · ", link];
 }

@@ -22,6 +22,7 @@ import {
   rangePicker,
   stat,
 } from "../widgets.js";
+import { deleteGroupButton } from "./manage.js";
 import { openReset } from "./reset.js";
 
 const STATUS_MEANINGS = new Map([
@@ -67,6 +68,7 @@ export const groupPage = (group) => () => {
       summary.filter(Boolean).join(" · "),
       row && rangePicker(),
       reset,
+      data && deleteGroupButton(data),
     ),
     row && [
       explanation(row),

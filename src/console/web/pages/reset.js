@@ -9,6 +9,8 @@ import { field, input, notice, select } from "../widgets.js";
 
 const PREVIEW_ROWS_MAX = 200;
 
+const PARTITIONS = { pattern: " *\\d{1,9}( *, *\\d{1,9})* *", placeholder: "All, or like 0, 2" };
+
 const TARGETS = [
   ["earliest", "Earliest offset"],
   ["latest", "Latest offset"],
@@ -48,7 +50,8 @@ function amountField(target) {
 /** @param {Group} group */
 export function openReset(group) {
   const topics = [...new Set(group.offsets.map((it) => it.topic))];
-  let target = "earliest";
+  const choices = topics.map((it) => [it, it]);
+  let [topic, target] = ["", "earliest"];
   let edits = 0;
   /** @type {ResetRow[] | undefined} */
   let preview;
@@ -57,7 +60,7 @@ export function openReset(group) {
     title: "Reset offsets",
     verb: () => (mayApply() ? `Reset ${plural(preview?.length ?? 0, "partition")}` : "Preview"),
     onChange(fields) {
-      [target, preview] = [fields("to"), undefined];
+      [topic, target, preview] = [fields("topic"), fields("to"), undefined];
       edits++;
     },
     body: () => [
@@ -67,7 +70,8 @@ export function openReset(group) {
       h(
         "div.fields",
         {},
-        field("Topic", select("topic", [["", "All topics"], ...topics.map((it) => [it, it])])),
+        field("Topic", select("topic", [["", "All topics"], ...choices])),
+        topic && field("Partitions", input("partitions", PARTITIONS)),
         field("Move to", select("to", TARGETS)),
         amountField(target),
       ),
@@ -84,7 +88,8 @@ export function openReset(group) {
       const text = fields("amount");
       const amount = target === "timestamp_ms" ? String(new Date(text).getTime()) : text;
       const to = text ? { [target]: amount } : target;
-      const body = { name: group.name, topic: fields("topic") || undefined, to, execute };
+      const scope = [topic, fields("partitions")].filter(Boolean).join(":");
+      const body = { name: group.name, topic: scope || undefined, to, execute };
       /** @type {{rows: ResetRow[]}} */
       const { rows } = await call("POST", "group/reset", { body });
       if (execute) return `Reset the offsets of ${plural(rows.length, "partition")}`;

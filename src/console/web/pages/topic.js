@@ -3,9 +3,9 @@
 import { session } from "../api.js";
 import { meter } from "../charts.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, exact, plural, rate, sentence } from "../format.js";
+import { byteRate, bytes, exact, plural, rate } from "../format.js";
 import { load } from "../poll.js";
-import { href, parameter, route } from "../route.js";
+import { href, route } from "../route.js";
 import { listing, localTable, numberColumn, table } from "../table.js";
 import {
   badge,
@@ -15,15 +15,14 @@ import {
   historyCard,
   inAndOut,
   loaded,
-  muted,
-  name,
   pageHeader,
   rangePicker,
   stat,
-  toggle,
 } from "../widgets.js";
 import { CLIENT_COLUMNS, clientKey } from "./clients.js";
+import { durabilityBadge, topicConfigs } from "./configs.js";
 import { GROUP_COLUMNS } from "./groups.js";
+import { topicActions } from "./manage.js";
 
 /** @typedef {Partition & {rate: Figure, share: number}} PartitionRow */
 
@@ -46,13 +45,6 @@ const PARTITION_COLUMNS = [
   },
 ];
 
-/** @type {Column<Topic["configs"][number]>[]} */
-const CONFIG_COLUMNS = [
-  { label: "Name", cell: (it) => h("code", {}, it.name) },
-  { label: "Value", cell: (it) => h("code", {}, name(it.value)) },
-  { label: "Source", cell: (it) => (it.is_default ? muted("Default") : badge("Set", "info")) },
-];
-
 /** @type {Page} */
 export function topicPage(topic) {
   /** @type {{atMs: number, ends: Map<number, Decimal | null>}[]} */
@@ -71,8 +63,9 @@ export function topicPage(topic) {
     const subject = { of: "topic", name: topic };
     const row = load("topics", { name: topic }).data?.rows[0];
     const copies = plural(rows[0]?.replicas.length ?? 0, "replica");
+    const summary = [`${plural(rows.length, "partition")} · ${copies} `, durabilityBadge(data)];
     return [
-      topicHeader(topic, `${plural(rows.length, "partition")} · ${copies}`, rangePicker()),
+      topicHeader(topic, summary, rangePicker(), topicActions(data)),
       stats(data, row),
       row &&
         h(
@@ -87,12 +80,12 @@ export function topicPage(topic) {
         loaded(described, () => localTable(PARTITION_COLUMNS, rows, (it) => it.partition, state)),
         h("button.small", { onclick: sortByRate }, "Hottest first"),
       ),
-      configs(data),
+      topicConfigs(data),
     ];
   };
 }
 
-/** @param {string} topic @param {string} summary @param {Child[]} actions */
+/** @param {string} topic @param {Child} summary @param {Child[]} actions */
 export function topicHeader(topic, summary, ...actions) {
   /** @param {string} label @param {string} tab @param {string} [key] */
   const tab = (label, tab, key) =>
@@ -182,14 +175,4 @@ function clients(topic) {
     rows.length > 0 ? table(columns, rows, clientKey) : empty("No client uses this topic now"),
   );
   return card("Clients", body);
-}
-
-/** @param {Topic} topic */
-function configs(topic) {
-  const rows = topic.configs.filter((it) => !it.is_default || parameter("defaults"));
-  const none = topic.configs_error
-    ? empty("No configs to show", sentence(topic.configs_error))
-    : empty("Every config has its default");
-  const body = rows.length > 0 ? table(CONFIG_COLUMNS, rows, (it) => it.name) : none;
-  return card("Configs", body, toggle("Show defaults", "defaults"));
 }

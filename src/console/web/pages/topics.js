@@ -1,10 +1,10 @@
 // The list of topics.
 
-import { call, session } from "../api.js";
+import { ApiError, call, session, toApiError } from "../api.js";
 import { sparkline } from "../charts.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
-import { byteRate, bytes, exact, plural, rate } from "../format.js";
+import { byteRate, bytes, exact, plural, rate, words } from "../format.js";
 import { load } from "../poll.js";
 import { href, parameter } from "../route.js";
 import { filterBox, listing, numberColumn, pagedTable } from "../table.js";
@@ -17,8 +17,22 @@ import {
   link,
   loaded,
   pageHeader,
+  select,
   toggle,
 } from "../widgets.js";
+import { DURABILITIES, DURABILITY_HINT } from "./configs.js";
+
+const DEFAULT = "The default";
+const CLEANUP_POLICIES = [
+  ["", DEFAULT],
+  ["delete", "Delete old records"],
+  ["compact", "Compact: keep the newest record of each key"],
+  ["compact,delete", "Compact and delete"],
+];
+const RETENTIONS = [
+  { key: "retention.ms", label: "Retention time", example: "12h or 7d" },
+  { key: "retention.bytes", label: "Retention size per partition", example: "500MiB or 10GiB" },
+];
 
 /** @type {Record<string, Column<TopicRow>>} */
 export const TOPIC_COLUMNS = {
@@ -70,9 +84,30 @@ export function noTopics() {
     : empty("No topics yet", "Create the first one:", line);
 }
 
+/** Returns the configs that the form sets. @param {import("../dialog.js").Fields} fields */
+function configsOf(fields) {
+  for (const { key, label, example } of RETENTIONS) {
+    // The labels name no unit, and whoever types 7 does not mean milliseconds.
+    if (/^[+-]?\d+$/.test(fields(key).trim()) && fields(key).trim() !== "-1")
+      throw new ApiError(400, `${label} needs a unit, like ${example}`);
+  }
+  const keys = ["cleanup.policy", ...RETENTIONS.map((it) => it.key)];
+  return Object.fromEntries(keys.map((key) => [key, fields(key).trim() || undefined]));
+}
+
+/** Throws the error with the form's labels in place of the API's names. @param {unknown} error */
+function throwWithLabels(error) {
+  const { status, message } = toApiError(error);
+  const labelled = RETENTIONS.reduce(
+    (text, { key, label }) => text.replace(new RegExp(`(^|configuration )${key}:`), `${label}:`),
+    message.replace(/^field (\w+)/, (_, name) => words(name)),
+  );
+  throw new ApiError(status, labelled);
+}
+
 function openCreate() {
   const count = { type: "number", min: 1 };
-  const topic = { required: true, maxlength: 249, pattern: "[A-Za-z0-9._\\-]+" };
+  const topic = { required: true, maxlength: 249, pattern: "\\s*[A-Za-z0-9._\\-]+\\s*" };
   openForm({
     title: "Create a topic",
     verb: "Create",
@@ -82,16 +117,27 @@ function openCreate() {
         "div.fields",
         {},
         field("Partitions", input("partitions", { ...count, required: true, value: "6" })),
-        field("Replication factor", input("replicas", { ...count, placeholder: "The default" })),
+        field("Replication factor", input("replicas", { ...count, placeholder: DEFAULT })),
+      ),
+      field("Durability", select("durability", [["", DEFAULT], ...DURABILITIES]), DURABILITY_HINT),
+      field("Cleanup policy", select("cleanup.policy", CLEANUP_POLICIES)),
+      h(
+        "div.fields",
+        {},
+        RETENTIONS.map(({ key, label, example }) =>
+          field(label, input(key, { placeholder: DEFAULT }), `Like ${example}; -1 for no limit.`),
+        ),
       ),
     ],
     async action(fields) {
       const body = {
-        name: fields("name"),
+        name: fields("name").trim(),
         partitions: Number(fields("partitions")),
         replication_factor: Number(fields("replicas")) || undefined,
+        durability: fields("durability") || undefined,
+        configs: configsOf(fields),
       };
-      await call("POST", "topics", { body });
+      await call("POST", "topics", { body }).catch(throwWithLabels);
       location.hash = href("topics", body.name);
       return `Created the topic ${body.name}`;
     },
