@@ -1,14 +1,14 @@
-//! Formats records as JSON and CSV. Keys and values are opaque: text if UTF-8, else base64.
+//! Formats records as JSON and CSV. Keys and values are text if UTF-8, else base64.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::decode::{Decoded, Decoding};
 use super::page::Entry;
 use super::query::Format;
 use crate::api::ApiResponse;
-use thalweg_wire::batch::Record;
 
 const KEY_BYTES_MAX: usize = 64 << 10;
 /// The limit on all headers of a record together.
@@ -16,6 +16,8 @@ const HEADERS_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 256;
 /// An upper bound on the JSON around a record or a header.
 const FRAME_BYTES: usize = 256;
+/// The same around the decoding of a key or value.
+const DECODING_FRAME_BYTES: usize = 128;
 const CSV_HEADING: &str =
     "partition,offset,timestamp_ms,key,value,headers,key_encoding,value_encoding\r\n";
 /// A spreadsheet evaluates a cell that begins with one of these, or with its full-width form.
@@ -39,10 +41,13 @@ struct Field {
     /// The size before it was cut.
     size: usize,
     is_truncated: bool,
+    decoding: Decoding,
+    is_decoded_truncated: bool,
 }
 
 impl Content {
-    pub fn of(record: &Record, value_bytes: usize) -> Self {
+    pub fn of(decoded: Decoded<'_>, value_bytes: usize) -> Self {
+        let Decoded { record, key, value } = decoded;
         let mut headers = Vec::new();
         let mut free = HEADERS_BYTES_MAX;
         for (name, value) in record.headers.iter().take(HEADERS_MAX) {
@@ -54,8 +59,14 @@ impl Content {
             headers.push((String::from_utf8_lossy(name).into_owned(), value));
         }
         Self {
-            key: record.key.as_ref().map(|it| Field::of(it, KEY_BYTES_MAX)),
-            value: record.value.as_ref().map(|it| Field::of(it, value_bytes)),
+            key: record
+                .key
+                .as_ref()
+                .map(|it| Field::decoded(it, key, KEY_BYTES_MAX)),
+            value: record
+                .value
+                .as_ref()
+                .map(|it| Field::decoded(it, value, value_bytes)),
             omitted_headers: record.headers.len() - headers.len(),
             headers,
         }
@@ -70,12 +81,16 @@ impl Content {
         };
         let names = self.headers.iter().map(|(name, _)| name);
         let texts = self.fields().map(|field| &field.encoded).chain(names);
+        let decodings = || self.fields().map(|field| &field.decoding);
+        let texts = texts.chain(decodings().flat_map(|it| it.json.iter().chain(&it.error)));
+        let decoded = decodings().filter(|it| **it != Decoding::default()).count();
         let bytes: usize = texts.flat_map(|text| text.bytes()).map(escaped).sum();
-        bytes + FRAME_BYTES * (1 + self.headers.len())
+        bytes + FRAME_BYTES * (1 + self.headers.len()) + DECODING_FRAME_BYTES * decoded
     }
 
     fn is_truncated(&self) -> bool {
-        self.omitted_headers > 0 || self.fields().any(|field| field.is_truncated)
+        let is_cut = |field: &Field| field.is_truncated || field.is_decoded_truncated;
+        self.omitted_headers > 0 || self.fields().any(is_cut)
     }
 
     fn fields(&self) -> impl Iterator<Item = &Field> {
@@ -108,7 +123,18 @@ impl Field {
             is_text: text.is_some(),
             size: bytes.len(),
             is_truncated,
+            decoding: Decoding::default(),
+            is_decoded_truncated: false,
         }
+    }
+
+    fn decoded(bytes: &[u8], mut decoding: Decoding, bytes_max: usize) -> Self {
+        let mut field = Self::of(bytes, bytes_max);
+        if let Some(json) = decoding.json.as_mut().filter(|it| it.len() > bytes_max) {
+            *json = Self::of(json.as_bytes(), bytes_max).encoded;
+            field.is_decoded_truncated = true;
+        }
+        Self { decoding, ..field }
     }
 
     fn encoding(&self) -> &'static str {
@@ -117,8 +143,19 @@ impl Field {
 
     fn json(&self) -> Value {
         let mut field = json!({ self.encoding(): self.encoded, "size": self.size });
-        if self.is_truncated {
-            field["is_truncated"] = true.into();
+        let optional = [
+            ("is_truncated", json!(self.is_truncated.then_some(true))),
+            ("decoded", json!(self.decoding.json)),
+            ("decoded_as", json!(self.decoding.format)),
+            (
+                "is_decoded_truncated",
+                json!(self.is_decoded_truncated.then_some(true)),
+            ),
+            ("schema_id", json!(self.decoding.schema_id)),
+            ("decode_error", json!(self.decoding.error)),
+        ];
+        for (name, value) in optional.into_iter().filter(|it| !it.1.is_null()) {
+            field[name] = value;
         }
         field
     }
@@ -199,7 +236,9 @@ fn csv_cell(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::decode::Decoder;
     use super::*;
+    use thalweg_wire::batch::Record;
 
     #[test]
     fn no_cell_begins_a_formula() {
@@ -243,7 +282,7 @@ mod tests {
                 value: Some(zeros(100_000)),
                 headers,
             };
-            let content = Content::of(&record, 10);
+            let content = Content::of(Decoder::new("t").decode(&record), 10);
             let entry = Entry {
                 partition: i32::MAX,
                 offset: record.offset,

@@ -6,9 +6,9 @@ use regex_automata::dfa::{Automaton, StartKind, dense};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 
+use super::decode::Decoded;
 use super::field;
 use crate::api::{ApiError, ApiRequest};
-use thalweg_wire::batch::Record;
 
 const CRITERION_BYTES_MAX: usize = 1_024;
 /// The memory limit of each stage that compiles a regular expression. It bounds the time too.
@@ -65,7 +65,9 @@ impl Criteria {
 }
 
 impl Filter<'_> {
-    pub fn matches(&self, record: &Record) -> bool {
+    pub fn matches(&self, decoded: &Decoded<'_>) -> bool {
+        let record = decoded.record;
+        let json = decoded.value.json.as_deref().map(str::as_bytes);
         let texts = || record.key.iter().chain(&record.value);
         let has_header = |(name, wanted): (&str, Option<&str>)| {
             let mut named = record.headers.iter().filter(|(key, _)| key == name);
@@ -73,7 +75,9 @@ impl Filter<'_> {
         };
         let contains = |finder: &Finder<'_>| texts().any(|text| finder.find(text).is_some());
         let has_field = |(path, wanted): &(Vec<String>, Option<&str>)| {
-            let found = record.value.as_ref().and_then(|it| field::find(it, path));
+            let found = json
+                .or(record.value.as_deref())
+                .and_then(|it| field::find(it, path));
             found.is_some_and(|value| wanted.is_none_or(|it| field::equals(value, it)))
         };
         let has_match = |regex: &dense::DFA<Vec<u32>>| {
@@ -118,7 +122,9 @@ fn compile_regex(pattern: &str) -> Result<dense::DFA<Vec<u32>>, ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::decode::Decoder;
     use super::*;
+    use thalweg_wire::batch::Record;
 
     fn matches(pattern: &str, value: &'static [u8]) -> Result<bool, String> {
         let criteria = Criteria {
@@ -133,7 +139,7 @@ mod tests {
             headers: Vec::new(),
         };
         let filter = criteria.compile().map_err(|error| error.message)?;
-        Ok(filter.matches(&record))
+        Ok(filter.matches(&Decoder::new("t").decode(&record)))
     }
 
     #[test]

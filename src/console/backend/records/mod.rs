@@ -1,10 +1,13 @@
 //! The console's routes that read and write records, through the Kafka protocol as the caller.
 //!
 //! `query` parses a read, and `read` runs it: `starts` finds where each partition begins, `scanner`
-//! fetches, `filter` selects, `page` keeps a bounded result, and `encode` formats it. The server
-//! keeps nothing between reads: `cursor` has the positions. `produce` writes records.
+//! fetches, `decode` turns binary formats into JSON, `filter` selects, `page` keeps a bounded
+//! result, and `encode` formats it. The server keeps nothing between reads: `cursor` has the
+//! positions. `produce` writes records.
 
+mod consumer_offsets;
 mod cursor;
+mod decode;
 mod encode;
 mod field;
 mod filter;

@@ -13,6 +13,17 @@ use thalweg_client::producer::{ProducerPool, ProducerRecord};
 
 const RECORDS_MAX: usize = 10_000;
 const RECORD_FIELDS: &[&str] = &["key", "value", "headers", "partition", "timestamp_ms"];
+/// The fields of a key or value as a read returns it. Only the first two are used.
+const PAYLOAD_FIELDS: &[&str] = &[
+    "text",
+    "base64",
+    "size",
+    "decoded",
+    "decoded_as",
+    "is_decoded_truncated",
+    "schema_id",
+    "decode_error",
+];
 
 static PRODUCERS: LazyLock<ProducerPool> = LazyLock::new(ProducerPool::default);
 
@@ -95,7 +106,7 @@ fn header(header: &Value) -> Result<(String, Option<Vec<u8>>), String> {
 /// Reads a key or value. It also takes the form in which a read returns one, unless that was cut.
 fn bytes(object: &Value, name: &str) -> Result<Option<Vec<u8>>, String> {
     let field = &object[name];
-    let is_encoded = check_fields(field, &["text", "base64", "size"]).is_ok();
+    let is_encoded = check_fields(field, PAYLOAD_FIELDS).is_ok();
     match (field, &field["text"], &field["base64"]) {
         (Value::Null, ..) => Ok(None),
         (Value::String(text), ..) => Ok(Some(text.clone().into_bytes())),

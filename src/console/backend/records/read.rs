@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::DecompressionLimit;
 use super::cursor::Cursor;
+use super::decode::Decoder;
 use super::encode::{self, Content};
-use super::filter::Filter;
 use super::page::{Keep, Page};
 use super::query::{Format, Query, Start};
-use super::scanner::{Ranges, Scanner, Sink};
+use super::scanner::{Ranges, Scanner, Select, Sink};
 use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after};
 use crate::api::{ApiError, ApiResponse};
 use crate::backend::api_error;
@@ -34,7 +34,14 @@ pub fn respond(
     let cluster = admin.leaders_of(topic).map_err(api_error)?;
     let mut cursor = cursor_of(query, &cluster)?;
     let mut scanner = Scanner::new(cluster, query, limit);
-    let outcome = read(query, &filter, &mut cursor, &mut scanner).map_err(api_error)?;
+    let decoder = Decoder::new(topic);
+    let select = |record: &Record| {
+        let decoded = Some(decoder.decode(record)).filter(|it| filter.matches(it))?;
+        let content = Content::of(decoded, query.value_bytes);
+        let bytes = content.encoded_bytes();
+        Some((content, bytes))
+    };
+    let outcome = read(query, &select, &mut cursor, &mut scanner).map_err(api_error)?;
     let is_complete = outcome.remaining == 0 && scanner.unavailable.is_empty();
     if query.format != Format::Json {
         let has_all = outcome.page.has_all_records() && scanner.unavailable.is_empty();
@@ -70,7 +77,7 @@ pub fn respond(
 /// Reads from `cursor` on, and advances it.
 fn read(
     query: &Query,
-    filter: &Filter<'_>,
+    select: Select<'_, Content>,
     cursor: &mut Cursor,
     scanner: &mut Scanner,
 ) -> Result<Outcome, Failure> {
@@ -88,16 +95,9 @@ fn read(
         Keep::Oldest
     };
     let mut page = Page::new(keep, query.limit, query.page_bytes_max());
-    let select = |record: &Record| {
-        let content = filter
-            .matches(record)
-            .then(|| Content::of(record, query.value_bytes))?;
-        let bytes = content.encoded_bytes();
-        Some((content, bytes))
-    };
     let mut sink = Sink {
         page: &mut page,
-        select: &select,
+        select,
         ends_when_full: is_search && !query.is_tail,
     };
     // The caller's budget counts only now, since no cursor can resume the search for the starts.

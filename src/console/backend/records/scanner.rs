@@ -36,11 +36,13 @@ const RECORD_FRAME_BYTES: usize = 7;
 /// The offsets that remain to be read, per partition.
 pub type Ranges = BTreeMap<i32, Range<i64>>;
 
+/// Returns the content and size of a record for the page, or `None` to leave it out.
+pub type Select<'a, T> = &'a dyn Fn(&Record) -> Option<(T, usize)>;
+
 /// Receives the records of a scan.
 pub struct Sink<'a, T> {
     pub page: &'a mut Page<T>,
-    /// Returns the content and size of a record for the page, or `None` to leave it out.
-    pub select: &'a dyn Fn(&Record) -> Option<(T, usize)>,
+    pub select: Select<'a, T>,
     /// Whether a full page ends the scan, although other partitions may have older records.
     pub ends_when_full: bool,
 }

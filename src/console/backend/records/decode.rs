@@ -1,0 +1,122 @@
+//! Decodes binary keys and values into JSON text, before they are searched and cut.
+
+use super::consumer_offsets;
+use thalweg_wire::batch::Record;
+
+/// Decodes the records of one request.
+pub struct Decoder {
+    is_consumer_offsets: bool,
+}
+
+/// A record, with what its key and value mean.
+pub struct Decoded<'a> {
+    pub record: &'a Record,
+    pub key: Decoding,
+    pub value: Decoding,
+}
+
+/// What is known about a key or value. It is empty for text.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Decoding {
+    pub json: Option<String>,
+    /// The format from which `json` was decoded.
+    pub format: Option<&'static str>,
+    /// The id in Confluent's framing, if the bytes begin like it.
+    pub schema_id: Option<i32>,
+    /// Why there is no `json`, although the bytes should have a known format.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    Key,
+    Value,
+}
+
+impl Decoder {
+    pub fn new(topic: &str) -> Self {
+        Self {
+            is_consumer_offsets: topic == consumer_offsets::TOPIC,
+        }
+    }
+
+    pub fn decode<'a>(&self, record: &'a Record) -> Decoded<'a> {
+        let decode = |part, bytes: Option<&[u8]>| {
+            bytes.map_or_else(Decoding::default, |it| self.decode_part(record, part, it))
+        };
+        Decoded {
+            record,
+            key: decode(Part::Key, record.key.as_deref()),
+            value: decode(Part::Value, record.value.as_deref()),
+        }
+    }
+
+    /// Chooses the format of `bytes`, which are the key or the value of `record`.
+    fn decode_part(&self, record: &Record, part: Part, bytes: &[u8]) -> Decoding {
+        if self.is_consumer_offsets {
+            let key = record.key.as_deref().unwrap_or_default();
+            let json = match part {
+                Part::Key => consumer_offsets::key(key),
+                Part::Value => consumer_offsets::value(key, bytes),
+            };
+            let unknown = || "the console does not know this record type or version".to_owned();
+            return Decoding::of("consumer_offsets", json.ok_or_else(unknown));
+        }
+        Decoding {
+            schema_id: schema_id(bytes),
+            ..integer(bytes).unwrap_or_default()
+        }
+    }
+}
+
+impl Decoding {
+    fn of(format: &'static str, json: Result<String, String>) -> Self {
+        Self {
+            format: json.is_ok().then_some(format),
+            schema_id: None,
+            error: json.as_ref().err().cloned(),
+            json: json.ok(),
+        }
+    }
+}
+
+/// Reads Confluent's framing: a zero byte, and an id of four bytes.
+fn schema_id(bytes: &[u8]) -> Option<i32> {
+    let id = bytes.strip_prefix(&[0])?.first_chunk()?;
+    Some(i32::from_be_bytes(*id)).filter(|id| *id > 0)
+}
+
+/// Reads what Kafka's `IntegerSerializer` or `LongSerializer` writes, unless it is printable text.
+fn integer(bytes: &[u8]) -> Option<Decoding> {
+    let (format, number) = match bytes.len() {
+        4 => ("int32", i32::from_be_bytes(*bytes.first_chunk()?).into()),
+        8 => ("int64", i64::from_be_bytes(*bytes.first_chunk()?)),
+        _ => return None,
+    };
+    let is_printable = |it: char| !it.is_control() || it.is_ascii_whitespace();
+    let is_text = std::str::from_utf8(bytes).is_ok_and(|it| it.chars().all(is_printable));
+    (!is_text).then(|| Decoding::of(format, Ok(number.to_string())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn four_or_eight_bytes_are_an_integer_unless_they_are_text() {
+        let json = |bytes: &[u8]| integer(bytes).and_then(|it| it.json);
+
+        assert_eq!(json(&42_i64.to_be_bytes()).unwrap(), "42");
+        assert_eq!(json(&(-7_i32).to_be_bytes()).unwrap(), "-7");
+        for other in ["1234", "web-07\r\n", "Zo\u{eb}", "\0\0\0"] {
+            assert_eq!(json(other.as_bytes()), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_schema_id_is_positive_and_follows_a_zero_byte() {
+        assert_eq!(schema_id(b"\0\0\0\x01\x02rest"), Some(258));
+        assert_eq!(schema_id(b"\x01\0\0\x01\x02rest"), None);
+        assert_eq!(schema_id(&42_i64.to_be_bytes()), None);
+    }
+}
