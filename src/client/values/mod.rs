@@ -2,3 +2,4 @@
 
 pub mod byte_count;
 pub mod duration;
+pub mod time;
