@@ -73,6 +73,57 @@ fn pages_have_every_record_once_in_the_order_of_time() {
 }
 
 #[test]
+fn pages_backwards_have_every_record_once_from_the_newest() {
+    let (node, first_ms) = node_with_a_hundred_records();
+    let reversed = |query: &str| {
+        let values = node.api.values(&format!("order=desc&{query}"));
+        Vec::from_iter(values.into_iter().rev())
+    };
+    let mut sevens = numbers(0..100);
+    sevens.retain(|value| value.contains('7'));
+
+    for limit in [1, 7, 1000] {
+        assert_eq!(reversed(&format!("limit={limit}")), numbers(0..100));
+        assert_eq!(reversed(&format!("limit={limit}&contains=7")), sevens);
+    }
+    assert_eq!(
+        reversed(&format!("from=time:{}", first_ms + 9)),
+        numbers(0..9)
+    );
+    assert_eq!(reversed("partition=1&from=offset:2"), ["1", "6"]);
+    let mut hurried = reversed("contains=7&limit=2&budget_ms=0");
+    hurried.sort_by_key(|value| value.parse::<i32>().unwrap());
+    assert_eq!(hurried, sevens);
+}
+
+#[test]
+fn a_start_takes_the_times_that_consume_takes() {
+    let (node, _) = node_with_a_hundred_records();
+
+    for (time, count) in [("-1h", 100), ("2020-01-01", 100), ("2200-01-01T10:00Z", 0)] {
+        assert_eq!(node.api.values(&format!("from=time:{time}")).len(), count);
+    }
+}
+
+#[test]
+fn a_decoded_key_is_found_before_the_cut_and_can_be_posted_as_it_was_read() {
+    let node = Node::start(1);
+    let number = json!({ "base64": "AAAAAAAAACo=" });
+    node.api
+        .post(json!([{ "key": number, "value": number }, { "key": "421" }]))
+        .json();
+
+    let page = node.api.read("key=42&contains=42&value_bytes=1");
+    let record = &page["records"][0];
+    node.api.post(json!([{ "key": record["key"] }])).json();
+
+    assert_eq!(record["key"]["decoded"], "42");
+    assert_eq!(record["value"]["decoded"], "4");
+    assert_eq!(record["value"]["is_decoded_truncated"], true);
+    assert_eq!(node.api.read("key=42")["records"][1]["key"], record["key"]);
+}
+
+#[test]
 fn a_search_without_time_goes_on_by_its_cursors_and_misses_nothing() {
     let (node, _) = node_with_a_hundred_records();
 
@@ -254,6 +305,7 @@ fn invalid_requests_are_refused_with_the_cause_and_write_nothing() {
     node.client.create_topic("other", 2);
     let cursor = |page: Value| format!("cursor={}", page["cursor"].as_str().unwrap());
     let foreign = cursor(node.api.send("GET", "topics/other/records", "").json());
+    let reversed = cursor(node.api.read("order=desc"));
     let misplaced = cursor(node.api.read("partition=0")) + "&partition=1";
 
     for (query, status, expected) in [
@@ -263,6 +315,10 @@ fn invalid_requests_are_refused_with_the_cause_and_write_nothing() {
         ("partition=2", 404, "no partition 2"),
         ("partition=-1", 404, "no partition -1"),
         ("from=time:-2", 400, "parameter from"),
+        ("from=time:1798663505", 400, "look like seconds"),
+        ("order=desc&tail=true", 400, "cannot tail"),
+        (&reversed, 400, "of the other order"),
+        ("field=a%3E1,5", 400, "take a number"),
         ("from=last:10001", 400, "parameter from"),
         ("limit=0", 400, "from 1 to 1000"),
         ("regex=(", 400, "unclosed group"),

@@ -13,7 +13,9 @@ use thalweg_client::EARLIEST;
 
 /// The most partitions of one read. It bounds the length of a cursor.
 pub const PARTITIONS_MAX: usize = 1_024;
-const VERSION: u64 = 1;
+/// The first number of a cursor.
+const FORWARD: u64 = 1;
+const BACKWARD: u64 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
@@ -27,6 +29,8 @@ pub struct Cursor {
     pub timestamp: i64,
     /// How many offsets the earlier responses have covered.
     pub covered: u64,
+    /// Whether the offsets before the positions remain, rather than those from them on.
+    pub is_backward: bool,
 }
 
 impl Cursor {
@@ -34,7 +38,7 @@ impl Cursor {
     pub fn encode(&self) -> String {
         let optional = |number: Option<i64>| number.map_or(0, |it| it as u64 + 1);
         let head = [
-            VERSION,
+            if self.is_backward { BACKWARD } else { FORWARD },
             self.topic,
             optional(self.partition.map(i64::from)),
             self.timestamp.abs_diff(EARLIEST),
@@ -62,7 +66,7 @@ impl Cursor {
         let varints = bytes.split_inclusive(|byte| *byte < 0x80);
         let numbers: Vec<u64> = varints.map(varint).collect::<Option<_>>()?;
         let [
-            VERSION,
+            direction @ (FORWARD | BACKWARD),
             topic,
             partition,
             timestamp,
@@ -88,6 +92,7 @@ impl Cursor {
             positions: positions.collect::<Option<_>>()?,
             timestamp: EARLIEST.checked_add_unsigned(*timestamp)?,
             covered: *covered,
+            is_backward: *direction == BACKWARD,
         })
     }
 }
@@ -115,11 +120,13 @@ mod tests {
             positions: [(0, Some(i64::MAX)), (1, None), (2, Some(0))].into(),
             timestamp: i64::MAX,
             covered: u64::MAX,
+            is_backward: false,
         };
         let single = Cursor {
             partition: Some(i32::MAX),
             positions: [(i32::MAX, Some(300))].into(),
             timestamp: EARLIEST,
+            is_backward: true,
             ..whole.clone()
         };
 

@@ -3,7 +3,7 @@
 
 /// Returns the text of the value at `path`, whose parts are keys or array indexes.
 pub fn find<'a>(json: &'a [u8], path: &[String]) -> Option<&'a [u8]> {
-    let mut rest = json;
+    let mut rest = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     for part in path {
         rest = match rest.trim_ascii_start().split_first()? {
             (b'{', members) => member(members, part)?,
@@ -12,23 +12,6 @@ pub fn find<'a>(json: &'a [u8], path: &[String]) -> Option<&'a [u8]> {
         };
     }
     Some(split_value(rest)?.0)
-}
-
-/// Returns true if `value` is written as `expected`, or is a string with that content.
-pub fn equals(value: &[u8], expected: &str) -> bool {
-    value == expected.as_bytes() || is_string_of(value, expected)
-}
-
-/// Splits a path at its dots. `\.` is a dot within a key.
-pub fn split_path(path: &str) -> Vec<String> {
-    let mut parts: Vec<String> = Vec::new();
-    for piece in path.strip_prefix("$.").unwrap_or(path).split('.') {
-        match parts.last_mut().filter(|last| last.ends_with('\\')) {
-            Some(last) => *last = format!("{}.{piece}", &last[..last.len() - 1]),
-            None => parts.push(piece.to_owned()),
-        }
-    }
-    parts
 }
 
 fn is_string_of(value: &[u8], expected: &str) -> bool {
@@ -108,6 +91,7 @@ fn container_end(text: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::expression::split_path;
     use super::*;
 
     const JSON: &str = r#" { "note": "} \"id\": 1, \\", "skip": [{"id": 2}, "]"],
@@ -115,7 +99,7 @@ mod tests {
         "items": [ {"price": 1.10}, {"price": -2e400} ], "none": [] }"#;
 
     fn found<'a>(json: &'a str, path: &str) -> Option<&'a str> {
-        let value = find(json.as_bytes(), &split_path(path))?;
+        let value = find(json.as_bytes(), &split_path(path).unwrap().0)?;
         Some(std::str::from_utf8(value).unwrap())
     }
 
@@ -137,15 +121,6 @@ mod tests {
         ] {
             assert_eq!(found(JSON, path), expected, "{path}");
         }
-    }
-
-    #[test]
-    fn numbers_are_compared_by_their_digits_and_strings_by_their_content() {
-        assert!(equals(b"9007199254740993", "9007199254740993"));
-        assert!(!equals(b"9007199254740992", "9007199254740993"));
-        assert!(equals(br#""5""#, "5"));
-        assert!(!equals(b"5", r#""5""#));
-        assert!(equals(br#""\u00fc\n""#, "\u{fc}\n"));
     }
 
     #[test]

@@ -1,16 +1,23 @@
 //! Selects the records of a search. Every criterion takes time linear in the size of a record.
 
+use std::cell::{Cell, OnceCell};
+
 use memchr::memmem::Finder;
 use regex_automata::Input;
 use regex_automata::dfa::{Automaton, StartKind, dense};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
+use serde_json::{Value, json};
 
+use super::comparison::Comparison;
 use super::decode::Decoded;
+use super::expression::{self, Expression};
 use super::field;
+use super::text::{Case, unescape};
 use crate::api::{ApiError, ApiRequest};
 
 const CRITERION_BYTES_MAX: usize = 1_024;
+const SAMPLE_BYTES_MAX: usize = 100;
 /// The memory limit of each stage that compiles a regular expression. It bounds the time too.
 const REGEX_BYTES_MAX: usize = 2 << 20;
 
@@ -21,16 +28,27 @@ pub struct Criteria {
     regex: Option<String>,
     header: Option<String>,
     field: Option<String>,
+    key: Option<String>,
+    case: Case,
 }
 
 /// The compiled criteria.
-pub struct Filter<'a> {
-    contains: Option<Finder<'a>>,
+pub struct Filter {
+    contains: Option<Finder<'static>>,
     /// A DFA, because an NFA takes time for each of its states at each byte, and the budget is
     /// checked only between records.
     regex: Option<dense::DFA<Vec<u32>>>,
-    header: Option<(&'a str, Option<&'a str>)>,
-    field: Option<(Vec<String>, Option<&'a str>)>,
+    header: Option<Condition>,
+    field: Option<Condition>,
+    key: Option<Comparison>,
+    case: Case,
+    undecoded_records: Cell<u64>,
+}
+
+struct Condition {
+    expression: Expression,
+    /// The first value that a record had there. Without one, the name is probably misspelt.
+    sample: OnceCell<String>,
 }
 
 impl Criteria {
@@ -46,62 +64,173 @@ impl Criteria {
             regex: text("regex")?,
             header: text("header")?,
             field: text("field")?,
+            key: text("key")?,
+            case: match request.parameter("ignore_case")? {
+                Some(true) => Case::Ignored,
+                _ => Case::Exact,
+            },
         })
     }
 
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        let Self {
+            contains,
+            regex,
+            header,
+            field,
+            key,
+            case: _,
+        } = self;
+        [contains, regex, header, field, key]
+            .iter()
+            .all(|it| it.is_none())
     }
 
-    pub fn compile(&self) -> Result<Filter<'_>, ApiError> {
-        let field = self.field.as_deref().map(name_and_value);
+    pub fn compile(&self) -> Result<Filter, ApiError> {
+        let case = self.case;
+        let finder = |text: &str| Finder::new(&case.fold(text.as_bytes())).into_owned();
+        let regex = |text| compile_regex(text, case);
+        let header = |text| Condition::new("header", Expression::of_header(text, case));
+        let field = |text| Condition::new("field", Expression::of_field(text, case));
         Ok(Filter {
-            contains: self.contains.as_deref().map(Finder::new),
-            regex: self.regex.as_deref().map(compile_regex).transpose()?,
-            header: self.header.as_deref().map(name_and_value),
-            field: field.map(|(path, value)| (field::split_path(path), value)),
+            contains: self.contains.as_deref().map(finder),
+            regex: self.regex.as_deref().map(regex).transpose()?,
+            header: self.header.as_deref().map(header).transpose()?,
+            field: self.field.as_deref().map(field).transpose()?,
+            key: self.key.as_deref().map(|it| expression::of_key(it, case)),
+            case,
+            undecoded_records: Cell::new(0),
         })
     }
 }
 
-impl Filter<'_> {
+impl Filter {
     pub fn matches(&self, decoded: &Decoded<'_>) -> bool {
-        let record = decoded.record;
-        let json = decoded.value.json.as_deref().map(str::as_bytes);
-        let texts = || record.key.iter().chain(&record.value);
-        let has_header = |(name, wanted): (&str, Option<&str>)| {
-            let mut named = record.headers.iter().filter(|(key, _)| key == name);
-            named.any(|(_, value)| wanted.is_none_or(|it| value.as_deref() == Some(it.as_bytes())))
+        let Decoded { record, key, value } = decoded;
+        let lacks_schema = value.schema_id.is_some() && value.json.is_none();
+        if lacks_schema || key.error.is_some() || value.error.is_some() {
+            self.undecoded_records.set(self.undecoded_records() + 1);
+        }
+        let has_key = |wanted: &Comparison| {
+            record.key.iter().any(|it| wanted.matches_text(it))
+                || key.json.iter().any(|it| wanted.matches_json(it.as_bytes()))
         };
-        let contains = |finder: &Finder<'_>| texts().any(|text| finder.find(text).is_some());
-        let has_field = |(path, wanted): &(Vec<String>, Option<&str>)| {
-            let found = json
-                .or(record.value.as_deref())
-                .and_then(|it| field::find(it, path));
-            found.is_some_and(|value| wanted.is_none_or(|it| field::equals(value, it)))
+        let contains = |finder: &Finder<'_>| {
+            any_text(decoded, |text| finder.find(&self.case.fold(text)).is_some())
         };
         let has_match = |regex: &dense::DFA<Vec<u32>>| {
             let search = |text: &[u8]| regex.try_search_fwd(&Input::new(text).earliest(true));
-            texts().any(|text| matches!(search(text), Ok(Some(_))))
+            any_text(decoded, |text| matches!(search(text), Ok(Some(_))))
         };
-        self.header.is_none_or(has_header)
+        // Both conditions see every record, so that a missing sample means what it says.
+        let has_header = self
+            .header
+            .iter()
+            .all(|it| it.matches_header(decoded, self.case));
+        let has_field = self.field.iter().all(|it| it.matches_field(decoded));
+        has_header
+            && has_field
+            && self.key.as_ref().is_none_or(has_key)
             && self.contains.as_ref().is_none_or(contains)
-            && self.field.as_ref().is_none_or(has_field)
             && self.regex.as_ref().is_none_or(has_match)
+    }
+
+    /// Says how the expressions were understood, and whether any record had their names.
+    pub fn conditions(&self) -> Value {
+        let field = self.field.iter().map(|it| it.json("field"));
+        field
+            .chain(self.header.iter().map(|it| it.json("header")))
+            .collect()
+    }
+
+    /// Returns how many records could be searched only as bytes, although they have a format.
+    pub fn undecoded_records(&self) -> u64 {
+        self.undecoded_records.get()
     }
 }
 
-/// Splits `NAME=VALUE` or `NAME`.
-fn name_and_value(text: &str) -> (&str, Option<&str>) {
-    let split = text.split_once('=');
-    split.map_or((text, None), |(name, value)| (name, Some(value)))
+impl Condition {
+    fn new(parameter: &str, parsed: Result<Expression, String>) -> Result<Self, ApiError> {
+        let invalid = |why| ApiError::bad_request(format!("parameter {parameter}: {why}"));
+        Ok(Self {
+            expression: parsed.map_err(invalid)?,
+            sample: OnceCell::new(),
+        })
+    }
+
+    fn matches_header(&self, decoded: &Decoded<'_>, case: Case) -> bool {
+        let Expression { path, comparison } = &self.expression;
+        let name = case.fold(path[0].as_bytes());
+        let headers = decoded.record.headers.iter();
+        headers
+            .filter(|it| case.fold(&it.0) == name)
+            .any(|(_, value)| {
+                self.keep_sample(value.as_deref().unwrap_or(b"null"));
+                comparison.as_ref().is_none_or(|wanted| match value {
+                    Some(text) => wanted.matches_text(text),
+                    None => wanted.matches_json(b"null"),
+                })
+            })
+    }
+
+    /// Looks in the value, and else in a decoded key, where a commit has its group and topic.
+    fn matches_field(&self, decoded: &Decoded<'_>) -> bool {
+        let Expression { path, comparison } = &self.expression;
+        let [_, value, key_json, value_json] = texts(decoded);
+        let mut documents = value_json.or(value).into_iter().chain(key_json);
+        let Some(found) = documents.find_map(|json| field::find(json, path)) else {
+            return false;
+        };
+        self.keep_sample(found);
+        comparison.as_ref().is_none_or(|it| it.matches_json(found))
+    }
+
+    fn keep_sample(&self, value: &[u8]) {
+        let kept = &value[..value.len().min(SAMPLE_BYTES_MAX)];
+        let ellipsis = if kept.len() < value.len() { "..." } else { "" };
+        self.sample
+            .get_or_init(|| String::from_utf8_lossy(kept).into_owned() + ellipsis);
+    }
+
+    fn json(&self, parameter: &str) -> Value {
+        let Expression { path, comparison } = &self.expression;
+        json!({
+            "parameter": parameter,
+            "path": path,
+            "meaning": comparison.as_ref().map_or("exists".to_owned(), Comparison::to_string),
+            "sample": self.sample.get(),
+        })
+    }
+}
+
+/// Returns the key and the value, and then their decoded forms.
+fn texts<'a>(decoded: &'a Decoded<'_>) -> [Option<&'a [u8]>; 4] {
+    [
+        decoded.record.key.as_deref(),
+        decoded.record.value.as_deref(),
+        decoded.key.json.as_deref().map(str::as_bytes),
+        decoded.value.json.as_deref().map(str::as_bytes),
+    ]
+}
+
+/// Tests each text as it is, and without JSON's escapes, in which Python writes all but ASCII.
+fn any_text(decoded: &Decoded<'_>, test: impl Fn(&[u8]) -> bool) -> bool {
+    let test_unescaped = |text| {
+        let plain = unescape(text);
+        plain.len() < text.len() && test(&plain)
+    };
+    texts(decoded)
+        .into_iter()
+        .flatten()
+        .any(|text| test(text) || test_unescaped(text))
 }
 
 /// Compiles a pattern. An ASCII pattern gets ASCII classes, which need a hundredth of the states.
-fn compile_regex(pattern: &str) -> Result<dense::DFA<Vec<u32>>, ApiError> {
+fn compile_regex(pattern: &str, case: Case) -> Result<dense::DFA<Vec<u32>>, ApiError> {
     let limit = Some(REGEX_BYTES_MAX);
     let is_unicode = !pattern.is_ascii() || pattern.contains(r"\p") || pattern.contains(r"\P");
     let syntax = syntax::Config::new().utf8(false).unicode(is_unicode);
+    let syntax = syntax.case_insensitive(case == Case::Ignored);
     let invalid = |why: &str| ApiError::bad_request(format!("parameter regex: {why}"));
     let parsed = syntax::parse_with(pattern, &syntax).map_err(|it| invalid(&it.to_string()))?;
     if parsed.properties().look_set().contains_word_unicode() {
@@ -121,51 +250,4 @@ fn compile_regex(pattern: &str) -> Result<dense::DFA<Vec<u32>>, ApiError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::decode::Decoder;
-    use super::*;
-    use thalweg_wire::batch::Record;
-
-    fn matches(pattern: &str, value: &'static [u8]) -> Result<bool, String> {
-        let criteria = Criteria {
-            regex: Some(pattern.to_owned()),
-            ..Criteria::default()
-        };
-        let record = Record {
-            offset: 0,
-            timestamp: 0,
-            key: None,
-            value: Some(value.into()),
-            headers: Vec::new(),
-        };
-        let filter = criteria.compile().map_err(|error| error.message)?;
-        Ok(filter.matches(&Decoder::new("t").decode(&record)))
-    }
-
-    #[test]
-    fn a_regular_expression_matches_text_and_binary_values() {
-        for (pattern, value, expected) in [
-            (r"\b\w+@\w+\.com\b", &b"to: ann@example.com."[..], true),
-            (r"^\d{3}$", b"1234", false),
-            ("(?i)m\u{fc}ller", "M\u{dc}LLER".as_bytes(), true),
-            (r"\xff.\x00", b"a\xff\x80\x00", true),
-            ("error.{0,20}timeout", b"an error, then a timeout", true),
-            ("(a*)*b", &[b'a'; 10_000], false),
-        ] {
-            assert_eq!(matches(pattern, value), Ok(expected), "{pattern}");
-        }
-    }
-
-    #[test]
-    fn an_invalid_or_explosive_regular_expression_is_refused() {
-        for (pattern, expected) in [
-            ("(", "unclosed group"),
-            ("\\b\u{fc}", "(?-u:"),
-            ("((a{1000}){1000}){1000}", "too complex"),
-            ("a[ab]{40}c", "too complex"),
-        ] {
-            let message = matches(pattern, b"").unwrap_err();
-            assert!(message.contains(expected), "{message}");
-        }
-    }
-}
+mod tests;

@@ -3,14 +3,18 @@
 //! `query` parses a read, and `read` runs it: `starts` finds where each partition begins, `scanner`
 //! fetches, `decode` turns binary formats into JSON, `filter` selects, `page` keeps a bounded
 //! result, and `encode` formats it. The server keeps nothing between reads: `cursor` has the
-//! positions. `produce` writes records.
+//! positions. `backward` drives the scanner from the newest records. `produce` writes records.
 
+mod backward;
+mod comparison;
 mod consumer_offsets;
 mod cursor;
 mod decode;
 mod encode;
+mod expression;
 mod field;
 mod filter;
+mod number;
 mod page;
 mod produce;
 mod query;
@@ -18,6 +22,7 @@ mod read;
 mod scanner;
 mod slots;
 mod starts;
+mod text;
 
 use std::thread;
 use std::time::Duration;

@@ -55,6 +55,36 @@ impl<T> Page<T> {
         self.bytes += entry.bytes;
         let queue = self.partitions.entry(entry.partition).or_default();
         queue.push_back(entry);
+        self.drop_excess();
+    }
+
+    pub fn with_same_limits(&self) -> Self {
+        Self::new(self.keep, self.count_max, self.bytes_max)
+    }
+
+    /// Moves the records of `partition` from `earlier` to before its records here. Both pages keep
+    /// the newest, and this one has dropped none of that partition.
+    pub fn prepend(&mut self, partition: i32, earlier: &mut Self) {
+        while let Some(entry) = earlier.pop(partition, VecDeque::pop_back) {
+            self.count += 1;
+            self.bytes += entry.bytes;
+            self.partitions
+                .entry(partition)
+                .or_default()
+                .push_front(entry);
+        }
+        self.dropped
+            .extend(earlier.dropped.remove_entry(&partition));
+        self.dropped_count += std::mem::take(&mut earlier.dropped_count);
+        self.drop_excess();
+    }
+
+    pub fn oldest_timestamp(&self) -> Option<i64> {
+        let firsts = self.partitions.values().filter_map(VecDeque::front);
+        firsts.map(|entry| entry.timestamp).min()
+    }
+
+    fn drop_excess(&mut self) {
         while self.count > self.count_max || (self.bytes > self.bytes_max && self.count > 1) {
             let dropped = match self.keep {
                 Keep::Oldest => self.pop_newest(),

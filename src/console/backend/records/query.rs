@@ -8,6 +8,7 @@ use super::cursor::Cursor;
 use super::filter::Criteria;
 use crate::api::{ApiError, ApiRequest};
 use thalweg_client::offsets::IsolationLevel;
+use thalweg_client::values::time::parse_time;
 
 const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 1_000;
@@ -24,7 +25,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 const BROWSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const PARAMETERS: &str = "partition from cursor limit contains regex header field isolation tail \
-    format budget_ms value_bytes";
+    format budget_ms value_bytes key ignore_case order";
 
 /// Where a read without a cursor begins, in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub struct Query {
     pub criteria: Criteria,
     pub isolation: IsolationLevel,
     pub is_tail: bool,
+    /// Whether to read the records before `start`, newest first.
+    pub is_backward: bool,
     pub format: Format,
     /// The length at which a value is cut.
     pub value_bytes: usize,
@@ -69,21 +72,29 @@ impl Query {
             _ => (EXPORT_RECORDS_MAX, EXPORT_RECORDS_MAX, VALUE_BYTES_MAX),
         };
         let is_tail = request.parameter("tail")?.unwrap_or(false);
-        let start = if is_tail {
+        let is_backward = is_backward(request)?;
+        let start = if is_tail || is_backward {
             Start::Latest
         } else {
             Start::Earliest
         };
+        let start = request.parameter("from")?.unwrap_or(start);
+        if is_backward && (is_tail || matches!(start, Start::Earliest | Start::Last(_))) {
+            return Err(ApiError::bad_request(
+                "order=desc reads back from latest, an offset or a time, and cannot tail",
+            ));
+        }
         let cursor = request.query.get("cursor");
         let budget = request.parameter("budget_ms")?.map(Duration::from_millis);
         Ok(Self {
             partition: request.parameter("partition")?,
-            start: request.parameter("from")?.unwrap_or(start),
+            start,
             cursor: cursor.map(|text| Cursor::decode(text)).transpose()?,
             limit: within(request, "limit", 1..=records_max)?.unwrap_or(records),
             criteria: Criteria::parse(request)?,
             isolation: isolation(request)?,
             is_tail,
+            is_backward,
             format,
             value_bytes: within(request, "value_bytes", 0..=VALUE_BYTES_MAX)?
                 .unwrap_or(value_bytes),
@@ -142,6 +153,16 @@ fn within(
     }
 }
 
+fn is_backward(request: &ApiRequest) -> Result<bool, ApiError> {
+    match request.query.get("order").map(String::as_str) {
+        None | Some("asc") => Ok(false),
+        Some("desc") => Ok(true),
+        Some(_) => Err(ApiError::bad_request(
+            "parameter order: it must be asc or desc",
+        )),
+    }
+}
+
 fn isolation(request: &ApiRequest) -> Result<IsolationLevel, ApiError> {
     let choices = "parameter isolation: it must be read_committed or read_uncommitted";
     match request.query.get("isolation").map(String::as_str) {
@@ -155,20 +176,20 @@ impl FromStr for Start {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (kind, number) = text.split_once(':').unwrap_or((text, ""));
-        let natural = || number.parse::<i64>().ok().filter(|it| *it >= 0);
-        let count = || number.parse().ok().filter(|it| *it <= LAST_RECORDS_MAX);
+        let (kind, argument) = text.split_once(':').unwrap_or((text, ""));
+        let natural = || argument.parse::<i64>().ok().filter(|it| *it >= 0);
+        let count = || argument.parse().ok().filter(|it| *it <= LAST_RECORDS_MAX);
         let start = match kind {
             "earliest" if text == kind => Some(Self::Earliest),
             "latest" if text == kind => Some(Self::Latest),
             "last" => count().map(Self::Last),
             "offset" => natural().map(Self::Offset),
-            "time" => natural().map(Self::TimeMs),
+            "time" => Some(Self::TimeMs(parse_time(argument)?)),
             _ => None,
         };
         start.ok_or(format!(
             "it must be earliest, latest, last:N with N up to {LAST_RECORDS_MAX}, offset:N, or \
-             time:MS in milliseconds since 1970"
+             time:TIME, like time:2026-11-22T18:30:00Z or time:-5m"
         ))
     }
 }

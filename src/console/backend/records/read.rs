@@ -3,13 +3,14 @@
 use serde_json::{Value, json};
 
 use super::DecompressionLimit;
+use super::backward;
 use super::cursor::Cursor;
 use super::decode::Decoder;
 use super::encode::{self, Content};
 use super::page::{Keep, Page};
 use super::query::{Format, Query, Start};
 use super::scanner::{Ranges, Scanner, Select, Sink};
-use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after};
+use super::starts::{cursor_of, keep_newest, offsets_in, ranges_after, ranges_before};
 use crate::api::{ApiError, ApiResponse};
 use crate::backend::api_error;
 use thalweg_base::failure::Failure;
@@ -43,9 +44,13 @@ pub fn respond(
     };
     let outcome = read(query, &select, &mut cursor, &mut scanner).map_err(api_error)?;
     let is_complete = outcome.remaining == 0 && scanner.unavailable.is_empty();
+    let has_all = outcome.page.has_all_records() && scanner.unavailable.is_empty();
+    let mut records = Vec::from_iter(outcome.page.into_oldest_first());
+    if query.is_backward {
+        records.reverse();
+    }
+    let records = records.into_iter();
     if query.format != Format::Json {
-        let has_all = outcome.page.has_all_records() && scanner.unavailable.is_empty();
-        let records = outcome.page.into_oldest_first();
         return Ok(encode::export(
             query.format,
             topic,
@@ -53,7 +58,7 @@ pub fn respond(
             is_complete || has_all,
         ));
     }
-    let records = outcome.page.into_oldest_first().map(|it| encode::json(&it));
+    let records = records.map(|it| encode::json(&it));
     let unavailable = scanner.unavailable.iter();
     let unavailable = unavailable.map(|it| json!({ "partition": it.0, "message": it.1 }));
     let progress = match outcome.remaining {
@@ -67,6 +72,8 @@ pub fn respond(
         "scanned_records": scanner.scanned_records,
         "scanned_bytes": scanner.scanned_bytes,
         "progress": progress,
+        "conditions": filter.conditions(),
+        "undecoded_records": filter.undecoded_records(),
         "unavailable_partitions": unavailable.collect::<Value>(),
     });
     // The macro would copy them.
@@ -81,6 +88,9 @@ fn read(
     cursor: &mut Cursor,
     scanner: &mut Scanner,
 ) -> Result<Outcome, Failure> {
+    if query.is_backward {
+        return read_backward(query, select, cursor, scanner);
+    }
     let (mut ranges, mut skipped) = first_ranges(query, cursor, scanner)?;
     let offsets = offsets_in(&ranges);
     let is_search = !query.criteria.is_empty();
@@ -116,6 +126,27 @@ fn read(
     Ok(Outcome {
         page,
         skipped,
+        remaining,
+    })
+}
+
+fn read_backward(
+    query: &Query,
+    select: Select<'_, Content>,
+    cursor: &mut Cursor,
+    scanner: &mut Scanner,
+) -> Result<Outcome, Failure> {
+    let mut ranges = ranges_before(cursor, scanner)?;
+    let offsets = offsets_in(&ranges);
+    let page = backward::scan(query, select, &mut ranges, scanner)?;
+    for (partition, range) in &ranges {
+        cursor.positions.insert(*partition, Some(range.end));
+    }
+    let remaining = offsets_in(&ranges);
+    cursor.covered = cursor.covered.saturating_add(offsets - remaining);
+    Ok(Outcome {
+        page,
+        skipped: 0,
         remaining,
     })
 }

@@ -47,6 +47,14 @@ pub struct Sink<'a, T> {
     pub ends_when_full: bool,
 }
 
+/// The records of one partition that a scan has passed to its sink.
+#[derive(Default)]
+pub struct Seen {
+    pub records: u64,
+    pub bytes: u64,
+    pub first_timestamp: Option<i64>,
+}
+
 pub struct Scanner {
     cluster: Cluster,
     isolation: IsolationLevel,
@@ -56,6 +64,8 @@ pub struct Scanner {
     pub time_max: Duration,
     pub scanned_records: u64,
     pub scanned_bytes: u64,
+    /// What the last scan has read.
+    pub seen: BTreeMap<i32, Seen>,
     /// Why each of these partitions cannot be read now.
     pub unavailable: BTreeMap<i32, String>,
     /// How often each partition has advanced. The least go first, since a Fetch may serve only one.
@@ -73,10 +83,17 @@ impl Scanner {
             time_max: query.time_max(),
             scanned_records: 0,
             scanned_bytes: 0,
+            seen: BTreeMap::new(),
             unavailable: BTreeMap::new(),
             advances: BTreeMap::new(),
             empty_fetches: BTreeMap::new(),
         }
+    }
+
+    pub fn end_within(&mut self, budget: Duration) {
+        self.time_max = self
+            .time_max
+            .min(self.started.elapsed().saturating_add(budget));
     }
 
     pub fn is_spent(&self) -> bool {
@@ -122,6 +139,7 @@ impl Scanner {
     /// something, so that a client which follows the cursors comes to an end.
     pub fn scan<T>(&mut self, ranges: &mut Ranges, sink: &mut Sink<'_, T>) -> Result<(), Failure> {
         self.advances.clear();
+        self.seen.clear();
         loop {
             let mut open: Vec<i32> = ranges.keys().copied().collect();
             open.retain(|partition| self.is_open(*partition, ranges, sink.page));
@@ -291,12 +309,17 @@ impl Scanner {
     ) -> Result<bool, BatchError> {
         for record in records(batch, (self.decompression_limit)(batch))? {
             let record = record?;
-            self.scanned_bytes += size_of_record(&record) as u64;
+            let size = size_of_record(&record) as u64;
+            self.scanned_bytes += size;
             // A batch is fetched whole even when the range begins or ends inside it.
             if !range.contains(&record.offset) {
                 continue;
             }
             self.scanned_records += 1;
+            let seen = self.seen.entry(partition).or_default();
+            seen.records += 1;
+            seen.bytes += size;
+            seen.first_timestamp.get_or_insert(record.timestamp);
             range.start = record.offset + 1;
             if let Some((content, bytes)) = (sink.select)(&record) {
                 sink.page.add(Entry {

@@ -22,6 +22,9 @@ pub fn cursor_of(query: &Query, cluster: &Cluster) -> Result<Cursor, ApiError> {
                 "it is of another topic, or of a deleted one",
             ));
         }
+        if cursor.is_backward != query.is_backward {
+            return Err(cursor::invalid("it is of the other order"));
+        }
         if cursor.partition != partition || cursor.positions.len() > partitions.len() {
             return Err(cursor::invalid("it is of other partitions"));
         }
@@ -46,6 +49,7 @@ pub fn cursor_of(query: &Query, cluster: &Cluster) -> Result<Cursor, ApiError> {
         positions: partitions.iter().map(|it| (*it, position)).collect(),
         timestamp,
         covered: 0,
+        is_backward: query.is_backward,
     });
     for partition in partitions {
         // All records of a partition that was added since are new.
@@ -57,7 +61,25 @@ pub fn cursor_of(query: &Query, cluster: &Cluster) -> Result<Cursor, ApiError> {
 /// Returns what remains to be read in each available partition, and how many offsets after the
 /// cursor are deleted.
 pub fn ranges_after(cursor: &Cursor, scanner: &mut Scanner) -> Result<(Ranges, u64), Failure> {
-    let mut ranges = scanner.bounds(&Vec::from_iter(cursor.positions.keys().copied()))?;
+    let bounds = scanner.bounds(&Vec::from_iter(cursor.positions.keys().copied()))?;
+    advance_to(cursor, bounds, scanner)
+}
+
+/// Returns what remains to be read backwards in each available partition.
+pub fn ranges_before(cursor: &Cursor, scanner: &mut Scanner) -> Result<Ranges, Failure> {
+    let bounds = scanner.bounds(&Vec::from_iter(cursor.positions.keys().copied()))?;
+    let (mut ranges, _) = advance_to(cursor, bounds.clone(), scanner)?;
+    for (partition, range) in &mut ranges {
+        *range = bounds[partition].start..range.start.min(range.end);
+    }
+    Ok(ranges)
+}
+
+fn advance_to(
+    cursor: &Cursor,
+    mut ranges: Ranges,
+    scanner: &mut Scanner,
+) -> Result<(Ranges, u64), Failure> {
     let mut deleted: u64 = 0;
     let mut by_time = Vec::new();
     for (partition, range) in &mut ranges {
