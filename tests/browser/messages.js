@@ -48,6 +48,7 @@ module.exports = {
   async "a search shows its progress, continues, and exports its matches"({ tab }) {
     await tab.go("topics/ledger/messages");
 
+    await tab.choose("Start at", "Oldest");
     await tab.choose("Search by", "Header");
     await tab.enter("Search for", "parity=odd\n");
     await tab.showsRows("main", ["Offset"], range(1, 2 * PAGE_RECORDS, 2));
@@ -79,7 +80,7 @@ module.exports = {
       await tab.go(`topics/ledger/messages?by=${kind}`);
       await tab.press("/");
       await tab.keyboard.type(`${text}\n`);
-      await tab.showsRows("main", ["Offset"], offsets);
+      await tab.showsRows("main", ["Offset"], offsets.toReversed());
     }
 
     tab.expectedFailure = /status of 400/;

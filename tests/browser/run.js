@@ -18,6 +18,7 @@ const TESTS = {
   ...require("./figures.js"),
   ...require("./statuses.js").early,
   ...require("./messages.js"),
+  ...require("./records.js"),
   ...require("./access.js"),
   ...require("./statuses.js").late,
   ...require("./usability.js"),
@@ -39,13 +40,13 @@ async function main(thalweg, folder, file) {
     cluster.start().then(() => workload.start()),
   ]);
   const opened = [];
-  const openTab = async (node) => {
-    const tab = await Tab.open(browser, cluster.url(node));
+  const openTab = async (node, zone) => {
+    const tab = await Tab.open(browser, cluster.url(node), zone);
     opened.push(tab);
     return tab;
   };
   try {
-    const tabs = await Promise.all(NODES.map(openTab));
+    const tabs = await Promise.all(NODES.map((node) => openTab(node)));
     for (const tab of tabs) {
       await tab.logIn("admin", cluster.passwords.get("admin"));
       await tab.shows("Overview");

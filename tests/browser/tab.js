@@ -27,9 +27,9 @@ class Tab {
   /** The failed requests that a test provokes. Chromium logs each of them as an error. */
   expectedFailure = null;
 
-  static async open(browser, url) {
+  static async open(browser, url, timezoneId = "UTC") {
     const context = await browser.newContext({
-      timezoneId: "UTC",
+      timezoneId,
       viewport: { width: 1280, height: 800 },
     });
     context.setDefaultTimeout(TIMEOUT_MS);

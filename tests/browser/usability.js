@@ -14,7 +14,7 @@ const PAGES = [
   ["cluster/1/configs", "td"],
   ["topics", "td"],
   ["topics/orders", ".plot"],
-  ["topics/ledger/messages?from=offset:115", "td"],
+  ["topics/ledger/messages?partition=0&from=offset:115", "td"],
   ["groups", "td"],
   [`groups/${encodeURIComponent(MARKUP)}`, ".plot"],
   ["clients", "td"],

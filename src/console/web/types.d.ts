@@ -258,7 +258,17 @@ interface Acl {
   resource: string;
 }
 
-type Payload = { text?: string; base64?: string; size: number; is_truncated?: boolean } | null;
+type Payload = {
+  text?: string;
+  base64?: string;
+  size: number;
+  is_truncated?: boolean;
+  decoded?: string;
+  decoded_as?: string;
+  is_decoded_truncated?: boolean;
+  decode_error?: string;
+  schema_id?: number;
+} | null;
 
 interface KafkaRecord {
   partition: number;
@@ -267,6 +277,8 @@ interface KafkaRecord {
   key: Payload;
   value: Payload;
   headers: { name: string; value: Payload }[];
+  omitted_headers?: number;
+  columns?: (string | null)[];
 }
 
 interface RecordPage {
@@ -277,6 +289,8 @@ interface RecordPage {
   scanned_records: number;
   scanned_bytes: number;
   progress: number;
+  conditions: { parameter: string; path: string[]; meaning: string; sample: string | null }[];
+  undecoded_records: number;
   unavailable_partitions: { partition: number; message: string }[];
 }
 

@@ -14,7 +14,7 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 /// The limit on all headers of a record together.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 256;
-/// An upper bound on the JSON around a record or a header.
+/// An upper bound on the JSON around a record, a header or the columns.
 const FRAME_BYTES: usize = 256;
 /// The same around the decoding of a key or value.
 const DECODING_FRAME_BYTES: usize = 128;
@@ -31,6 +31,7 @@ pub struct Content {
     value: Option<Field>,
     headers: Vec<(String, Option<Field>)>,
     omitted_headers: usize,
+    columns: Vec<Option<String>>,
 }
 
 /// A key, a value, or the value of a header.
@@ -69,7 +70,12 @@ impl Content {
                 .map(|it| Field::decoded(it, value, value_bytes)),
             omitted_headers: record.headers.len() - headers.len(),
             headers,
+            columns: Vec::new(),
         }
+    }
+
+    pub fn with_columns(self, columns: Vec<Option<String>>) -> Self {
+        Self { columns, ..self }
     }
 
     /// Returns an upper bound on the size of the record in JSON.
@@ -81,11 +87,13 @@ impl Content {
         };
         let names = self.headers.iter().map(|(name, _)| name);
         let texts = self.fields().map(|field| &field.encoded).chain(names);
+        let texts = texts.chain(self.columns.iter().flatten());
         let decodings = || self.fields().map(|field| &field.decoding);
         let texts = texts.chain(decodings().flat_map(|it| it.json.iter().chain(&it.error)));
         let decoded = decodings().filter(|it| **it != Decoding::default()).count();
         let bytes: usize = texts.flat_map(|text| text.bytes()).map(escaped).sum();
-        bytes + FRAME_BYTES * (1 + self.headers.len()) + DECODING_FRAME_BYTES * decoded
+        let frames = 1 + self.headers.len() + usize::from(!self.columns.is_empty());
+        bytes + FRAME_BYTES * frames + DECODING_FRAME_BYTES * decoded
     }
 
     fn is_truncated(&self) -> bool {
@@ -171,6 +179,9 @@ pub fn json(entry: &Entry<Content>) -> Value {
         "value": content.value.as_ref().map(Field::json),
         "headers": content.headers_json(),
     });
+    if !content.columns.is_empty() {
+        record["columns"] = json!(content.columns);
+    }
     if content.omitted_headers > 0 {
         record["omitted_headers"] = content.omitted_headers.into();
     }

@@ -1,8 +1,30 @@
 //! Finds a field in JSON text without parsing it, so that numbers keep all their digits, and
 //! neither memory nor stack grows with the text. Text after the field is not validated.
 
+use super::decode::Decoded;
+
+const EXCERPT_BYTES_MAX: usize = 200;
+
+/// Looks in the value, and else in a decoded key, where a commit has its group and topic.
+pub fn of_record<'a>(decoded: &'a Decoded<'_>, path: &[String]) -> Option<&'a [u8]> {
+    let [key, value] =
+        [&decoded.key, &decoded.value].map(|it| it.json.as_deref().map(str::as_bytes));
+    let value = value.or(decoded.record.value.as_deref());
+    value
+        .into_iter()
+        .chain(key)
+        .find_map(|json| find(json, path))
+}
+
+/// Returns the start of a value, for display.
+pub fn excerpt(value: &[u8]) -> String {
+    let kept = &value[..value.len().min(EXCERPT_BYTES_MAX)];
+    let ellipsis = if kept.len() < value.len() { "..." } else { "" };
+    String::from_utf8_lossy(kept).into_owned() + ellipsis
+}
+
 /// Returns the text of the value at `path`, whose parts are keys or array indexes.
-pub fn find<'a>(json: &'a [u8], path: &[String]) -> Option<&'a [u8]> {
+fn find<'a>(json: &'a [u8], path: &[String]) -> Option<&'a [u8]> {
     let mut rest = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     for part in path {
         rest = match rest.trim_ascii_start().split_first()? {

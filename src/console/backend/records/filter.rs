@@ -17,7 +17,6 @@ use super::text::{Case, unescape};
 use crate::api::{ApiError, ApiRequest};
 
 const CRITERION_BYTES_MAX: usize = 1_024;
-const SAMPLE_BYTES_MAX: usize = 100;
 /// The memory limit of each stage that compiles a regular expression. It bounds the time too.
 const REGEX_BYTES_MAX: usize = 2 << 20;
 
@@ -173,12 +172,9 @@ impl Condition {
             })
     }
 
-    /// Looks in the value, and else in a decoded key, where a commit has its group and topic.
     fn matches_field(&self, decoded: &Decoded<'_>) -> bool {
         let Expression { path, comparison } = &self.expression;
-        let [_, value, key_json, value_json] = texts(decoded);
-        let mut documents = value_json.or(value).into_iter().chain(key_json);
-        let Some(found) = documents.find_map(|json| field::find(json, path)) else {
+        let Some(found) = field::of_record(decoded, path) else {
             return false;
         };
         self.keep_sample(found);
@@ -186,10 +182,7 @@ impl Condition {
     }
 
     fn keep_sample(&self, value: &[u8]) {
-        let kept = &value[..value.len().min(SAMPLE_BYTES_MAX)];
-        let ellipsis = if kept.len() < value.len() { "..." } else { "" };
-        self.sample
-            .get_or_init(|| String::from_utf8_lossy(kept).into_owned() + ellipsis);
+        self.sample.get_or_init(|| field::excerpt(value));
     }
 
     fn json(&self, parameter: &str) -> Value {

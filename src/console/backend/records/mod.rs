@@ -6,6 +6,7 @@
 //! positions. `backward` drives the scanner from the newest records. `produce` writes records.
 
 mod backward;
+mod columns;
 mod comparison;
 mod consumer_offsets;
 mod cursor;

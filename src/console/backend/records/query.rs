@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use super::columns::Columns;
 use super::cursor::Cursor;
 use super::filter::Criteria;
 use crate::api::{ApiError, ApiRequest};
@@ -25,7 +26,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 const BROWSE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const PARAMETERS: &str = "partition from cursor limit contains regex header field isolation tail \
-    format budget_ms value_bytes key ignore_case order";
+    format budget_ms value_bytes key ignore_case order columns";
 
 /// Where a read without a cursor begins, in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,7 @@ pub struct Query {
     pub cursor: Option<Cursor>,
     pub limit: usize,
     pub criteria: Criteria,
+    pub columns: Columns,
     pub isolation: IsolationLevel,
     pub is_tail: bool,
     /// Whether to read the records before `start`, newest first.
@@ -92,6 +94,7 @@ impl Query {
             cursor: cursor.map(|text| Cursor::decode(text)).transpose()?,
             limit: within(request, "limit", 1..=records_max)?.unwrap_or(records),
             criteria: Criteria::parse(request)?,
+            columns: request.parameter("columns")?.unwrap_or_default(),
             isolation: isolation(request)?,
             is_tail,
             is_backward,

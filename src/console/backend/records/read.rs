@@ -38,7 +38,8 @@ pub fn respond(
     let decoder = Decoder::new(topic);
     let select = |record: &Record| {
         let decoded = Some(decoder.decode(record)).filter(|it| filter.matches(it))?;
-        let content = Content::of(decoded, query.value_bytes);
+        let cells = query.columns.cells(&decoded);
+        let content = Content::of(decoded, query.value_bytes).with_columns(cells);
         let bytes = content.encoded_bytes();
         Some((content, bytes))
     };

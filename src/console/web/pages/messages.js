@@ -2,9 +2,9 @@
 
 import { queryString, send } from "../api.js";
 import { meter } from "../charts.js";
-import { fieldsOf, openForm } from "../dialog.js";
+import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
-import { bytes, exact, percent, plural, timestamp } from "../format.js";
+import { bytes, exact, percent, plural } from "../format.js";
 import { parameter, setQuery } from "../route.js";
 import {
   button,
@@ -16,41 +16,14 @@ import {
   muted,
   notice,
   select,
-  valueOf,
 } from "../widgets.js";
-import { openProduce } from "./produce.js";
-import { PAGE_RECORDS, Reader } from "./reader.js";
+import { openProduce, openProduceAgain } from "./produce.js";
+import { Reader } from "./reader.js";
 import { recordTable } from "./records.js";
+import { columns, noMatch, readQuery, searchForm } from "./search.js";
 import { topicHeader } from "./topic.js";
 
-const STARTS = [
-  ["", "Newest"],
-  ["earliest", "Oldest"],
-  ["offset", "Offset"],
-  ["time", "Time"],
-];
-/** The API's parameter for each kind of search, its label, and an example. */
-const SEARCHES = [
-  ["contains", "Text", "Text in the key or value"],
-  ["regex", "Regular expression", "order-\\d+"],
-  ["header", "Header", "name or name=value"],
-  ["field", "JSON field", "customer.id or customer.id=42"],
-];
 const DOWNLOAD_MS_MAX = 60_000;
-
-const searchKind = () => SEARCHES.find(([kind]) => kind === parameter("by"))?.[0] ?? "contains";
-
-/** Returns the API's query for the address. @returns {Query} */
-function readQuery() {
-  const tail = parameter("tail") === "true";
-  return {
-    partition: parameter("partition"),
-    from: (!tail && parameter("from")) || `last:${PAGE_RECORDS}`,
-    [searchKind()]: parameter("search"),
-    isolation: parameter("uncommitted") && "read_uncommitted",
-    tail: tail || null,
-  };
-}
 
 /** @type {Page} */
 export function messagesPage(topic, signal) {
@@ -68,7 +41,8 @@ export function messagesPage(topic, signal) {
     else if (reader.running) reader.stop();
     else void reader.run();
   };
-  const produce = () => openProduce(topic, () => reader.isTail || restart({}));
+  const onWritten = () => reader.isTail || restart({});
+  const produce = () => openProduce(topic, onWritten);
   return () => {
     const tailLabel = !reader.isTail ? "Tail" : reader.running ? "Pause" : "Resume";
     return [
@@ -79,84 +53,21 @@ export function messagesPage(topic, signal) {
         button("Export", () => openExport(topic, reader)),
         changeButton("Produce", produce, { class: "primary", "aria-keyshortcuts": "n" }),
       ),
-      h("section.card", {}, form(), status(reader), results(topic, reader)),
+      h("section.card", {}, form(), status(reader), results(topic, reader, onWritten)),
     ];
   };
-}
-
-/** @param {(changes: Query) => void} restart */
-function searchForm(restart) {
-  let [start, kind] = [parameter("from").split(":")[0], searchKind()];
-  const onsubmit = (/** @type {Event} */ event) => {
-    event.preventDefault();
-    const fields = fieldsOf(event);
-    // A search of only the newest records would seem to have searched the topic.
-    if (start === "" && fields("search")) start = "earliest";
-    const at = start === "time" ? new Date(fields("at")).getTime() : fields("at");
-    restart({
-      from: fields("at") ? `${start}:${at}` : start,
-      partition: fields("partition"),
-      by: kind === "contains" ? null : kind,
-      search: fields("search"),
-      uncommitted: fields("uncommitted") && true,
-      tail: null,
-    });
-  };
-  return () => {
-    const chooseStart = (/** @type {Event} */ event) => (start = valueOf(event));
-    const chooseKind = (/** @type {Event} */ event) => (kind = valueOf(event));
-    const search = { type: "search", "aria-keyshortcuts": "/", value: parameter("search") };
-
-    return h(
-      "form.search",
-      { onsubmit, role: "search" },
-      field("Start at", select("from", STARTS, { value: start, onchange: chooseStart })),
-      startField(start),
-      field(
-        "Partition",
-        input("partition", {
-          type: "number",
-          min: 0,
-          placeholder: "All",
-          value: parameter("partition"),
-        }),
-      ),
-      field("Search by", select("by", SEARCHES, { value: kind, onchange: chooseKind })),
-      field(
-        "Search for",
-        input("search", { ...search, placeholder: SEARCHES.find(([it]) => it === kind)?.[2] }),
-      ),
-      h(
-        "label.check",
-        { title: "Also show the records of open and aborted transactions" },
-        input("uncommitted", { type: "checkbox", checked: parameter("uncommitted") !== "" }),
-        "Uncommitted",
-      ),
-      h("button", {}, "Show"),
-    );
-  };
-}
-
-/** Returns the field for the offset or time to start at. @param {string} start */
-function startField(start) {
-  const [given, at = ""] = parameter("from").split(":");
-  const value = given === start ? at : "";
-  if (start === "offset")
-    return field("Offset", input("at", { required: true, pattern: "\\d+", value }));
-  const time = { type: "datetime-local", step: 1, value: value && timestamp(value).slice(0, 19) };
-  return start === "time" && field("Local time", input("at", { required: true, ...time }));
 }
 
 /** Says how far the reader has come, and what it has left out. @param {Reader} reader */
 function status(reader) {
   const { last, running, isTail, skipped } = reader;
   if (!last) return null;
-  const isSearch = Boolean(reader.query[searchKind()]);
+  const isSearch = parameter("search") !== "";
   const count = reader.records.length;
   const scanned = `${plural(reader.scannedRecords, "record")} (${bytes(reader.scannedBytes)})`;
-  const order = reader.isNewestFirst ? "newest first" : "oldest first";
+  const order = reader.isReversed || reader.isBackward ? "newest first" : "oldest first";
   const found = isSearch
-    ? `${exact(count)} found in ${scanned}`
+    ? `${exact(count)} found in ${scanned}, ${order}`
     : `${plural(count, "record")}, ${order}`;
   const why = isTail ? "to keep up" : "that were deleted";
   const progress = last.is_complete ? "Searched to the end" : `${percent(last.progress)} searched`;
@@ -172,17 +83,29 @@ function status(reader) {
 
 /** @param {Reader} reader */
 function moreButton(reader) {
-  if (reader.isNewestFirst) return null;
+  if (reader.isReversed || (reader.isBackward && reader.last?.is_complete)) return null;
   const label = reader.running ? "Stop" : reader.last?.is_complete ? "Check for more" : "Continue";
   return button(label, () => (reader.running ? reader.stop() : reader.run()), { class: "small" });
 }
 
-/** @param {string} topic @param {Reader} reader */
-function results(topic, reader) {
+/** @param {string} topic @param {Reader} reader @param {() => void} onWritten */
+function results(topic, reader, onWritten) {
   const { last, error, records } = reader;
   if (!last) return error ? failure(error) : h("p.loading", {}, "Reading…");
   const missing = last.unavailable_partitions;
+  const offset = linkedOffset();
+  const linked = records.find((it) => it.offset === offset);
+  const isGone = offset && !linked && (records.length > 0 || last.is_complete);
+  const undecoded = parameter("search") ? reader.undecodedRecords : 0;
   const problems = [
+    isGone &&
+      notice(
+        "warn",
+        `No record is at offset ${exact(offset)}. It may be deleted, not written yet, `,
+        "uncommitted, or the marker of a transaction.",
+      ),
+    undecoded > 0 &&
+      notice("warn", `Not decoded, and searched only as bytes: ${plural(undecoded, "record")}.`),
     error && notice("bad", error.message),
     missing.length > 0 &&
       notice(
@@ -194,19 +117,30 @@ function results(topic, reader) {
   if (records.length > 0) {
     return [
       problems,
-      // A running tail would push the expanded record out of sight.
-      recordTable(records, () => reader.isTail && reader.stop()),
-      !reader.isNewestFirst && h("footer", {}, moreButton(reader)),
+      recordTable(records, {
+        topic,
+        linked,
+        columns: columns(),
+        // A running tail would push the expanded record out of sight.
+        onExpand: () => reader.isTail && reader.stop(),
+        produceAgain: (record) => openProduceAgain(topic, record, onWritten),
+      }),
+      moreButton(reader) && h("footer", {}, moreButton(reader)),
     ];
   }
+  if (reader.running && !reader.isTail) return [problems, h("p.loading", {}, "Searching…")];
+  if (parameter("search") && reader.scannedRecords > 0) return [problems, noMatch(reader)];
   if (reader.isTail) return [problems, empty("No records yet", "New ones appear here.")];
-  if (reader.running) return [problems, h("p.loading", {}, "Searching…")];
-  if (parameter("search"))
-    return [problems, empty(last.is_complete ? "No record matches" : "No match so far")];
   return [
     problems,
     empty("No records here", "Produce one above, or:", `echo hello | thalweg produce ${topic}`),
   ];
+}
+
+/** Returns the offset of the record that the address names, if it names one. */
+function linkedOffset() {
+  if (!parameter("partition") || parameter("search") || parameter("tail")) return undefined;
+  return /^offset:0*(\d+)$/.exec(parameter("from"))?.[1];
 }
 
 /** @param {string} topic @param {Reader} reader */
@@ -234,8 +168,10 @@ function openExport(topic, reader) {
     ],
     async action(fields) {
       const [format, limit] = [fields("format"), fields("limit")];
-      const from = reader.isNewestFirst ? `last:${limit}` : reader.query.from;
-      const query = queryString({ ...reader.query, tail: null, from, format, limit });
+      // Without a search, a file of the newest records is in the order in which they were written.
+      const isLast = reader.isReversed || (reader.isBackward && !parameter("search"));
+      const start = isLast ? { from: `last:${limit}`, order: null } : {};
+      const query = queryString({ ...reader.query, ...start, tail: null, format, limit });
       // A plain link could not send the session's token.
       const response = await send("GET", reader.path + query);
       const anchor = document.createElement("a");

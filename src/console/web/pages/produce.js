@@ -1,10 +1,13 @@
-// The dialog that writes one record.
+// The dialogs that write one record: a new one, or a copy.
 
-import { call, topicPath } from "../api.js";
+import { ApiError, call, queryString, topicPath } from "../api.js";
 import { openForm } from "../dialog.js";
 import { h } from "../dom.js";
 import { exact } from "../format.js";
 import { field, input } from "../widgets.js";
+
+/** The most that the API returns of a value. */
+const VALUE_BYTES_MAX = 2 ** 21;
 
 /** @param {string} topic @param {() => void} onWritten */
 export function openProduce(topic, onWritten) {
@@ -31,27 +34,78 @@ export function openProduce(topic, onWritten) {
       field(
         "Headers",
         h("textarea", { name: "headers", rows: 2, spellcheck: "false" }),
-        "One name=value on each line.",
+        "One name=value on each line. Spaces around both are removed.",
       ),
       h("label.check", {}, input("tombstone", { type: "checkbox" }), "No value (a tombstone)"),
     ],
     async action(fields) {
-      const lines = fields("headers")
-        .split("\n")
-        .filter(Boolean)
-        .map((line) => line.split("="));
       const record = {
         key: fields("key") || null,
         value: isTombstone ? null : fields("value"),
-        headers: lines.map(([name, ...value]) => ({ name, value: value.join("=") })),
+        headers: parseHeaders(fields("headers")),
         partition: fields("partition") ? Number(fields("partition")) : undefined,
       };
-      /** @type {{records: {partition: number, offset: Decimal}[]}} */
-      const { records } = await call("POST", `${topicPath(topic)}/records`, {
-        body: { records: [record] },
-      });
-      onWritten();
-      return `Written to partition ${records[0].partition} at offset ${exact(records[0].offset)}`;
+      return write(topic, record, onWritten);
     },
   });
+}
+
+/** @param {string} topic @param {KafkaRecord} shown @param {() => void} onWritten */
+export function openProduceAgain(topic, shown, onWritten) {
+  const { partition, offset } = shown;
+  const text =
+    `This appends a copy of offset ${exact(offset)} to partition ${partition} of ${topic}, with ` +
+    "the same key, value and headers, and a new timestamp. Every group will consume it.";
+  openForm({
+    title: "Produce again",
+    verb: "Produce",
+    body: () => h("p", {}, text),
+    async action() {
+      const whole = shown.value?.is_truncated ? await readWhole(topic, shown) : shown;
+      // The API replaces the bytes of a header's name that are not UTF-8.
+      if (whole.omitted_headers || whole.headers.some((it) => it.name.includes("\ufffd")))
+        throw new ApiError(400, "The console cannot copy the headers of this record exactly.");
+      const headers = whole.headers.map(({ name, value }) => ({ name, value: copyOf(value) }));
+      const record = { partition, key: copyOf(whole.key), value: copyOf(whole.value), headers };
+      return write(topic, record, onWritten);
+    },
+  });
+}
+
+/** @param {string} text */
+function parseHeaders(text) {
+  return text.split("\n").flatMap((line, index) => {
+    if (!line.trim()) return [];
+    const [name, ...value] = line.split("=");
+    // In `token: YQ==`, the sign is a part of the value.
+    if (value.length === 0 || !name.trim() || /:\s/.test(name))
+      throw new ApiError(400, `Line ${index + 1} of the headers is not name=value: ${line}`);
+    return [{ name: name.trim(), value: value.join("=").trim() }];
+  });
+}
+
+/** @param {Payload} payload */
+function copyOf(payload) {
+  if (payload?.is_truncated)
+    throw new ApiError(400, "A copy is limited to 2 MiB of value, and 64 KiB of key or headers.");
+  return payload && { text: payload.text, base64: payload.base64 };
+}
+
+/** @param {string} topic @param {KafkaRecord} record */
+async function readWhole(topic, { partition, offset }) {
+  const start = { partition, from: `offset:${offset}`, isolation: "read_uncommitted" };
+  const query = queryString({ ...start, limit: 1, value_bytes: VALUE_BYTES_MAX });
+  /** @type {RecordPage} */
+  const { records } = await call("GET", `${topicPath(topic)}/records${query}`);
+  if (records[0]?.offset !== offset) throw new ApiError(404, "The record can no longer be read.");
+  return records[0];
+}
+
+/** @param {string} topic @param {object} record @param {() => void} onWritten */
+async function write(topic, record, onWritten) {
+  const body = { records: [record] };
+  /** @type {{records: {partition: number, offset: Decimal}[]}} */
+  const { records } = await call("POST", `${topicPath(topic)}/records`, { body });
+  onWritten();
+  return `Written to partition ${records[0].partition} at offset ${exact(records[0].offset)}`;
 }

@@ -10,6 +10,8 @@ const TAIL_INTERVAL_MS = 1000;
 const STEP_MS = 1000;
 const SEARCH_MS_MAX = 30_000;
 const SEARCH_BYTES_MAX = 2 ** 30;
+/** Each step backwards begins with small reads of all partitions, so it gets more time. */
+const BACKWARD_STEP_MS = 4000;
 
 export class Reader {
   /** In the order of display. @type {KafkaRecord[]} */
@@ -20,6 +22,9 @@ export class Reader {
   error;
   scannedRecords = 0;
   scannedBytes = 0;
+  undecodedRecords = 0;
+  /** How the search was read. @type {RecordPage["conditions"][number] | undefined} */
+  condition;
   skipped = 0n;
   /** Set while requests are being sent. @type {AbortController | undefined} */
   running;
@@ -30,7 +35,9 @@ export class Reader {
     this.query = query;
     this.pageEnd = pageEnd;
     this.isTail = query.tail === true;
-    this.isNewestFirst = this.isTail || String(query.from).startsWith("last:");
+    /** Whether it reads the last records forwards, and shows them in reverse. */
+    this.isReversed = this.isTail || String(query.from).startsWith("last:");
+    this.isBackward = query.order === "desc";
   }
 
   stop() {
@@ -83,7 +90,8 @@ export class Reader {
 
   /** @param {number} limit @param {AbortSignal} signal */
   async #step(limit, signal) {
-    const query = { ...this.query, cursor: this.last?.cursor, limit, budget_ms: STEP_MS };
+    const budget = this.isBackward ? BACKWARD_STEP_MS : STEP_MS;
+    const query = { ...this.query, cursor: this.last?.cursor, limit, budget_ms: budget };
     /** @type {RecordPage} */
     const page = await call("GET", this.path + queryString(query), { signal });
     signal.throwIfAborted();
@@ -91,9 +99,15 @@ export class Reader {
     this.scannedRecords += page.scanned_records;
     this.scannedBytes += page.scanned_bytes;
     this.skipped += BigInt(page.skipped);
-    this.records = this.isNewestFirst
+    this.undecodedRecords += page.undecoded_records;
+    if (typeof this.condition?.sample !== "string") this.condition = page.conditions[0];
+    // A later step can find newer records, in a partition that the earlier ones did not finish.
+    const mustMerge = this.isBackward && this.records.length > 0;
+    this.records = this.isReversed
       ? [...page.records.toReversed(), ...this.records].slice(0, TAIL_RECORDS_MAX)
       : [...this.records, ...page.records];
+    if (mustMerge && this.records.some((it) => it.partition !== this.records[0].partition))
+      this.records.sort((one, other) => Number(other.timestamp_ms) - Number(one.timestamp_ms));
     redraw();
     return page;
   }

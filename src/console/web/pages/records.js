@@ -1,124 +1,93 @@
 // The table of records. A row expands to the whole key, value and headers.
 
+import { queryString } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, exact, printable, timestamp } from "../format.js";
-import { indentJson } from "../json.js";
-import { badge, button, copyButton, muted, name } from "../widgets.js";
+import { UNKNOWN, exact, plural, printable, timestamp } from "../format.js";
+import { href, parameter } from "../route.js";
+import { button, changeButton, muted, name } from "../widgets.js";
+import { headerValue, payloadSection, preview } from "./payload.js";
 
-const PREVIEW_CHARS_MAX = 240;
-/** A longer document is indented, but not coloured. */
-const COLOURED_TOKENS_MAX = 5000;
+/**
+ * @typedef {object} Table
+ * @property {string} topic
+ * @property {string[]} columns The paths of the JSON fields that the records come with.
+ * @property {KafkaRecord} [linked] The record that the address names. It begins expanded.
+ * @property {() => unknown} onExpand
+ * @property {(record: KafkaRecord) => void} produceAgain
+ */
 
-/** The details of expanded records, formatted once. @type {WeakMap<KafkaRecord, Child>} */
+/** Draws the details; null once closed. @type {WeakMap<KafkaRecord, (() => Child) | null>} */
 const expanded = new WeakMap();
 
-/** @param {KafkaRecord[]} records @param {() => unknown} onExpand */
-export function recordTable(records, onExpand) {
-  const labels = ["Offset", "Partition", "Time", "Key", "Value"];
-  const head = h(
-    "tr",
-    {},
-    labels.map((label) => h("th", { scope: "col" }, label)),
-  );
-  return h(
-    "div.scroll",
-    {},
-    h(
-      "table.records",
-      {},
-      h("thead", {}, head),
-      h(
-        "tbody",
-        {},
-        records.map((it) => rows(it, onExpand)),
-      ),
-    ),
-  );
+/** @param {KafkaRecord[]} records @param {Table} table */
+export function recordTable(records, table) {
+  const labels = ["Offset", "Partition", "Time", "Key", ...table.columns, "Value"];
+  const head = labels.map((label) => h("th", { scope: "col" }, label));
+  const body = records.map((it) => rows(it, table));
+  const parts = [h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)];
+  return h("div.scroll", {}, h("table.records", {}, parts));
 }
 
-/** @param {KafkaRecord} record @param {() => unknown} onExpand */
-function rows(record, onExpand) {
+/** @param {KafkaRecord} record @param {Table} table */
+function rows(record, table) {
   const key = `${record.partition} ${record.offset}`;
-  const isOpen = expanded.has(record);
+  if (record === table.linked && !expanded.has(record))
+    expanded.set(record, details(record, table));
+  const drawDetails = expanded.get(record);
   const toggle = () => {
-    if (expanded.delete(record)) return;
-    expanded.set(record, details(record));
-    onExpand();
+    expanded.set(record, drawDetails ? null : details(record, table));
+    if (!drawDetails) table.onExpand();
   };
   const onclick = (/** @type {Event} */ event) =>
     event.target instanceof HTMLButtonElement || String(getSelection()) || toggle();
   const cells = [
-    button(exact(record.offset), toggle, { "aria-expanded": isOpen }),
+    button(exact(record.offset), toggle, { "aria-expanded": Boolean(drawDetails) }),
     record.partition,
     timestamp(record.timestamp_ms),
     preview(record.key),
+    ...(record.columns ?? []).map(fieldCell),
     preview(record.value),
-  ];
+  ].map((cell) => h("td", {}, cell));
   return [
-    h(
-      "tr.record",
-      { key, onclick },
-      cells.map((cell) => h("td", {}, cell)),
-    ),
-    isOpen && h("tr.details", { key }, h("td", { colspan: cells.length }, expanded.get(record))),
+    h("tr.record", { key, onclick }, cells),
+    drawDetails && h("tr.details", { key }, h("td", { colspan: cells.length }, drawDetails())),
   ];
 }
 
-/** @param {Payload} payload */
-function preview(payload) {
-  if (!payload) return muted("null");
-  if (payload.text === undefined) return muted(`binary, ${bytes(payload.size)}`);
-  if (payload.text === "") return muted("empty");
-  return h("code", {}, printable(payload.text.slice(0, PREVIEW_CHARS_MAX)));
+/** Shows a string without its quotes and escapes. @param {string | null} json */
+function fieldCell(json) {
+  if (json === null) return muted(UNKNOWN);
+  let text = json;
+  try {
+    if (json.startsWith('"')) text = JSON.parse(json);
+  } catch {
+    // A string that was cut is shown as it is written.
+  }
+  return h("code", { title: printable(text) }, printable(text));
 }
 
-/** @param {KafkaRecord} record */
-function details({ partition, key, value, headers, timestamp_ms: ms }) {
-  const header = (/** @type {KafkaRecord["headers"][number]} */ it) => [
+/** @param {KafkaRecord} record @param {Table} table @returns {() => Child} */
+function details(record, table) {
+  const { partition, offset, timestamp_ms: ms, omitted_headers: omitted } = record;
+  const key = record.key && payloadSection("Key", record.key);
+  const value = payloadSection("Value", record.value);
+  const headers = record.headers.map((it) => [
     h("dt", {}, name(it.name)),
+    h("dd", {}, headerValue(it.value)),
+  ]);
+  const query = { partition, from: `offset:${offset}`, uncommitted: parameter("uncommitted") };
+  const address = href("topics", table.topic, "messages") + queryString(query);
+  return () => [
+    key?.(),
+    value(),
+    headers.length > 0 && [h("h3", {}, "Headers"), h("dl", {}, headers)],
+    omitted && h("p.muted", {}, `Not shown: ${plural(omitted, "header")}`),
     h(
-      "dd",
+      "p",
       {},
-      it.value
-        ? h("code", {}, printable(it.value.text ?? `base64 ${it.value.base64}`))
-        : muted("null"),
+      muted(`Partition ${partition} · timestamp ${ms} (${timestamp(ms)})`),
+      h("a", { href: address }, "Link to this record"),
+      changeButton("Produce again", () => table.produceAgain(record), { class: "small" }),
     ),
   ];
-  return [
-    key && section("Key", key),
-    section("Value", value),
-    headers.length > 0 && [h("h3", {}, "Headers"), h("dl", {}, headers.map(header))],
-    h("p.muted", {}, `Partition ${partition} · timestamp ${ms} (${timestamp(ms)})`),
-  ];
-}
-
-/** @param {string} label @param {Payload} payload */
-function section(label, payload) {
-  if (!payload) return h("h3", {}, label, muted("null"));
-  const { text, base64 = "", size } = payload;
-  const title = h(
-    "h3",
-    {},
-    label,
-    muted(bytes(size)),
-    text === undefined && badge("Base64"),
-    payload.is_truncated && badge("Cut here; an export has up to 2 MiB", "warn"),
-    copyButton(text ?? base64),
-  );
-  return [
-    title,
-    h("pre", { tabindex: 0, "aria-label": label }, text === undefined ? base64 : formatted(text)),
-  ];
-}
-
-/** @param {string} text @returns {Child} */
-function formatted(text) {
-  const tokens = indentJson(text);
-  if (!tokens) return printable(text);
-  if (tokens.length > COLOURED_TOKENS_MAX) return printable(tokens.join(""));
-  return tokens.map((token, index) => {
-    if (/^[-\w]/.test(token)) return h("span.literal", {}, token);
-    const kind = tokens[index + 1] === ": " ? "span.property" : "span.string";
-    return token.startsWith('"') ? h(kind, {}, printable(token)) : token;
-  });
 }
