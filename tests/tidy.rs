@@ -61,15 +61,16 @@ const MODULES: &[(&str, &str)] = &[
     ),
     ("client", "base wire access tls"),
     ("load", "base wire client"),
-    ("console", "base wire access tls runtime client"),
+    ("schema", "base"),
+    ("console", "base wire access tls runtime client schema"),
     (
         "server",
-        "base wire access tls runtime glommio journal log cluster admin shard client console",
+        "base wire access tls runtime glommio journal log cluster admin shard client schema console",
     ),
     (
         "cli",
         "base wire access tls runtime journal log cluster groups admin shard server \
-         client load console",
+         client load schema console",
     ),
 ];
 
@@ -92,7 +93,7 @@ const STD_WORDS: &[&str] = &[
     "Instant::now",
 ];
 const STD_MODULES: &[&str] = &[
-    "runtime", "glommio", "tls", "client", "load", "console", "server", "cli",
+    "runtime", "glommio", "tls", "client", "load", "schema", "console", "server", "cli",
 ];
 
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];

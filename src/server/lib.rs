@@ -4,7 +4,7 @@
 //! and the audit log.
 //! Must not know: how a command line is parsed or a result is printed, shard internals.
 //! May use: `base`, `wire`, `access`, `tls`, `runtime`, `glommio`, `journal`, `log`, `cluster`,
-//! `admin`, `shard`, `client`, `console`. Used by: `cli`.
+//! `admin`, `shard`, `client`, `schema`, `console`. Used by: `cli`.
 //!
 //! Each module uses only those that are listed before it. Start reading at `startup::run`.
 

@@ -1,0 +1,138 @@
+//! Parses Avro schemas. Defaults, aliases and the spelling of names do not affect decoding with the
+//! writer's schema, so they are not checked.
+
+use std::collections::HashMap;
+
+use serde_json::Value;
+use thalweg_base::Quoted;
+
+use super::{Logical, Type, Types};
+use crate::error::deeper;
+use crate::json;
+use crate::limits::Budget;
+
+struct Parser<'a> {
+    types: Vec<Type>,
+    by_full_name: HashMap<String, usize>,
+    budget: &'a mut Budget,
+}
+
+/// Parses the last of `texts`, which may use the names that the others define.
+pub fn parse(texts: &[String], budget: &mut Budget) -> Result<Types, String> {
+    let mut parser = Parser {
+        types: vec![Type::Null],
+        by_full_name: HashMap::new(),
+        budget,
+    };
+    let mut root = 0;
+    for text in texts {
+        let schema = json::parse(text, parser.budget)?;
+        root = parser.add(&schema, "", 0)?;
+    }
+    let all = parser.types;
+    Ok(Types { all, root })
+}
+
+impl Parser<'_> {
+    /// Adds the type that `schema` describes, and returns its index.
+    fn add(&mut self, schema: &Value, namespace: &str, depth: usize) -> Result<usize, String> {
+        let mut nested = |schema| self.add(schema, namespace, deeper(depth)?);
+        let parsed = match schema.get("type").unwrap_or(schema) {
+            Value::String(name) => match (name.as_str(), schema.is_object()) {
+                ("null", _) => Type::Null,
+                ("boolean", _) => Type::Boolean,
+                ("int", _) => Type::Int,
+                ("long", _) => Type::Long,
+                ("float", _) => Type::Float,
+                ("double", _) => Type::Double,
+                ("string", _) => Type::String,
+                ("bytes", _) => bytes(schema, None),
+                ("array", true) => Type::Array(nested(&schema["items"])?),
+                ("map", true) => Type::Map(nested(&schema["values"])?),
+                ("record" | "error" | "enum" | "fixed", true) => {
+                    return self.add_named(schema, namespace, depth);
+                }
+                _ => return self.find(name, namespace),
+            },
+            Value::Array(branches) => {
+                let branches: Vec<_> = branches.iter().map(nested).collect::<Result<_, _>>()?;
+                if branches
+                    .iter()
+                    .any(|it| matches!(self.types[*it], Type::Union(_)))
+                {
+                    return Err("a union contains a union".to_owned());
+                }
+                Type::Union(branches)
+            }
+            inner if inner.get("type").is_some() => return nested(inner),
+            _ => return Err("a type is missing".to_owned()),
+        };
+        self.types.push(parsed);
+        Ok(self.types.len() - 1)
+    }
+
+    fn add_named(
+        &mut self,
+        schema: &Value,
+        enclosing: &str,
+        depth: usize,
+    ) -> Result<usize, String> {
+        let name = schema["name"]
+            .as_str()
+            .ok_or("a record, enum or fixed has no name")?;
+        let namespace = schema["namespace"].as_str().unwrap_or(enclosing);
+        let (namespace, name) = name.rsplit_once('.').unwrap_or((namespace, name));
+        // The fields of a record may refer to the record.
+        let index = self.types.len();
+        self.types.push(Type::Null);
+        self.by_full_name
+            .insert(self.budget.qualify(namespace, name)?, index);
+
+        let invalid = |attribute| format!("{} has no valid {attribute}", Quoted(name));
+        self.types[index] = match schema["type"].as_str() {
+            Some("fixed") => {
+                let size = schema["size"].as_u64().ok_or_else(|| invalid("size"))?;
+                bytes(schema, Some(size))
+            }
+            Some("enum") => {
+                let symbol = |it: &Value| it.as_str().map(str::to_owned);
+                let symbols = schema["symbols"].as_array();
+                let symbols = symbols.and_then(|all| all.iter().map(symbol).collect());
+                Type::Enum(symbols.ok_or_else(|| invalid("symbols"))?)
+            }
+            _ => {
+                let mut fields = Vec::new();
+                for field in schema["fields"]
+                    .as_array()
+                    .ok_or_else(|| invalid("fields"))?
+                {
+                    let name = field["name"].as_str().ok_or_else(|| invalid("fields"))?;
+                    let index = self.add(&field["type"], namespace, deeper(depth)?)?;
+                    fields.push((name.to_owned(), index));
+                }
+                Type::Record(fields)
+            }
+        };
+        Ok(index)
+    }
+
+    /// Finds a named type. As in Java, a simple name may also be that of a type without namespace.
+    fn find(&mut self, name: &str, enclosing: &str) -> Result<usize, String> {
+        let (namespace, simple) = name.rsplit_once('.').unwrap_or((enclosing, name));
+        let found = self
+            .by_full_name
+            .get(&self.budget.qualify(namespace, simple)?);
+        let found = found.or_else(|| self.by_full_name.get(name)).copied();
+        found.ok_or_else(|| format!("the type {} is not defined", Quoted(name)))
+    }
+}
+
+fn bytes(schema: &Value, size: Option<u64>) -> Type {
+    let scale = schema["scale"].as_i64().unwrap_or(0);
+    let logical = match schema["logicalType"].as_str() {
+        Some("decimal") => Some(Logical::Decimal { scale }),
+        Some("uuid") => Some(Logical::Uuid),
+        _ => None,
+    };
+    Type::Bytes { size, logical }
+}

@@ -1,0 +1,55 @@
+//! The limits on schemas and records.
+
+pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+pub const SCHEMA_WITH_REFERENCES_BYTES_MAX: usize = 8 << 20;
+/// The size of a registry's response, in which the schema is escaped.
+pub const RESPONSE_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;
+pub const REFERENCES_MAX: usize = 1_000;
+pub const REFERENCE_DEPTH_MAX: usize = 32;
+pub const SUBJECT_BYTES_MAX: usize = 1_024;
+
+/// The nesting of types in a schema, and of values in a record.
+pub const DEPTH_MAX: usize = 64;
+/// The length at which the JSON text of a key or value is cut.
+pub const DECODED_BYTES_MAX: usize = 2 << 20;
+/// The fields of a Protobuf record, which are sorted in memory. A packed field counts once.
+pub const RECORD_FIELDS_MAX: usize = 500_000;
+
+pub const CACHE_BYTES_MAX: usize = 32 << 20;
+const PARSE_BYTES_MAX: usize = 24 << 20;
+const _: () = assert!(PARSE_BYTES_MAX < CACHE_BYTES_MAX);
+
+/// Counts what parsing a schema and its references allocates, and so also bounds the time. The
+/// length of the text does neither: one long namespace is copied into any number of names.
+#[derive(Default)]
+pub struct Budget {
+    pub spent_bytes: usize,
+}
+
+impl Budget {
+    pub fn charge(&mut self, bytes: usize) -> Result<(), String> {
+        self.spent_bytes += bytes;
+        if self.spent_bytes > PARSE_BYTES_MAX {
+            return Err(format!(
+                "it needs more than {} MiB of memory",
+                PARSE_BYTES_MAX >> 20
+            ));
+        }
+        Ok(())
+    }
+
+    /// Charges for one definition, such as a field, and returns a copy of its name.
+    pub fn define(&mut self, name: &str) -> Result<String, String> {
+        self.charge(256 + name.len())?;
+        Ok(name.to_owned())
+    }
+
+    /// Returns `SCOPE.NAME`, or `NAME` in the empty scope.
+    pub fn qualify(&mut self, scope: &str, name: &str) -> Result<String, String> {
+        self.charge(64 + scope.len() + name.len())?;
+        Ok(match scope {
+            "" => name.to_owned(),
+            _ => [scope, name].join("."),
+        })
+    }
+}

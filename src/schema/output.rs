@@ -1,0 +1,126 @@
+//! Writes JSON text of bounded length and depth.
+//!
+//! Every value writes at least one byte, so the bound on the length also ends a decoder's loops:
+//! an Avro array can claim billions of nulls in five bytes.
+
+use std::io::{self, Write};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::Serialize;
+
+use crate::error::{DataError, deeper};
+use crate::limits::DECODED_BYTES_MAX;
+
+/// The number of digits that 128 bits hold.
+const DECIMAL_DIGITS_MAX: i64 = 38;
+
+#[derive(Default)]
+pub struct Output {
+    text: Vec<u8>,
+    depth: usize,
+}
+
+impl Output {
+    pub fn raw(&mut self, text: &[u8]) -> Result<(), DataError> {
+        let fitting = self.fitting(text);
+        self.text.extend_from_slice(fitting);
+        (fitting.len() == text.len())
+            .then_some(())
+            .ok_or(DataError::OutputFull)
+    }
+
+    /// Begins an array or an object.
+    pub fn open(&mut self, bracket: u8) -> Result<(), DataError> {
+        self.depth = deeper(self.depth)?;
+        self.raw(&[bracket])
+    }
+
+    pub fn close(&mut self, bracket: u8) -> Result<(), DataError> {
+        self.depth = self.depth.saturating_sub(1);
+        self.raw(&[bracket])
+    }
+
+    /// Begins an item of an array or object, with a comma unless it is the first.
+    pub fn item(&mut self) -> Result<(), DataError> {
+        match self.text.last() {
+            Some(b'[' | b'{') => Ok(()),
+            _ => self.raw(b","),
+        }
+    }
+
+    pub fn key(&mut self, name: &[u8]) -> Result<(), DataError> {
+        self.item()?;
+        self.string(name)?;
+        self.raw(b":")
+    }
+
+    pub fn scalar(&mut self, value: impl Serialize) -> Result<(), DataError> {
+        serde_json::to_writer(self, &value).or(Err(DataError::OutputFull))
+    }
+
+    /// Writes what JSON has no number for as Protobuf's JSON mapping does.
+    pub fn float(&mut self, value: impl Serialize + Into<f64> + Copy) -> Result<(), DataError> {
+        match value.into() {
+            f64::INFINITY => self.scalar("Infinity"),
+            f64::NEG_INFINITY => self.scalar("-Infinity"),
+            wide if wide.is_nan() => self.scalar("NaN"),
+            _ => self.scalar(value),
+        }
+    }
+
+    pub fn string(&mut self, bytes: &[u8]) -> Result<(), DataError> {
+        let text = str::from_utf8(bytes).or(Err(DataError::Invalid("a string is not UTF-8")))?;
+        self.scalar(&text[..text.ceil_char_boundary(DECODED_BYTES_MAX)])
+    }
+
+    pub fn base64(&mut self, bytes: &[u8]) -> Result<(), DataError> {
+        self.scalar(BASE64_STANDARD.encode(self.fitting(bytes)).as_str())
+    }
+
+    /// Writes a big-endian two's complement integer, divided by 10 to the power of `scale`. Beyond
+    /// 128 bits it writes the bytes, because converting them takes quadratic time.
+    pub fn decimal(&mut self, unscaled: &[u8], scale: i64) -> Result<(), DataError> {
+        let is_negative = unscaled.first().is_some_and(|byte| *byte >= 0x80);
+        let append = |sum: i128, byte: &u8| Some(sum.checked_mul(256)? + i128::from(*byte));
+        let Some(value) = unscaled.iter().try_fold(-i128::from(is_negative), append) else {
+            return self.base64(unscaled);
+        };
+        let text = match scale {
+            0 => value.to_string(),
+            1..=DECIMAL_DIGITS_MAX => fixed_point(value, scale as usize),
+            _ => format!("{value}e{}", scale.saturating_neg()),
+        };
+        self.raw(text.as_bytes())
+    }
+
+    /// Returns the text, without a character that was cut in two.
+    pub fn into_text(self) -> String {
+        String::from_utf8(self.text).unwrap_or_else(|error| {
+            let whole = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+            String::from_utf8_lossy(whole).into_owned()
+        })
+    }
+
+    fn fitting<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
+        &bytes[..bytes.len().min(DECODED_BYTES_MAX - self.text.len())]
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.raw(bytes).or(Err(io::ErrorKind::WriteZero))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Formats `value` with its last `scale` digits, 1 to 38, after a decimal point.
+pub fn fixed_point(value: i128, scale: usize) -> String {
+    let (digits, one) = (value.unsigned_abs(), 10_u128.pow(scale as u32));
+    let sign = if value < 0 { "-" } else { "" };
+    format!("{sign}{}.{:0scale$}", digits / one, digits % one)
+}

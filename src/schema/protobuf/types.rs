@@ -1,0 +1,123 @@
+//! The messages and enums of a schema and its imports, as the decoder needs them.
+
+use super::wire::WireType;
+use crate::error::DataError;
+use crate::input::Input;
+
+/// The types refer to each other by index, and may be cyclic.
+#[derive(Default)]
+pub struct Types {
+    pub messages: Vec<Message>,
+    /// The values of each enum, sorted by number and without aliases.
+    pub enums: Vec<Vec<(i32, String)>>,
+    /// The top-level messages of the schema's own file.
+    pub roots: Vec<usize>,
+}
+
+pub struct Message {
+    /// Sorted by number.
+    pub fields: Vec<Field>,
+    /// The numbers of the fields that have a value even if they are missing.
+    pub implicit: Vec<u32>,
+    pub nested: Vec<usize>,
+    pub form: Form,
+}
+
+/// How a message is written as JSON.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Object,
+    MapEntry,
+    /// As the value of its only field.
+    Wrapper,
+    Timestamp,
+    Duration,
+    Decimal,
+}
+
+pub struct Field {
+    pub name: String,
+    pub number: u32,
+    pub kind: Kind,
+    pub is_repeated: bool,
+    pub oneof: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Double,
+    Float,
+    Int32,
+    Int64,
+    Uint32,
+    Uint64,
+    Sint32,
+    Sint64,
+    Fixed32,
+    Fixed64,
+    Sfixed32,
+    Sfixed64,
+    Bool,
+    String,
+    Bytes,
+    Null,
+    Enum(usize),
+    Message(usize),
+    /// Only the wire type says how to show the value.
+    Unknown,
+}
+
+/// The scalar types, with their numbers in a descriptor and their names.
+pub const SCALARS: [(u64, &str, Kind); 15] = [
+    (1, "double", Kind::Double),
+    (2, "float", Kind::Float),
+    (3, "int64", Kind::Int64),
+    (4, "uint64", Kind::Uint64),
+    (5, "int32", Kind::Int32),
+    (6, "fixed64", Kind::Fixed64),
+    (7, "fixed32", Kind::Fixed32),
+    (8, "bool", Kind::Bool),
+    (9, "string", Kind::String),
+    (12, "bytes", Kind::Bytes),
+    (13, "uint32", Kind::Uint32),
+    (15, "sfixed32", Kind::Sfixed32),
+    (16, "sfixed64", Kind::Sfixed64),
+    (17, "sint32", Kind::Sint32),
+    (18, "sint64", Kind::Sint64),
+];
+
+impl Types {
+    /// Reads Confluent's message indexes: a count, and a path through the nested messages. The
+    /// empty path stands for the first message.
+    pub fn select(&self, indexes: &mut Input<'_>) -> Result<usize, DataError> {
+        let unknown = DataError::Invalid("its message indexes name no message");
+        let mut selected = *self.roots.first().ok_or(unknown)?;
+        let mut candidates = &self.roots;
+        for _ in 0..u64::try_from(indexes.zigzag()?).or(Err(unknown))? {
+            selected = *indexes.select(candidates)?.ok_or(unknown)?;
+            candidates = &self.messages[selected].nested;
+        }
+        Ok(selected)
+    }
+}
+
+impl Message {
+    pub fn field(&self, number: u32) -> Option<&Field> {
+        let index = self.fields.binary_search_by_key(&number, |it| it.number);
+        index.ok().map(|index| &self.fields[index])
+    }
+}
+
+impl Kind {
+    pub fn wire_type(self) -> WireType {
+        match self {
+            Self::Double | Self::Fixed64 | Self::Sfixed64 => WireType::Fixed64,
+            Self::Float | Self::Fixed32 | Self::Sfixed32 => WireType::Fixed32,
+            Self::String | Self::Bytes | Self::Message(_) | Self::Unknown => WireType::Delimited,
+            Self::Int32 | Self::Int64 | Self::Uint32 | Self::Uint64 => WireType::Varint,
+            Self::Sint32 | Self::Sint64 | Self::Bool | Self::Null | Self::Enum(_) => {
+                WireType::Varint
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Rare encodings and invalid data of each format.
+
+use super::check;
+use crate::Format::{Avro, Json, Protobuf};
+
+#[test]
+fn avro_is_decoded_with_sized_blocks_and_exact_numbers() {
+    let longs = r#"{"type":"array","items":["null","long"]}"#;
+    let price = r#"{"type":"fixed","name":"P","size":2,"logicalType":"decimal","scale":3}"#;
+    let least = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
+
+    check(Avro, longs, b"\x03\x06\0\x02\x05\x02\0\0", "[null,-3,null]");
+    check(Avro, r#""long""#, least, "-9223372036854775808");
+    check(Avro, price, b"\xff\xfb", "-0.005");
+    check(Avro, r#""float""#, &0.1_f32.to_le_bytes(), "0.1");
+    check(Avro, r#""bytes""#, b"abc", r#""YWJj""#);
+}
+
+#[test]
+fn invalid_avro_is_refused_with_the_reason() {
+    check(Avro, r#""int""#, b"\0\0", "bytes are left over");
+    check(Avro, r#""string""#, b"\x04a", "it ends too early");
+    check(Avro, r#""string""#, b"\x01", "a length is negative");
+    check(Avro, r#""string""#, b"\x02\xff", "a string is not UTF-8");
+    check(Avro, r#"["int"]"#, b"\x02", "a union has no such branch");
+    check(Avro, r#"[["int"]]"#, b"", "a union contains a union");
+    check(Avro, r#""a.B""#, b"", "the type 'a.B' is not defined");
+    check(Avro, r#"{"type":"map"}"#, b"", "a type is missing");
+}
+
+#[test]
+fn json_is_put_on_one_line_and_otherwise_unchanged() {
+    let data = b"{\n \"b\": 1.10, \"a\": [\" \\\" ]\"] }";
+
+    check(Json, "{}", data, r#"{"b":1.10,"a":[" \" ]"]}"#);
+    check(Json, "{}", b"1 2", "it is not JSON");
+}
+
+#[test]
+fn protobuf_fields_that_occur_again_are_replaced_merged_or_appended() {
+    let schema = "message M { optional int32 a = 1; optional int32 b = 2;
+        oneof o { M m = 3; bool c = 4; } } message L { repeated sint32 n = 1; }";
+    let check = |data: &[u8], expected| check(Protobuf, schema, data, expected);
+
+    check(b"\0\x10\x01\x08\x02\x10\x03", r#"{"a":2,"b":3}"#);
+    check(
+        b"\0\x1a\x02\x08\x01\x1a\x02\x10\x02",
+        r#"{"m":{"a":1,"b":2}}"#,
+    );
+    check(b"\0\x1a\x02\x08\x01\x20\x01\x1a\0", r#"{"m":{}}"#);
+    check(b"\x02\x02\x08\x01\x0a\x02\x02\x03", r#"{"n":[-1,1,-2]}"#);
+    check(b"\0\x48\x07", r##"{"#9":[7]}"##);
+    check(b"\0\x0a\0", "field 1 has the wrong wire type");
+    check(b"\0\0\0", "the tag of a field is invalid");
+    check(b"\x02\x04", "its message indexes name no message");
+}
+
+#[test]
+fn options_services_and_comments_of_a_proto_file_are_skipped() {
+    let schema = r#"/* } */ syntax = "proto2"; package a . b; import public "x;y"; // {
+        option (o).p = { q: "}\"" r: [1, -2.5e+3] };
+        service S { rpc Get (M) returns (stream M) { option deprecated = true; } }
+        message M {
+            reserved 5, 9 to 11; extensions 100 to max;
+            optional .a.b.M.E message = 0x1 [default = A, (x) = { y: ']' }];
+            repeated group Item = 02 { required b.M.E e = 1; }
+            enum E { option allow_alias = true; A = 1; B = 1 [deprecated = true]; C = -1; };
+        }
+        extend M { optional int32 more = 100; }"#;
+
+    let data = b"\0\x08\x01\x13\x08\x07\x14";
+    check(
+        Protobuf,
+        schema,
+        data,
+        r#"{"message":"A","item":[{"e":7}]}"#,
+    );
+}
+
+#[test]
+fn only_protobuf_fields_without_presence_show_their_default() {
+    for schema in [
+        "syntax = 'proto3'; message M { int32 a = 1; optional int32 b = 2; M c = 3; }",
+        "edition = '2024';
+         export message M { int32 a = 1 [features.field_presence = IMPLICIT]; int32 b = 2; }",
+        "edition = '2023'; option features.field_presence = IMPLICIT;
+         message M { int32 a = 1; int32 b = 2 [features.field_presence = EXPLICIT]; }",
+    ] {
+        check(Protobuf, schema, b"\0", r#"{"a":0}"#);
+    }
+}
+
+#[test]
+fn the_types_of_google_and_confluent_need_no_reference() {
+    let schema = "message M { confluent.type.Decimal a = 1; google.type.Month b = 2; }";
+
+    let data = b"\0\x0a\x05\x0a\x01\x7b\x18\x02\x10\x0c";
+    check(Protobuf, schema, data, r#"{"a":1.23,"b":12}"#);
+}
+
+#[test]
+fn an_invalid_proto_file_is_refused_with_the_reason() {
+    let check = |schema, expected| check(Protobuf, schema, b"\0", expected);
+
+    check(
+        "message M {\n int32 a 1; }",
+        "line 2: expected '=', found '1'",
+    );
+    check("message M {", "expected a name at the end");
+    check("message M { N n = 1; }", "the type 'N' is not defined");
+    check("message M { M a = 1; M b = 1; }", "'M' has field 1 twice");
+    check("/*/", "a string or comment has no end");
+}
