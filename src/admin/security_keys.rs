@@ -1,4 +1,4 @@
-//! The keys of TLS, SASL, the authorizer and the audit log.
+//! The keys of TLS, SASL, the authorizer, the audit log and the console's schema registry.
 //!
 //! They are static, and some values are secrets. So they are stored apart from the other keys, and
 //! no listing, error or `Debug` output contains a value.
@@ -27,6 +27,12 @@ const OF_BROKER: &[(&str, Kind)] = &[
     ("allow.everyone.if.no.acl.found", Boolean),
     ("audit.log.file", Text),
     ("authorizer.log.only", Boolean),
+    ("console.schema.registry.basic.auth.user.info", Secret),
+    ("console.schema.registry.ssl.keystore.location", Text),
+    ("console.schema.registry.ssl.keystore.password", Secret),
+    ("console.schema.registry.ssl.truststore.location", Text),
+    ("console.schema.registry.ssl.truststore.password", Secret),
+    ("console.schema.registry.url", Text),
     ("java.security.auth.login.config", Text),
     ("peer.encryption.enable", Boolean),
     ("peer.secret.stage", OneOf(&["accept", "send", "require"])),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clap::{Arg, ArgMatches};
 
 use super::{Failure, paths};
+use thalweg_access::Secret;
 use thalweg_client::{ClientSecurity, Connector};
 use thalweg_server::config_file::providers::Providers;
 use thalweg_server::config_file::{ConfigFileError, entries_of_properties};
@@ -79,6 +80,8 @@ pub(super) struct CommandConfig {
 struct ClientProperties {
     security: Arc<ClientSecurity>,
     bootstrap_servers: Option<String>,
+    /// All keys and values, in the order of the file.
+    entries: Vec<(String, Secret)>,
 }
 
 impl CommandConfig {
@@ -99,6 +102,13 @@ impl CommandConfig {
     pub(super) fn bootstrap_servers(&self) -> Option<&str> {
         let properties = self.file.as_ref()?.as_ref().ok()?;
         properties.bootstrap_servers.as_deref()
+    }
+
+    /// Returns the file's value of `key`.
+    pub(super) fn property(&self, key: &str) -> Option<String> {
+        let properties = self.file.as_ref()?.as_ref().ok()?;
+        let (_, value) = properties.entries.iter().rfind(|it| it.0 == key)?;
+        Some(value.expose().trim().to_owned())
     }
 
     /// Returns the identity of the command's connections.
@@ -165,5 +175,9 @@ fn parse_file(path: &Path) -> Result<ClientProperties, String> {
     Ok(ClientProperties {
         security: Arc::new(ClientSecurity::from_properties(&lookup).map_err(fail)?),
         bootstrap_servers: lookup("bootstrap.servers").filter(|it| !it.is_empty()),
+        entries: entries
+            .into_iter()
+            .map(|it| (it.key, Secret::new(it.value)))
+            .collect(),
     })
 }

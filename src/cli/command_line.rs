@@ -6,6 +6,7 @@ use clap::{CommandFactory, Error, FromArgMatches};
 
 use super::arguments::{Arguments, Command};
 use super::command_config::{self, CommandConfig};
+use super::consume::decoding;
 use super::durability;
 use super::serve::console_flags;
 
@@ -14,12 +15,14 @@ use super::serve::console_flags;
 pub(super) struct CommandLine {
     pub command: Command,
     pub config: CommandConfig,
+    pub schema_registry: Option<String>,
 }
 
-/// Returns the definition of `Arguments` with `--command-config`, `topic create --durability` and
-/// the console's flags.
+/// Returns the definition of `Arguments` with `--command-config`, `topic create --durability`,
+/// `consume --schema-registry` and the console's flags.
 pub(super) fn definition() -> clap::Command {
     let command = command_config::add_flag(Arguments::command());
+    let command = decoding::add_flag(command);
     console_flags::add(durability::add_flag(command))
 }
 
@@ -36,5 +39,9 @@ pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, Error> {
     let mut command = Arguments::from_arg_matches(&matches)?.command;
     durability::expand(&matches, &mut command)?;
     console_flags::expand(&matches, &mut command);
-    Ok(CommandLine { command, config })
+    Ok(CommandLine {
+        command,
+        config,
+        schema_registry: decoding::url_of(&matches),
+    })
 }

@@ -1,8 +1,9 @@
 //! `thalweg consume`: prints a topic's records to standard output.
 //!
 //! This file selects the partitions, directly or through a consumer group. `record` formats a
-//! record, and `shutdown` leaves the group on a signal.
+//! record, `decoding` applies its schema, and `shutdown` leaves the group on a signal.
 
+pub(crate) mod decoding;
 mod record;
 mod shutdown;
 
@@ -10,6 +11,7 @@ use std::io::{BufWriter, StdoutLock, Write};
 
 use super::arguments::{Consume, Format, Output};
 use super::{Failure, hint, stdout_failure};
+use decoding::Decoding;
 use record::write_record;
 use thalweg_client::coordinator::KeyType;
 use thalweg_client::member::MemberStatus;
@@ -21,6 +23,14 @@ pub(crate) use shutdown::leave_on_signal;
 
 /// Prints records until interrupted, or until `--max-messages` or `--until-end` is reached.
 pub fn run(options: &Consume, connector: &Connector) -> Result<u8, Failure> {
+    run_with(options, connector, Decoding::default())
+}
+
+pub(crate) fn run_with(
+    options: &Consume,
+    connector: &Connector,
+    decoding: Decoding,
+) -> Result<u8, Failure> {
     let cluster = options.broker.admin(connector).leaders_of(&options.topic)?;
     let wanted = match options.partition {
         Some(partition) => {
@@ -32,6 +42,7 @@ pub fn run(options: &Consume, connector: &Connector) -> Result<u8, Failure> {
     let mut printer = Printer {
         options,
         consumer: Consumer::open(cluster, config_of(options), &wanted)?,
+        decoding,
         out: BufWriter::new(std::io::stdout().lock()),
         is_explained: false,
     };
@@ -60,6 +71,7 @@ fn config_of(options: &Consume) -> ConsumerConfig {
 struct Printer<'a> {
     options: &'a Consume,
     consumer: Consumer,
+    decoding: Decoding,
     out: BufWriter<StdoutLock<'static>>,
     /// Whether the hint on why the consumer is waiting has been shown.
     is_explained: bool,
@@ -134,7 +146,7 @@ impl Printer<'_> {
             Output::Text => self.options.format,
         };
         let round = self.consumer.fetch(&mut |partition, record| {
-            write_record(format, partition, record, &mut self.out).map_err(stdout_failure)
+            write_record(format, partition, record, &mut self.decoding, &mut self.out)
         });
         self.out.flush().map_err(stdout_failure)?;
         let round = round?;

@@ -53,6 +53,8 @@ use thalweg_client::{Admin, Client, Connector, notify_terminal as hint};
 use thalweg_runtime::{end_with_closed_pipe, keep_freed_memory};
 
 use arguments::{Broker, Cluster, Command, Consume, Output};
+use command_line::CommandLine;
+use consume::decoding::Decoding;
 
 pub use thalweg_base::failure::{EXIT_CODES, Failure};
 pub use thalweg_base::table;
@@ -135,8 +137,7 @@ pub fn main() -> ExitCode {
     ) {
         end_with_closed_pipe();
     }
-    let connector = arguments.config.connector();
-    match connector.and_then(|it| run(arguments.command, &it)) {
+    match run(arguments) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
             if failure.code != CLOSED_PIPE {
@@ -148,13 +149,15 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs a command, and returns its exit code.
-fn run(command: Command, connector: &Connector) -> Result<u8, Failure> {
-    match command {
+fn run(line: CommandLine) -> Result<u8, Failure> {
+    let decoding = Decoding::new(line.schema_registry.as_deref(), &line.config)?;
+    let connector = &line.config.connector()?;
+    match line.command {
         Command::Serve(options) => serve::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Topic(command) => topic::run(&command, connector),
         Command::Produce(options) => produce::run(&options, connector),
-        Command::Consume(options) => consume::run(&options, connector),
+        Command::Consume(options) => consume::run_with(&options, connector, decoding),
         Command::Config(command) => config::run(&command, connector),
         Command::Group(command) => group::run(&command, connector),
         Command::Transaction(command) => transaction::run(&command, connector),

@@ -7,22 +7,47 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde_json::json;
 
+use super::decoding::{Decoding, Outcome};
 use crate::arguments::Format;
+use crate::{Failure, stdout_failure};
+use thalweg_schema::Part;
 use thalweg_wire::batch::Record;
 
 pub fn write_record(
     format: Format,
     partition: i32,
     record: &Record,
+    decoding: &mut Decoding,
     out: &mut impl Write,
-) -> std::io::Result<()> {
-    match format {
-        Format::Text => {
-            out.write_all(record.value.as_deref().unwrap_or_default())?;
-            out.write_all(b"\n")
-        }
-        Format::Json => writeln!(out, "{}", json_of(partition, record)),
+) -> Result<(), Failure> {
+    let value = decoding.decode(Part::Value, record)?;
+    if let Some(Err(why)) = &value {
+        decoding.warn(partition, record, why);
     }
+    let written = match (format, value) {
+        (Format::Text, Some(Ok(text))) => out.write_all(text.as_bytes()),
+        (Format::Text, _) => out.write_all(record.value.as_deref().unwrap_or_default()),
+        (Format::Json, value) => {
+            let mut object = json_of(partition, record).to_string();
+            append(&mut object, "key", decoding.decode(Part::Key, record)?);
+            append(&mut object, "value", value);
+            out.write_all(object.as_bytes())
+        }
+    };
+    written
+        .and_then(|()| out.write_all(b"\n"))
+        .map_err(stdout_failure)
+}
+
+/// Adds `PART_decoded` or `PART_error` to the text of a JSON object. Parsing the decoded text would
+/// round its decimals and sort its fields.
+fn append(object: &mut String, part: &str, outcome: Outcome) {
+    let field = match outcome {
+        Some(Ok(text)) => format!(",\"{part}_decoded\":{text}"),
+        Some(Err(why)) => format!(",\"{part}_error\":{}", json!(why)),
+        None => return,
+    };
+    object.insert_str(object.len() - 1, &field);
 }
 
 fn json_of(partition: i32, record: &Record) -> serde_json::Value {

@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, ArgMatches};
 use crate::arguments::Command;
 
 /// Each flag, with the name of its value if it takes one, and its help.
-const FLAGS: [(&str, Option<&str>, &str); 5] = [
+const FLAGS: [(&str, Option<&str>, &str); 6] = [
     (
         "console",
         Some("HOST:PORT"),
@@ -28,6 +28,11 @@ const FLAGS: [(&str, Option<&str>, &str); 5] = [
         "console-allow-remote",
         None,
         "Allow the console on a non-local address although it lacks TLS or a login",
+    ),
+    (
+        "console-schema-registry-url",
+        Some("URL"),
+        "Schema registry with which the console decodes Avro, Protobuf and JSON Schema records",
     ),
     (
         "metrics-login",

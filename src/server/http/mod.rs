@@ -5,4 +5,5 @@
 //! May use: `machine`, `settings`, `bind`, `security`.
 
 pub mod metrics;
+pub mod schema_registry;
 pub mod servers;
