@@ -65,7 +65,8 @@ const MODULES: &[(&str, &str)] = &[
     ("console", "base wire access tls runtime client schema"),
     (
         "server",
-        "base wire access tls runtime glommio journal log cluster admin shard client schema console",
+        "base wire access tls runtime glommio journal log cluster admin shard client schema \
+         console",
     ),
     (
         "cli",

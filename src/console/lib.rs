@@ -2,8 +2,8 @@
 //!
 //! Knows: HTTP, sessions, the Prometheus text format, the readings and reports that shards publish.
 //! Must not know: the internals of other modules; how a reading is computed.
-//! May use: `base`, `wire`, `access`, `tls`, `runtime` (its published readings), `client`, `schema`.
-//! Used by: `server`.
+//! May use: `base`, `wire`, `access`, `tls`, `runtime` (its published readings), `client`,
+//! `schema`. Used by: `server`.
 //!
 //! `figures` holds in memory what the shards and the other nodes report, `web` has the pages, and
 //! `server` serves both. All else goes through `backend`, which speaks the Kafka protocol as the

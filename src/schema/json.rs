@@ -30,7 +30,7 @@ pub fn parse(text: &str, budget: &mut Budget) -> Result<Value, String> {
             b'{' => 20 * size_of::<Value>(),
             b'[' => 4 * size_of::<Value>(),
             b',' | b':' => 2 * size_of::<Value>(),
-            _ => token.len(),
+            _ => token.len().next_multiple_of(16),
         })?;
     }
     serde_json::from_str(text).map_err(|error| format!("its JSON cannot be read: {error}"))

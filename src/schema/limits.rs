@@ -13,7 +13,7 @@ pub const DEPTH_MAX: usize = 64;
 /// The length at which the JSON text of a key or value is cut.
 pub const DECODED_BYTES_MAX: usize = 2 << 20;
 /// The fields of a Protobuf record, which are sorted in memory. A packed field counts once.
-pub const RECORD_FIELDS_MAX: usize = 500_000;
+pub const RECORD_FIELDS_MAX: usize = 200_000;
 
 pub const CACHE_BYTES_MAX: usize = 32 << 20;
 const PARSE_BYTES_MAX: usize = 24 << 20;

@@ -87,7 +87,7 @@ impl Output {
             return self.base64(unscaled);
         };
         let text = match scale {
-            0 => value.to_string(),
+            0 => return self.scalar(value),
             1..=DECIMAL_DIGITS_MAX => fixed_point(value, scale as usize),
             _ => format!("{value}e{}", scale.saturating_neg()),
         };

@@ -8,28 +8,21 @@ the one that follows knows only what the topic says: with that, every record is 
 
 import json
 import shutil
-import subprocess
 import sys
 import tempfile
-import urllib.request
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.schema_registry import (Schema, SchemaRegistryClient,
-                                             topic_subject_name_strategy)
+from confluent_kafka.schema_registry import Schema
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.error import SchemaRegistryError
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from workers import free_port, tell, wait_for
+from apicurio import BY_TOPIC, Registry
+from workers import tell, wait_for
 
 TOPIC = "readings"
 RECORDS = 500
-#: By default the client waits for ever for an answer. After a time-out it asks again, three times.
-ANSWER_S = 30
-#: By default the client first asks for a topic's "associations". Apicurio has no such path, and its
-#: 404 did not arrive in one start of about fifty.
-BY_TOPIC = {"subject.name.strategy": topic_subject_name_strategy}
 bootstrap, program, java = sys.argv[1:4]
 
 
@@ -42,39 +35,6 @@ FIRST = schema()
 SECOND = schema({"name": "place", "type": "string", "default": "unknown"})
 #: Who reads with this can not read what was written with the others.
 UNFIT = schema({"name": "owner", "type": "string"})
-
-
-class Registry:
-    """One process, whose log is a file of the folder."""
-
-    def __init__(self, folder):
-        port = free_port()
-        self.log = Path(folder, f"registry-{port}.log")
-        settings = {"apicurio.storage.kind": "kafkasql", "quarkus.http.host": "127.0.0.1",
-                    "apicurio.kafkasql.bootstrap.servers": bootstrap, "quarkus.http.port": port,
-                    "quarkus.management.host": "127.0.0.1", "quarkus.management.port": 0,
-                    "apicurio.storage.snapshot.location": folder,
-                    "apicurio.kafkasql.consumer.poll.timeout": 500}  # it waits for empty topics
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                [java, "-Xmx512m", "-XX:TieredStopAtLevel=1",
-                 *(f"-D{name}={value}" for name, value in settings.items()),
-                 "-jar", Path(program, "quarkus-run.jar")], stdout=log, stderr=log, cwd=folder)
-        self.address = f"http://127.0.0.1:{port}/apis/ccompat/v7"
-        self.client = SchemaRegistryClient({"url": self.address, "timeout": ANSWER_S})
-
-    def subjects(self):
-        """None as long as it has no answer."""
-        assert self.process.poll() is None, "the registry ended"
-        try:
-            with urllib.request.urlopen(f"{self.address}/subjects", timeout=10) as reply:
-                return json.load(reply)
-        except OSError:
-            return None
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
 
 def write(registry, text, readings):
@@ -104,7 +64,7 @@ def read(registry, count):
 
 
 def keep_schemas(folder, registries):
-    registries.append(Registry(folder))
+    registries.append(Registry(folder, program, java, bootstrap))
     first, = registries
     wait_for("the registry is ready", lambda: first.subjects() is not None)
     old = [{"sensor": f"s{number}", "celsius": number / 4} for number in range(RECORDS)]
@@ -113,7 +73,7 @@ def keep_schemas(folder, registries):
     known = first.client.get_latest_version(subject).schema_id
     first.kill()
 
-    registries.append(Registry(folder))
+    registries.append(Registry(folder, program, java, bootstrap))
     second = registries[1]
     # It answers before it has read the topic.
     wait_for("the next registry knows of the schema", lambda: subject in (second.subjects() or []))

@@ -7,6 +7,7 @@ step streams      rotating  90 shared java 'Kafka Streams adds each number once'
 step debezium     rotating  90 shared python,java,postgres 'Debezium reads each PostgreSQL change once'
 step registry     rotating  90 shared python,java 'a schema registry finds its schemas again'
 step applications rotating 180 alone  root,python,java,postgres 'these four survive kills of three nodes'
+step decoding     rotating  90 shared python,java,openssl 'Avro, Protobuf and JSON Schema are decoded'
 
 step_connect() { with_broker tests/clients/connect.sh {} "$TOOL_JARS"; }
 
@@ -27,6 +28,12 @@ step_registry() {
     java=$(java_21) || return
     # shellcheck disable=SC2046
     BROKER_LIVES=12 with_broker $(registry "$java")
+}
+
+step_decoding() {
+    local java
+    java=$(java_21) || return
+    $APPLICATION tests/clients/decoding.py "$TARGET/tests/thalweg" "$APPLICATIONS/registry" "$java"
 }
 
 copiers() { # address

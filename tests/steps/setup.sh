@@ -84,6 +84,8 @@ install_python() {
         twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[avro,schemaregistry]>=2.6' \
             'kafka-python>=3.0' 'aiokafka>=0.12' || return 1
     fi
+    "$CACHE/venv/bin/python" -c 'import google.protobuf, jsonschema' 2>/dev/null ||
+        twice "$CACHE/venv/bin/pip" install -q 'confluent-kafka[json,protobuf]' || return 1
     [ -x "$CACHE/venv/bin/mypy" ] ||
         twice "$CACHE/venv/bin/pip" install -q 'ruff==0.17.*' 'mypy==2.5.*'
 }

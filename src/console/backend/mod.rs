@@ -32,6 +32,7 @@ use thalweg_access::sasl::ScramMechanism;
 use thalweg_base::failure::Failure;
 use thalweg_client::admin::status;
 use thalweg_client::{Admin, Client, ClientSecurity, Connector, Interface, Pool};
+use thalweg_schema::Registry;
 use thalweg_tls::rustls::ClientConfig;
 
 /// The user of connections without a login, as in Kafka.
@@ -68,6 +69,8 @@ pub struct ConsoleListener {
 #[non_exhaustive]
 pub struct KafkaBackend {
     pub listener: ConsoleListener,
+    /// Decodes the records that a caller may read. All callers share its login.
+    pub schema_registry: Option<Arc<Registry>>,
     decompression_limit: DecompressionLimit,
     pool: Arc<Pool>,
     visibilities: Cache<Arc<Visibility>>,
@@ -79,6 +82,7 @@ impl KafkaBackend {
     pub fn new(listener: ConsoleListener, decompression_limit: DecompressionLimit) -> Self {
         Self {
             decompression_limit,
+            schema_registry: None,
             pool: Arc::default(),
             listener,
             visibilities: Cache::new(Duration::from_secs(1)),
@@ -238,6 +242,7 @@ impl Backend for KafkaBackend {
                 admin,
                 checked_name(topic)?,
                 self.decompression_limit,
+                self.schema_registry.as_ref(),
             );
         }
         let answer = self.route(request, caller, admin)?;

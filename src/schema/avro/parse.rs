@@ -36,6 +36,7 @@ pub fn parse(texts: &[String], budget: &mut Budget) -> Result<Types, String> {
 impl Parser<'_> {
     /// Adds the type that `schema` describes, and returns its index.
     fn add(&mut self, schema: &Value, namespace: &str, depth: usize) -> Result<usize, String> {
+        self.budget.charge(2 * size_of::<Type>())?;
         let mut nested = |schema| self.add(schema, namespace, deeper(depth)?);
         let parsed = match schema.get("type").unwrap_or(schema) {
             Value::String(name) => match (name.as_str(), schema.is_object()) {

@@ -152,7 +152,7 @@ impl<'a> Lookup<'a> {
             404 if String::from_utf8_lossy(&body).contains("\"error_code\"") => {
                 Err(Invalid(format!("the schema registry has no {what}")))
             }
-            300..400 => Err(Unavailable(answer("; use the URL to which it redirects"))),
+            300..=399 => Err(Unavailable(answer("; use the URL to which it redirects"))),
             401 => Err(Unavailable(answer("; check the user and password"))),
             403 => Err(Invalid(answer("; check the user's rights"))),
             404 => Err(Invalid(answer("; check the path of its URL"))),

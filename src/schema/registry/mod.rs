@@ -73,6 +73,16 @@ impl Decoder {
         })
     }
 
+    /// Like `decode`, for bytes that may as well be an integer. Integers can name any number of
+    /// ids, so they leave half of a request's lookups to other data.
+    pub fn decode_ambiguous(&mut self, frame: Frame<'_>) -> Result<Decoded, DecodeError> {
+        let reserved = self.lookups_left.min(REQUEST_LOOKUPS_MAX / 2);
+        self.lookups_left -= reserved;
+        let decoded = self.decode(frame);
+        self.lookups_left += reserved;
+        decoded
+    }
+
     fn schema(&mut self, id: SchemaId) -> Result<Arc<Schema>, DecodeError> {
         let start = Instant::now();
         if let Some(cached) = self.registry.cache().get(id, start) {

@@ -65,7 +65,7 @@ fn schemas_that_expand_in_memory_are_refused() {
     let record = format!(r#"{{"type":"record","name":"{long}.R","fields":[{fields}]}}"#);
     let scopes = format!("package {long}; message M {{ N n = 1; }}");
     let objects = format!("[{}0]", r#"{"":0},"#.repeat(100_000));
-    let messages = BASE64_STANDARD.encode(b"\x22\0".repeat(300_000));
+    let messages = BASE64_STANDARD.encode(b"\x22\0".repeat(150_000));
 
     check(Avro, &record, b"", TOO_LARGE);
     check(Avro, &objects, b"", TOO_LARGE);
@@ -97,12 +97,12 @@ fn records_that_expand_are_cut() {
 
 #[test]
 fn protobuf_fields_that_write_nothing_are_counted() {
-    let data = first_message(&b"\x08\0".repeat(500_001));
+    let data = first_message(&b"\x08\0".repeat(200_001));
 
     check(
         Protobuf,
         "message M { bool a = 1; }",
         &data,
-        "it has more than 500000 fields",
+        "it has more than 200000 fields",
     );
 }

@@ -115,3 +115,15 @@ fn a_request_looks_up_sixteen_new_ids_and_the_next_one_goes_on() {
     assert_eq!(first_deferred(), Some(17));
     assert_eq!(first_deferred(), Some(33));
 }
+
+#[test]
+fn integers_do_not_use_up_the_lookups_of_a_request() {
+    let mut decoder = Decoder::for_request(registry(|_| schema("\"int\"", &[])));
+
+    for key in (100..200_i64).map(|it| (it << 24).to_be_bytes()) {
+        let frame = Frame::find::<&[u8]>(Part::Key, &key, &[]).expect("it looks like an id");
+        assert!(decoder.decode_ambiguous(frame).is_err());
+    }
+
+    assert_eq!(decode(&mut decoder, 1).as_deref(), Ok("1"));
+}

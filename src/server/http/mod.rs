@@ -1,4 +1,4 @@
-//! The HTTP endpoints of a broker: the console, and metrics.
+//! The HTTP endpoints of a broker: the console, and metrics. Also the client of a schema registry.
 //!
 //! Knows: their addresses, and when remote access is safe.
 //! Must not know: their routes.

@@ -14,6 +14,7 @@ use thalweg_console::{
 use thalweg_runtime::real::Stats;
 use thalweg_shard::Addresses;
 
+use super::schema_registry;
 use crate::bind::client_addresses;
 use crate::machine::memory::decompressed_bytes_max;
 use crate::security::Security;
@@ -50,7 +51,12 @@ impl Servers {
         metrics: Option<TcpListener>,
     ) -> Result<Self, Failure> {
         let listener = security.console_listener(&clients.listeners, clients.ports);
-        let backend = listener.map(|it| Arc::new(KafkaBackend::new(it, decompressed_bytes_max)));
+        let registry = schema_registry::of_console(&settings.broker)?;
+        let backend = listener.map(|listener| {
+            let mut backend = KafkaBackend::new(listener, decompressed_bytes_max);
+            backend.schema_registry = registry;
+            Arc::new(backend)
+        });
         // These are bound, but may not be listening yet.
         let mut taken = client_addresses(clients);
         if let Some(peers) = &settings.peers {

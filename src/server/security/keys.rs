@@ -110,6 +110,7 @@ pub fn without_effect(broker: &BrokerConfig) -> Vec<String> {
             _ if key.key == JAAS_CONFIG => {
                 "as in Kafka, it needs the prefix listener.name.LISTENER.MECHANISM."
             }
+            _ if key.key.starts_with("console.") => return None,
             _ if is_all_plaintext && key.key.ends_with(".location") => "no listener has TLS",
             _ if is_all_plaintext && key.key.ends_with(".mechanisms") => "no listener has SASL",
             _ => return None,

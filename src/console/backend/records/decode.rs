@@ -1,11 +1,18 @@
 //! Decodes binary keys and values into JSON text, before they are searched and cut.
 
+use std::cell::RefCell;
+use std::sync::Arc;
+
 use super::consumer_offsets;
+use thalweg_schema::{DecodeError, Format, Frame, Part, Registry, SchemaId};
 use thalweg_wire::batch::Record;
+
+const NO_REGISTRY: &str = "the broker has no console.schema.registry.url";
 
 /// Decodes the records of one request.
 pub struct Decoder {
     is_consumer_offsets: bool,
+    schemas: Option<RefCell<thalweg_schema::Decoder>>,
 }
 
 /// A record, with what its key and value mean.
@@ -19,6 +26,8 @@ pub struct Decoded<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decoding {
     pub json: Option<String>,
+    /// Whether `json` lacks its end, which a search therefore misses.
+    pub is_cut: bool,
     /// The format from which `json` was decoded.
     pub format: Option<&'static str>,
     /// The id in Confluent's framing, if the bytes begin like it.
@@ -27,17 +36,20 @@ pub struct Decoding {
     pub error: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
-    Key,
-    Value,
-}
-
 impl Decoder {
     pub fn new(topic: &str) -> Self {
         Self {
             is_consumer_offsets: topic == consumer_offsets::TOPIC,
+            schemas: None,
         }
+    }
+
+    pub fn with_registry(self, registry: Option<&Arc<Registry>>) -> Self {
+        let schemas = registry
+            .cloned()
+            .map(thalweg_schema::Decoder::for_request)
+            .map(RefCell::new);
+        Self { schemas, ..self }
     }
 
     pub fn decode<'a>(&self, record: &'a Record) -> Decoded<'a> {
@@ -62,9 +74,46 @@ impl Decoder {
             let unknown = || "the console does not know this record type or version".to_owned();
             return Decoding::of("consumer_offsets", json.ok_or_else(unknown));
         }
+        let Some(frame) = Frame::find(part, bytes, &record.headers) else {
+            return integer(bytes).unwrap_or_default();
+        };
+        let (schema_id, integer) = match frame.id {
+            SchemaId::Id(id) => (Some(id), integer(bytes)),
+            SchemaId::Guid(_) => (None, None),
+        };
         Decoding {
-            schema_id: schema_id(bytes),
-            ..integer(bytes).unwrap_or_default()
+            schema_id,
+            ..self.decode_frame(frame, integer)
+        }
+    }
+
+    /// Decodes with the schema. `integer` is what else the bytes may be.
+    fn decode_frame(&self, frame: Frame<'_>, integer: Option<Decoding>) -> Decoding {
+        let failed = |why: String| Decoding {
+            error: Some(why),
+            ..Decoding::default()
+        };
+        let Some(mut schemas) = self.schemas.as_ref().map(RefCell::borrow_mut) else {
+            return integer.unwrap_or_else(|| failed(NO_REGISTRY.to_owned()));
+        };
+        let decoded = match integer {
+            Some(_) => schemas.decode_ambiguous(frame),
+            None => schemas.decode(frame),
+        };
+        match decoded {
+            Ok(decoded) => {
+                let format = match decoded.format {
+                    Format::Avro => "avro",
+                    Format::Protobuf => "protobuf",
+                    Format::Json => "json_schema",
+                };
+                Decoding {
+                    is_cut: decoded.is_cut,
+                    ..Decoding::of(format, Ok(decoded.text))
+                }
+            }
+            Err(DecodeError::Unavailable(why)) => failed(why),
+            Err(error) => integer.unwrap_or_else(|| failed(error.to_string())),
         }
     }
 }
@@ -74,16 +123,11 @@ impl Decoding {
         Self {
             format: json.is_ok().then_some(format),
             schema_id: None,
+            is_cut: false,
             error: json.as_ref().err().cloned(),
             json: json.ok(),
         }
     }
-}
-
-/// Reads Confluent's framing: a zero byte, and an id of four bytes.
-fn schema_id(bytes: &[u8]) -> Option<i32> {
-    let id = bytes.strip_prefix(&[0])?.first_chunk()?;
-    Some(i32::from_be_bytes(*id)).filter(|id| *id > 0)
 }
 
 /// Reads what Kafka's `IntegerSerializer` or `LongSerializer` writes, unless it is printable text.
@@ -111,12 +155,5 @@ mod tests {
         for other in ["1234", "web-07\r\n", "Zo\u{eb}", "\0\0\0"] {
             assert_eq!(json(other.as_bytes()), None, "{other}");
         }
-    }
-
-    #[test]
-    fn a_schema_id_is_positive_and_follows_a_zero_byte() {
-        assert_eq!(schema_id(b"\0\0\0\x01\x02rest"), Some(258));
-        assert_eq!(schema_id(b"\x01\0\0\x01\x02rest"), None);
-        assert_eq!(schema_id(&42_i64.to_be_bytes()), None);
     }
 }

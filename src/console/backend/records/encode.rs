@@ -138,6 +138,7 @@ impl Field {
 
     fn decoded(bytes: &[u8], mut decoding: Decoding, bytes_max: usize) -> Self {
         let mut field = Self::of(bytes, bytes_max);
+        field.is_decoded_truncated = decoding.is_cut;
         if let Some(json) = decoding.json.as_mut().filter(|it| it.len() > bytes_max) {
             *json = Self::of(json.as_bytes(), bytes_max).encoded;
             field.is_decoded_truncated = true;

@@ -106,8 +106,10 @@ impl Criteria {
 impl Filter {
     pub fn matches(&self, decoded: &Decoded<'_>) -> bool {
         let Decoded { record, key, value } = decoded;
-        let lacks_schema = value.schema_id.is_some() && value.json.is_none();
-        if lacks_schema || key.error.is_some() || value.error.is_some() {
+        if [key, value]
+            .iter()
+            .any(|it| it.error.is_some() || it.is_cut)
+        {
             self.undecoded_records.set(self.undecoded_records() + 1);
         }
         let has_key = |wanted: &Comparison| {

@@ -25,6 +25,7 @@ mod slots;
 mod starts;
 mod text;
 
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use crate::api::{ApiError, ApiRequest, ApiResponse, Method};
 use query::Query;
 use slots::Slots;
 use thalweg_client::Admin;
+use thalweg_schema::Registry;
 
 /// The searches and exports that may run at a time, for all users together.
 static SEARCHES: Slots = Slots::new(2);
@@ -47,9 +49,10 @@ pub fn respond(
     admin: &Admin,
     topic: &str,
     limit: DecompressionLimit,
+    registry: Option<&Arc<Registry>>,
 ) -> Result<ApiResponse, ApiError> {
     match request.method {
-        Method::Get => get(&Query::parse(request)?, admin, topic, limit),
+        Method::Get => get(&Query::parse(request)?, admin, topic, limit, registry),
         Method::Post if !request.query.is_empty() => Err(ApiError::bad_request(
             "a POST takes no parameters; each record may have a field partition",
         )),
@@ -63,6 +66,7 @@ fn get(
     admin: &Admin,
     topic: &str,
     limit: DecompressionLimit,
+    registry: Option<&Arc<Registry>>,
 ) -> Result<ApiResponse, ApiError> {
     let busy = || {
         let message = "two searches or exports are running: try again when one has ended";
@@ -77,7 +81,7 @@ fn get(
         let builder = thread::Builder::new().name("console-read".to_owned());
         let thread = builder.spawn_scoped(scope, || {
             thalweg_runtime::lower_priority();
-            read::respond(query, admin, topic, limit)
+            read::respond(query, admin, topic, limit, registry)
         });
         let no_thread = |error| ApiError::unavailable(format!("cannot start a thread: {error}"));
         let ended = thread.map_err(no_thread)?.join();

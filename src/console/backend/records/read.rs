@@ -1,5 +1,7 @@
 //! Runs one read: a page of a browse or search, a poll of a tail, or an export.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
 use super::DecompressionLimit;
@@ -15,6 +17,7 @@ use crate::api::{ApiError, ApiResponse};
 use crate::backend::api_error;
 use thalweg_base::failure::Failure;
 use thalweg_client::{Admin, EARLIEST};
+use thalweg_schema::Registry;
 use thalweg_wire::batch::Record;
 
 struct Outcome {
@@ -30,12 +33,13 @@ pub fn respond(
     admin: &Admin,
     topic: &str,
     limit: DecompressionLimit,
+    registry: Option<&Arc<Registry>>,
 ) -> Result<ApiResponse, ApiError> {
     let filter = query.criteria.compile()?;
     let cluster = admin.leaders_of(topic).map_err(api_error)?;
     let mut cursor = cursor_of(query, &cluster)?;
     let mut scanner = Scanner::new(cluster, query, limit);
-    let decoder = Decoder::new(topic);
+    let decoder = Decoder::new(topic).with_registry(registry);
     let select = |record: &Record| {
         let decoded = Some(decoder.decode(record)).filter(|it| filter.matches(it))?;
         let cells = query.columns.cells(&decoded);
