@@ -128,8 +128,10 @@ impl Machine for Shard {
         for decided in std::mem::take(&mut self.replicas.decided) {
             self.coordinators.groups.on_txn_marker(decided);
         }
-        self.continue_stop(actions);
-        self.deliver_local();
+        if self.lifecycle.stopping.is_some() {
+            self.continue_stop(actions);
+            self.deliver_local();
+        }
         let is_busy = self.requests.calls.is_busy();
         self.clients.end_turn(is_busy, &mut self.turn, actions);
         self.replicas.end_turn(now, &mut actions.disk);

@@ -419,13 +419,16 @@ impl Shard {
 
     /// Sends the changes that became durable to every shard, its own too. Runs on shard 0, once per
     /// turn.
+    #[inline(always)] // This runs in every turn, and mostly returns at once.
     pub(super) fn settle_metadata(&mut self) {
         let Some(controller) = &mut self.controller else {
             return;
         };
         controller.set_time(self.turn.now.ticks);
+        if self.cluster.is_none() && controller.is_settled() {
+            return;
+        }
         let changes = controller.settle(&mut self.replicas.journal);
-        // This runs in every turn, and a standalone node has nothing to publish in most.
         if self.cluster.is_some() || !changes.is_empty() || controller.has_requests() {
             self.publish_changes(changes);
         }

@@ -560,8 +560,7 @@ impl Connections {
                 timings.on_sending(connection.slots.oldest(), sends, now);
             }
         }
-        let unread = connection.inbound.has_whole_frame() && !connection.draining;
-        let over = connection.draining || connection.eof && !unread;
+        let over = connection.draining || connection.eof && !connection.inbound.has_whole_frame();
         if !over || connection.in_flight() > 0 || connection.lingering.is_some() {
             return;
         }

@@ -299,9 +299,6 @@ impl Controller {
             }
         }
         let mut changes = Vec::new();
-        if matches!(&self.backend, Backend::Standalone(log) if log.is_settled()) {
-            return changes;
-        }
         let settlements = self.backend.settle(journal);
         if settlements.is_empty() {
             return changes;
@@ -320,6 +317,14 @@ impl Controller {
     /// Returns true if `publish` may have a request to complete.
     pub fn has_requests(&self) -> bool {
         !self.requests.is_empty()
+    }
+
+    /// Returns true if a standalone node has nothing to settle or to answer, as in most turns.
+    #[inline]
+    pub fn is_settled(&self) -> bool {
+        matches!(&self.backend, Backend::Standalone(log) if log.is_settled())
+            && self.retries.is_empty()
+            && !self.has_requests()
     }
 
     /// Sends `changes`, which lead to `version`, to the other shards. The requests that are decided
