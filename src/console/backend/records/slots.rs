@@ -51,7 +51,10 @@ mod tests {
                 query: [(name.to_owned(), value.to_owned())].into(),
                 ..ApiRequest::default()
             };
-            respond(&request, &admin, "t", |_| 0).unwrap_err().status == 429
+            respond(&request, &admin, "t", |_| 0, None)
+                .unwrap_err()
+                .status
+                == 429
         };
         let [first, second] = [(); 2].map(|()| SEARCHES.acquire(Duration::ZERO));
         assert!(first.is_some() && second.is_some());

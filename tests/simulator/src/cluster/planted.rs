@@ -101,7 +101,7 @@ fn a_topic_creation_is_not_acknowledged_before_a_majority_has_it() {
     let request = create_topic_request("known-to-one", 1, &[]);
     let response = cluster.call_within(Span::seconds(8), leader, &request, 7);
 
-    assert!(!response.is_some_and(|response| response.topics[0].error_code == 0));
+    assert!(response.is_none_or(|response| response.topics[0].error_code != 0));
 }
 
 /// Two disks are rolled back, and the third loses only its metadata.
