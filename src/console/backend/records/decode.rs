@@ -130,13 +130,18 @@ impl Decoding {
     }
 }
 
-/// Reads what Kafka's `IntegerSerializer` or `LongSerializer` writes, unless it is printable text.
+/// Reads what Kafka's `IntegerSerializer` or `LongSerializer` writes, and names its format.
+pub fn big_endian(bytes: &[u8]) -> Option<(&'static str, i64)> {
+    match bytes.len() {
+        4 => Some(("int32", i32::from_be_bytes(*bytes.first_chunk()?).into())),
+        8 => Some(("int64", i64::from_be_bytes(*bytes.first_chunk()?))),
+        _ => None,
+    }
+}
+
+/// Decodes an integer, unless its bytes are printable text.
 fn integer(bytes: &[u8]) -> Option<Decoding> {
-    let (format, number) = match bytes.len() {
-        4 => ("int32", i32::from_be_bytes(*bytes.first_chunk()?).into()),
-        8 => ("int64", i64::from_be_bytes(*bytes.first_chunk()?)),
-        _ => return None,
-    };
+    let (format, number) = big_endian(bytes)?;
     let is_printable = |it: char| !it.is_control() || it.is_ascii_whitespace();
     let is_text = std::str::from_utf8(bytes).is_ok_and(|it| it.chars().all(is_printable));
     (!is_text).then(|| Decoding::of(format, Ok(number.to_string())))

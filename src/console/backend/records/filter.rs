@@ -10,7 +10,7 @@ use regex_automata::util::syntax;
 use serde_json::{Value, json};
 
 use super::comparison::Comparison;
-use super::decode::Decoded;
+use super::decode::{Decoded, big_endian};
 use super::expression::{self, Expression};
 use super::field;
 use super::text::{Case, unescape};
@@ -113,7 +113,10 @@ impl Filter {
             self.undecoded_records.set(self.undecoded_records() + 1);
         }
         let has_key = |wanted: &Comparison| {
+            // An integer is not decoded as one if its bytes happen to be text, or name a schema.
+            let integer = record.key.as_deref().and_then(big_endian);
             record.key.iter().any(|it| wanted.matches_text(it))
+                || integer.is_some_and(|it| wanted.matches_json(it.1.to_string().as_bytes()))
                 || key.json.iter().any(|it| wanted.matches_json(it.as_bytes()))
         };
         let contains = |finder: &Finder<'_>| {

@@ -72,6 +72,14 @@ fn an_invalid_or_explosive_regular_expression_is_refused() {
 }
 
 #[test]
+fn an_integer_key_is_found_even_if_its_bytes_are_text() {
+    let filter = filter("key", &i32::from_be_bytes(*b"kABC").to_string(), false).unwrap();
+
+    assert!(selects(&filter, "kABC"));
+    assert!(!selects(&filter, "kABD"));
+}
+
+#[test]
 fn a_field_is_compared_by_its_type() {
     for (text, expected) in [
         ("id=9007199254740992", false),
