@@ -81,9 +81,20 @@ impl Comparison {
         self.accepts(match self.is_equality() {
             true if text == self.typed.as_bytes() => Some(Ordering::Equal),
             // Large numbers and decimals often travel as strings.
-            false if self.number.is_some() => self.numeric_order(text),
-            _ => Some(self.case.fold(text)[..].cmp(&self.folded)),
+            false if self.number.is_some() => {
+                let as_text = || self.is_quoted.then(|| self.text_order(text));
+                self.numeric_order(text).or_else(as_text)
+            }
+            _ => Some(self.text_order(text)),
         })
+    }
+
+    fn text_order(&self, text: &[u8]) -> Ordering {
+        let folded = self.case.fold(text);
+        match (split_time(&folded), split_time(&self.folded)) {
+            (Some(found), Some(wanted)) => found.cmp(&wanted),
+            _ => folded[..].cmp(&self.folded),
+        }
     }
 
     fn is_equality(&self) -> bool {
@@ -127,6 +138,14 @@ impl fmt::Display for Comparison {
             write!(out, "{verb} the text {}", Value::from(&*self.text))
         }
     }
+}
+
+/// Splits a date from its time of day, which may follow a `T` or a space.
+fn split_time(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (date, rest) = text.split_at_checked("2026-11-22".len())?;
+    let (separator, time) = rest.split_first()?;
+    let is_date = matches!(date, [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _]);
+    (is_date && b"Tt ".contains(separator)).then_some((date, time))
 }
 
 /// Removes the punctuation that ends a copied line.
