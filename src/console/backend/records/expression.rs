@@ -4,6 +4,7 @@
 //! taking it literally would report that nothing matches.
 
 use super::comparison::{Comparison, Operator};
+use super::number::Number;
 use super::text::{Case, unescape};
 
 /// Longer spellings come before their prefixes.
@@ -175,6 +176,13 @@ fn check_unquoted(value: &str) -> Result<(), &'static str> {
     let connectives = [" and ", " or ", "&&", "||", " & ", ", ", "; ", "\n"];
     let mut splits = connectives.iter().filter_map(|it| value.split_once(it));
     if splits.any(|(_, second)| second.contains(['=', '<', '>'])) {
+        return Err(ONE_CONDITION);
+    }
+    // Text may have these signs, as a URL does, but hardly after a number.
+    if let Some((first, rest)) = value.split_once([' ', ',', ';', '&', '|'])
+        && Number::parse(first.as_bytes()).is_some()
+        && (rest.contains(['=', '<', '>']) || rest.starts_with("or "))
+    {
         return Err(ONE_CONDITION);
     }
     Ok(())

@@ -121,6 +121,10 @@ fn an_expression_that_would_be_misread_is_refused_with_the_reason() {
         (&["a>1,000", "a>80 ms", "a>", "1<a<3"], "take a number"),
         (&["a[*].b", "a[]", "a[-1]", "a[0"], "brackets"),
         (&["a.*.b"], "wildcard"),
+        (
+            &["a=1 OR 2", "a=1&b=2", "a=1 b=2", "a=1,b=2"],
+            "one condition",
+        ),
         (&["=1", " ", "$..a"], "name is missing"),
         (&["a=\"x"], "closing quote"),
     ] {
