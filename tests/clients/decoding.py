@@ -219,6 +219,9 @@ def check_search_and_bad_records(registry):
     (found,), undecoded = browse("mixed", field="n > 1")
     assert (found["key"]["decoded_as"], found["value"]["decoded_as"]) == ("int64", "avro"), found
     assert undecoded == len(bad), undecoded
+    export = f"http://{console}/api/v1/topics/mixed/records?field=n&format=ndjson"
+    with urllib.request.urlopen(export, timeout=60) as response:
+        assert "-incomplete" in response.headers["Content-Disposition"], response.headers
 
 
 def check_connections(gateway, properties):

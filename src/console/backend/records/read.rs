@@ -56,12 +56,9 @@ pub fn respond(
     }
     let records = records.into_iter();
     if query.format != Format::Json {
-        return Ok(encode::export(
-            query.format,
-            topic,
-            records,
-            is_complete || has_all,
-        ));
+        let may_lack_matches = !query.criteria.is_empty() && filter.undecoded_records() > 0;
+        let is_whole = (is_complete || has_all) && !may_lack_matches;
+        return Ok(encode::export(query.format, topic, records, is_whole));
     }
     let records = records.map(|it| encode::json(&it));
     let unavailable = scanner.unavailable.iter();
