@@ -1,6 +1,7 @@
 //! Runs one read: a page of a browse or search, a poll of a tail, or an export.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -19,6 +20,9 @@ use thalweg_base::failure::Failure;
 use thalweg_client::{Admin, EARLIEST};
 use thalweg_schema::Registry;
 use thalweg_wire::batch::Record;
+
+/// A backward read fails unless it finishes a window, and lookups of schemas can take 7 s of that.
+const BACKWARD_TIME_WITH_REGISTRY: Duration = Duration::from_secs(12);
 
 struct Outcome {
     page: Page<Content>,
@@ -39,6 +43,9 @@ pub fn respond(
     let cluster = admin.leaders_of(topic).map_err(api_error)?;
     let mut cursor = cursor_of(query, &cluster)?;
     let mut scanner = Scanner::new(cluster, query, limit);
+    if query.is_backward && registry.is_some() {
+        scanner.time_max = scanner.time_max.max(BACKWARD_TIME_WITH_REGISTRY);
+    }
     let decoder = Decoder::new(topic).with_registry(registry);
     let select = |record: &Record| {
         let decoded = Some(decoder.decode(record)).filter(|it| filter.matches(it))?;
