@@ -154,6 +154,8 @@ fn every_client_command_and_flag_is_also_tested_against_kafka() {
         let rows: Vec<&str> = rows.collect();
         assert!(!rows.is_empty(), "{path}");
         flags.retain(|flag| !["bootstrap-server", "command-config"].contains(flag));
+        // Decoding does not depend on the broker; `tests/clients/decoding.py` tests it.
+        flags.retain(|flag| *flag != "schema-registry");
         for flag in flags {
             let flag = format!("--{flag}");
             let has_flag = |row: &&str| row.split([' ', '"']).any(|word| word == flag);
