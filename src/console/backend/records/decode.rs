@@ -1,6 +1,6 @@
 //! Decodes binary keys and values into JSON text, before they are searched and cut.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use super::consumer_offsets;
@@ -13,6 +13,8 @@ const NO_REGISTRY: &str = "the broker has no console.schema.registry.url";
 pub struct Decoder {
     is_consumer_offsets: bool,
     schemas: Option<RefCell<thalweg_schema::Decoder>>,
+    /// Whether a schema has decoded any key, and any value.
+    has_schema: [Cell<bool>; 2],
 }
 
 /// A record, with what its key and value mean.
@@ -41,6 +43,7 @@ impl Decoder {
         Self {
             is_consumer_offsets: topic == consumer_offsets::TOPIC,
             schemas: None,
+            has_schema: Default::default(),
         }
     }
 
@@ -83,12 +86,12 @@ impl Decoder {
         };
         Decoding {
             schema_id,
-            ..self.decode_frame(frame, integer)
+            ..self.decode_frame(part, frame, integer)
         }
     }
 
     /// Decodes with the schema. `integer` is what else the bytes may be.
-    fn decode_frame(&self, frame: Frame<'_>, integer: Option<Decoding>) -> Decoding {
+    fn decode_frame(&self, part: Part, frame: Frame<'_>, integer: Option<Decoding>) -> Decoding {
         let failed = |why: String| Decoding {
             error: Some(why),
             ..Decoding::default()
@@ -100,8 +103,10 @@ impl Decoder {
             Some(_) => schemas.decode_ambiguous(frame),
             None => schemas.decode(frame),
         };
+        let has_schema = &self.has_schema[part as usize];
         match decoded {
             Ok(decoded) => {
+                has_schema.set(true);
                 let format = match decoded.format {
                     Format::Avro => "avro",
                     Format::Protobuf => "protobuf",
@@ -113,6 +118,8 @@ impl Decoder {
                 }
             }
             Err(DecodeError::Unavailable(why)) => failed(why),
+            // Beside records with schemas, an id that was not looked up is hardly an integer.
+            Err(error @ DecodeError::Deferred) if has_schema.get() => failed(error.to_string()),
             Err(error) => integer.unwrap_or_else(|| failed(error.to_string())),
         }
     }
@@ -150,6 +157,37 @@ fn integer(bytes: &[u8]) -> Option<Decoding> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use thalweg_schema::{Response, Transport};
+
+    /// A registry that answers every lookup with this status and the Avro schema `string`.
+    struct Strings(u16);
+
+    impl Transport for Strings {
+        fn get(&self, _: &str, _: std::time::Duration) -> Result<Response, String> {
+            let body = br#"{"schema": "\"string\"", "error_code": 40403}"#.to_vec();
+            Ok(Response {
+                status: self.0,
+                body,
+            })
+        }
+    }
+
+    #[test]
+    fn eight_bytes_beyond_the_lookups_are_an_integer_only_if_no_other_record_had_a_schema() {
+        for (status, expected) in [(200, None), (404, Some("int64"))] {
+            let registry = Registry::new(Box::new(Strings(status)));
+            let decoder = Decoder::new("t").with_registry(Some(&registry));
+
+            let decoded = Vec::from_iter((1..=20).map(|id| {
+                let bytes = [0, 0, 0, 0, id, 4, b'a', b'b'];
+                let frame = Frame::find::<&[u8]>(Part::Value, &bytes, &[]).unwrap();
+                decoder.decode_frame(Part::Value, frame, integer(&bytes))
+            }));
+
+            assert_eq!(decoded[19].format, expected);
+            assert_eq!(decoded[19].error.is_some(), expected.is_none());
+        }
+    }
 
     #[test]
     fn four_or_eight_bytes_are_an_integer_unless_they_are_text() {
