@@ -142,6 +142,7 @@ fn classify(blocks: &[Block]) -> Result<Examples, String> {
             "yaml" if block.text.contains("scrape_configs") => {}
             // The end of the demo's recorded output.
             "text" if include_str!("readme/demo.txt").ends_with(&block.text) => {}
+            "json" if serde_json::from_str::<serde_json::Value>(&block.text).is_ok() => {}
             "toml" => examples.toml.push(block.text.clone()),
             "properties" => examples.properties.push(block.text.clone()),
             "python" | "java" => examples
