@@ -4,7 +4,7 @@
 
 const assert = require("node:assert/strict");
 const { eventually } = require("./tab.js");
-const { LARGE, LEDGER_RECORDS, STOPPED_AT } = require("./workload.js");
+const { LARGE, LEDGER_RECORDS } = require("./workload.js");
 
 const FRAMED = Buffer.from("000000002a0c7765622d3037ff", "hex");
 
@@ -91,10 +91,11 @@ module.exports = {
   async "the commits and members of groups are decoded"({ tab }) {
     const page = "topics/__consumer_offsets/messages?by=field";
 
-    await tab.go(`${page}&search=offset=${STOPPED_AT}&columns=group,topic`);
-    await tab.shows(/stopped\s+ledger/, "tbody");
-    await tab.go(`${page}&search=members[0].assignment[0].topic=ledger&columns=group,type`);
-    await tab.shows(/stopped\s+classic_group/, "tbody");
+    // Both records are the latest of their keys, which compaction keeps.
+    await tab.go(`${page}&search=offset=${LARGE}&columns=group,topic`);
+    await tab.shows(/far\s+ledger/, "tbody");
+    await tab.go(`${page}&search=members[0].assignment[0].topic=orders&columns=group,type`);
+    await tab.shows(/<b>\s+classic_group/, "tbody");
   },
 
   async "a record is produced again byte for byte, or not at all"({ cluster, workload, tab }) {

@@ -77,6 +77,8 @@ exports.early = {
     await tab.shows("looked at");
     await cluster.command("cluster verify --topic inspected");
 
+    // The console has no history of a topic until its figures list it.
+    tab.expectedFailure = /status of 404.*history/;
     // Once later records are charted, the reads would be too.
     await workload.send("inspected", Array(100).fill({ value: "later" }));
     await eventually(async () => assert.ok((await sums())[0] > 90));
