@@ -162,6 +162,8 @@ pub(super) fn sync_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encode
 
 pub(super) fn heartbeat_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
     let result = match response {
+        // Kafka never answers a heartbeat with this error, and aiokafka treats it as fatal.
+        Some(GroupResponse::Heartbeat(Err(GroupError::Loading))) => Ok(()),
         Some(GroupResponse::Heartbeat(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
@@ -194,4 +196,22 @@ pub(super) fn leave_reply(
             .with_error_code(code_of(&result))
     });
     reply::encode(to, &response.with_members(members.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_succeeds_while_its_coordinator_is_loading() {
+        let to = ReplyTo {
+            api: thalweg_wire::ApiKey::Heartbeat,
+            version: 3,
+            correlation_id: 1,
+        };
+        let frame = |result| heartbeat_reply(to, Some(GroupResponse::Heartbeat(result))).unwrap();
+
+        assert_eq!(frame(Err(GroupError::Loading)), frame(Ok(())));
+        assert_ne!(frame(Err(GroupError::NotCoordinator)), frame(Ok(())));
+    }
 }
