@@ -273,7 +273,7 @@ pub const BROKER_CONFIGS: &[BrokerKey] = &[
         "HOST:PORT, the peer address of any node of a running cluster, which this node joins.",
     ),
     optional("peer.secret.file", String)
-        .doc("A file with a secret that all nodes of the cluster have, and nobody else."),
+        .doc("A file with the shared secret by which the nodes authenticate each other."),
     key("process.roles", List, "broker,controller")
         .bounds(SomeOf(&["broker", "controller"]))
         .doc(

@@ -6,8 +6,8 @@
 //! `schema`. Used by: `server`.
 //!
 //! `figures` holds in memory what the shards and the other nodes report, `web` has the pages, and
-//! `server` serves both. All else goes through `backend`, which speaks the Kafka protocol as the
-//! user who is logged in.
+//! `server` serves both. All else goes through `backend`, which sends Kafka requests with the
+//! credentials of the console's user.
 //!
 //! `/metrics` reports every shard's readings, and what the `collector` has summed by topic, group
 //! and request stage. `/slowest` lists the slowest requests. `/livez` fails while a core is

@@ -70,7 +70,7 @@ pub struct DuplicateRejection {
 
 impl Peers {
     /// Returns the last peer to reject this process as a duplicate, once the rejections have lasted
-    /// so long that this process must exit.
+    /// for `REJECTED_MAX`. The process must then exit.
     pub fn rejected_by(&self) -> Option<NodeId> {
         let DuplicateRejection { first, last, by } = self.refused?;
         (last.since(first) >= REJECTED_MAX).then_some(by)

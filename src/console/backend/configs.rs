@@ -105,7 +105,7 @@ pub(super) fn alter(name: &str, body: &Body, admin: &Admin) -> Result<Value, Api
         ));
     }
     let (topic, changes) = (ConfigResource::Topic(name), Changes { set, unset });
-    // Nobody should have to confirm a change that the broker then refuses.
+    // Validation comes first, so that the user is asked to confirm only a valid change.
     admin.validate_configs(topic, changes).map_err(api_error)?;
     let losses = requested.losses(&admin.describe_configs(topic).unwrap_or_default());
     if !losses.is_empty() {

@@ -1,4 +1,4 @@
-//! Several identities in one process, against stub brokers that report who has logged in.
+//! Tests that each connector logs in with its own credentials. Stub brokers report the user names.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
