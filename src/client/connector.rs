@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -146,6 +146,16 @@ impl Connector {
     ) -> Result<Connection, ClientError> {
         let host = self.host_name(address);
         Connection::open_with(address, &host, config, Arc::clone(&self.security))
+    }
+
+    /// Resolves an advertised `HOST:PORT` for `open`. A name may have an IPv4 and an IPv6 address;
+    /// like other clients, this prefers the first that connects.
+    pub fn resolve(&self, advertised: &str) -> Result<Option<SocketAddr>, Error> {
+        let found = Vec::from_iter(advertised.to_socket_addrs()?);
+        let connects = |it: &SocketAddr| TcpStream::connect_timeout(it, CONNECT_TIMEOUT).is_ok();
+        let reachable = found.iter().find(|it| found.len() == 1 || connects(it));
+        let address = reachable.or(found.first()).copied();
+        Ok(address.inspect(|it| self.remember_host_name(*it, advertised)))
     }
 
     /// Records that `address` was resolved from `host_port`, so that `open` verifies the broker's

@@ -58,6 +58,11 @@ impl<P: Copy + Ord> Leaders<P> {
             .filter(|id| *id >= 0)
     }
 
+    /// Returns true if all brokers share one address. Thalweg may list each shard as a broker.
+    pub fn has_one_endpoint(&self) -> bool {
+        self.brokers.values().min() == self.brokers.values().max()
+    }
+
     /// Groups `partitions` by the broker id of their leader. Those without one are under -1.
     pub fn by_leader(&self, partitions: &[P]) -> BTreeMap<i32, Vec<P>> {
         let mut groups: BTreeMap<i32, Vec<P>> = BTreeMap::new();

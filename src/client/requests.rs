@@ -2,15 +2,70 @@
 
 use uuid::Uuid;
 
+use crate::admin::configs::TOPIC;
+use crate::admin::{ADMIN_TIMEOUT_MS, TopicCounts};
 use crate::text;
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::{
-    BrokerId, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, TopicName,
+    BrokerId, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, FetchRequest, GroupId, InitProducerIdRequest, ListOffsetsRequest,
+    TopicName,
 };
 
 /// The replica id of a client that is not a broker.
 const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
+
+/// Builds a request for topics that all have the same counts and configs.
+pub fn create_topics(
+    names: impl IntoIterator<Item = impl AsRef<str>>,
+    counts: TopicCounts,
+    configs: &[(String, String)],
+) -> CreateTopicsRequest {
+    let config = |(key, value): &(String, String)| {
+        CreatableTopicConfig::default()
+            .with_name(text(key))
+            .with_value(Some(text(value)))
+    };
+    let topics = names.into_iter().map(|name| {
+        CreatableTopic::default()
+            .with_name(TopicName(text(name.as_ref())))
+            .with_num_partitions(counts.partitions)
+            .with_replication_factor(counts.replication_factor)
+            .with_configs(configs.iter().map(config).collect())
+    });
+    CreateTopicsRequest::default()
+        .with_topics(topics.collect())
+        .with_timeout_ms(ADMIN_TIMEOUT_MS)
+}
+
+/// Builds a request for versions up to 5, which identify topics only by name.
+pub fn delete_topics(names: impl IntoIterator<Item = impl AsRef<str>>) -> DeleteTopicsRequest {
+    let names = names.into_iter().map(|it| TopicName(text(it.as_ref())));
+    DeleteTopicsRequest::default()
+        .with_topic_names(names.collect())
+        .with_timeout_ms(ADMIN_TIMEOUT_MS)
+}
+
+/// Builds a request for some `keys` of many topics.
+pub fn topic_configs<'a>(
+    topics: impl IntoIterator<Item = &'a str>,
+    keys: &[&str],
+) -> DescribeConfigsRequest {
+    let resources = topics.into_iter().map(|name| {
+        DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(text(name))
+            .with_configuration_keys(Some(keys.iter().copied().map(text).collect()))
+    });
+    DescribeConfigsRequest::default().with_resources(resources.collect())
+}
+
+pub fn delete_group(group: &str) -> DeleteGroupsRequest {
+    DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))])
+}
 
 /// Builds a request for a new producer id, without transactions.
 pub fn init_producer_id() -> InitProducerIdRequest {

@@ -1,7 +1,9 @@
 //! Admin requests of a run: creates and deletes topics, finds leaders, and lists offsets.
+//!
+//! `thalweg_client` has the requests, the routing table and the retries. Unlike its `Admin`, a run
+//! uses fixed versions, so that every broker does the same work, and keeps Kafka's error codes.
 
-use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -10,22 +12,17 @@ use super::error::{check_code, is_retriable_code};
 use super::follow::Brokers;
 use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering, Route, named};
-use super::sender::{CONNECT_TIMEOUT, connection_config};
+use super::sender::connection_config;
 use super::{LoadError, Plan};
-use thalweg_client::{
-    Connection, Connector, LATEST, Leaders, Retry, metadata_request, requests, text,
-};
-use thalweg_wire::ErrorCode;
-use thalweg_wire::client;
-use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_client::admin::{TopicCounts, name_of};
+use thalweg_client::{Connection, Connector, LATEST, Leaders, Retry, metadata_request, requests};
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
-use thalweg_wire::messages::metadata_response::{
-    MetadataResponseBroker, MetadataResponsePartition,
-};
+use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 use thalweg_wire::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    ListOffsetsResponse, MetadataRequest, MetadataResponse, TopicName,
+    CreateTopicsResponse, DeleteTopicsResponse, ListOffsetsResponse, MetadataRequest,
+    MetadataResponse,
 };
+use thalweg_wire::{ErrorCode, client};
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The retries of admin and group requests, and of the wait for a new topic's leaders.
@@ -107,8 +104,7 @@ impl Admin {
                     true if lacks_replicas => "already exists, with fewer replicas (--replicas)",
                     true => continue,
                 };
-                let name = topic.name.as_ref().map_or("", |it| it.0.as_str());
-                let name = name.to_string();
+                let name = name_of(topic).unwrap_or_default().to_owned();
                 return Err(LoadError::Topic { name, why });
             }
         }
@@ -127,22 +123,14 @@ impl Admin {
         plan: &Plan,
         factor: Option<u16>,
     ) -> Result<(), LoadError> {
-        let config = |(name, value): &(String, String)| {
-            CreatableTopicConfig::default()
-                .with_name(text(name))
-                .with_value(Some(text(value)))
-        };
-        let wanted = |index| {
-            CreatableTopic::default()
-                .with_name(topic_name(&plan.topic_name(index)))
-                .with_num_partitions(plan.partitions as i32)
-                .with_replication_factor(factor.map_or(DEFAULT_FACTOR, |it| it as i16))
-                .with_configs(plan.configs.iter().map(config).collect())
+        let counts = TopicCounts {
+            partitions: plan.partitions as i32,
+            replication_factor: factor.map_or(DEFAULT_FACTOR, |it| it as i16),
         };
         for chunk in chunks(0..plan.topics) {
-            let request = CreateTopicsRequest::default()
-                .with_topics(chunk.map(wanted).collect())
-                .with_timeout_ms(TIMEOUT_MS);
+            let names = chunk.map(|it| plan.topic_name(it));
+            let request =
+                requests::create_topics(names, counts, &plan.configs).with_timeout_ms(TIMEOUT_MS);
             let code = |it: &CreateTopicsResponse| creation_error(it).map_or(0, |it| it.error_code);
             if let Some(topic) = creation_error(&self.call_with_retries(&request, 5, code)?) {
                 let (request, code) = ("CreateTopics", topic.error_code);
@@ -157,11 +145,7 @@ impl Admin {
                 });
             }
         }
-        let is_ready = || {
-            self.placement(plan)
-                .map(|it| it.is_some_and(|it| it.is_in_sync(plan)))
-        };
-        if !RETRY.run(is_ready, |it| matches!(it, Ok(false)))? {
+        if !RETRY.run(|| self.is_ready(plan), |it| matches!(it, Ok(false)))? {
             return Err(LoadError::Reply(
                 "a new topic got no leaders, or not all replicas",
             ));
@@ -172,10 +156,8 @@ impl Admin {
     /// Deletes those of the plan's topics that exist.
     pub fn delete_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
         for chunk in chunks(0..plan.topics) {
-            let names = chunk.map(|it| topic_name(&plan.topic_name(it))).collect();
-            let request = DeleteTopicsRequest::default()
-                .with_topic_names(names)
-                .with_timeout_ms(TIMEOUT_MS);
+            let names = chunk.map(|it| plan.topic_name(it));
+            let request = requests::delete_topics(names).with_timeout_ms(TIMEOUT_MS);
             let code = deletion_error(&self.call_with_retries(&request, 4, deletion_error)?);
             check_code("DeleteTopics", code)?;
         }
@@ -189,13 +171,12 @@ impl Admin {
         plan: &Plan,
         spread: Option<&KeySpread>,
     ) -> Result<Route, LoadError> {
-        let Placement {
-            led_by, brokers, ..
-        } = self.placement(plan)?.ok_or(NO_LEADER)?;
+        let leaders = self.leaders(plan, 0..plan.topics, |it| it.error_code == 0)?;
+        let (led_by, brokers) = (led_by(plan, &leaders).ok_or(NO_LEADER)?, &leaders.brokers);
         let mut ids = led_by.clone();
         ids.sort_unstable();
         ids.dedup();
-        let is_alone = ids.len() == 1 && brokers.values().min() == brokers.values().max();
+        let is_alone = ids.len() == 1 && leaders.has_one_endpoint();
         let address = |id| {
             let unlisted = LoadError::Reply("a leader that is not in the broker list");
             resolve(&self.connector, brokers.get(id).ok_or(unlisted)?)
@@ -261,8 +242,9 @@ impl Admin {
         Ok(leaders)
     }
 
-    /// Returns the leaders of the plan's partitions, or `None` if any has no leader.
-    fn placement(&mut self, plan: &Plan) -> Result<Option<Placement>, LoadError> {
+    /// Returns true if every partition has a leader, and an ISR of all its replicas or of as many
+    /// as there are live brokers.
+    fn is_ready(&mut self, plan: &Plan) -> Result<bool, LoadError> {
         let mut in_sync = usize::MAX;
         let leaders = self.leaders(plan, 0..plan.topics, |partition| {
             let is_valid = partition.error_code == 0;
@@ -271,13 +253,8 @@ impl Admin {
             }
             is_valid
         })?;
-        let all = 0..plan.all_partitions() as u32;
-        let led_by: Option<Vec<i32>> = all.map(|it| leaders.leader(it)).collect();
-        Ok(led_by.map(|led_by| Placement {
-            led_by,
-            brokers: leaders.brokers,
-            in_sync,
-        }))
+        let wanted = usize::from(plan.replicas).min(leaders.brokers.len());
+        Ok(led_by(plan, &leaders).is_some() && (!plan.is_replicated() || in_sync >= wanted))
     }
 
     /// Returns the end offset of each partition of `topic`. This broker must lead them all.
@@ -348,45 +325,17 @@ impl Admin {
     }
 }
 
-/// The leader of each partition.
-struct Placement {
-    /// The leader's broker id, by partition.
-    led_by: Vec<i32>,
-    /// The advertised address of each live broker, by broker id.
-    brokers: BTreeMap<i32, String>,
-    /// The smallest ISR size of any partition.
-    in_sync: usize,
-}
-
-impl Placement {
-    /// Returns true if every ISR has all replicas, or as many as there are live brokers.
-    fn is_in_sync(&self, plan: &Plan) -> bool {
-        !plan.is_replicated() || self.in_sync >= usize::from(plan.replicas).min(self.brokers.len())
-    }
-}
-
-/// Returns true if all brokers share one address. Thalweg may list each shard as a broker.
-pub(super) fn has_one_endpoint(brokers: &[MetadataResponseBroker]) -> bool {
-    let mut pairs = brokers.windows(2);
-    pairs.all(|it| it[0].host == it[1].host && it[0].port == it[1].port)
+/// Returns the broker id of each partition's leader, or `None` if any has no leader.
+fn led_by(plan: &Plan, leaders: &Leaders<GlobalPartition>) -> Option<Vec<i32>> {
+    let all = 0..plan.all_partitions() as u32;
+    all.map(|it| leaders.leader(it)).collect()
 }
 
 /// Resolves an advertised `HOST:PORT`.
 pub(super) fn resolve(connector: &Connector, advertised: &str) -> Result<SocketAddr, LoadError> {
-    let found: Vec<SocketAddr> = advertised
-        .to_socket_addrs()
-        .map_err(LoadError::socket("finding a broker by its advertised name"))?
-        .collect();
-    // A name may resolve to IPv4 and IPv6. Like other clients, use the first address that connects.
-    let connects = |it: &&SocketAddr| TcpStream::connect_timeout(it, CONNECT_TIMEOUT).is_ok();
-    let reachable = match found.len() {
-        1 => None,
-        _ => found.iter().find(connects),
-    };
-    let address = reachable.or(found.first()).copied();
-    let address = address.ok_or(LoadError::Reply("a broker without an address"))?;
-    connector.remember_host_name(address, advertised);
-    Ok(address)
+    let failed = LoadError::socket("finding a broker by its advertised name");
+    let address = connector.resolve(advertised).map_err(failed)?;
+    address.ok_or(LoadError::Reply("a broker without an address"))
 }
 
 /// Returns the first topic that could not be created and does not already exist.
@@ -407,8 +356,4 @@ fn deletion_error(response: &DeleteTopicsResponse) -> i16 {
 fn chunks(topics: Range<u32>) -> impl Iterator<Item = Range<u32>> {
     let starts = topics.clone().step_by(TOPICS_PER_REQUEST as usize);
     starts.map(move |start| start..topics.end.min(start + TOPICS_PER_REQUEST))
-}
-
-fn topic_name(topic: &str) -> TopicName {
-    TopicName(text(topic))
 }

@@ -12,12 +12,12 @@ use super::route::{GlobalPartition, Numbering, named};
 use super::sender::Job;
 use super::{LoadError, Plan};
 use thalweg_client::coordinator::{KeyType, Lookup};
-use thalweg_client::member::{self, ByMember, GroupCoordinator, GroupMember, MemberStatus};
-use thalweg_client::{Connection, text};
+use thalweg_client::member::{self, ByMember, GroupCoordinator, GroupMember};
+use thalweg_client::{Connection, requests, text};
 use thalweg_wire::ApiKey;
 use thalweg_wire::client::Message;
 use thalweg_wire::membership::{self, PartitionOf};
-use thalweg_wire::messages::{DeleteGroupsRequest, GroupId};
+use thalweg_wire::messages::GroupId;
 
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The response timeout for JoinGroup and SyncGroup, longer than a rebalance may take.
@@ -31,14 +31,8 @@ pub struct Joined {
     pub partitions: Vec<GlobalPartition>,
 }
 
-/// One member of a group, and its connection to the coordinator.
-pub struct Coordinator<'a> {
-    link: Link<'a>,
-    member: GroupMember,
-}
-
 /// A connection to the coordinator of one group.
-struct Link<'a> {
+pub struct Coordinator<'a> {
     plan: &'a Plan,
     brokers: &'a Brokers,
     group: String,
@@ -48,27 +42,24 @@ struct Link<'a> {
 
 impl<'a> Coordinator<'a> {
     pub fn new(job: &Job<'a>, group: &str) -> Self {
-        let link = Link {
+        Self {
             plan: job.plan,
             brokers: &job.route.brokers,
             group: group.to_string(),
             connection: None,
-        };
-        let member = GroupMember::nobody();
-        Self { link, member }
+        }
     }
 
     /// Joins the next generation. Returns `None` if the join must be retried.
-    pub fn join(&mut self) -> Result<Option<Joined>, LoadError> {
-        let Self { link, member } = self;
-        let plan = link.plan;
+    pub fn join(&mut self, member: &mut GroupMember) -> Result<Option<Joined>, LoadError> {
+        let plan = self.plan;
         let names: Vec<String> = (0..plan.topics).map(|it| plan.topic_name(it)).collect();
         let topics: Vec<&str> = names.iter().map(String::as_str).collect();
         let subscription = membership::subscription(&topics)?;
-        let Some(members) = member.join(link, subscription, REBALANCE_TIMEOUT)? else {
+        let Some(members) = member.join(self, subscription, REBALANCE_TIMEOUT)? else {
             return Ok(None);
         };
-        let Some(assignment) = member.sync(link, assign(plan, members)?)? else {
+        let Some(assignment) = member.sync(self, assign(plan, members)?)? else {
             return Ok(None);
         };
         let assigned = membership::partitions_in(&assignment)
@@ -82,36 +73,30 @@ impl<'a> Coordinator<'a> {
         }))
     }
 
-    pub fn heartbeat(&mut self) -> Result<MemberStatus, LoadError> {
-        self.member.heartbeat(&mut self.link)
-    }
-
-    pub fn commit(
-        &mut self,
-        offsets: &[(GlobalPartition, i64)],
-    ) -> Result<MemberStatus, LoadError> {
-        let plan = self.link.plan;
-        let offsets = offsets.iter().map(|(at, next)| (named(plan, *at), *next));
-        self.member.commit(&mut self.link, offsets)
-    }
-
     /// Fetches the committed offsets of `wanted`, omitting partitions that have none.
     pub fn committed(
         &mut self,
         wanted: &[GlobalPartition],
     ) -> Result<Vec<(GlobalPartition, i64)>, LoadError> {
-        let plan = self.link.plan;
+        let plan = self.plan;
         let wanted = wanted.iter().map(|it| named(plan, *it)).collect();
-        let found = member::committed(&mut self.link, Some(wanted))?.into_iter();
+        let found = member::committed(self, Some(wanted))?.into_iter();
         Ok(found.map(|(at, next)| (global(plan, &at), next)).collect())
     }
 
-    pub fn leave(&mut self) {
-        self.member.leave(&mut self.link);
+    fn connect(&self) -> Result<Connection, LoadError> {
+        let find = |admin: &mut Admin| admin.coordinator(&self.group);
+        let found = self.brokers.with_admin(self.plan, find)?;
+        // A single broker is reached at the route's address, regardless of what it advertises.
+        let address = match self.brokers.addresses[..] {
+            [only] => only,
+            _ => found,
+        };
+        self.brokers.connect(address, response_timeout(self.plan))
     }
 }
 
-impl GroupCoordinator for Link<'_> {
+impl GroupCoordinator for Coordinator<'_> {
     type Error = LoadError;
 
     fn group_id(&self) -> GroupId {
@@ -154,19 +139,6 @@ impl GroupCoordinator for Link<'_> {
     }
 }
 
-impl Link<'_> {
-    fn connect(&self) -> Result<Connection, LoadError> {
-        let find = |admin: &mut Admin| admin.coordinator(&self.group);
-        let found = self.brokers.with_admin(self.plan, find)?;
-        // A single broker is reached at the route's address, regardless of what it advertises.
-        let address = match self.brokers.addresses[..] {
-            [only] => only,
-            _ => found,
-        };
-        self.brokers.connect(address, response_timeout(self.plan))
-    }
-}
-
 impl Admin {
     /// Finds a group's coordinator, retrying while the broker creates the offsets topic.
     pub(super) fn coordinator(&mut self, group: &str) -> Result<SocketAddr, LoadError> {
@@ -187,9 +159,7 @@ impl Admin {
     pub(super) fn delete_groups(&mut self, groups: &[String]) -> Result<(), LoadError> {
         for group in groups {
             let address = self.coordinator(group)?;
-            let id = GroupId(text(group));
-            let request = DeleteGroupsRequest::default().with_groups_names(vec![id]);
-            Admin::connect_as(address, &self.connector)?.call(&request, 1)?;
+            Admin::connect_as(address, &self.connector)?.call(&requests::delete_group(group), 1)?;
         }
         Ok(())
     }

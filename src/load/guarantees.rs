@@ -5,19 +5,16 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::admin::{Admin, has_one_endpoint};
+use super::admin::Admin;
 use super::{LoadError, Plan};
-use thalweg_wire::StrBytes;
-use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
-use thalweg_wire::messages::{DescribeConfigsRequest, MetadataResponse};
+use thalweg_client::admin::configs::number_of;
+use thalweg_client::admin::durability::{FLUSH_MESSAGES, FLUSH_MS};
+use thalweg_client::{Leaders, requests};
+use thalweg_wire::messages::MetadataResponse;
 
-/// The resource type of a topic in DescribeConfigs.
-const TOPIC_RESOURCE: i8 = 2;
 /// The newest version that Kafka 2.4 supports.
 const DESCRIBE_CONFIGS_VERSION: i16 = 2;
 const MIN_IN_SYNC: &str = "min.insync.replicas";
-const FLUSH_MESSAGES: &str = "flush.messages";
-const FLUSH_MS: &str = "flush.ms";
 
 /// The conditions under which the records of a run were acknowledged.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
@@ -130,7 +127,7 @@ impl Admin {
         if let Some(existing) = replication_factor(&described) {
             return Ok(existing);
         }
-        if has_one_endpoint(&described.brokers) {
+        if Leaders::of_topic(&described).has_one_endpoint() {
             return Ok(1);
         }
         let probe = Plan {
@@ -152,22 +149,14 @@ impl Admin {
     /// Reads the guarantees of a plan whose topics exist.
     pub(super) fn guarantees(&mut self, plan: &Plan) -> Result<Guarantees, LoadError> {
         let topic = self.describe(plan, 0..1)?;
-        let keys = [MIN_IN_SYNC, FLUSH_MESSAGES, FLUSH_MS].map(StrBytes::from_static_str);
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(StrBytes::from_string(plan.topic_name(0)))
-            .with_configuration_keys(Some(keys.to_vec()));
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let keys = [MIN_IN_SYNC, FLUSH_MESSAGES, FLUSH_MS];
+        let request = requests::topic_configs([plan.topic_name(0).as_str()], &keys);
         // A broker that lacks or denies DescribeConfigs can still be measured.
         let results = match self.call(&request, DESCRIBE_CONFIGS_VERSION) {
             Err(LoadError::Version { .. }) => Vec::new(),
             response => response?.results,
         };
-        let config = |name: &str| {
-            let mut configs = results.iter().flat_map(|it| &it.configs);
-            let found = configs.find(|it| it.name.as_str() == name)?;
-            found.value.as_ref()?.parse().ok()
-        };
+        let config = |key: &str| number_of(&results.first()?.configs, key);
         Ok(Guarantees::new(plan, &topic, config))
     }
 }

@@ -11,9 +11,9 @@ use super::consumer_group::ConsumerGroup;
 use super::coordinator::{Coordinator, Joined};
 use super::ledger::ReadHistory;
 use super::measure::{Phase, Side};
-use super::route::GlobalPartition;
+use super::route::{GlobalPartition, named};
 use super::sender::Job;
-use thalweg_client::member::MemberStatus;
+use thalweg_client::member::{GroupMember, MemberStatus};
 
 /// The heartbeat interval. Kafka's default of 3 s is too slow for rebalances in a short run.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +39,8 @@ pub fn run_member(
     let mut member = Member {
         job: *job,
         group,
+        coordinator: Coordinator::new(job, &group.name),
+        identity: GroupMember::nobody(),
         number,
         starts,
         end: MemberResult::default(),
@@ -56,6 +58,8 @@ pub fn run_member(
 struct Member<'a> {
     job: Job<'a>,
     group: &'a ConsumerGroup,
+    coordinator: Coordinator<'a>,
+    identity: GroupMember,
     number: u32,
     /// The start offsets for partitions without a committed offset.
     starts: &'a [PartitionCursor],
@@ -73,31 +77,26 @@ enum Ended {
 
 impl Member<'_> {
     fn run(&mut self) -> Result<(), LoadError> {
-        let mut coordinator = Coordinator::new(&self.job, &self.group.name);
         while !self.group.is_over() && self.end.failure.is_none() {
-            let Some(joined) = coordinator.join()? else {
+            let Some(joined) = self.coordinator.join(&mut self.identity)? else {
                 continue;
             };
             self.group
                 .joined(self.number, joined.generation, joined.members);
-            match self.generation(&mut coordinator, &joined)? {
+            match self.generation(&joined)? {
                 Ended::Over => break,
                 Ended::Rebalance => {}
-                Ended::Churn => coordinator.leave(),
+                Ended::Churn => self.identity.leave(&mut self.coordinator),
             }
         }
-        coordinator.leave();
+        self.identity.leave(&mut self.coordinator);
         Ok(())
     }
 
     /// Consumes the assigned partitions until the group is done or rebalances.
-    fn generation(
-        &mut self,
-        coordinator: &mut Coordinator<'_>,
-        joined: &Joined,
-    ) -> Result<Ended, LoadError> {
+    fn generation(&mut self, joined: &Joined) -> Result<Ended, LoadError> {
         while !self.group.is_open() {
-            if coordinator.heartbeat()? == MemberStatus::Rebalance {
+            if self.identity.heartbeat(&mut self.coordinator)? == MemberStatus::Rebalance {
                 return Ok(Ended::Rebalance);
             }
             if self.group.is_over() {
@@ -110,14 +109,14 @@ impl Member<'_> {
             stop: &stop,
             group: self.group,
         };
-        let cursors = self.start_cursors(coordinator, &joined.partitions)?;
+        let cursors = self.start_cursors(&joined.partitions)?;
         let job = self.job;
         let (ended, ends) = thread::scope(|scope| {
             let readers: Vec<_> = Assignment::distribute(job.route, &cursors, 1)
                 .into_iter()
                 .map(|share| scope.spawn(move || read(&job, share, handle)))
                 .collect();
-            let ended = self.keep_alive(coordinator, &joined.partitions, || {
+            let ended = self.keep_alive(&joined.partitions, || {
                 readers.iter().any(|it| it.is_finished())
             });
             stop.store(true, Ordering::Relaxed);
@@ -133,15 +132,14 @@ impl Member<'_> {
         if ended != Ended::Churn {
             // If the generation is over the commit is rejected, and the next owner rereads some
             // records.
-            coordinator.commit(&self.positions(&joined.partitions))?;
+            self.commit(&joined.partitions)?;
         }
         Ok(ended)
     }
 
     /// Sends heartbeats and commits while other threads read.
     fn keep_alive(
-        &self,
-        coordinator: &mut Coordinator<'_>,
+        &mut self,
         partitions: &[GlobalPartition],
         stopped: impl Fn() -> bool,
     ) -> Result<Ended, LoadError> {
@@ -157,11 +155,11 @@ impl Member<'_> {
             let mut status = MemberStatus::Member;
             if last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL {
                 last_heartbeat = Instant::now();
-                status = coordinator.heartbeat()?;
+                status = self.identity.heartbeat(&mut self.coordinator)?;
             }
             if status == MemberStatus::Member && committed.elapsed() >= COMMIT_INTERVAL {
                 committed = Instant::now();
-                status = coordinator.commit(&self.positions(partitions))?;
+                status = self.commit(partitions)?;
             }
             if status == MemberStatus::Rebalance {
                 return Ok(Ended::Rebalance);
@@ -177,11 +175,10 @@ impl Member<'_> {
     }
 
     fn start_cursors(
-        &self,
-        coordinator: &mut Coordinator<'_>,
+        &mut self,
         partitions: &[GlobalPartition],
     ) -> Result<Vec<PartitionCursor>, LoadError> {
-        let committed = coordinator.committed(partitions)?;
+        let committed = self.coordinator.committed(partitions)?;
         let begins = partitions
             .iter()
             .filter_map(|it| self.starts.get(*it as usize).copied());
@@ -195,9 +192,10 @@ impl Member<'_> {
         Ok(cursors)
     }
 
-    fn positions(&self, partitions: &[GlobalPartition]) -> Vec<(GlobalPartition, i64)> {
-        let at = |it: &GlobalPartition| (*it, self.group.position(*it));
-        partitions.iter().map(at).collect()
+    fn commit(&mut self, partitions: &[GlobalPartition]) -> Result<MemberStatus, LoadError> {
+        let at = |it: &GlobalPartition| (named(self.job.plan, *it), self.group.position(*it));
+        let offsets = partitions.iter().map(at);
+        self.identity.commit(&mut self.coordinator, offsets)
     }
 }
 

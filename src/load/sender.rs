@@ -24,7 +24,7 @@ use thalweg_client::{Connection, ConnectionConfig, Stream};
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size up to which small requests are combined into one write.
 const SEND_BYTES: usize = 256 << 10;
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The context shared by all workers of a run.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Admin;
-use crate::{Client, Failure, RetryPolicy, shown, text};
+use crate::{Client, Failure, RetryPolicy, requests, shown, text};
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
 use thalweg_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
@@ -13,7 +13,7 @@ use thalweg_wire::messages::incremental_alter_configs_request::{
 };
 use thalweg_wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
-const TOPIC: i8 = 2;
+pub(crate) const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -182,15 +182,14 @@ impl Client {
         topics: impl Iterator<Item = &'a str>,
         keys: &[&str],
     ) -> Result<Vec<DescribeConfigsResult>, Failure> {
-        let resources = topics.map(|name| {
-            DescribeConfigsResource::default()
-                .with_resource_type(TOPIC)
-                .with_resource_name(text(name))
-                .with_configuration_keys(Some(keys.iter().copied().map(text).collect()))
-        });
-        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-        Ok(self.call(&request)?.1.results)
+        Ok(self.call(&requests::topic_configs(topics, keys))?.1.results)
     }
+}
+
+/// Returns the value of `key`, if it is described and a number.
+pub fn number_of(configs: &[DescribeConfigsResourceResult], key: &str) -> Option<i64> {
+    let config = configs.iter().find(|it| it.name.as_str() == key)?;
+    config.value.as_deref()?.parse().ok()
 }
 
 /// Returns the display name of a ConfigSource.

@@ -58,10 +58,7 @@ impl Durability {
 
     /// Returns the mode of a topic with these configs, or `None` if they lack `flush.messages`.
     pub fn of(configs: &[DescribeConfigsResourceResult]) -> Option<Self> {
-        let number = |key: &str| {
-            let config = configs.iter().find(|it| it.name.as_str() == key)?;
-            config.value.as_deref()?.parse::<i64>().ok()
-        };
+        let number = |key| super::configs::number_of(configs, key);
         Some(match (number(FLUSH_MESSAGES)?, number(FLUSH_MS)) {
             (..=1, None | Some(UNLIMITED)) => Self::Flushed,
             _ => Self::Relaxed,

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::{ADMIN_TIMEOUT_MS, Admin};
-use crate::{Client, Failure, NEWEST, Round, shown, text};
+use crate::{Client, Failure, NEWEST, Round, requests, shown, text};
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
-use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
 use thalweg_wire::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
-    MetadataResponse, TopicName,
+    CreatePartitionsRequest, DeleteRecordsRequest, MetadataResponse, TopicName,
 };
 
 /// The last DeleteTopics version with `topic_names`; later versions use `topics`.
@@ -32,19 +30,7 @@ impl Admin {
         counts: TopicCounts,
         configs: &[(String, String)],
     ) -> Result<(), Failure> {
-        let wanted = configs.iter().map(|(key, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
-        });
-        let topic = CreatableTopic::default()
-            .with_name(TopicName(text(name)))
-            .with_num_partitions(counts.partitions)
-            .with_replication_factor(counts.replication_factor)
-            .with_configs(wanted.collect());
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(ADMIN_TIMEOUT_MS);
+        let request = requests::create_topics([name], counts, configs);
         let reply = self.call_controller(&request, NEWEST, |reply| {
             reply.topics.first().map(|topic| topic.error_code)
         })?;
@@ -111,9 +97,7 @@ impl Admin {
     }
 
     pub fn delete_topic(&self, name: &str) -> Result<(), Failure> {
-        let request = DeleteTopicsRequest::default()
-            .with_topic_names(vec![TopicName(text(name))])
-            .with_timeout_ms(ADMIN_TIMEOUT_MS);
+        let request = requests::delete_topics([name]);
         let reply = self.call_controller(&request, DELETE_BY_NAME, |reply| {
             reply.responses.first().map(|result| result.error_code)
         })?;

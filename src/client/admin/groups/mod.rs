@@ -11,14 +11,12 @@ use std::collections::BTreeMap;
 
 use super::Admin;
 use crate::coordinator::KeyType;
-use crate::{Coordinator, Failure, NEWEST, member, shown};
+use crate::{Coordinator, Failure, NEWEST, member, requests, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::client::Message as Request;
 use thalweg_wire::membership::PartitionOf;
 use thalweg_wire::messages::describe_groups_response::DescribedGroupMember;
-use thalweg_wire::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, TopicName,
-};
+use thalweg_wire::messages::{ConsumerGroupDescribeRequest, DescribeGroupsRequest, TopicName};
 
 pub use reset::{ALL_TOPICS, OffsetReset, ResetOffsets, ResetTo};
 
@@ -100,9 +98,7 @@ impl Admin {
 
     pub fn delete_group(&self, group: &str) -> Result<(), Failure> {
         let mut coordinator = self.coordinator(KeyType::Group, group)?;
-        let request =
-            DeleteGroupsRequest::default().with_groups_names(vec![coordinator.group_id()]);
-        let reply = coordinator.call(&request, NEWEST, |reply| {
+        let reply = coordinator.call(&requests::delete_group(group), NEWEST, |reply| {
             reply.results.first().map_or(0, |result| result.error_code)
         })?;
         for result in &reply.results {
