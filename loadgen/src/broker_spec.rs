@@ -1,10 +1,9 @@
 //! Parses the brokers named by `--against` and `--self`.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::address::Address;
 use crate::external::{BrokerAttribute, ExternalBroker};
-use crate::settings::parse_address;
 
 /// Thalweg's name in reports.
 pub const THALWEG: &str = "thalweg";
@@ -115,7 +114,7 @@ pub enum Entry {
     /// An attribute of the preceding broker, such as `pid=N`.
     Attribute(BrokerAttribute),
     /// Another address of the preceding cluster.
-    Alternative(SocketAddr),
+    Alternative(Address),
     /// `bin=PATH` of the preceding Thalweg.
     Binary(PathBuf),
     /// `driver=NAME` of the preceding Thalweg.
@@ -139,7 +138,7 @@ impl Entry {
                 let running = ExternalBroker::parse(text)?;
                 Ok(Self::Broker(BrokerSpec::Running(running)))
             }
-            None if text.contains(':') => parse_address(text).map(Self::Alternative),
+            None if text.contains(':') => Address::parse(text).map(Self::Alternative),
             None => {
                 let names: Vec<&str> = KINDS.iter().map(|it| it.name()).collect();
                 let names = names.join(", ");
@@ -160,7 +159,7 @@ impl Entry {
                     running.apply(attribute)
                 }
                 (Self::Alternative(address), Some(BrokerSpec::Running(running))) => {
-                    running.alternatives.push(*address);
+                    running.alternatives.push(address.clone());
                 }
                 (Self::Binary(path), Some(BrokerSpec::Started(it))) if it.kind.is_thalweg() => {
                     it.binary = Some(path.clone());
@@ -171,8 +170,8 @@ impl Entry {
                 (Self::Binary(_) | Self::Driver(_), _) => {
                     return Err("bin= and driver= belong after NAME=thalweg".to_owned());
                 }
-                (Self::Alternative(address), _) => {
-                    return Err(format!("{address} needs a name: NAME=HOST:PORT"));
+                (Self::Alternative(Address { socket, .. }), _) => {
+                    return Err(format!("{socket} needs a name: NAME=HOST:PORT"));
                 }
                 (Self::Attribute(attribute), _) => {
                     return Err(format!("{}= belongs after NAME=HOST:PORT", attribute.key()));
@@ -204,7 +203,9 @@ impl SelfPart {
         for part in parts {
             match (part, &mut found) {
                 (Self::Address(running), None) => found = Some(running.clone()),
-                (Self::Address(other), Some(running)) => running.alternatives.push(other.address),
+                (Self::Address(other), Some(running)) => {
+                    running.alternatives.push(other.address.clone())
+                }
                 (Self::Attribute(attribute), Some(running)) => running.apply(attribute),
                 (Self::Attribute(attribute), None) => {
                     return Err(format!(
@@ -283,7 +284,10 @@ mod tests {
         let thalweg = SelfPart::gather(&parts).unwrap().unwrap();
         let others = gathered("one=127.0.0.1:1,127.0.0.1:2").unwrap();
 
-        assert_eq!(thalweg.alternatives, [([127, 0, 0, 1], 2).into()]);
+        assert_eq!(
+            thalweg.alternatives,
+            [Address::parse("127.0.0.1:2").unwrap()]
+        );
         assert!(matches!(&others[..], [BrokerSpec::Running(it)] if it.alternatives.len() == 1));
         assert!(gathered("kafka,127.0.0.1:2").is_err());
     }

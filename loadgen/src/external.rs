@@ -2,19 +2,20 @@
 
 use std::fmt;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use thalweg::client::Connector;
 use thalweg::load::LoadError;
 use thalweg::load::admin::Admin;
 use thalweg::load::in_turn::first_answer;
 
+use crate::address::Address;
 use crate::metrics::MetricsUrl;
 use crate::observer::LocalBroker;
 use crate::process::ProcessSample;
-use crate::settings::parse_address;
 
 /// Timeout for connecting and for each response.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,9 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct ExternalBroker {
     pub name: String,
-    pub address: SocketAddr,
+    pub address: Address,
     /// More brokers of the same cluster, for when `address` does not answer.
-    pub alternatives: Vec<SocketAddr>,
+    pub alternatives: Vec<Address>,
     /// Local process, directory and metrics, as far as the command line gives them.
     pub local: LocalBroker,
 }
@@ -52,7 +53,7 @@ impl ExternalBroker {
     }
 
     pub fn named(name: &str, address: &str) -> Result<Self, String> {
-        let address = parse_address(address).map_err(|why| format!("{name}: {why}"))?;
+        let address = Address::parse(address).map_err(|why| format!("{name}: {why}"))?;
         Ok(Self {
             name: name.to_string(),
             address,
@@ -62,9 +63,10 @@ impl ExternalBroker {
     }
 
     /// Selects the first of the broker's addresses that responds.
-    pub fn bootstrapped(self) -> Result<Self, String> {
-        let all = [&[self.address], &self.alternatives[..]].concat();
-        let address = first_responsive(&all).map_err(|why| format!("{}: {why}", self.name))?;
+    pub fn bootstrapped(self, connector: &Connector) -> Result<Self, String> {
+        let all = [std::slice::from_ref(&self.address), &self.alternatives].concat();
+        let address =
+            first_responsive(&all, connector).map_err(|why| format!("{}: {why}", self.name))?;
         Ok(Self { address, ..self })
     }
 
@@ -80,12 +82,12 @@ impl ExternalBroker {
     ///
     /// # Errors
     /// The address is unreachable or not a Kafka broker, or an attribute is wrong.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self, connector: &Connector) -> Result<(), String> {
         let fail = |why: String| Err(format!("{self}: {why}"));
-        if let Err(error) = TcpStream::connect_timeout(&self.address, TIMEOUT) {
+        if let Err(error) = TcpStream::connect_timeout(&self.address.socket, TIMEOUT) {
             return fail(format!("cannot be reached: {error}"));
         }
-        let connected = Admin::connect_within(self.address, TIMEOUT);
+        let connected = Admin::open(self.address.register(connector), connector, TIMEOUT);
         match connected.and_then(|mut admin| admin.brokers()) {
             Ok(1..) => {}
             Ok(0) => return fail("lists no broker, not even itself".into()),
@@ -112,18 +114,23 @@ impl ExternalBroker {
 }
 
 /// Returns the first of `brokers` that responds. A single address is returned without a check.
-pub fn first_responsive(brokers: &[SocketAddr]) -> Result<SocketAddr, String> {
+/// Registers all of them with `connector`.
+pub fn first_responsive(brokers: &[Address], connector: &Connector) -> Result<Address, String> {
+    let sockets = Vec::from_iter(brokers.iter().map(|it| it.register(connector)));
+    let attempts = brokers.iter().map(|it| (it.clone(), connector.clone()));
     // A frozen broker still accepts connections, so wait for a response.
-    let greet = |broker| Admin::connect(broker).map(|_| broker);
+    let greet = |(broker, connector): (Address, Connector)| {
+        Admin::connect_as(broker.socket, &connector).map(|_| broker)
+    };
     let is_final = |error: &LoadError| matches!(error, LoadError::Security(_));
     let found = match brokers {
-        [only] => return Ok(*only),
-        several => first_answer(several.to_vec(), greet, is_final),
+        [only] => return Ok(only.clone()),
+        _ => first_answer(attempts.collect(), greet, is_final),
     };
     match found {
         Some(Ok(address)) => Ok(address),
         Some(Err(error)) if is_final(&error) => Err(error.to_string()),
-        _ => Err(format!("none of {brokers:?} answers")),
+        _ => Err(format!("none of {sockets:?} answers")),
     }
 }
 
@@ -142,7 +149,7 @@ fn explain(error: &LoadError) -> String {
 
 impl fmt::Display for ExternalBroker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.name, self.address)
+        write!(f, "{} at {}", self.name, self.address.socket)
     }
 }
 
@@ -203,9 +210,9 @@ mod tests {
             }
         });
 
-        let wrong_protocol = web.check().unwrap_err();
+        let wrong_protocol = web.check(&Connector::plaintext()).unwrap_err();
         server.join().unwrap();
-        let gone = web.check().unwrap_err();
+        let gone = web.check(&Connector::plaintext()).unwrap_err();
 
         let not_kafka = format!("web at {address}: something answers, but not a Kafka broker");
         assert!(wrong_protocol.starts_with(&not_kafka), "{wrong_protocol}");

@@ -3,6 +3,7 @@
 //! The engine is the library's `load` module; this package adds presets, broker launchers, reports
 //! and plots. Start reading at `command`.
 
+mod address;
 mod broker_spec;
 mod command;
 mod comparison;

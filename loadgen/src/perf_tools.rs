@@ -12,6 +12,7 @@ use thalweg::load::admin::Admin;
 use crate::brokers::{child_command, tool_jars};
 use crate::report::{Report, SideReport};
 use crate::runs::fresh_topic;
+use crate::security::ClientProperties;
 use crate::settings::Settings;
 
 /// The name of these runs and of their files.
@@ -57,15 +58,16 @@ impl PerfTools {
     pub fn run(
         &self,
         address: SocketAddr,
-        properties: Option<&Path>,
+        client: &ClientProperties,
     ) -> Result<(Report, String), String> {
+        let (connector, properties) = (&client.connector, client.file.as_deref());
         let topic = fresh_topic(APACHE_TOOLS);
         let plan = self
             .settings
             .clone()
-            .on_cluster(address, &topic)?
+            .on_cluster(address, connector, &topic)?
             .plan(address, &topic);
-        let mut admin = Admin::connect(address).map_err(|it| it.to_string())?;
+        let mut admin = Admin::connect_as(address, connector).map_err(|it| it.to_string())?;
         admin.create_topics(&plan).map_err(|it| it.to_string())?;
         let java = |class, arguments: String| self.java(class, &arguments, &plan, properties);
         let produced = java("ProducerPerformance", self.producer_arguments());

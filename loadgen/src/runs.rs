@@ -13,8 +13,10 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use serde::Serialize;
 use thalweg::base::ByteCount;
-use thalweg::load::{Latencies, Outcome, Plan, WindowScope, run_with_scope};
+use thalweg::client::Connector;
+use thalweg::load::{Latencies, Outcome, Plan, WindowScope, run_as};
 
+use crate::address::Address;
 use crate::external::first_responsive;
 use crate::failure::Failure;
 use crate::limits::{Baseline, MachineLimits, Measured};
@@ -28,7 +30,7 @@ use crate::process::Machine;
 use crate::report::Report;
 use crate::scale::Point;
 use crate::security::CommandConfig;
-use crate::settings::{Kind, Settings, parse_address};
+use crate::settings::{Kind, Settings};
 
 /// Seconds per configuration when the device is measured before and after a run.
 const SECONDS_EACH: f64 = 0.12;
@@ -41,10 +43,10 @@ pub struct RunArguments {
         long,
         visible_alias = "bootstrap-server",
         default_value = "127.0.0.1:9092",
-        value_parser = parse_address,
+        value_parser = Address::parse,
         value_delimiter = ','
     )]
-    pub broker: Vec<SocketAddr>,
+    pub broker: Vec<Address>,
     #[command(flatten)]
     pub security: CommandConfig,
     /// What the broker is called in reports and charts [default: its address]
@@ -148,18 +150,18 @@ impl RunArguments {
         };
         // Scrape once before the run, so that a wrong URL fails early.
         local.metrics.as_ref().map(MetricsUrl::read).transpose()?;
-        self.security.read()?.install();
-        let address = first_responsive(&self.broker)?;
+        let connector = &self.security.read()?.connector;
+        let address = first_responsive(&self.broker, connector)?.socket;
         let before = self.machine()?;
         // Pin before the probe, so that it measures the maximum rate on the same cores.
         let pinned = pin(settings.pin.as_deref())?;
         let topic = self.topic.clone().unwrap_or_else(|| fresh_topic(&name));
         let settings = settings
-            .on_cluster(address, &topic)?
+            .on_cluster(address, connector, &topic)?
             .resolve_load(|probe| {
                 let plan = probe.plan(address, &fresh_topic("probe"));
-                let (report, _) =
-                    measure("probe", &address.to_string(), &plan, LocalBroker::default())?;
+                let local = LocalBroker::default();
+                let (report, _) = measure("probe", &address.to_string(), &plan, connector, local)?;
                 report.produced_rate()
             })?;
         let mut plan = settings.plan(address, &topic);
@@ -167,7 +169,7 @@ impl RunArguments {
         self.announce_defaults(&settings);
         let broker = self.broker_name.clone();
         let broker = broker.unwrap_or_else(|| address.to_string());
-        let (mut report, outcome) = measure(&name, &broker, &plan, local)?;
+        let (mut report, outcome) = measure(&name, &broker, &plan, connector, local)?;
         drop(pinned);
         let machine = match before {
             // A limits file gives the same values again.
@@ -243,15 +245,11 @@ pub fn measure(
     name: &str,
     broker: &str,
     plan: &Plan,
+    connector: &Connector,
     local: LocalBroker,
 ) -> Result<(Report, Outcome), String> {
-    measure_with(
-        name,
-        broker,
-        plan,
-        WindowScope::Leader,
-        RunObserver::new(local, None),
-    )
+    let watch = RunObserver::new(local, None);
+    measure_with(name, broker, plan, connector, WindowScope::Leader, watch)
 }
 
 /// Runs a plan with the given in-flight scope and observer, which may kill brokers.
@@ -259,11 +257,12 @@ pub fn measure_with(
     name: &str,
     broker: &str,
     plan: &Plan,
+    connector: &Connector,
     scope: WindowScope,
     mut watch: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
     watch.plan(plan.length);
-    let outcome = run_with_scope(plan, scope, &mut watch).map_err(|error| error.to_string())?;
+    let outcome = run_as(plan, scope, connector, &mut watch).map_err(|error| error.to_string())?;
     if outcome.holds() && outcome.latencies().is_empty() {
         let why = "no record came through in the measured time: measure for longer (--seconds), or \
                    send more";
@@ -273,15 +272,20 @@ pub fn measure_with(
 }
 
 /// Runs a preset against a running broker, ignoring the preset's core counts.
-pub fn run_preset(preset: &Preset, broker: SocketAddr, smoke: bool) -> Result<Report, String> {
+pub fn run_preset(
+    preset: &Preset,
+    broker: SocketAddr,
+    connector: &Connector,
+    smoke: bool,
+) -> Result<Report, String> {
     let name = broker.to_string();
     let run = |settings: &Settings| {
         let plan = settings.plan(broker, &fresh_topic(preset.name));
-        let (report, _) = measure(preset.name, &name, &plan, LocalBroker::default())?;
+        let (report, _) = measure(preset.name, &name, &plan, connector, LocalBroker::default())?;
         Ok::<_, String>(report)
     };
     let settings = preset.settings(smoke);
-    let settings = settings.on_cluster(broker, &fresh_topic(preset.name))?;
+    let settings = settings.on_cluster(broker, connector, &fresh_topic(preset.name))?;
     run(&settings.resolve_load(|probe| run(probe)?.produced_rate())?)
 }
 
@@ -516,6 +520,7 @@ mod tests {
 
         let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
         let brokers = listeners.each_ref().map(|it| it.local_addr().unwrap());
+        let brokers = brokers.map(|it| Address::parse(&it.to_string()).unwrap());
         let [_frozen, good] = listeners;
         std::thread::spawn(move || {
             let (mut stream, _) = good.accept().unwrap();
@@ -528,7 +533,8 @@ mod tests {
             stream.read_to_end(&mut Vec::new())
         });
 
-        assert_eq!(first_responsive(&brokers), Ok(brokers[1]));
+        let found = first_responsive(&brokers, &Connector::plaintext());
+        assert_eq!(found.as_ref(), Ok(&brokers[1]));
     }
 
     #[test]

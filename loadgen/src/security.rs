@@ -4,12 +4,11 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use thalweg::cli::command_config;
-use thalweg::client::ClientSecurity;
+use thalweg::client::Connector;
 use thalweg::tls::authority::Authority;
 use thalweg::tls::random_bytes;
 
@@ -32,25 +31,25 @@ impl CommandConfig {
     }
 }
 
-/// How to connect to one broker. The default is plaintext.
-#[derive(Clone, Default)]
+/// How to connect to one broker.
+#[derive(Clone)]
 pub struct ClientProperties {
     /// The file, for Apache's tools.
     pub file: Option<PathBuf>,
-    security: Arc<ClientSecurity>,
+    pub connector: Connector,
 }
 
 impl ClientProperties {
     fn read(file: Option<PathBuf>) -> Result<Self, String> {
         let read = file.as_deref().map(command_config::read).transpose();
         let security = read.map_err(|it| it.message)?.unwrap_or_default();
-        Ok(Self { file, security })
+        let connector = Connector::new(security);
+        Ok(Self { file, connector })
     }
 
-    /// Applies these properties to all new connections. Brokers are driven one at a time, so each
-    /// may have its own.
-    pub fn install(&self) {
-        Arc::clone(&self.security).install();
+    /// Returns the properties for a broker that loadgen starts, with or without TLS.
+    pub fn of_started(tls: Option<&Certificates>) -> Result<Self, String> {
+        Self::read(tls.map(|it| it.directory.join("client.properties")))
     }
 }
 
@@ -76,10 +75,6 @@ impl Certificates {
         let properties = format!("security.protocol=SSL\n{trust}\n");
         files.write("client.properties", &properties)?;
         Ok(files)
-    }
-
-    pub fn client(&self) -> Result<ClientProperties, String> {
-        ClientProperties::read(Some(self.directory.join("client.properties")))
     }
 
     /// Returns the `ssl.*` configs of a broker, as KEY=VALUE.
@@ -127,10 +122,10 @@ mod tests {
         };
 
         let server = TlsSettings::read(&lookup).and_then(|it| it.server(ClientAuth::None));
-        let client = files.client();
+        let client = ClientProperties::of_started(Some(&files));
         fs::remove_dir_all(&directory).unwrap();
 
         assert!(server.unwrap().certificate.covers("127.0.0.1"));
-        assert!(client.unwrap().security.tls.is_some());
+        assert!(client.unwrap().connector.security.tls.is_some());
     }
 }

@@ -1,6 +1,6 @@
 //! A run's settings. Flags override a workload file, which overrides a preset.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use thalweg::base::ByteCount;
+use thalweg::client::Connector;
 use thalweg::load::admin::Admin;
 use thalweg::load::{Keys, Length, Plan, WindowScope, Workload};
 
@@ -270,13 +271,20 @@ impl Settings {
     }
 
     /// Defaults the replication factor to that of `topic`, or else to the cluster's default.
-    pub fn on_cluster(self, address: SocketAddr, topic: &str) -> Result<Self, String> {
+    pub fn on_cluster(
+        self,
+        address: SocketAddr,
+        connector: &Connector,
+        topic: &str,
+    ) -> Result<Self, String> {
         if self.replicas.is_some() {
             return Ok(self);
         }
         let plan = self.plan(address, topic);
         // Reject an invalid plan before contacting the broker.
-        let connected = plan.check().and_then(|()| Admin::connect(address));
+        let connected = plan
+            .check()
+            .and_then(|()| Admin::connect_as(address, connector));
         let probe = fresh_topic("replicas");
         let query = |mut admin: Admin| with_notice(|| admin.default_replicas(&plan, &probe));
         let replicas = connected.and_then(query);
@@ -405,16 +413,6 @@ fn with_notice<T>(create: impl FnOnce() -> T) -> T {
     let result = create();
     drop(running);
     result
-}
-
-/// Resolves HOST:PORT to its first address.
-pub fn parse_address(text: &str) -> Result<SocketAddr, String> {
-    let mut found = text.to_socket_addrs().map_err(|e| format!("{text}: {e}"))?;
-    let address = found
-        .next()
-        .ok_or_else(|| format!("{text}: no such host"))?;
-    thalweg::client::remember_host_name(address, text);
-    Ok(address)
 }
 
 #[cfg(test)]

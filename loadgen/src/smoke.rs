@@ -1,23 +1,23 @@
 //! Runs and verifies every preset at its small size against one broker.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use thalweg::client::Connector;
 
+use crate::address::Address;
 use crate::brokers::Thalweg;
 use crate::java::JAVA_PRESET;
 use crate::presets::PRESETS;
 use crate::report::grouped;
 use crate::runs::run_preset;
 use crate::security::CommandConfig;
-use crate::settings::parse_address;
 
 #[derive(Args)]
 pub struct SmokeArguments {
     /// A running broker; by default Thalweg is started
-    #[arg(long, value_parser = parse_address, conflicts_with_all = ["data_dir", "thalweg_bin"])]
-    broker: Option<SocketAddr>,
+    #[arg(long, value_parser = Address::parse, conflicts_with_all = ["data_dir", "thalweg_bin"])]
+    broker: Option<Address>,
     #[command(flatten)]
     security: CommandConfig,
     /// Thalweg's data directory
@@ -30,9 +30,11 @@ pub struct SmokeArguments {
 
 impl SmokeArguments {
     pub fn run(self) -> Result<(), String> {
-        if self.broker.is_some() {
-            self.security.read()?.install();
-        }
+        let connector = match self.broker {
+            Some(_) => self.security.read()?.connector,
+            None => Connector::plaintext(),
+        };
+        let named = self.broker.map(|it| it.register(&connector));
         // Held until the end: dropping it stops the broker.
         let start = |data_dir| {
             let thalweg = Thalweg {
@@ -50,14 +52,14 @@ impl SmokeArguments {
             thalweg.start()
         };
         let started = self.data_dir.map(start).transpose()?;
-        let running = started.as_ref().map(|it| it.address).or(self.broker);
+        let running = started.as_ref().map(|it| it.address).or(named);
         let address = running.ok_or("name a broker or a data directory")?;
         let mut failed = 0;
         let mut shown = None;
         // This command needs no JVM.
         let presets = || PRESETS.iter().filter(|it| it.name != JAVA_PRESET);
         for preset in presets() {
-            match run_preset(preset, address, true) {
+            match run_preset(preset, address, &connector, true) {
                 Ok(report) if report.is_valid() => {
                     let guarantees = report.guarantees.as_ref().map(ToString::to_string);
                     if guarantees != shown {

@@ -142,10 +142,12 @@ impl BrokerArguments {
     /// Checks that every broker can take part, before any is started or measured.
     pub fn check(&self) -> Result<(), String> {
         self.kills.check(self.nodes)?;
-        self.security.read()?.install();
+        let connector = &self.security.read()?.connector;
         for spec in self.specs()? {
             match spec {
-                BrokerSpec::Running(running) => running.bootstrapped()?.check()?,
+                BrokerSpec::Running(running) => {
+                    running.bootstrapped(connector)?.check(connector)?
+                }
                 BrokerSpec::Started(started) => drop(self.data_dir_of(&started.name)?),
             }
         }
@@ -291,21 +293,18 @@ impl BrokerArguments {
         directory.ok_or_else(|| format!("{name} is started here: name a folder with --data-dir"))
     }
 
-    /// Generates a started broker's certificates if TLS is wanted, and installs the properties
+    /// Generates a started broker's certificates if TLS is wanted, and returns the properties
     /// with which to connect to it.
     fn secure(&self, data: &Path) -> Result<(Option<Certificates>, ClientProperties), String> {
         let tls = self.tls.then(|| Certificates::generate(&data.join("tls")));
         let tls = tls.transpose()?;
-        let client = tls.as_ref().map(Certificates::client).transpose()?;
-        let client = client.unwrap_or_default();
-        client.install();
+        let client = ClientProperties::of_started(tls.as_ref())?;
         Ok((tls, client))
     }
 
     fn running(&self, running: ExternalBroker) -> Result<Target, String> {
         let client = self.security.read()?;
-        client.install();
-        let running = running.bootstrapped()?;
+        let running = running.bootstrapped(&client.connector)?;
         eprintln!("{running} runs already: topics named loadgen-* are made there and deleted");
         let data = running.local.data.as_deref();
         let is_same = |(one, other)| device_of(one).is_some_and(|it| device_of(other) == Some(it));
@@ -316,7 +315,7 @@ impl BrokerArguments {
             name: running.name,
             rounds: Vec::new(),
             version: None,
-            address: running.address,
+            address: running.address.socket,
             local: running.local,
             started: None,
             kills: KillPlan::default(),
@@ -335,7 +334,8 @@ impl BrokerArguments {
             fs::create_dir(&data).map_err(|e| format!("{}: {e}", data.display()))?;
         }
         let (tls, client) = self.secure(&data)?;
-        let nodes = Nodes::start(self.nodes, Thalweg::READY_WITHIN, |membership| {
+        let connector = &client.connector;
+        let nodes = Nodes::start(self.nodes, connector, Thalweg::READY_WITHIN, |membership| {
             let thalweg = Thalweg {
                 binary: started.binary.clone().or(self.thalweg_bin.clone()),
                 driver: started.driver.clone().or(self.driver.clone()),
@@ -356,9 +356,8 @@ impl BrokerArguments {
             thalweg.launch()
         })?;
         let mut target = Target {
-            client,
             is_wiped: self.new_directories,
-            ..Target::new(name, data, true, nodes, self.kills)
+            ..Target::new(name, data, true, nodes, client, self.kills)
         };
         if target.is_wiped {
             target.clean_up(0)?;
@@ -369,7 +368,8 @@ impl BrokerArguments {
     fn kafka(&self, name: &str, flush: bool) -> Result<Target, String> {
         let data = self.data_dir_of(name)?;
         let (tls, client) = self.secure(&data)?;
-        let nodes = Nodes::start(self.nodes, Kafka::READY_WITHIN, |membership| {
+        let connector = &client.connector;
+        let nodes = Nodes::start(self.nodes, connector, Kafka::READY_WITHIN, |membership| {
             let kafka = Kafka {
                 data_dir: node_directory(&data, membership.as_ref()),
                 port: None,
@@ -384,9 +384,8 @@ impl BrokerArguments {
             kafka.launch()
         })?;
         Ok(Target {
-            client,
             version: Some(self.kafka_version.clone()),
-            ..Target::new(name, data, false, nodes, self.kills)
+            ..Target::new(name, data, false, nodes, client, self.kills)
         })
     }
 }

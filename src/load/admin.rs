@@ -56,7 +56,8 @@ impl Admin {
         Self::open(address, connector, REQUEST_TIMEOUT)
     }
 
-    pub(super) fn open(
+    /// Connects like `connect_as`, with `timeout` for the connection and for each response.
+    pub fn open(
         address: SocketAddr,
         connector: &Connector,
         timeout: Duration,

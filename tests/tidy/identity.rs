@@ -5,12 +5,13 @@ use super::check;
 use super::source::{has_word, is_test_file, rust_files};
 
 /// The crates that can open a client's connection.
-const CRATES: [&str; 5] = ["client", "load", "console", "server", "cli"];
+const CRATES: &str = "src/client src/load src/console src/server src/cli loadgen/src";
 /// What sets or uses the process-wide identity, or could hold another implicit one.
 const IMPLICIT: &str = "compat:: .install() ClientSecurity::install ClientSecurity::installed \
     Connection::open Client::connect Client::connect_advertised Client::awaited Cluster::connect \
     Coordinator::connect Coordinator::of_transactions .is_served( thread_local! \
-    thalweg_load::run run_with_scope Admin::connect Admin::connect_within";
+    thalweg_load::run run_with_scope Admin::connect Admin::connect_within \
+    client::remember_host_name";
 
 fn is_implicit(line: &str) -> bool {
     // A re-export only keeps a released path.
@@ -20,10 +21,7 @@ fn is_implicit(line: &str) -> bool {
 #[test]
 fn only_compat_modules_use_the_process_wide_identity() {
     let mut violations = Vec::new();
-    for source in CRATES
-        .iter()
-        .flat_map(|it| rust_files(&format!("src/{it}")))
-    {
+    for source in CRATES.split(' ').flat_map(rust_files) {
         if source.path.contains("/compat") || is_test_file(&source.path) {
             continue;
         }

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use super::child::{child_command, choose_port, find_in_path};
 use super::jars::{KAFKA_VERSION, kafka_jars};
 use super::{Broker, Membership, wait_until_ready};
-use crate::security::Certificates;
+use crate::security::{Certificates, ClientProperties};
 
 /// An arbitrary cluster id: 16 bytes in Kafka's base64.
 const CLUSTER_ID: &str = "dGhhbHdlZy1yaXZhbC0xMA";
@@ -88,7 +88,8 @@ impl Kafka {
     /// Downloads and formats as needed, starts the node, and waits until it is ready.
     pub fn start(&self) -> Result<Broker, String> {
         let mut broker = self.launch()?;
-        wait_until_ready(&mut broker, 1, Self::READY_WITHIN)?;
+        let client = ClientProperties::of_started(self.tls.as_ref())?;
+        wait_until_ready(&mut broker, &client.connector, 1, Self::READY_WITHIN)?;
         Ok(broker)
     }
 

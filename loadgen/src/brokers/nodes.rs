@@ -4,6 +4,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use thalweg::client::Connector;
+
 use super::{Broker, Membership, wait_until_ready};
 
 /// The broker processes of a cluster, killed on drop.
@@ -18,6 +20,7 @@ impl Nodes {
     /// for a standalone node.
     pub fn start(
         count: u16,
+        connector: &Connector,
         ready_within: Duration,
         launch: impl Fn(Option<Membership>) -> Result<Broker, String>,
     ) -> Result<Self, String> {
@@ -36,14 +39,14 @@ impl Nodes {
                 .collect::<Result<_, _>>()?,
             ready_within,
         };
-        nodes.await_ready()?;
+        nodes.await_ready(connector)?;
         Ok(nodes)
     }
 
-    pub fn await_ready(&mut self) -> Result<(), String> {
+    pub fn await_ready(&mut self, connector: &Connector) -> Result<(), String> {
         let count = self.all.len();
         let mut all = self.all.iter_mut();
-        all.try_for_each(|it| wait_until_ready(it, count, self.ready_within))
+        all.try_for_each(|it| wait_until_ready(it, connector, count, self.ready_within))
     }
 
     /// Kills all nodes of a Thalweg and removes their data directories.

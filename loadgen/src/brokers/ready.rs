@@ -4,6 +4,7 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use thalweg::client::Connector;
 use thalweg::load::LoadError;
 use thalweg::load::admin::Admin;
 
@@ -16,7 +17,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_LINES: usize = 6;
 
 /// Waits until the broker lists `nodes` brokers. Fails if it exits or times out.
-pub fn wait_until_ready(broker: &mut Broker, nodes: usize, within: Duration) -> Result<(), String> {
+pub fn wait_until_ready(
+    broker: &mut Broker,
+    connector: &Connector,
+    nodes: usize,
+    within: Duration,
+) -> Result<(), String> {
     let started = Instant::now();
     let see = format!("; see {}", broker.log.display());
     loop {
@@ -26,7 +32,7 @@ pub fn wait_until_ready(broker: &mut Broker, nodes: usize, within: Duration) -> 
             let last = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
             return Err(format!("{end}, before it was ready{see}\n{last}"));
         }
-        let connected = Admin::connect_within(broker.address, REQUEST_TIMEOUT);
+        let connected = Admin::open(broker.address, connector, REQUEST_TIMEOUT);
         let listed = connected.and_then(|mut admin| admin.brokers());
         match listed {
             Ok(count) if count >= nodes => return Ok(()),

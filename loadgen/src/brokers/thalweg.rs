@@ -8,7 +8,7 @@ use std::time::Duration;
 use thalweg::runtime::probe::free_ports;
 
 use crate::process::Machine;
-use crate::security::Certificates;
+use crate::security::{Certificates, ClientProperties};
 
 use super::child::{child_command, choose_port};
 use super::{Broker, Membership, wait_until_ready};
@@ -38,7 +38,8 @@ impl Thalweg {
 
     pub fn start(&self) -> Result<Broker, String> {
         let mut broker = self.launch()?;
-        wait_until_ready(&mut broker, 1, Self::READY_WITHIN)?;
+        let client = ClientProperties::of_started(self.tls.as_ref())?;
+        wait_until_ready(&mut broker, &client.connector, 1, Self::READY_WITHIN)?;
         Ok(broker)
     }
 

@@ -22,6 +22,7 @@ use crate::brokers::{KAFKA_VERSION, child_command, kafka_jars};
 use crate::observer::RunObserver;
 use crate::process::ProcessSample;
 use crate::report::Report;
+use crate::security::ClientProperties;
 use crate::timeline::interval_of;
 
 /// The preset that uses this client.
@@ -74,11 +75,11 @@ struct Output {
 pub fn measure(
     broker: &str,
     plan: &Plan,
-    properties: Option<&Path>,
+    properties: &ClientProperties,
     mut observer: RunObserver<'_>,
 ) -> Result<(Report, Outcome), String> {
-    let mut command = command(plan, properties)?;
-    let connect = || Admin::connect(plan.address);
+    let mut command = command(plan, properties.file.as_deref())?;
+    let connect = || Admin::connect_as(plan.address, &properties.connector);
     let created = connect().and_then(|mut admin| admin.create_topics(plan));
     created.map_err(|it| it.to_string())?;
     observer.plan(plan.length);

@@ -19,18 +19,19 @@ use clap::Args;
 use device::{DeviceRate, device_rate};
 use serde::Serialize;
 use thalweg::base::ByteCount;
+use thalweg::client::Connector;
 
 pub use bare::BareServer;
 pub use baseline::{Baseline, Measured};
 pub use floor::{Floor, FloorKind};
 pub use machine_limits::{LimitRatios, MachineLimits};
 
+use crate::address::Address;
 use crate::output::{check_writable, create_directory};
 use crate::presets::Preset;
 use crate::process::Machine;
 use crate::runs::run_preset;
 use crate::security::CommandConfig;
-use crate::settings::parse_address;
 
 /// The presets to compare with the limits: one writes, one reads from memory.
 const PRESETS: [&str; 2] = ["two-million", "fetch-1"];
@@ -48,8 +49,8 @@ pub struct LimitsArguments {
     json: Option<PathBuf>,
     /// Then run `two-million` and `fetch-1` against this broker, and print its results relative to
     /// the limits; its data should be on the same device
-    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
-    broker: Option<SocketAddr>,
+    #[arg(long, value_name = "HOST:PORT", value_parser = Address::parse)]
+    broker: Option<Address>,
     #[command(flatten)]
     security: CommandConfig,
     /// The presets' small sizes, to try the command itself
@@ -69,7 +70,7 @@ pub struct Limits {
 
 impl LimitsArguments {
     pub fn run(self) -> Result<(), String> {
-        self.security.read()?.install();
+        let connector = &self.security.read()?.connector;
         create_directory(&self.dir)?;
         check_writable("--json", self.json.as_deref())?;
         let limits = Limits::measure(&self.dir, self.seconds_each)?;
@@ -79,7 +80,9 @@ impl LimitsArguments {
             std::fs::write(file, text + "\n").map_err(|e| format!("{}: {e}", file.display()))?;
         }
         match self.broker {
-            Some(broker) => limits.compare_broker(broker, self.smoke),
+            Some(broker) => {
+                limits.compare_broker(broker.register(connector), connector, self.smoke)
+            }
             None => Ok(()),
         }
     }
@@ -99,10 +102,16 @@ impl Limits {
     }
 
     /// Runs `PRESETS` against a broker, and prints the results relative to these limits.
-    fn compare_broker(&self, broker: SocketAddr, smoke: bool) -> Result<(), String> {
+    fn compare_broker(
+        &self,
+        broker: SocketAddr,
+        connector: &Connector,
+        smoke: bool,
+    ) -> Result<(), String> {
         let limits = MachineLimits::of(&self.flushed, self.host.loopback_gb_s);
         for name in PRESETS {
-            let report = run_preset(Preset::named(name)?, broker, smoke)?.with_limits(limits);
+            let report =
+                run_preset(Preset::named(name)?, broker, connector, smoke)?.with_limits(limits);
             print!("{}", report.table());
             if !report.is_valid() {
                 return Err("the run does not hold".into());

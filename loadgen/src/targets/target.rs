@@ -47,6 +47,7 @@ impl Target {
         data: PathBuf,
         is_warm: bool,
         nodes: Nodes,
+        client: ClientProperties,
         kills: KillPlan,
     ) -> Self {
         Self {
@@ -54,7 +55,7 @@ impl Target {
             rounds: Vec::new(),
             version: None,
             address: nodes.address(),
-            client: ClientProperties::default(),
+            client,
             local: LocalBroker {
                 pids: nodes.pids(),
                 data: Some(data),
@@ -106,7 +107,7 @@ impl Target {
     /// Runs Apache's performance tools in place of our client, and returns their output too.
     pub fn run_tools(&mut self, tools: &PerfTools) -> Result<(Report, String), String> {
         let disk_was_busy = !self.prepare()?;
-        let ran = tools.run(self.address, self.client.file.as_deref());
+        let ran = tools.run(self.address, &self.client);
         self.clean_up(u64::MAX)?;
         let (report, output) = ran.map_err(|error| format!("{}: {error}", self.name))?;
         let report = Report {
@@ -131,12 +132,11 @@ impl Target {
 
     /// Waits until the broker is ready for a run. Returns false if its disk has not become idle.
     fn prepare(&mut self) -> Result<bool, String> {
-        self.client.install();
         if let Some(nodes) = &mut self.started {
             if self.is_wiped {
                 nodes.restart()?;
             }
-            nodes.await_ready()?;
+            nodes.await_ready(&self.client.connector)?;
             self.local.pids = nodes.pids();
         }
         Ok(self.settle(0))
@@ -182,18 +182,20 @@ impl Target {
         kills: &KillPlan,
     ) -> Result<(Report, Outcome), String> {
         let scope = settings.scope_in_comparison();
+        let connector = &self.client.connector;
         let _pinned = pin(settings.pin.as_deref())?;
         let settings = match self.started {
             // `--nodes` has already determined the replication factor.
             Some(_) => Ok(settings.clone()),
             None => settings
                 .clone()
-                .on_cluster(self.address, &fresh_topic(name)),
+                .on_cluster(self.address, connector, &fresh_topic(name)),
         };
         let settings = settings?.resolve_load(|probe| {
             let plan = probe.plan(self.address, &fresh_topic("probe"));
             let watch = RunObserver::new(LocalBroker::default(), None);
-            let (report, _) = runs::measure_with("probe", &self.name, &plan, scope, watch)?;
+            let (report, _) =
+                runs::measure_with("probe", &self.name, &plan, connector, scope, watch)?;
             report.produced_rate()
         });
         let plan = settings?.plan(self.address, &fresh_topic(name));
@@ -201,8 +203,8 @@ impl Target {
         let killer = nodes.and_then(|it| BrokerKiller::new(kills, it, &mut self.next_victim));
         let watch = RunObserver::new(self.local.clone(), killer);
         match name {
-            JAVA_PRESET => java::measure(&self.name, &plan, self.client.file.as_deref(), watch),
-            _ => runs::measure_with(name, &self.name, &plan, scope, watch),
+            JAVA_PRESET => java::measure(&self.name, &plan, &self.client, watch),
+            _ => runs::measure_with(name, &self.name, &plan, connector, scope, watch),
         }
     }
 }
