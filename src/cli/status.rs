@@ -7,7 +7,6 @@ use clap::Args;
 use serde_json::json;
 
 use super::arguments::{Broker, Output};
-use super::set_aside::listing_of;
 use super::{Failure, print_line};
 use thalweg_client::admin::status::Status;
 use thalweg_client::{Client, Connector, RetryPolicy};
@@ -74,6 +73,6 @@ fn print(
 
 /// Returns the number of set-aside copies on the client's node, if it answers.
 fn count_copies(client: &mut Client) -> Option<usize> {
-    let listing = listing_of(client).ok()?;
+    let listing = client.list_set_aside().ok()?;
     Some(listing.map_or(0, |it| it.copies.len()))
 }

@@ -84,7 +84,6 @@ pub use config::layout::Layout;
 pub use config::manifest::{Manifest, ShardPlace};
 pub use config::memory::MemoryLimits;
 pub use config::security::{ListenerSecurity, SecurityConfig};
-pub use config::set_aside;
 pub use machine::Shard;
 pub use message::Message;
 pub use partitions::high_watermarks::{Committed, read_committed};

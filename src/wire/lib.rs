@@ -52,6 +52,8 @@ mod writer;
 #[doc(hidden)]
 pub mod awaited;
 pub mod client;
+#[doc(hidden)]
+pub mod set_aside;
 
 pub mod batch;
 

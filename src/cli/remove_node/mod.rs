@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::arguments::Broker;
-use super::{Failure, balance, set_aside};
+use super::{Failure, balance};
 use obstacles::{Layout, Obstacle};
 use thalweg_base::NodeId;
 use thalweg_client::admin::assignments::{Assignment, Wait};
@@ -164,10 +164,7 @@ impl Removal<'_> {
             return Ok(());
         }
         let other = client.connect_other(|_| NodeId(node).broker_id());
-        obstacles::check_listing(
-            node,
-            other.and_then(|mut it| set_aside::listing_of(&mut it)),
-        )
+        obstacles::check_listing(node, other.and_then(|mut it| it.list_set_aside()))
     }
 
     fn unregister(&mut self, id: i32, client: &mut Client) -> Result<Progress, Failure> {

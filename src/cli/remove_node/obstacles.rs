@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::Failure;
 use thalweg_client::admin::assignments::Assignment;
 use thalweg_client::admin::status::Partitions;
-use thalweg_shard::set_aside::Listing;
+use thalweg_wire::set_aside::Listing;
 
 /// The state of the cluster. All ids are broker ids.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ pub fn check(node: i32, layout: &Layout, has_started: bool) -> Result<(), Obstac
     }
 }
 
-/// Checks a running node's answer to `set_aside::listing_of`. A removed node cannot start again to
+/// Checks a running node's answer to `list_set_aside`. A removed node cannot start again to
 /// serve the records that it keeps.
 pub fn check_listing(node: u16, listing: Result<Option<Listing>, Failure>) -> Result<(), Failure> {
     match listing {
@@ -133,10 +133,8 @@ mod tests {
     #[test]
     fn a_running_node_is_removed_only_if_it_keeps_nothing_or_runs_an_older_release() {
         let is_retried = |listing| check_listing(1, listing).map_err(|it| it.is_retriable());
-        let with_former_replicas = Listing {
-            has_former_replicas: true,
-            ..Listing::default()
-        };
+        let mut with_former_replicas = Listing::default();
+        with_former_replicas.has_former_replicas = true;
 
         assert_eq!(is_retried(Ok(Some(Listing::default()))), Ok(()));
         assert_eq!(is_retried(Ok(None)), Ok(()));

@@ -15,12 +15,8 @@ use super::table::Table;
 use super::{Failure, print_line};
 use thalweg_base::failure::TRY_AGAIN;
 use thalweg_base::{NodeId, ShardId};
-use thalweg_client::admin::ADMIN_TIMEOUT_MS;
-use thalweg_client::{Client, Connector, address_of, shown, text};
-use thalweg_shard::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
-use thalweg_wire::codes::SET_ASIDE;
-use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use thalweg_wire::messages::{DeleteRecordsRequest, DescribeLogDirsRequest, TopicName};
+use thalweg_client::{Client, Connector, address_of, shown};
+use thalweg_wire::set_aside::{CopyAddress, ListedCopy};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum SetAside {
@@ -65,7 +61,7 @@ pub struct CopyName {
 
 impl fmt::Display for CopyName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let CopyAddress { shard, number } = self.address;
+        let CopyAddress { shard, number, .. } = self.address;
         write!(f, "{}.{}.{number}", self.node.0, shard.0)
     }
 }
@@ -74,11 +70,11 @@ fn parse_name(text: &str) -> Result<CopyName, String> {
     let parse = || {
         let (node, rest) = text.split_once('.')?;
         let (shard, number) = rest.split_once('.')?;
-        let (shard, number) = (ShardId(shard.parse().ok()?), number.parse().ok()?);
-        Some(CopyName {
-            node: NodeId(node.parse().ok()?),
-            address: CopyAddress { shard, number },
-        })
+        let mut address = CopyAddress::default();
+        address.shard = ShardId(shard.parse().ok()?);
+        address.number = number.parse().ok()?;
+        let node = NodeId(node.parse().ok()?);
+        Some(CopyName { node, address })
     };
     parse().ok_or_else(|| "expected a name like 2.0.1, from 'cluster set-aside list'".to_owned())
 }
@@ -158,7 +154,7 @@ fn delete(
     }
     for (node, copy) in found.iter().filter(|_| execute) {
         let (_, client) = nodes.get_mut(node).expect("it was listed");
-        delete_one(client, copy)?;
+        client.delete_set_aside(copy)?;
     }
     let heading = match execute {
         true => "Deleted",
@@ -169,23 +165,6 @@ fn delete(
     Ok(0)
 }
 
-fn delete_one(client: &mut Client, copy: &ListedCopy) -> Result<(), Failure> {
-    // A broker that ignored the tagged field would delete nothing below offset 0.
-    let partition = DeleteRecordsPartition::default()
-        .with_partition_index(copy.partition as i32)
-        .with_offset(0)
-        .with_unknown_tagged_field(SET_ASIDE, encode_tag(&copy.address));
-    let topic = DeleteRecordsTopic::default()
-        .with_name(TopicName(text(&copy.topic)))
-        .with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(ADMIN_TIMEOUT_MS);
-    let (_, reply) = client.call(&request)?;
-    let mut results = reply.topics.iter().flat_map(|topic| &topic.partitions);
-    results.try_for_each(|it| client.check(it.error_code, None, &shown(&copy.topic)))
-}
-
 fn connect(broker: &Broker, connector: &Connector, node: NodeId) -> Result<Client, Failure> {
     broker
         .connect(connector)?
@@ -194,30 +173,8 @@ fn connect(broker: &Broker, connector: &Connector, node: NodeId) -> Result<Clien
 
 /// Returns all copies of the client's node.
 fn copies_of(client: &mut Client) -> Result<Vec<ListedCopy>, Failure> {
-    let copies = listing_of(client)?.map(|all| all.copies);
+    let copies = client.list_set_aside()?.map(|all| all.copies);
     copies.ok_or_else(|| Failure::failed("its version sets no records aside"))
-}
-
-/// Returns all pages of the listing of the client's node as one, or `None` if the node runs a
-/// release that sets no records aside.
-pub fn listing_of(client: &mut Client) -> Result<Option<Listing>, Failure> {
-    let (mut all, mut next) = (Listing::default(), Some(ListingCursor::default()));
-    while let Some(cursor) = next {
-        let request = DescribeLogDirsRequest::default()
-            .with_topics(Some(Vec::new()))
-            .with_unknown_tagged_field(SET_ASIDE, encode_tag(&cursor));
-        let (_, reply) = client.call(&request)?;
-        client.check(reply.error_code, None, "the node's log directories")?;
-        let Some(tag) = reply.unknown_tagged_fields.get(&SET_ASIDE) else {
-            return Ok(None);
-        };
-        let page: Listing = serde_json::from_slice(tag)
-            .map_err(|_| Failure::failed("its list of copies cannot be read"))?;
-        all.copies.extend(page.copies);
-        all.has_former_replicas |= page.has_former_replicas;
-        next = page.next;
-    }
-    Ok(Some(all))
 }
 
 fn select(copies: &[ListedCopy], name: CopyName) -> Result<ListedCopy, Failure> {

@@ -13,16 +13,9 @@ use super::CopyName;
 use crate::arguments::{Broker, Output};
 use crate::{Failure, print_line};
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_client::consumer::whole_batches;
-use thalweg_client::{Client, Producer, ProducerConfig, ProducerRecord, requests, shown};
-use thalweg_shard::set_aside::{ListedCopy, encode_tag};
-use thalweg_wire::ErrorCode;
+use thalweg_client::{Client, Producer, ProducerConfig, ProducerRecord, shown};
 use thalweg_wire::batch::{BatchHeader, Marker, Record, records};
-use thalweg_wire::codes::SET_ASIDE;
-use thalweg_wire::messages::FetchRequest;
-
-/// The bytes of one fetch, whose records are produced together.
-const FETCH_BYTES: i32 = 256 << 10;
+use thalweg_wire::set_aside::ListedCopy;
 
 /// The outcomes of the transactions in a copy.
 #[derive(Debug, Default)]
@@ -74,7 +67,7 @@ pub fn run(
     config.record_noun = "the record at offset";
     let mut producer = Producer::new(cluster, config);
     let mut markers = BTreeMap::new();
-    let damaged = read(client, copy, |batches| {
+    let damaged = client.read_set_aside(copy, |batches| {
         for (header, batch) in batches.iter().filter(|(header, _)| header.is_control()) {
             let key = (header.producer_id, header.last_offset());
             markers.extend(Marker::read(batch).map(|marker| (key, marker.commits)));
@@ -82,7 +75,7 @@ pub fn run(
         Ok(())
     })?;
     let (outcomes, mut counts) = (Outcomes { markers, damaged }, Counts::default());
-    let damaged = read(client, copy, |batches| {
+    let damaged = client.read_set_aside(copy, |batches| {
         let records = select(batches, copy.start_offset, &outcomes, &mut counts)?;
         let records = Vec::from_iter(records.into_iter().map(|it| restored(it, partition)));
         if !records.is_empty() {
@@ -137,41 +130,6 @@ fn select(
         }
     }
     Ok(selected)
-}
-
-/// Passes all batches of a copy to `each`, in order. Returns the damaged offsets.
-fn read(
-    client: &mut Client,
-    copy: &ListedCopy,
-    mut each: impl FnMut(&[(BatchHeader, Bytes)]) -> Result<(), Failure>,
-) -> Result<BTreeSet<i64>, Failure> {
-    let (mut next, mut damaged) = (copy.start_offset, BTreeSet::new());
-    while next < copy.end_offset {
-        let (_, reply) = client.call(&fetch_request(copy, next))?;
-        client.check(reply.error_code, None, &shown(&copy.topic))?;
-        let data = reply.responses.iter().flat_map(|it| &it.partitions).next();
-        let data = data.ok_or_else(|| Failure::failed("the node's response lacks the copy"))?;
-        if data.error_code == ErrorCode::CorruptMessage.code() {
-            damaged.insert(next);
-        } else {
-            client.check(data.error_code, None, &shown(&copy.topic))?;
-        }
-        let batches = Vec::from_iter(whole_batches(data));
-        each(&batches)?;
-        // A response is empty at an offset that is damaged, or that compaction has removed.
-        next = 1 + batches
-            .last()
-            .map_or(next, |it| it.0.last_offset().max(next));
-    }
-    Ok(damaged)
-}
-
-fn fetch_request(copy: &ListedCopy, from: i64) -> FetchRequest {
-    let position = [(copy.partition as i32, from)];
-    let mut request = requests::fetch(&copy.topic, copy.topic_id, position, FETCH_BYTES);
-    let tags = &mut request.topics[0].partitions[0].unknown_tagged_fields;
-    tags.insert(SET_ASIDE, encode_tag(&copy.address));
-    request.with_max_bytes(FETCH_BYTES)
 }
 
 fn report(

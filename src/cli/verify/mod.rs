@@ -1,31 +1,14 @@
-//! `thalweg cluster verify`: reads every replica of a running cluster, checks each batch against
-//! its checksum, and compares the replicas.
-//!
-//! Knows: how to read from a follower, what retention and compaction may do to one replica.
-//! Must not know: how replicas are stored or replicated. It is an ordinary Kafka client.
-//!
-//! It compares only records committed before it started, so concurrent writes have no effect. Start
-//! reading at `run`; `compare` and `keys` decide, `nodes` reads, `report` prints.
+//! `thalweg cluster verify`: checks and compares the replicas of a running cluster.
 
-mod compare;
-mod keys;
-mod nodes;
 mod report;
-#[cfg(test)]
-mod tests;
 
 use clap::Args;
 
-use thalweg_wire::ErrorCode;
-use thalweg_wire::messages::MetadataResponse;
-use thalweg_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-
 use super::arguments::Broker;
 use super::{Failure, hint};
-use compare::{Kind, Outcome, Read, Replicas, compare};
-use nodes::{End, Ends, Nodes};
 use report::Report;
-use thalweg_client::{Client, Connector, metadata_request, shown};
+use thalweg_client::Connector;
+use thalweg_client::admin::verify::Verification;
 use thalweg_server::values::byte_count::parse_byte_rate;
 
 /// Flags of `cluster verify`.
@@ -49,177 +32,12 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 }
 
 pub fn run(options: &Verify, connector: &Connector) -> Result<u8, Failure> {
-    let mut client = options.broker.connect(connector)?;
-    if options.topics.is_empty() {
-        check_sees_all_topics(&mut client)?;
-    }
-    let metadata = describe(&mut client, &options.topics)?;
-    let mut run = Run {
-        servers: &options.broker.bootstrap_server,
-        report: Report::new(client.node_numbers()),
-        client,
-        nodes: Nodes::new(connector, &metadata, options.rate),
-    };
+    let admin = options.broker.admin(connector);
+    let verification = Verification::prepare(&admin, &options.topics, options.rate)?;
+    let mut report = Report::new(verification.client.node_numbers());
     hint("Reading every replica; --rate sets how fast.");
-    let ends = run.nodes.ends(&metadata.topics);
-    for topic in &metadata.topics {
-        run.verify_topic(topic, &ends)?;
-    }
-    run.report.bytes_read = run.nodes.bytes_read;
-    options.broker.print(&run.report, run.report.to_json())?;
-    Ok(run.report.exit_code())
-}
-
-/// Fails unless an ACL allows Describe on all topics, because Metadata omits the others without an
-/// error. No topic can have the name `*`, so only such an ACL matches it.
-fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
-    let topics = fetch_metadata(client, &["*".to_owned()])?.topics;
-    let denied = ErrorCode::TopicAuthorizationFailed.code();
-    if topics.iter().all(|topic| topic.error_code != denied) {
-        return Ok(());
-    }
-    Err(Failure::usage(format!(
-        "some topics may be hidden; name the topics with --topic, or get ACLs for the topic '*': \
-         {}",
-        client.connector().missing_acl()
-    )))
-}
-
-fn fetch_metadata(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
-    let mut request = metadata_request(topics);
-    request.topics.take_if(|it| it.is_empty());
-    Ok(client.call(&request)?.1)
-}
-
-/// Returns the metadata of `topics`, or of all topics if empty, sorted by name and partition.
-fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
-    let mut metadata = fetch_metadata(client, topics)?;
-    for topic in &mut metadata.topics {
-        // Exit code 1 is reserved for replicas that differ.
-        let checked = client.check(topic.error_code, None, &shown(name_of(topic)));
-        checked.map_err(|failure| {
-            if failure.is_retriable() {
-                failure
-            } else {
-                Failure::usage(failure.message)
-            }
-        })?;
-        topic.partitions.sort_by_key(|it| it.partition_index);
-    }
-    metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
-    metadata.topics.dedup_by(|a, b| a.name == b.name);
-    Ok(metadata)
-}
-
-fn name_of(topic: &MetadataResponseTopic) -> &str {
-    topic.name.as_ref().map_or("", |name| name.as_str())
-}
-
-struct RemoteReplicas<'a> {
-    nodes: &'a mut Nodes,
-    topic: &'a MetadataResponseTopic,
-    partition: &'a MetadataResponsePartition,
-}
-
-impl Replicas for RemoteReplicas<'_> {
-    fn read(&mut self, node: i32, from: i64, end: i64) -> Read {
-        let partition = (self.topic, self.partition.partition_index);
-        self.nodes.read(node, partition, from, end)
-    }
-
-    fn current_end(&mut self) -> Option<i64> {
-        let topic = MetadataResponseTopic::default()
-            .with_name(self.topic.name.clone())
-            .with_partitions(vec![self.partition.clone()]);
-        let ends = self.nodes.ends(&[topic]);
-        let end = ends.of(name_of(self.topic), self.partition.partition_index);
-        end.is_from_leader.then_some(end.offset)
-    }
-}
-
-struct Run<'a> {
-    /// `--bootstrap-server`, for a new `client` if its broker has closed the connection.
-    servers: &'a str,
-    client: Client,
-    nodes: Nodes,
-    report: Report,
-}
-
-impl Run<'_> {
-    fn verify_topic(&mut self, topic: &MetadataResponseTopic, ends: &Ends) -> Result<(), Failure> {
-        let name = name_of(topic);
-        let mut is_compacted = self.is_compacted(name)?;
-        for partition in &topic.partitions {
-            let end = ends.of(name, partition.partition_index);
-            let mut outcome = self.verify_partition(topic, partition, end, is_compacted);
-            let differs = outcome.findings.iter().any(|it| it.kind.is_difference());
-            // Compaction may have been turned on since the policy was read.
-            if differs && !is_compacted && self.is_compacted(name)? {
-                is_compacted = true;
-                outcome = self.verify_partition(topic, partition, end, is_compacted);
-            }
-            let is_unknown = outcome.findings.iter().any(|it| it.kind == Kind::Deleted);
-            if is_unknown && !self.is_deleted(topic)? {
-                outcome.note_topic_exists();
-            }
-            self.report.add(name, partition, outcome);
-        }
-        Ok(())
-    }
-
-    /// Returns whether the metadata confirms that a topic was deleted, or created again.
-    fn is_deleted(&mut self, topic: &MetadataResponseTopic) -> Result<bool, Failure> {
-        let found = fetch_metadata(self.client()?, &[name_of(topic).to_owned()])?.topics;
-        Ok(found.iter().any(|it| match it.error_code {
-            0 => it.topic_id != topic.topic_id,
-            code => code == ErrorCode::UnknownTopicOrPartition.code(),
-        }))
-    }
-
-    fn client(&mut self) -> Result<&mut Client, Failure> {
-        if !self.client.is_open() {
-            self.client = self.client.connector().connect(self.servers)?;
-        }
-        Ok(&mut self.client)
-    }
-
-    fn verify_partition(
-        &mut self,
-        topic: &MetadataResponseTopic,
-        partition: &MetadataResponsePartition,
-        end: End,
-        is_compacted: bool,
-    ) -> Outcome {
-        let replicas: Vec<i32> = partition.replica_nodes.iter().map(|id| id.0).collect();
-        let mut remote = RemoteReplicas {
-            nodes: &mut self.nodes,
-            topic,
-            partition,
-        };
-        let mut outcome = compare(&replicas, end.offset, is_compacted, &mut remote);
-        let is_deleted = outcome.findings.iter().any(|it| it.kind == Kind::Deleted);
-        if !end.is_from_leader && !is_deleted {
-            outcome.note_unknown_end(end.offset);
-        }
-        outcome
-    }
-
-    /// True if `cleanup.policy` of the topic includes `compact`.
-    fn is_compacted(&mut self, topic: &str) -> Result<bool, Failure> {
-        let client = self.client()?;
-        let results = client.topic_configs([topic].into_iter(), &["cleanup.policy"])?;
-        let mut policies = Vec::new();
-        for result in &results {
-            let allowed = client.connector().check_allowed(result.error_code, topic);
-            allowed.map_err(|failure| Failure::usage(failure.message))?;
-            // A topic that was deleted in the meantime is reported when it is read.
-            if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
-                let checked =
-                    client.check(result.error_code, result.error_message.as_deref(), topic);
-                checked.map_err(|failure| Failure::try_again(failure.message))?;
-            }
-            policies.extend(result.configs.iter().filter_map(|it| it.value.as_ref()));
-        }
-        Ok(policies.iter().any(|policy| policy.contains("compact")))
-    }
+    report.bytes_read =
+        verification.run(&mut |topic, partition, outcome| report.add(topic, partition, outcome))?;
+    options.broker.print(&report, report.to_json())?;
+    Ok(report.exit_code())
 }

@@ -5,9 +5,9 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use super::compare::{Finding, Kind, Outcome};
 use thalweg_base::failure::{FAILED, TRY_AGAIN};
 use thalweg_client::NodeNumbers;
+use thalweg_client::admin::verify::{Finding, Kind, Outcome};
 use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 
 /// Maximum number of unreadable ranges in text output. JSON lists all.

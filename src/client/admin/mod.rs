@@ -17,7 +17,9 @@ pub mod users;
 pub mod assignments;
 mod brokers;
 pub mod elections;
+mod set_aside;
 pub mod status;
+pub mod verify;
 
 use crate::coordinator::KeyType;
 use crate::{Client, Cluster, Connector, Coordinator, Failure};

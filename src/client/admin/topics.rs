@@ -79,7 +79,7 @@ impl Admin {
         while !remaining.is_empty() {
             let mut round = Round::default();
             for (leader, partitions) in cluster.by_leader(&remaining) {
-                let request = delete_records_request(name, &partitions);
+                let request = delete_records_request(name, &partitions, HIGH_WATERMARK);
                 let result = cluster.client(leader).and_then(|it| it.call(&request));
                 let Some((_, reply)) = round.note(result)? else {
                     continue;
@@ -126,11 +126,11 @@ pub fn name_of(topic: &MetadataResponseTopic) -> Option<&str> {
     topic.name.as_ref().map(|name| name.0.as_str())
 }
 
-fn delete_records_request(name: &str, partitions: &[i32]) -> DeleteRecordsRequest {
+pub fn delete_records_request(name: &str, partitions: &[i32], below: i64) -> DeleteRecordsRequest {
     let partitions = partitions.iter().map(|index| {
         DeleteRecordsPartition::default()
             .with_partition_index(*index)
-            .with_offset(HIGH_WATERMARK)
+            .with_offset(below)
     });
     let topic = DeleteRecordsTopic::default()
         .with_name(TopicName(text(name)))

@@ -10,7 +10,6 @@ pub mod groups;
 pub mod layout;
 pub mod memory;
 pub mod security;
-pub mod set_aside;
 
 pub mod manifest;
 

@@ -1,11 +1,10 @@
-//! The requests of `thalweg cluster set-aside`: see `crate::config::set_aside`.
+//! The requests of `thalweg cluster set-aside`: see `thalweg_wire::set_aside`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use crate::api::error::ApiError;
-use crate::config::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryPart, QueryResult, RequestContext};
 use crate::metadata::MetadataCopy;
@@ -17,6 +16,7 @@ use thalweg_log::{CopyFacts, CopyId};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::{DescribeLogDirsResponse, TopicName};
+use thalweg_wire::set_aside::{CopyAddress, ListedCopy, Listing, ListingCursor, encode_tag};
 
 use super::{QueryCall, QueryKind, query_of};
 
@@ -24,7 +24,7 @@ impl Shard {
     /// Queries one shard for the next page of its copies.
     pub(super) fn list_set_aside(&mut self, context: RequestContext, cursor: &Bytes) {
         let cursor = serde_json::from_slice(cursor).map_err(|_| invalid());
-        let found = cursor.and_then(|ListingCursor { shard, after }| {
+        let found = cursor.and_then(|ListingCursor { shard, after, .. }| {
             let part = query_of(StreamId(after), PartitionQuery::ListSetAside);
             Ok((self.metadata.local_shard(ShardId(shard))?, part))
         });
@@ -45,7 +45,7 @@ impl MetadataCopy {
         address: &Bytes,
     ) -> Result<PartitionLocation, ApiError> {
         let location = self.find_partition(topic, index)?;
-        let CopyAddress { shard, number } =
+        let CopyAddress { shard, number, .. } =
             serde_json::from_slice(address).map_err(|_| invalid())?;
         let original = location.stream;
         Ok(PartitionLocation {
@@ -92,16 +92,15 @@ pub(super) fn response(view: &BrokerView<'_>, mut call: QueryCall) -> DescribeLo
             return DescribeLogDirsResponse::default().with_error_code(code);
         }
     };
-    let next = match copies.last().and_then(|last| last.id.stream()) {
+    let mut next = ListingCursor::default();
+    (next.shard, next.after) = match copies.last().and_then(|last| last.id.stream()) {
         Some(StreamId(after)) => (shard.0, after),
         None => (shard.0 + 1, 0),
     };
-    let next = Some(next).filter(|it| view.metadata.runs_shard(ShardId(it.0)));
-    let listing = Listing {
-        copies: listed(view, shard, &copies),
-        has_former_replicas,
-        next: next.map(|(shard, after)| ListingCursor { shard, after }),
-    };
+    let mut listing = Listing::default();
+    listing.copies = listed(view, shard, &copies);
+    listing.has_former_replicas = has_former_replicas;
+    listing.next = Some(next).filter(|it| view.metadata.runs_shard(ShardId(it.shard)));
     let tags = BTreeMap::from([(SET_ASIDE, encode_tag(&listing))]);
     DescribeLogDirsResponse::default().with_unknown_tagged_fields(tags)
 }
@@ -112,17 +111,18 @@ fn listed(view: &BrokerView<'_>, shard: ShardId, copies: &[CopyFacts]) -> Vec<Li
     let located = located.into_iter().flatten();
     let located = BTreeMap::from_iter(located.map(|it| (it.1.stream, it)));
     let listed = copies.iter().filter_map(|copy| {
-        let ((topic, location), number) = (located.get(&copy.id.original)?, copy.id.number);
-        Some(ListedCopy {
-            address: CopyAddress { shard, number },
-            topic: topic.name.to_string(),
-            topic_id: topic.id,
-            partition: location.partition,
-            start_offset: copy.offsets.start.0,
-            end_offset: copy.offsets.end.0,
-            bytes: copy.bytes.0,
-            is_incomplete: copy.is_incomplete,
-        })
+        let (topic, location) = located.get(&copy.id.original)?;
+        let mut listed = ListedCopy::default();
+        listed.address.shard = shard;
+        listed.address.number = copy.id.number;
+        listed.topic = topic.name.to_string();
+        listed.topic_id = topic.id;
+        listed.partition = location.partition;
+        listed.start_offset = copy.offsets.start.0;
+        listed.end_offset = copy.offsets.end.0;
+        listed.bytes = copy.bytes.0;
+        listed.is_incomplete = copy.is_incomplete;
+        Some(listed)
     });
     listed.collect()
 }

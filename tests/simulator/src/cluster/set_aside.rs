@@ -9,7 +9,6 @@ use crate::broker::{batch_of, fetch_of, name, produce_of, values_in};
 use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_runtime::sim::SimDisk;
-use thalweg_shard::set_aside::{ListedCopy, Listing, ListingCursor, encode_tag};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::codes::SET_ASIDE;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -17,6 +16,7 @@ use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
 use thalweg_wire::messages::{
     DeleteRecordsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, ElectLeadersRequest,
 };
+use thalweg_wire::set_aside::{ListedCopy, Listing, ListingCursor, encode_tag};
 
 const TOPIC: &str = "t";
 

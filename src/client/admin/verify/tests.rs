@@ -2,7 +2,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::verify::compare::{Finding, Kind, Outcome, Read, Replicas, compare};
+use super::compare::{Finding, Kind, Outcome, Read, Replicas, compare};
 use thalweg_wire::batch::{BatchBuilder, BatchHeader, Marker, NewRecord, Thinned, thin};
 
 /// A fake replica that returns two batches per read.

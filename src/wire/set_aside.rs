@@ -6,12 +6,13 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use thalweg_base::ShardId;
-use thalweg_cluster::Uuid;
 
 /// Where a copy is on its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct CopyAddress {
     pub shard: ShardId,
     pub number: u32,
@@ -19,6 +20,7 @@ pub struct CopyAddress {
 
 /// Where a listing continues. The default is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ListingCursor {
     pub shard: u16,
     /// The stream of the last copy that was listed.
@@ -27,6 +29,7 @@ pub struct ListingCursor {
 
 /// One page of a node's copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Listing {
     pub copies: Vec<ListedCopy>,
     /// Whether the shard has replicas that have moved away, and are neither deleted nor set aside.
@@ -35,7 +38,7 @@ pub struct Listing {
 }
 
 /// Records of one partition that a node has set aside.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListedCopy {
     pub address: CopyAddress,
@@ -51,6 +54,10 @@ pub struct ListedCopy {
 }
 
 /// Encodes the value of the tagged field `SET_ASIDE`.
+#[allow(
+    clippy::expect_used,
+    reason = "these structs have only numbers and text"
+)]
 pub fn encode_tag(value: &impl Serialize) -> Bytes {
     let json = serde_json::to_vec(value);
     json.expect("it is representable in JSON").into()

@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::protocol::Request;
-
 use super::compare::{Kind, Read};
 use super::name_of;
+use crate::{Client, Connector, EARLIEST, LATEST, Leaders, requests};
 use thalweg_base::NodeId;
-use thalweg_client::{Client, Connector, EARLIEST, LATEST, address_of, requests};
 use thalweg_wire::ErrorCode;
+use thalweg_wire::client::Message as Request;
 use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 use thalweg_wire::messages::MetadataResponse;
 use thalweg_wire::messages::fetch_response::PartitionData;
@@ -68,14 +67,12 @@ pub struct Nodes {
 
 impl Nodes {
     pub fn new(connector: &Connector, metadata: &MetadataResponse, rate: u64) -> Self {
-        let brokers = metadata.brokers.iter();
-        let addresses = brokers.map(|it| (it.node_id.0, address_of(it.host.as_str(), it.port)));
         let mut connector = connector.clone();
         // Brokers do not count the reads of this client id as a topic's traffic.
         connector.config.client_id = "thalweg-verify";
         Self {
             connector,
-            addresses: addresses.collect(),
+            addresses: Leaders::of_topic(metadata).brokers,
             clients: BTreeMap::new(),
             unreachable: BTreeMap::new(),
             rate,

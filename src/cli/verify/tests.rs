@@ -1,3 +1,0 @@
-//! Tests of `cluster verify`.
-
-mod compare;
