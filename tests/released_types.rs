@@ -79,3 +79,10 @@ const _: fn(ShardConfig) -> ShardConfig = |it| ShardConfig {
     cluster: it.cluster,
     security: it.security,
 };
+
+#[test]
+fn settings_are_resolved_by_a_function_of_the_released_type() {
+    use thalweg::cli::{Failure, arguments::Serve, settings::Settings};
+
+    let _: fn(&Serve) -> Result<Settings, Failure> = Settings::resolve;
+}

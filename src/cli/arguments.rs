@@ -25,9 +25,11 @@ use super::transaction::Transaction;
 use super::user::User;
 use super::verify::Verify;
 use super::{VERSION, exit_codes_help};
-use thalweg_server::values::byte_count::{parse_bytes, parse_setting};
+use thalweg_server::values::byte_count::parse_setting;
 
 pub use thalweg_client::offsets::IsolationLevel;
+pub use thalweg_server::logs::LogFormat;
+pub use thalweg_server::settings::flags::{Output, Serve};
 
 /// Thalweg is a message broker that speaks the Kafka protocol, with a built-in web console.
 #[derive(Debug, Parser)]
@@ -166,117 +168,6 @@ pub enum Cluster {
     #[command(after_help = "Examples:\n  thalweg cluster balance\n  \
         thalweg cluster balance --wait 1h")]
     Balance(Balance),
-}
-
-/// Flags of `serve`.
-#[derive(Args, Clone, Debug)]
-pub struct Serve {
-    /// Configuration file: Thalweg's .toml or Kafka's .properties. Flags override it.
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    pub config: Option<PathBuf>,
-    /// Read configs from environment variables, like Apache Kafka's image:
-    /// KAFKA_LOG_RETENTION_HOURS sets log.retention.hours. Variables override --config, and flags
-    /// override both. Also prints Kafka's startup message once the broker is ready.
-    #[arg(long)]
-    pub config_from_env: bool,
-    /// Set any broker config, such as log.retention.hours=24; may be repeated.
-    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
-    pub overrides: Vec<(String, String)>,
-    /// Reject a .properties file with unknown keys. By default they are logged and ignored, as in
-    /// Kafka.
-    #[arg(long)]
-    pub strict_config: bool,
-    /// Data directory; created if missing [default: ./thalweg-data].
-    #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<String>,
-    /// Address to listen on for clients; put IPv6 addresses in brackets [default: localhost:9092].
-    /// For several listeners use a comma-separated list of NAME://HOST:PORT, preferably in a
-    /// configuration file with listener.security.protocol.map.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub listen: Option<String>,
-    /// Address to advertise to clients, if it differs from the listen address. For several
-    /// listeners use a comma-separated list of NAME://HOST:PORT.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub advertise: Option<String>,
-    /// How this node is presented to clients as brokers: auto, core, node, or ports (one port per
-    /// shard, counting up from the --listen port) [default: auto].
-    #[arg(long, value_name = "LAYOUT")]
-    pub listener_layout: Option<String>,
-    /// Peer addresses of all nodes in the cluster, including this one. Use the same list on every
-    /// node.
-    #[arg(long, value_name = "HOST:PORT,...")]
-    pub peers: Option<String>,
-    /// Join the running cluster that has a node at this peer address. Needed only at the first
-    /// start.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub join: Option<String>,
-    /// This node's peer address, if there is no --peers. Without --join, a new or single node
-    /// starts a cluster that others can join [default with --join: this machine, same port].
-    #[arg(long, value_name = "HOST:PORT")]
-    pub peer_address: Option<String>,
-    /// This node's position in --peers, counting from 1 [default: the entry for this machine; with
-    /// --join, an unused id].
-    #[arg(long, value_name = "N")]
-    pub node_id: Option<u16>,
-    /// File with the shared secret that authenticates the nodes of a cluster to each other.
-    #[arg(long, value_name = "FILE", value_parser = paths::parser())]
-    pub peer_secret_file: Option<PathBuf>,
-    /// Cores to run on, one thread each [default: the CPUs this process may use].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub cores: Option<u16>,
-    /// Number of shards in a new data directory [default: one per core]. An existing directory
-    /// keeps its shards; without this option, shards are added until there is one per core.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub shards: Option<u16>,
-    /// Size of the cache of recently written records, across all shards (such as 512MiB) [default:
-    /// up to 40 % of memory].
-    #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
-    pub cache_bytes: Option<u64>,
-    /// Address to serve metrics and health checks on over HTTP: /metrics, /livez, /readyz.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub metrics: Option<String>,
-    /// Allow metrics on a non-local address. There is no authentication.
-    #[arg(long)]
-    pub metrics_allow_remote: bool,
-    /// Fall back to the page cache and fdatasync if the file system does not support direct I/O.
-    #[arg(long)]
-    pub allow_buffered: bool,
-    /// I/O driver: auto, uring, threads (slower, but works without io_uring), or glommio (in a
-    /// build with that feature) [default: auto].
-    #[arg(long, value_name = "DRIVER")]
-    pub driver: Option<String>,
-    /// Development mode: --allow-buffered, small segments, a small cache, and no initial rebalance
-    /// delay.
-    #[arg(long)]
-    pub dev: bool,
-    /// Default number of partitions for new topics [default: 1].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=200_000))]
-    pub num_partitions: Option<u32>,
-    /// Create missing topics automatically when clients request them [default: true].
-    #[arg(long, value_name = "BOOL")]
-    pub auto_create_topics: Option<bool>,
-    /// Stop when standard input ends, and remove the data directory: for demos and tests.
-    #[arg(long, hide = true)]
-    pub until_input_ends: bool,
-    /// Format of the startup summary and the ready message; json prints one line for each.
-    #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
-    pub output: Output,
-    /// Format of the logs on standard error.
-    #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
-    pub log_format: LogFormat,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    Text,
-    Json,
-}
-
-/// Output format of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    Text,
-    Json,
 }
 
 /// The default listen address of a broker, and the default bootstrap server of commands.

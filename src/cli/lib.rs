@@ -25,7 +25,6 @@ pub mod inspect;
 pub mod logs;
 pub mod manual;
 pub mod monitoring;
-pub mod paths;
 pub mod produce;
 pub mod recover;
 pub mod remove_node;
@@ -58,6 +57,7 @@ use consume::decoding::Decoding;
 
 pub use thalweg_base::failure::{EXIT_CODES, Failure};
 pub use thalweg_base::table;
+pub use thalweg_server::values::paths;
 
 /// The version string, including the git commit if known.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("THALWEG_BUILT_FROM"));

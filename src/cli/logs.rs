@@ -5,18 +5,13 @@ use std::sync::Arc;
 use thalweg_admin::Loggers;
 use thalweg_runtime::Watched;
 use thalweg_runtime::log_queue::{self, Severity};
-use thalweg_server::logs::{self, Format};
+use thalweg_server::logs::{self, LogFormat};
 
-use super::arguments::LogFormat;
 use super::has_colours;
 
 /// Starts the log, with colours on a terminal. See `thalweg_server::logs::start`.
 pub fn start(format: LogFormat) -> Arc<Watched<Loggers>> {
-    logs::start(match format {
-        LogFormat::Text if has_colours(&std::io::stderr()) => Format::ColouredText,
-        LogFormat::Text => Format::Text,
-        LogFormat::Json => Format::Json,
-    })
+    logs::start(format, has_colours(&std::io::stderr()))
 }
 
 /// Prints the last line of the process to standard error, after the log's lines if there is a log.

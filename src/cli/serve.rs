@@ -3,17 +3,14 @@
 pub(crate) mod console_flags;
 mod summary;
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use thalweg_base::NodeId;
 use thalweg_base::address::HostPort;
 use thalweg_client::{Connector, address_of};
 use thalweg_runtime::real::Stopper;
-use thalweg_server::settings::Options;
+use thalweg_server::logs;
 use thalweg_server::startup::{self, Startup};
-use thalweg_server::{logs, peers};
 use thalweg_shard::{Awaited, Listener};
 
 use self::summary::print_line;
@@ -34,7 +31,7 @@ pub fn run(options: &Serve) -> Result<u8, Failure> {
     let started = Instant::now();
     Stopper::exit_on_signals();
     let (loggers, _flush) = (crate::logs::start(options.log_format), logs::FlushOnDrop);
-    startup::run(&options.into(), VERSION, loggers, &|startup| {
+    startup::run(options, VERSION, loggers, &|startup| {
         summary::print(startup, options.output);
         report_startup(startup, options, started);
     })
@@ -110,63 +107,10 @@ fn report_startup(startup: &Startup<'_>, options: &Serve, started: Instant) {
     });
 }
 
-impl From<&Serve> for Options {
-    fn from(serve: &Serve) -> Self {
-        let mut options = Self::default();
-        options.config = serve.config.clone();
-        options.strict_config = serve.strict_config;
-        options.config_from_env = serve.config_from_env;
-        options.overrides = serve.overrides.clone();
-        options.flags = flags(serve).collect();
-        options.dev = serve.dev;
-        options.until_input_ends = serve.until_input_ends;
-        options
-    }
-}
-
-/// Returns the given flags that set a config key, with their values.
-fn flags(options: &Serve) -> impl Iterator<Item = (&'static str, String)> {
-    fn text(value: Option<impl ToString>) -> Option<String> {
-        value.map(|value| value.to_string())
-    }
-    let switch = |is_on: bool| text(is_on.then_some(true));
-    let secret_file = options.peer_secret_file.as_deref().map(Path::display);
-    let flags = [
-        ("data-dir", options.data_dir.clone()),
-        ("listen", options.listen.clone()),
-        ("advertise", options.advertise.clone()),
-        ("listener-layout", options.listener_layout.clone()),
-        ("peers", options.peers.clone()),
-        ("join", options.join.clone()),
-        ("peer-address", options.peer_address.clone()),
-        ("peer-secret-file", text(secret_file)),
-        ("node.id", text(node_of_flags(options))),
-        ("cores", text(options.cores)),
-        ("shards", text(options.shards)),
-        ("cache-bytes", text(options.cache_bytes)),
-        ("allow-buffered", switch(options.allow_buffered)),
-        ("driver", options.driver.clone()),
-        ("metrics", options.metrics.clone()),
-        ("metrics-allow-remote", switch(options.metrics_allow_remote)),
-        ("num-partitions", text(options.num_partitions)),
-        ("auto-create-topics", text(options.auto_create_topics)),
-    ];
-    flags
-        .into_iter()
-        .filter_map(|(key, value)| Some((key, value?)))
-}
-
-/// Returns `--node-id`, which may also be given as the broker id of a node in `--peers`.
-fn node_of_flags(options: &Serve) -> Option<u16> {
-    // An invalid list is reported later.
-    let list = options.peers.as_deref().and_then(|it| peers::read(it).ok());
-    let is_listed = |node| list.iter().flatten().any(|peer| peer.node == node);
-    Some(NodeId(options.node_id?).or_by_broker_id(is_listed).0)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use thalweg_base::NodeId;
     use thalweg_server::settings::Settings;
 
     use super::*;

@@ -254,7 +254,7 @@ fn port_range_failure(at: &HostPort, key: &str, shards: usize, error: &BindError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Options;
+    use crate::settings::flags::tests::options;
 
     #[test]
     fn a_missing_peer_secret_is_logged_as_one_warning() {
@@ -264,14 +264,9 @@ mod tests {
             ("controller.listener.names", "CONTROLLER"),
             ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
         ];
-        let overrides = keys.map(|(key, value)| (key.into(), value.into())).into();
-        let options = Options {
-            overrides,
-            ..Options::default()
-        };
 
         let lines = thalweg_runtime::sim::logged(|| {
-            let settings = Settings::resolve(options).expect("settings");
+            let settings = Settings::resolve(&options(&[], &keys)).expect("settings");
             warn_if_no_secret(settings.peers.as_ref());
         });
 

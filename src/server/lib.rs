@@ -2,7 +2,7 @@
 //!
 //! Knows: configuration files, the data directory, the machine, ports, peers, certificates, the log
 //! and the audit log.
-//! Must not know: how a command line is parsed or a result is printed, shard internals.
+//! Must not know: any flags but those of `serve`, how a result is printed, shard internals.
 //! May use: `base`, `wire`, `access`, `tls`, `runtime`, `glommio`, `journal`, `log`, `cluster`,
 //! `admin`, `shard`, `client`, `schema`, `console`. Used by: `cli`.
 //!

@@ -21,7 +21,7 @@ use crate::machine::memory::MemoryBudget;
 use crate::machine::requirements::{self, Machine, Storage};
 use crate::peers::Peers;
 use crate::security::Security;
-use crate::settings::{Options, Settings};
+use crate::settings::{Settings, flags::Serve};
 use crate::{bind, config_file, logs};
 
 /// The time after a stop signal at which the process exits in any case. A controlled shutdown takes
@@ -49,12 +49,12 @@ pub struct Startup<'a> {
 /// Runs a broker until shutdown, and returns the exit code. The console shows `version`. `announce`
 /// is called once, before the first client can connect.
 pub fn run(
-    options: &Options,
+    options: &Serve,
     version: &'static str,
     loggers: Arc<Watched<Loggers>>,
     announce: &dyn Fn(&Startup<'_>),
 ) -> Result<u8, Failure> {
-    let mut settings = Settings::resolve(options.clone())?;
+    let mut settings = Settings::resolve(options)?;
     let machine = requirements::check_machine(settings.cores, settings.driver, pinning(&settings))?;
     requirements::check_cache(settings.cache_bytes, machine.memory)?;
     let foreign_notes = foreign_files::check(&settings.directories, options.config.as_deref())?;
@@ -171,7 +171,7 @@ fn note_sizes(settings: &Settings, data_dir: &DataDir, cores: usize) -> Vec<Stri
     notes
 }
 
-fn stopper(options: &Options) -> Result<Stopper, Failure> {
+fn stopper(options: &Serve) -> Result<Stopper, Failure> {
     let stopper = Stopper::new().map_err(|error| run_failure(&error))?;
     // A second signal must not kill a broker that still has to remove its data directory.
     let ignore_repeats = options.until_input_ends;

@@ -32,7 +32,7 @@ const LAYERED: &[Layered] = &[
             ("data_dir", "config_file"),
             ("machine", "config_file"),
             ("peers", "sockets config_file data_dir"),
-            ("settings", "values config_file data_dir machine peers"),
+            ("settings", "logs values config_file data_dir machine peers"),
             ("security", "config_file data_dir settings"),
             ("http", "machine settings bind security"),
             (

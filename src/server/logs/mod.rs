@@ -37,16 +37,15 @@ static DROPPED: Metric = Metric::counter(
 static REPEATS: LazyLock<Mutex<Repeats>> = LazyLock::new(Mutex::default);
 
 /// The format of the log's lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
     Text,
-    ColouredText,
     Json,
 }
 
 /// Starts logging to standard error. Changes to the returned loggers take effect synchronously.
 /// Another thread writes the lines, so hold a `FlushOnDrop` until the process exits.
-pub fn start(format: Format) -> Arc<Watched<Loggers>> {
+pub fn start(format: LogFormat, has_colours: bool) -> Arc<Watched<Loggers>> {
     let spec = std::env::var(EnvFilter::DEFAULT_ENV).ok();
     let spec = spec.filter(|spec| EnvFilter::builder().parse(spec).is_ok());
     let directives = Directives::read(spec.as_deref().unwrap_or(DEFAULT));
@@ -57,16 +56,15 @@ pub fn start(format: Format) -> Arc<Watched<Loggers>> {
         .log_internal_errors(false);
     let loggers = directives.loggers.clone();
     let loggers = match format {
-        Format::Text | Format::ColouredText => {
-            let logs = logs.with_ansi(format == Format::ColouredText);
-            let logs = logs.with_filter_reloading();
+        LogFormat::Text => {
+            let logs = logs.with_ansi(has_colours).with_filter_reloading();
             let handle = logs.reload_handle();
             logs.finish().with(RepeatFilter).init();
             Watched::new(loggers, move |loggers| {
                 log_reload_error(handle.reload(directives.filter(loggers)));
             })
         }
-        Format::Json => {
+        LogFormat::Json => {
             let logs = logs.json().with_filter_reloading();
             let handle = logs.reload_handle();
             logs.finish().with(RepeatFilter).init();

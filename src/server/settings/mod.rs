@@ -2,8 +2,9 @@
 //!
 //! Knows: the precedence of the sources, how keys depend on each other.
 //! Must not know: the machine's capacity, bound ports.
-//! May use: `values`, `config_file`, `data_dir`, `machine`, `peers`.
+//! May use: `logs`, `values`, `config_file`, `data_dir`, `machine`, `peers`.
 
+pub mod flags;
 pub mod listeners;
 
 use std::ffi::OsString;
@@ -25,36 +26,11 @@ use crate::machine::driver::DriverChoice;
 use crate::peers::topology::{self, Topology};
 use crate::peers::{self, DataDirState, PeerList, separate};
 use crate::values::paths;
+use flags::Serve;
 
 /// Environment variable with the container image's volume path. `log.dirs` and `log.dir` override
 /// it.
 const DEFAULT_DATA_DIR: &str = "THALWEG_DEFAULT_DATA_DIR";
-
-/// What a broker is started with. Later sources override earlier ones.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// A `.toml` or `.properties` file.
-    pub config: Option<PathBuf>,
-    /// Whether an unknown key in a `.properties` file is an error.
-    pub strict_config: bool,
-    /// Whether to read the environment variables of Apache Kafka's image.
-    pub config_from_env: bool,
-    /// Config keys and their values.
-    pub overrides: Vec<(String, String)>,
-    /// Flags that set a config key, without their `--`, and their values. Errors name the flag.
-    pub flags: Vec<(&'static str, String)>,
-    /// Whether to use buffered I/O if needed, small segments and a small cache.
-    pub dev: bool,
-    /// Whether to stop at the end of standard input, and then remove a new data directory.
-    pub until_input_ends: bool,
-}
-
-impl Options {
-    fn has_flag(&self, name: &str) -> bool {
-        self.flags.iter().any(|(flag, _)| *flag == name)
-    }
-}
 
 /// The resolved broker configuration, before the machine is probed.
 #[derive(Clone, Debug)]
@@ -87,8 +63,7 @@ pub struct Settings {
 
 impl Settings {
     /// Reads the configuration file, if any, and applies the environment and flags on top.
-    pub fn resolve(options: impl Into<Options>) -> Result<Self, Failure> {
-        let options = &options.into();
+    pub fn resolve(options: &Serve) -> Result<Self, Failure> {
         // Ignore variables that are not valid UTF-8.
         let is_read = |name: &OsString| options.config_from_env || name == JVM_OPTIONS;
         let variables = std::env::vars_os().filter(|(name, _)| is_read(name));
@@ -99,7 +74,7 @@ impl Settings {
         Self::resolve_with(options, &variables.collect::<Vec<_>>())
     }
 
-    fn resolve_with(options: &Options, variables: &[(String, String)]) -> Result<Self, Failure> {
+    fn resolve_with(options: &Serve, variables: &[(String, String)]) -> Result<Self, Failure> {
         let mut broker = BrokerConfig::default();
         let Environment {
             mut notes,
@@ -118,7 +93,7 @@ impl Settings {
         let mut listeners = Vec::new();
         if !separate::is_controller(&broker) {
             listeners = listeners::resolve(&broker, &positions)?;
-            let replaced = options.has_flag("listen");
+            let replaced = options.listen.is_some();
             notes.extend(listeners::check_keys(&broker, &positions, replaced)?);
         }
         let node = positions.annotate(&["node.id", "broker.id"], node(&broker))?;
@@ -163,7 +138,7 @@ impl Settings {
 
 /// The sources of the configuration: flags, environment and file.
 struct Sources<'a> {
-    options: &'a Options,
+    options: &'a Serve,
     variables: &'a [(String, String)],
     positions: &'a KeyPositions,
 }
@@ -182,7 +157,7 @@ impl Sources<'_> {
             true if data_dir::was_created_with_peers(directory) => DataDirState::Clustered,
             true => DataDirState::Other,
         };
-        let is_flag = self.options.has_flag("peers");
+        let is_flag = self.options.peers.is_some();
         if !is_flag && data != DataDirState::Other {
             let list = separate::resolve_broker(broker, node, directory);
             let keys = [peers::VOTERS, peers::bootstrap::KEY];
@@ -222,7 +197,7 @@ impl Sources<'_> {
 
 /// Applies `--override` and the other flags on top of `broker`. Returns warnings.
 fn apply_flags(
-    options: &Options,
+    options: &Serve,
     broker: &mut BrokerConfig,
     positions: &mut KeyPositions,
 ) -> Result<Vec<String>, Failure> {
@@ -234,7 +209,7 @@ fn apply_flags(
         notes.extend(note.map(|message| format!("--override: {message}")));
         positions.forget(key);
     }
-    for (key, mut value) in options.flags.iter().cloned() {
+    for (key, mut value) in flags::given(options) {
         if key == "listen" {
             let named = listeners::keep_security(broker, &value);
             value = named.map_err(|message| wrong_usage("--listen", &message))?;
@@ -272,7 +247,7 @@ fn apply_cluster_defaults(
 
 /// Reads the configuration file, if any, then the environment with `--config-from-env`.
 fn read(
-    options: &Options,
+    options: &Serve,
     variables: &[(String, String)],
     broker: &mut BrokerConfig,
 ) -> Result<Environment, Failure> {

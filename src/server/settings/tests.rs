@@ -4,6 +4,7 @@ mod published;
 
 use thalweg_cluster::MIN_ISR_KEY;
 
+use super::flags::tests::options;
 use super::*;
 
 fn resolved(overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
@@ -11,29 +12,7 @@ fn resolved(overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
 }
 
 fn resolved_with(flags: &[&str], overrides: &[(&str, &str)]) -> Result<Settings, Failure> {
-    Settings::resolve(options(flags, overrides))
-}
-
-fn options(flags: &[&str], overrides: &[(&str, &str)]) -> Options {
-    let mut options = Options::default();
-    let mut words = flags.iter();
-    while let Some(flag) = words.next() {
-        let mut value = || words.next().expect("a value").to_string();
-        match *flag {
-            "--dev" => options.dev = true,
-            "--config-from-env" => options.config_from_env = true,
-            "--config" => options.config = Some(value().into()),
-            "--listen" => options.flags.push(("listen", value())),
-            "--listener-layout" => options.flags.push(("listener-layout", value())),
-            "--node-id" => options.flags.push(("node.id", value())),
-            "--peers" => options.flags.push(("peers", value())),
-            other => panic!("unknown flag {other}"),
-        }
-    }
-    for (key, value) in overrides {
-        options.overrides.push((key.to_string(), value.to_string()));
-    }
-    options
+    Settings::resolve(&options(flags, overrides))
 }
 
 #[test]

@@ -2,6 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
+
+/// Returns the parser for flags with one path or a comma-separated list. Non-UTF-8 is unchanged.
+pub fn parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|written| match written.to_str() {
+        Some(text) => expand(text.trim()),
+        None => Ok(written),
+    })
+}
+
 /// Expands a leading `~` to the home directory, which shells do not do in `--data-dir=~/x`. A
 /// directory literally named `~` would be dangerous: `rm -r ~` removes the home directory.
 ///
