@@ -105,6 +105,6 @@ pub fn notify_terminal(message: &str) {
 }
 
 /// Locks `mutex`. A panic of another thread is reported where that thread is joined.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,10 +2,11 @@
 //! started, and the position in each partition.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use super::consumer::PartitionCursor;
 use super::route::GlobalPartition;
+use thalweg_client::lock;
 
 pub struct ConsumerGroup {
     pub name: String,
@@ -75,17 +76,17 @@ impl ConsumerGroup {
     }
 
     pub fn joined(&self, member: u32, generation: i32, count: usize) {
-        self.membership().joined(member, generation, count);
+        lock(&self.membership).joined(member, generation, count);
     }
 
     /// Returns true once all members have been in the same generation.
     pub fn is_settled(&self) -> bool {
-        self.membership().newest.is_some()
+        lock(&self.membership).newest.is_some()
     }
 
     /// Returns the number of rebalances since the group first had all its members.
     pub fn rebalances(&self) -> u64 {
-        self.membership().rebalances
+        lock(&self.membership).rebalances
     }
 
     pub fn open(&self) {
@@ -134,12 +135,6 @@ impl ConsumerGroup {
     /// Returns true if the members may exit.
     pub fn is_over(&self) -> bool {
         self.is_released.load(Ordering::Relaxed) || self.is_done()
-    }
-
-    fn membership(&self) -> std::sync::MutexGuard<'_, Membership> {
-        self.membership
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,11 +1,12 @@
 //! The phases, counters and latency histograms of a run.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use thalweg_client::lock;
 
 /// A histogram of latencies in nanoseconds, from 1 us to 2 minutes, with three significant digits.
 pub type Latencies = Histogram<u64>;
@@ -158,14 +159,11 @@ impl Meter {
 
     /// Takes the latencies published since the last call.
     pub fn take_recent(&self) -> Option<Latencies> {
-        self.recent
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        lock(&self.recent).take()
     }
 
     fn publish(&self, samples: &[(u64, u64)], more: &Latencies) {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = lock(&self.recent);
         let recent = recent.get_or_insert_with(|| Latencies::new_from(more));
         for (ns, count) in samples {
             recent.saturating_record_n(*ns, *count);

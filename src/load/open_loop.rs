@@ -20,7 +20,7 @@ use super::responses::Frame;
 use super::route::{BatchSlot, Lane, Route};
 use super::sender::{Job, ProducerResult, encoder, producer_id, send};
 use super::{LoadError, Plan};
-use thalweg_client::Stream;
+use thalweg_client::{Stream, lock};
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
 /// How often a blocked receiver or sender checks whether the run is over.
@@ -511,10 +511,6 @@ fn minimize_timer_slack() {
         let file = std::path::Path::new("/proc").join(id).join("timerslack_ns");
         let _ = fs::write(file, "1");
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use super::Plan;
 use super::follow::Brokers;
 use super::records::KeySpread;
-use thalweg_client::Connector;
+use thalweg_client::{Connector, lock};
 use thalweg_wire::membership::PartitionOf;
 
 /// The average number of slots per partition in a weighted cycle.
@@ -61,11 +61,11 @@ pub struct Leader {
 
 impl Leader {
     pub fn address(&self) -> SocketAddr {
-        *self.address.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.address)
     }
 
     pub fn set_address(&self, address: SocketAddr) {
-        *self.address.lock().unwrap_or_else(PoisonError::into_inner) = address;
+        *lock(&self.address) = address;
     }
 }
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use crate::Failure;
 use crate::demo::Printer;
 use crate::demo::broker::{BrokerOutput, BrokerProcess, driver_flag};
-use thalweg_client::{Connector, Leaders, RetryPolicy};
+use thalweg_client::{Connector, Leaders, RetryPolicy, lock};
 use thalweg_runtime::probe;
 use thalweg_wire::messages::MetadataResponse;
 
@@ -48,14 +48,14 @@ impl Nodes {
             peers: peers.join(","),
             driver,
         };
-        let started = (1..=count).map(|node| nodes.spawn(&mut nodes.running(), node, printer));
+        let started = (1..=count).map(|node| nodes.spawn(&mut lock(&nodes.running), node, printer));
         let started = started.collect::<Result<_, _>>()?;
         Ok((nodes, started))
     }
 
     /// Starts a killed node again, with an empty data directory.
     pub fn restart(&self, node: u16, printer: Printer) -> Result<StartedNode, Failure> {
-        let mut running = self.running();
+        let mut running = lock(&self.running);
         if running.is_empty() {
             return Err(Failure::failed("the demo is stopping"));
         }
@@ -97,21 +97,17 @@ impl Nodes {
         })
     }
 
-    fn running(&self) -> MutexGuard<'_, BTreeMap<u16, BrokerProcess>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Kills a node with SIGKILL and removes its data directory.
     pub fn kill(&self, node: u16) -> Result<(), Failure> {
         // Hold the lock throughout: after Ctrl-C, the process exits as soon as `stop` returns.
-        let mut running = self.running();
+        let mut running = lock(&self.running);
         running.remove(&node).map_or(Ok(()), BrokerProcess::kill)
     }
 
     /// Kills the remaining nodes and removes their data. A controlled shutdown would only wait for
     /// a leader handover that cannot happen. Fails if a node had already exited.
     pub fn stop(&self) -> Result<(), Failure> {
-        let running = std::mem::take(&mut *self.running());
+        let running = std::mem::take(&mut *lock(&self.running));
         let mut stopped = Ok(());
         for (node, mut process) in running {
             let ended = process.exit_status().map_or(Ok(()), |status| {
