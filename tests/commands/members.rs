@@ -97,6 +97,34 @@ fn ctrl_c_stops_a_member_that_is_blocked_on_its_output() {
 }
 
 #[test]
+fn a_member_leaves_the_group_although_its_signal_arrives_twice() {
+    let scratch = Scratch::new("members-twice");
+    let (broker, address) = start(&scratch);
+    // More than a pipe holds, so that the member cannot leave before the second signal.
+    run_ok(
+        &address,
+        "produce t",
+        &"a line of some length\n".repeat(10_000),
+    );
+    let mut child = join(&address, " --from-beginning");
+    let mut stdout = child.stdout.take().expect("piped");
+    stdout.read_exact(&mut [0]).expect("it has begun to write");
+
+    system::terminate(child.id());
+    // The kernel would merge two pending signals.
+    wait_for("the delivery", || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
+        status.contains("ShdPnd:\t0000000000000000").then_some(())
+    });
+    system::terminate(child.id());
+    let status = wait_for("its end", || child.try_wait().expect("ours"));
+
+    assert_eq!(status.signal(), Some(libc::SIGTERM), "{status}");
+    assert_eq!(members(&address), 0);
+    assert_eq!(broker.stop().0, Some(0));
+}
+
+#[test]
 fn a_member_leaves_silently_on_a_broken_pipe() {
     let scratch = Scratch::new("members-pipe");
     let (broker, address) = start(&scratch);

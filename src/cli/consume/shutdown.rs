@@ -12,15 +12,18 @@ use thalweg_runtime::real::Stopper;
 /// and takes longer only during a slow rebalance or when the output is blocked.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Installs signal handlers: the first signal requests shutdown, a second exits at once. If the
-/// member's own thread is blocked, another leaves the group and ends the process.
+/// Installs signal handlers: the first signal requests shutdown. If the member's own thread is
+/// blocked, another leaves the group and ends the process, and a further signal exits at once.
 pub fn leave_on_signal(member: &Membership) -> Result<Stopper, Failure> {
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
+    // timeout(1) signals the process and then its process group, so one request can arrive twice.
+    Stopper::ignore_repeated_signals(true);
     stopper.on_signals(false);
     let (waiting, leave) = (stopper.clone(), member.leave_handle());
     thread::spawn(move || {
         waiting.await_request();
         thread::sleep(SHUTDOWN_TIMEOUT);
+        Stopper::ignore_repeated_signals(false);
         let leaving = waiting.clone();
         thread::spawn(move || {
             leave();

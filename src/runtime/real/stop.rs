@@ -34,6 +34,7 @@ static DEADLINE_TO: AtomicI32 = AtomicI32::new(-1);
 /// The last stop signal received, or 0.
 static SIGNALLED: AtomicI32 = AtomicI32::new(0);
 static IGNORES_SECOND_SIGINT: AtomicBool = AtomicBool::new(false);
+static IGNORES_REPEATS: AtomicBool = AtomicBool::new(false);
 
 impl Stopper {
     pub fn new() -> Result<Self, RunError> {
@@ -55,6 +56,11 @@ impl Stopper {
         std::mem::forget(self.clone());
         SIGNAL_TO.store(self.shared.eventfd.as_raw_fd(), Ordering::SeqCst);
         handle_signals(on_signal);
+    }
+
+    /// Sets whether a second signal of either kind is ignored, whatever `on_signals` was given.
+    pub fn ignore_repeated_signals(ignores: bool) {
+        IGNORES_REPEATS.store(ignores, Ordering::SeqCst);
     }
 
     /// Makes SIGTERM and SIGINT end the process until `on_signals` is called. They do so by
@@ -150,7 +156,8 @@ fn handle_signals(handler: extern "C" fn(libc::c_int)) {
 }
 
 extern "C" fn on_signal(signal: libc::c_int) {
-    let ignored = signal == libc::SIGINT && IGNORES_SECOND_SIGINT.load(Ordering::SeqCst);
+    let ignored = IGNORES_REPEATS.load(Ordering::SeqCst)
+        || (signal == libc::SIGINT && IGNORES_SECOND_SIGINT.load(Ordering::SeqCst));
     if SIGNALLED.swap(signal, Ordering::SeqCst) != 0 && !ignored {
         exit_by(signal);
     }
