@@ -439,3 +439,20 @@ fn records_need_the_permissions_of_the_user() {
         .assert_error(403, "TOPIC_AUTHORIZATION_FAILED");
     assert_eq!(ann.values(""), ["private"]);
 }
+
+#[test]
+fn the_newest_records_are_shown_while_the_schema_registry_hangs() {
+    // The kernel accepts connections to this port, and nothing answers them.
+    let registry = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", registry.local_addr().unwrap());
+    let mut node = Node::start_with(1, &["--console-schema-registry-url", &url], &[]);
+    // The lookup for the first record takes as long as a read without a registry may.
+    node.append(0, batch_of(&[b"\0\0\0\0\x01framed", b"plain"]));
+
+    let page = node.api.read("order=desc");
+
+    assert_eq!(values_of(&page)[0], "plain");
+    let error = page["records"][1]["value"]["decode_error"].to_string();
+    assert!(error.contains("does not answer in time"), "{page}");
+    assert_eq!(page["is_complete"], true);
+}
