@@ -32,9 +32,10 @@ mod web;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use thalweg_base::{NodeId, Reading};
+use thalweg_client::lock;
 use thalweg_runtime::real::Stats;
 
 pub use backend::{ClientTlsSource, ConsoleListener, KafkaBackend};
@@ -80,9 +81,4 @@ fn spawn_server(
     };
     let thread = std::thread::Builder::new().name(name.to_owned());
     thread.spawn(run).map(drop)
-}
-
-/// Locks `mutex`. The console goes on serving after a panic of another thread.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

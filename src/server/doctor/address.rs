@@ -9,12 +9,10 @@ use std::time::{Duration, Instant};
 
 use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
-use thalweg_client::{Connector, address_of, waits};
+use thalweg_client::{Connector, address_of, metadata_request, waits};
 use thalweg_runtime::real::those_there;
-use thalweg_wire::StrBytes;
-use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
 use thalweg_wire::messages::metadata_response::MetadataResponseBroker;
-use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse};
 
 use super::finding::Finding;
 
@@ -172,11 +170,7 @@ fn find_owner(port: u16) -> String {
 /// Builds a Metadata request like a producer's, since other clients may be given only one address.
 /// The topic name is illegal, so no topic is created.
 fn producer_metadata_request() -> MetadataRequest {
-    let name = TopicName(StrBytes::from_static_str("."));
-    let topic = MetadataRequestTopic::default().with_name(Some(name));
-    MetadataRequest::default()
-        .with_topics(Some(vec![topic]))
-        .with_allow_auto_topic_creation(true)
+    metadata_request(["."]).with_allow_auto_topic_creation(true)
 }
 
 /// Checks that a broker listed in the metadata is reachable at its advertised address.
