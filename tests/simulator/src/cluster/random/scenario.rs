@@ -219,8 +219,10 @@ impl Scenario {
                 .broker_configs
                 .push(("listener.layout", "core".to_owned()));
         }
-        // The operator has given one broker a retention that the others do not have.
-        if self.controllers == 0 && stream(self.seed, "retention").one_in(3) {
+        // The operator has given one broker a retention that the others do not have. At the
+        // metadata version of the last release, that broker applies it, as a Kafka broker does.
+        let shares_defaults = self.controllers == 0 && !self.has(Feature::LastRelease);
+        if shares_defaults && stream(self.seed, "retention").one_in(3) {
             let keys = ["log.retention.ms", "log.retention.bytes"];
             cluster.node_configs.extend(keys.map(|key| (1, key, "1")));
         }
