@@ -293,6 +293,16 @@ impl Run {
         self.topic_with("topic", partitions, &[])
     }
 
+    /// Creates a topic that the group coordinators can assign at once.
+    ///
+    /// Kafka passes a metadata change to its coordinators after the partitions already serve
+    /// requests. It publishes changes one at a time, so a later topic proves that it has done so.
+    pub fn assignable_topic(&mut self, partitions: i32) -> Result<Topic, Stop> {
+        let topic = self.topic(partitions)?;
+        self.topic_with("later", 1, &[])?;
+        Ok(topic)
+    }
+
     /// Creates a topic and waits until every partition has a leader.
     pub fn topic_with(
         &mut self,

@@ -73,7 +73,7 @@ fn new_member(run: &mut Run, version: i16) -> Outcome {
 
 fn two_members(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
-    let topic = run.topic(2)?;
+    let topic = run.assignable_topic(2)?;
     let (one, two) = (reads(&group, "one", &topic), reads(&group, "two", &topic));
     let first = run.call("the first joins", &one, version)?.member_epoch;
     let second = run.call("the second joins", &two, version)?.member_epoch;
@@ -127,7 +127,7 @@ fn two_members(run: &mut Run, version: i16) -> Outcome {
 
 fn static_member(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
-    let topic = run.topic(2)?;
+    let topic = run.assignable_topic(2)?;
     let of = |member| reads(&group, member, &topic).with_instance_id(Some("an instance".into()));
     run.call("join", &of("one"), version)?;
     run.call("another of the same name", &of("two"), version)?;
@@ -220,7 +220,7 @@ fn expressions(run: &mut Run, version: i16) -> Outcome {
 
 fn described(run: &mut Run, version: i16) -> Outcome {
     let group = coordinated(run)?;
-    let topic = run.topic(1)?;
+    let topic = run.assignable_topic(1)?;
     let of = |groups: Vec<GroupId>| ConsumerGroupDescribeRequest::default().with_group_ids(groups);
     run.call("unknown", &of(vec![group.clone()]), version)?;
     run.call("none", &of(Vec::new()), version)?;

@@ -61,7 +61,7 @@ fn joined(run: &mut Run, topic: &Topic) -> Result<GroupId, Stop> {
 }
 
 fn members(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(2)?;
+    let topic = run.assignable_topic(2)?;
     let group = joined(run, &topic)?;
     run.call("unknown epoch", &heartbeat(&group, 99, None), version)?;
     run.call("below all epochs", &heartbeat(&group, -2, None), version)?;
@@ -79,7 +79,7 @@ fn members(run: &mut Run, version: i16) -> Outcome {
 }
 
 fn described(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(2)?;
+    let topic = run.assignable_topic(2)?;
     let group = joined(run, &topic)?;
     let unknown = GroupId(run.name("unknown"));
     let request = ShareGroupDescribeRequest::default()
@@ -127,7 +127,7 @@ fn fetch_of(group: &GroupId, topic: &Topic, epoch: i32, acks: Acks<'_>) -> Share
 }
 
 fn fetches(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(1)?;
+    let topic = run.assignable_topic(1)?;
     let group = joined(run, &topic)?;
     run.call("no session", &fetch_of(&group, &topic, 1, &[]), version)?;
     let early = fetch_of(&group, &topic, 0, &[(0, 0, &[ACCEPT])]);
@@ -173,7 +173,7 @@ fn ack_of(group: &GroupId, topic: &Topic, epoch: i32, acks: Acks<'_>) -> ShareAc
 }
 
 fn acknowledgements(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(1)?;
+    let topic = run.assignable_topic(1)?;
     let group = joined(run, &topic)?;
     let accept = |epoch, first, last| ack_of(&group, &topic, epoch, &[(first, last, &[ACCEPT])]);
     run.call("no session", &accept(1, 0, 0), version)?;
@@ -230,7 +230,7 @@ pub fn offsets_of(
 }
 
 fn offsets(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(1)?;
+    let topic = run.assignable_topic(1)?;
     let group = joined(run, &topic)?;
     let unknown = GroupId(run.name("unknown"));
     run.call("unknown group", &offsets_of(&unknown, None), version)?;
@@ -276,7 +276,7 @@ pub fn altered_to(
 }
 
 fn altered(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(1)?;
+    let topic = run.assignable_topic(1)?;
     let group = joined(run, &topic)?;
     let alter = |group: &GroupId, topic: &Topic, index| altered_to(group, topic, (index, 0));
     run.call("with a member", &alter(&group, &topic, 0), version)?;
@@ -291,7 +291,7 @@ fn altered(run: &mut Run, version: i16) -> Outcome {
 }
 
 fn deleted(run: &mut Run, version: i16) -> Outcome {
-    let topic = run.topic(1)?;
+    let topic = run.assignable_topic(1)?;
     let group = joined(run, &topic)?;
     let delete = |group: &GroupId, topic: &Topic| {
         let topic = deletion::DeleteShareGroupOffsetsRequestTopic::default()

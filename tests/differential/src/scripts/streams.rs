@@ -94,7 +94,7 @@ fn start_member(run: &mut Run, group: &StrBytes, topic: &Topic, version: i16) ->
 fn works(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     wait_coordinator(run, &group)?;
-    let topic = run.topic(2)?;
+    let topic = run.assignable_topic(2)?;
     let epoch = start_member(run, &group.0, &topic, version)?;
     let mut strange = heartbeat(&group.0, epoch);
     strange.active_tasks = Some(vec![TaskIds {
@@ -114,7 +114,7 @@ fn works(run: &mut Run, version: i16) -> Outcome {
 fn described(run: &mut Run, version: i16) -> Outcome {
     let group = group(run);
     wait_coordinator(run, &group)?;
-    let topic = run.topic(2)?;
+    let topic = run.assignable_topic(2)?;
     start_member(run, &group.0, &topic, version)?;
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![group.0.clone()],
