@@ -7,13 +7,13 @@ use super::records::{SIZES_MAX, draw};
 use super::stamp::{CHECKSUM_BYTES, PATCHED_BYTES, STAMP_BYTES, Stamp};
 use thalweg_base::crc::crc32c;
 use thalweg_base::random::Random;
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
 
 /// The header size and field offsets of a Kafka record batch (magic 2).
 pub const HEAD_BYTES: usize = 61;
 pub const LENGTH_AT: usize = 8;
 pub const MAGIC_AT: usize = 16;
 pub const CRC_AT: usize = 17;
-const TIMESTAMP_AT: usize = 27;
 pub const PRODUCER_AT: usize = 43;
 pub const SEQUENCE_AT: usize = 53;
 /// The offset from which the CRC covers the rest of the batch.
@@ -25,7 +25,6 @@ pub const COUNT_AT: usize = 57;
 pub struct BatchTemplate {
     pub records: u32,
     bytes: Vec<u8>,
-    values: Vec<Value>,
     /// The byte offsets of the values, by size class. Kept compact because patching visits every
     /// record of every batch sent.
     offsets: Vec<Vec<u32>>,
@@ -68,46 +67,46 @@ impl BatchTemplate {
     ) -> Self {
         let mut random = Random::with_seed(spec.seed);
         let (mut lengths, mut keys) = (random.fork(1), random.fork(2));
-        let mut bytes = head();
+        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
+        let timestamp = since_1970.map_or(0, |it| it.as_millis() as i64);
+        // A builder cannot remove a record, so `trial` shows first whether it fits.
+        let (mut batch, mut trial) = (BatchBuilder::new(), BatchBuilder::new());
         let mut values: Vec<Value> = Vec::new();
         while (values.len() as u32) < spec.records_max.max(1) {
             let class = draw(&spec.sizes, &mut lengths);
-            let value_bytes = spec.sizes[class].0.max(STAMP_BYTES);
-            let key = key(&mut keys);
-            let key = key.as_ref().map(|it| it.as_slice());
-            let (index, before) = (values.len() as u32, bytes.len());
-            let at = push_record(&mut bytes, index, key, value_bytes);
-            if bytes.len() > spec.batch_bytes && !values.is_empty() {
-                bytes.truncate(before);
-                break;
-            }
-            let value = &mut bytes[at..at + value_bytes];
+            let mut value = vec![0; spec.sizes[class].0.max(STAMP_BYTES)];
             if spec.text {
-                fill_with_words(value, &mut random)
+                fill_with_words(&mut value, &mut random)
             } else {
-                random.fill(value)
+                random.fill(&mut value)
             }
             let stamp = Stamp {
                 stream: 0,
                 number: 0,
-                index,
+                index: values.len() as u32,
             };
-            stamp.write(value);
-            values.push(Value {
-                at,
-                bytes: value_bytes,
-                class,
-                key: key.map(|key| (at - varint_bytes(value_bytes) - key.len(), key.len())),
-            });
+            stamp.write(&mut value);
+            let key = key(&mut keys);
+            let record = NewRecord {
+                timestamp,
+                key: key.as_ref().map(|it| it.as_slice()),
+                value: Some(&value),
+                headers: &[],
+            };
+            trial.push(record);
+            if trial.size() > spec.batch_bytes && !values.is_empty() {
+                break;
+            }
+            batch.push(record);
+            // The value is followed by one byte, the number of headers.
+            let (at, bytes) = (batch.size() - 1 - value.len(), value.len());
+            values.push(Value { at, bytes, class });
         }
-        Self::finish(bytes, values)
+        Self::finish(batch.build().into(), &values)
     }
 
-    /// Completes the header of the batch in `bytes`, and precomputes what patching it needs.
-    fn finish(mut bytes: Vec<u8>, values: Vec<Value>) -> Self {
-        let records = values.len() as u32;
-        finish_head(&mut bytes, records);
-
+    /// Precomputes what patching the batch in `bytes` needs.
+    fn finish(bytes: Vec<u8>, values: &[Value]) -> Self {
         let covered = |it: &Value| Value {
             at: it.at - CRC_DATA_AT,
             ..*it
@@ -117,22 +116,16 @@ impl BatchTemplate {
         let sequence_crcs =
             FieldCrcDeltas::new(bytes.len() - CRC_DATA_AT, SEQUENCE_AT - CRC_DATA_AT);
         let mut offsets = vec![Vec::new(); SIZES_MAX];
-        for value in &values {
+        for value in values {
             offsets[value.class].push(value.at as u32);
         }
         Self {
-            records,
+            records: values.len() as u32,
             bytes,
-            values,
             offsets,
             crcs,
             sequence_crcs,
         }
-    }
-
-    /// Writes `producer` and sequence 0 into the batch in `bytes`.
-    pub fn init_producer(&self, bytes: &mut [u8], producer: ProducerId) {
-        set_producer(bytes, producer, 0);
     }
 
     /// Changes the base sequence from that of batch number `old` to that of `new`, and updates the
@@ -146,17 +139,6 @@ impl BatchTemplate {
 
     pub fn sequence(&self, number: u64) -> u32 {
         (number * u64::from(self.records) % (1 << 31)) as u32
-    }
-
-    /// Returns the timestamp shared by all records, in milliseconds since the Unix epoch.
-    pub fn timestamp(&self) -> i64 {
-        let field = self.bytes[TIMESTAMP_AT..].first_chunk();
-        field.map_or(0, |it| i64::from_be_bytes(*it))
-    }
-
-    /// Returns the location of each record's value.
-    pub fn values(&self) -> &[Value] {
-        &self.values
     }
 
     /// Returns the encoded first batch: stream 0, number 0.
@@ -207,45 +189,6 @@ impl BatchId {
     }
 }
 
-fn head() -> Vec<u8> {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = since_1970.map_or(0, |it| it.as_millis() as i64);
-    let mut head = vec![0; HEAD_BYTES];
-    head[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
-    head[MAGIC_AT] = 2;
-    head[27..35].copy_from_slice(&now.to_be_bytes());
-    head[35..43].copy_from_slice(&now.to_be_bytes());
-    // No producer id, epoch or sequence: -1 in all three.
-    head[43..57].fill(0xff);
-    head
-}
-
-fn finish_head(bytes: &mut [u8], records: u32) {
-    let length = (bytes.len() - 12) as u32;
-    bytes[LENGTH_AT..12].copy_from_slice(&length.to_be_bytes());
-    bytes[LAST_DELTA_AT..27].copy_from_slice(&(records - 1).to_be_bytes());
-    bytes[COUNT_AT..HEAD_BYTES].copy_from_slice(&records.to_be_bytes());
-    let crc = crc32c(&bytes[CRC_DATA_AT..]);
-    bytes[CRC_AT..CRC_DATA_AT].copy_from_slice(&crc.to_be_bytes());
-}
-
-/// Appends a record with a zeroed value of `value_bytes`, and returns the value's offset.
-fn push_record(bytes: &mut Vec<u8>, index: u32, key: Option<&[u8]>, value_bytes: usize) -> usize {
-    // Attributes, timestamp delta 0.
-    let mut before = vec![0, 0];
-    push_varint(&mut before, i64::from(index));
-    push_varint(&mut before, key.map_or(-1, |key| key.len() as i64));
-    before.extend_from_slice(key.unwrap_or_default());
-    push_varint(&mut before, value_bytes as i64);
-    push_varint(bytes, (before.len() + value_bytes + 1) as i64);
-    bytes.extend_from_slice(&before);
-    let at = bytes.len();
-    bytes.resize(at + value_bytes, 0);
-    // No headers.
-    bytes.push(0);
-    at
-}
-
 /// Fills `value` with text that compresses like log lines, to between a third and a fifth.
 fn fill_with_words(value: &mut [u8], random: &mut Random) {
     const WORDS: [&str; 16] = [
@@ -277,22 +220,6 @@ fn fill_with_words(value: &mut [u8], random: &mut Random) {
             at += 1;
         }
     }
-}
-
-/// Returns the size of `length` as a zigzag varint.
-fn varint_bytes(length: usize) -> usize {
-    let mut bytes = Vec::new();
-    push_varint(&mut bytes, length as i64);
-    bytes.len()
-}
-
-fn push_varint(bytes: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
-    while rest >= 0x80 {
-        bytes.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest as u8);
 }
 
 #[cfg(test)]

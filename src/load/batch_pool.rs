@@ -10,7 +10,7 @@ use super::plan::PACKED_PER_STREAM;
 use super::records::KeySpread;
 use super::route::{GlobalPartition, Numbering};
 use thalweg_base::random::Random;
-use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord};
+use thalweg_wire::batch::{BatchBuilder, Codec, NewRecord, records};
 
 /// The batch templates of a run, and the properties that all batches share.
 pub struct BatchPool {
@@ -85,14 +85,15 @@ impl BatchPool {
         let mut bytes = template.bytes().to_vec();
         let id = BatchId { stream, number };
         template.patch(&mut bytes, BatchId::default(), id);
-        let timestamp = template.timestamp();
+        let batch = Bytes::from(bytes);
         let mut builder = BatchBuilder::new().codec(self.codec);
-        for value in template.values() {
+        for record in records(&batch, batch.len()).expect("a template is a valid batch") {
+            let record = record.expect("a template has valid records");
             builder.push(NewRecord {
-                timestamp,
-                key: value.key.map(|(at, length)| &bytes[at..at + length]),
-                value: Some(&bytes[value.at..value.at + value.bytes]),
-                ..NewRecord::default()
+                timestamp: record.timestamp,
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &[],
             });
         }
         builder.build()

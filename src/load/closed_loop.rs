@@ -21,9 +21,8 @@ use super::frame::Encoder;
 use super::measure::{Phase, Tally};
 use super::progress::LaneProgress;
 use super::reader::Reader;
-use super::responses::Frame;
 use super::route::Lane;
-use super::sender::{Job, ProducerResult, encoder, producer_id, stamp};
+use super::sender::{Job, ProducerResult, producer_id, stamp};
 use thalweg_client::Stream;
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
@@ -229,12 +228,7 @@ impl<'a> Producer<'a> {
     }
 
     fn encoder(&self, id: Option<ProducerId>) -> Encoder<'a> {
-        encoder(
-            &self.job,
-            &self.progress,
-            id,
-            self.job.plan.in_flight as usize,
-        )
+        Encoder::new(&self.job, &self.progress, id, self.job.plan.in_flight)
     }
 
     /// Sets up the connection to a new leader, which first resends its share of `unacked`.
@@ -296,12 +290,7 @@ impl<'a> Producer<'a> {
 impl<'a> Connection<'a> {
     fn first(job: &Job<'a>, progress: &LaneProgress<'_>) -> Result<Self, LoadError> {
         let stream = connect_lane(job, progress.lane)?;
-        let frames = encoder(
-            job,
-            progress,
-            producer_id(job)?,
-            job.plan.in_flight as usize,
-        );
+        let frames = Encoder::new(job, progress, producer_id(job)?, job.plan.in_flight);
         Self::new(job, progress.lane, stream, frames)
     }
 
@@ -441,9 +430,7 @@ impl<'a> Connection<'a> {
         progress: &mut LaneProgress<'_>,
         tally: &mut Tally<'_>,
     ) -> Result<(), LoadError> {
-        let frame = Frame::begin(&mut self.reader, self.job.encoding);
-        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        let good = progress.read_response(frame, self.reply_id, tally)?;
+        let good = progress.read_response(&mut self.reader, self.reply_id, tally)?;
         self.reply_id = self.reply_id.wrapping_add(1);
         self.replied_ns = now;
         let sent = self.in_flight.pop_front().unwrap_or_default();

@@ -518,10 +518,7 @@ impl Session {
     fn on_response(&mut self, id: i32) -> Result<(), LoadError> {
         if id == 0 {
             self.refused += 1;
-            *self = Self {
-                refused: self.refused,
-                ..Self::default()
-            };
+            (self.id, self.epoch) = (0, 0);
             return match self.refused {
                 SESSION_TRIES.. => Err(LoadError::Reply("no fetch session for all partitions")),
                 _ => Ok(()),

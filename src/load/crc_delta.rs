@@ -18,8 +18,6 @@ pub struct Value {
     pub at: usize,
     pub bytes: usize,
     pub class: usize,
-    /// The offset and length of the record's key.
-    pub key: Option<(usize, usize)>,
 }
 
 /// Lookup tables from a change in each byte of the batch id to the change in the checksums.

@@ -1,6 +1,7 @@
 //! The two supported encodings of Produce and Fetch, and the choice between them.
 
 use super::LoadError;
+use thalweg_base::varint;
 use thalweg_client::Connection;
 use thalweg_wire::ApiKey;
 
@@ -43,14 +44,14 @@ impl Encoding {
     /// Appends an array length or a byte length.
     pub fn push_count(self, out: &mut Vec<u8>, count: u32) {
         match self {
-            Self::Flexible => push_uvarint(out, count + 1),
+            Self::Flexible => varint::put(out, count + 1),
             Self::Plain => out.extend_from_slice(&count.to_be_bytes()),
         }
     }
 
     pub fn push_text(self, out: &mut Vec<u8>, text: &str) {
         match self {
-            Self::Flexible => push_uvarint(out, text.len() as u32 + 1),
+            Self::Flexible => varint::put(out, text.len() as u32 + 1),
             Self::Plain => out.extend_from_slice(&(text.len() as u16).to_be_bytes()),
         }
         out.extend_from_slice(text.as_bytes());
@@ -69,13 +70,4 @@ impl Encoding {
             out.push(0);
         }
     }
-}
-
-fn push_uvarint(out: &mut Vec<u8>, value: u32) {
-    let mut rest = value;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
 }

@@ -9,9 +9,9 @@ use super::frame::Encoder;
 use super::measure::{Phase, Tally};
 use super::progress::LaneProgress;
 use super::reader::Reader;
-use super::responses::{Depth, Frame};
+use super::responses::Depth;
 use super::route::Lane;
-use super::sender::{Job, ProducerResult, encoder, producer_id, send};
+use super::sender::{Job, ProducerResult, producer_id, send};
 use thalweg_client::Stream;
 
 const REPLY_BUFFER_BYTES: usize = 64 << 10;
@@ -46,19 +46,13 @@ pub fn end_to_end(
         end.reading = std::mem::take(&mut consumer.sink.reading);
         ran
     });
-    let streams = producer.into_streams();
     let produced = ProducerResult {
         side: sent.finish(),
-        streams,
+        streams: producer.into_streams(),
         failure: ran.err(),
     };
-    (
-        produced,
-        ConsumerResult {
-            side: received.finish(),
-            ..end
-        },
-    )
+    end.side = received.finish();
+    (produced, end)
 }
 
 fn run(
@@ -77,19 +71,15 @@ fn run(
         let started = job.shared.now_ns();
         let good = producer.produce(progress, sent)?;
         let now = job.shared.now_ns();
-        let batch_bytes = job.batches.batch_bytes;
-        if sent.reply(
-            now,
-            good * u64::from(job.batches.records),
-            good * batch_bytes,
-        ) {
+        let wanted = good * u64::from(job.batches.records);
+        let bytes = good * job.batches.batch_bytes;
+        if sent.reply(now, wanted, bytes) {
             sent.latency(now - started, 1);
         }
 
-        let wanted = good * u64::from(job.batches.records);
         let got = consumer.receive(wanted)?;
         let now = job.shared.now_ns();
-        if received.reply(now, got, good * batch_bytes) {
+        if received.reply(now, got, bytes) {
             received.latency(now - started, 1);
         }
         measured += if measuring { records } else { 0 };
@@ -113,7 +103,7 @@ impl<'a> Producer<'a> {
             job: *job,
             reader: Reader::of(&stream, REPLY_BUFFER_BYTES)?,
             stream,
-            frames: encoder(job, progress, producer_id(job)?, 1),
+            frames: Encoder::new(job, progress, producer_id(job)?, 1),
             next_id: 0,
         })
     }
@@ -155,8 +145,7 @@ impl<'a> Producer<'a> {
         // Buffer the whole response first: a batch must not be counted as acknowledged and then
         // resent.
         let arrived = self.reader.await_frame();
-        let frame = arrived.and_then(|()| Frame::begin(&mut self.reader, self.job.encoding));
-        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        progress.read_response(frame, id, sent)
+        arrived.map_err(LoadError::socket("awaiting a reply"))?;
+        progress.read_response(&mut self.reader, id, sent)
     }
 }

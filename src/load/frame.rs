@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use super::Plan;
-use super::batch::{BatchId, BatchTemplate, ProducerId};
+use super::batch::{BatchId, BatchTemplate, ProducerId, set_producer};
 use super::encoding::Encoding;
 use super::mixed::Mixed;
 use super::progress::LaneProgress;
@@ -11,6 +10,8 @@ use super::sender::Job;
 
 const PRODUCE: i16 = 0;
 const TIMEOUT_MS: i32 = 30_000;
+/// The size up to which small requests are combined into one write.
+const SEND_BYTES: usize = 256 << 10;
 pub const CORRELATION_AT: usize = 8;
 
 pub const CLIENT_ID: &str = "loadgen";
@@ -22,25 +23,21 @@ pub enum Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    /// Creates an encoder for `count` requests per write, idempotent if `producer` is set.
+    /// Creates an encoder for as many requests as fit in one write, at most `window`. They are
+    /// idempotent if `producer` is set.
     pub fn new(
         job: &Job<'a>,
         progress: &LaneProgress<'_>,
         producer: Option<ProducerId>,
-        count: usize,
+        window: u32,
     ) -> Self {
+        let request_bytes = job.batches.batch_bytes * progress.request_batches();
+        let count = (SEND_BYTES / request_bytes.max(1) as usize).clamp(1, window as usize);
         let batches = progress.request_batches() as u32;
         if job.plan.is_mixed() {
             Self::Mixed(Mixed::new(job, progress, batches, producer, count))
         } else {
-            Self::Equal(Frames::new(
-                job.batches.template(),
-                job.plan,
-                job.encoding,
-                batches,
-                producer,
-                count,
-            ))
+            Self::Equal(Frames::new(job, batches, producer, count))
         }
     }
 
@@ -111,19 +108,13 @@ pub struct NextBatch {
 }
 
 impl<'a> Frames<'a> {
-    pub fn new(
-        template: &'a BatchTemplate,
-        plan: &Plan,
-        encoding: Encoding,
-        batches: u32,
-        producer: Option<ProducerId>,
-        count: usize,
-    ) -> Self {
-        let (mut request, slots) = encode(template, plan, encoding, batches);
+    fn new(job: &Job<'a>, batches: u32, producer: Option<ProducerId>, count: usize) -> Self {
+        let template = job.batches.template();
+        let (mut request, slots) = encode(job, batches);
         if let Some(producer) = producer {
             for slot in &slots {
                 let end = slot.batch_at + template.bytes().len();
-                template.init_producer(&mut request[slot.batch_at..end], producer);
+                set_producer(&mut request[slot.batch_at..end], producer, 0);
             }
         }
         let request_bytes = request.len();
@@ -177,12 +168,9 @@ impl<'a> Frames<'a> {
     }
 }
 
-fn encode(
-    template: &BatchTemplate,
-    plan: &Plan,
-    encoding: Encoding,
-    batches: u32,
-) -> (Vec<u8>, Vec<Slot>) {
+fn encode(job: &Job<'_>, batches: u32) -> (Vec<u8>, Vec<Slot>) {
+    let Job { plan, encoding, .. } = *job;
+    let template = job.batches.template();
     let mut out = vec![0; 4];
     push_produce_head(&mut out, encoding, plan.acks);
     // One topic.

@@ -1,10 +1,10 @@
 //! Runs with consumer groups: all members join, then the run starts, and each group reads
 //! everything that was produced.
 
-use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::LoadError;
 use super::consumer::PartitionCursor;
 use super::consumer_group::ConsumerGroup;
 use super::driver::{RunDriver, join_producers, start_producers};
@@ -14,7 +14,6 @@ use super::measure::{Phase, Side};
 use super::member::{MemberResult, run_member};
 use super::run::Observer;
 use super::sender::{Job, ProducerResult};
-use super::{LoadError, Plan};
 
 /// How long all members may take to join. Kafka's initial rebalance delay alone is 3 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,16 +44,6 @@ pub enum GroupTask<'a> {
     Follow,
     /// Read a backlog of this many records, plus new ones, until caught up.
     CatchUp(u64),
-}
-
-impl GroupTask<'_> {
-    /// Returns the indices of the producers that run during this task.
-    fn producers(self, plan: &Plan) -> Range<u32> {
-        match self {
-            Self::ReadOnce(_) => 0..0,
-            Self::Follow | Self::CatchUp(_) => 0..plan.producers,
-        }
-    }
 }
 
 /// The results of all producers and groups of a finished run.
@@ -111,7 +100,12 @@ impl RunDriver<'_> {
             if !matches!(task, GroupTask::CatchUp(_)) {
                 open();
             }
-            let lanes = job.route.lanes_of(task.producers(job.plan));
+            let lanes = match task {
+                GroupTask::ReadOnce(_) => Vec::new(),
+                GroupTask::Follow | GroupTask::CatchUp(_) => {
+                    job.route.lanes_of(0..job.plan.producers)
+                }
+            };
             let producers = start_producers(scope, job, lanes);
             self.run_phases(observer, open, || match task {
                 GroupTask::ReadOnce(_) => members.iter().all(|it| it.is_finished()),

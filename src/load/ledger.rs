@@ -26,13 +26,8 @@ pub struct Ledger {
 
 impl Ledger {
     pub fn acknowledged_records(&self) -> u64 {
-        let acknowledged = |batches: &Vec<i64>| {
-            batches
-                .iter()
-                .filter(|offset| **offset != NOT_ACKNOWLEDGED)
-                .count() as u64
-        };
-        self.streams.values().map(acknowledged).sum::<u64>() * self.batch_records
+        let offsets = self.streams.values().flatten();
+        offsets.filter(|it| **it != NOT_ACKNOWLEDGED).count() as u64 * self.batch_records
     }
 
     /// Returns the ledger restricted to the `wanted` partitions, out of `all` in total.

@@ -6,7 +6,7 @@ use super::encoding::Encoding;
 use super::frame::{CORRELATION_AT, NextBatch, push_produce_head, set_length};
 use super::progress::LaneProgress;
 use super::route::Numbering;
-use super::sender::{Job, stream_of};
+use super::sender::Job;
 
 pub struct Mixed<'a> {
     pub bytes: Vec<u8>,
@@ -33,16 +33,8 @@ impl<'a> Mixed<'a> {
         capacity: usize,
     ) -> Self {
         let plan = job.plan;
-        let streams: Vec<_> = progress
-            .partitions()
-            .into_iter()
-            .map(|partition| {
-                (
-                    stream_of(plan, progress.lane.producer, partition),
-                    partition,
-                )
-            })
-            .collect();
+        let partitions = progress.partitions().into_iter();
+        let streams: Vec<_> = partitions.map(|it| (progress.stream_of(it), it)).collect();
         Self {
             bytes: Vec::new(),
             capacity,

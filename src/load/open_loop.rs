@@ -16,9 +16,8 @@ use super::frame::Encoder;
 use super::measure::{Latencies, Phase, Tally, latencies};
 use super::progress::LaneProgress;
 use super::reader::Reader;
-use super::responses::Frame;
 use super::route::{BatchSlot, Lane, Route};
-use super::sender::{Job, ProducerResult, encoder, producer_id, send};
+use super::sender::{Job, ProducerResult, producer_id, send};
 use super::{LoadError, Plan};
 use thalweg_client::{Stream, lock};
 
@@ -169,7 +168,7 @@ pub fn produce(job: &Job<'_>, schedule: &Schedule<'_>, lane: Lane) -> ProducerRe
         Ok((stream, id)) => {
             let producer = Producer {
                 job: *job,
-                frames: encoder(job, &acked, id, 1),
+                frames: Encoder::new(job, &acked, id, 1),
                 acked,
                 tally,
                 measured: 0,
@@ -238,7 +237,7 @@ impl Producer<'_> {
                 let acked = self.acked.split_off(&leader.partitions);
                 let part = Self {
                     job,
-                    frames: encoder(&job, &acked, id, 1),
+                    frames: Encoder::new(&job, &acked, id, 1),
                     acked,
                     tally: self.tally.fork(),
                     measured: self.measured,
@@ -246,7 +245,7 @@ impl Producer<'_> {
                 start(part, leader.stream);
             }
             if is_split {
-                self.frames = encoder(&job, &self.acked, id, 1);
+                self.frames = Encoder::new(&job, &self.acked, id, 1);
             }
         }
         Ok(())
@@ -464,9 +463,7 @@ fn receive(
             }
             Err(error) => return Err(LoadError::socket("awaiting a reply")(error)),
         }
-        let frame = Frame::begin(&mut reader, job.encoding);
-        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
-        let good = progress.read_response(frame, reply_id, tally)?;
+        let good = progress.read_response(&mut reader, reply_id, tally)?;
         reply_id = reply_id.wrapping_add(1);
         let Some(first) = lock(&pipeline.in_flight).pop_front() else {
             return Err(LoadError::Reply("a response without a request"));

@@ -12,9 +12,10 @@ use super::error::is_retriable_code;
 use super::frame::NextBatch;
 use super::ledger::NOT_ACKNOWLEDGED;
 use super::measure::Tally;
+use super::reader::Reader;
 use super::responses::{Frame, Produced};
 use super::route::{BatchSlot, GlobalPartition, Lane, Numbering};
-use super::sender::{Job, stream_of};
+use super::sender::Job;
 
 /// The progress of one producing connection.
 pub struct LaneProgress<'a> {
@@ -49,6 +50,11 @@ impl<'a> LaneProgress<'a> {
     pub fn partitions(&self) -> Vec<GlobalPartition> {
         let all = self.slots.iter().map(|it| self.partition_at(*it));
         all.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns the id of the stream of batches from this producer to `partition`.
+    pub fn stream_of(&self, partition: GlobalPartition) -> u32 {
+        self.lane.producer * self.job.plan.all_partitions() as u32 + partition
     }
 
     fn partition_at(&self, position: u64) -> GlobalPartition {
@@ -96,7 +102,7 @@ impl<'a> LaneProgress<'a> {
         let BatchSlot { partition, number } =
             self.job.route.slot(self.lane, self.position(self.sent));
         self.sent += 1;
-        let stream = stream_of(self.job.plan, self.lane.producer, partition);
+        let stream = self.stream_of(partition);
         NextBatch {
             partition,
             identity: BatchId { stream, number },
@@ -148,10 +154,12 @@ impl<'a> LaneProgress<'a> {
     /// leaders acknowledge duplicates with their original offsets.
     pub fn read_response(
         &mut self,
-        frame: Frame<'_>,
+        reader: &mut Reader,
         expected_id: i32,
         tally: &mut Tally<'_>,
     ) -> Result<u64, LoadError> {
+        let frame = Frame::begin(reader, self.job.encoding);
+        let frame = frame.map_err(LoadError::socket("awaiting a reply"))?;
         let plan = self.job.plan;
         self.results.clear();
         if frame.produced(Numbering::of(plan), |it| self.results.push(it))? != expected_id {
@@ -185,10 +193,7 @@ impl<'a> LaneProgress<'a> {
         let partitions = self.partitions().into_iter();
         let stream = |partition| {
             let offsets = std::mem::take(&mut self.acknowledged[partition as usize]);
-            (
-                stream_of(self.job.plan, self.lane.producer, partition),
-                offsets,
-            )
+            (self.stream_of(partition), offsets)
         };
         partitions.map(stream).collect()
     }

@@ -83,13 +83,8 @@ pub enum Keys {
 
 /// The keys of each partition of a topic, as assigned by Kafka's default partitioner.
 pub struct KeySpread {
-    partitions: Vec<PartitionKeys>,
-}
-
-#[derive(Default)]
-struct PartitionKeys {
-    /// Each key with its cumulative weight.
-    keys: Vec<(u32, f64)>,
+    /// For each partition, its keys with their cumulative weights.
+    partitions: Vec<Vec<(u32, f64)>>,
 }
 
 impl Keys {
@@ -99,36 +94,32 @@ impl Keys {
             Self::Uniform(count) => (count, 0.0),
             Self::Zipf(count) => (count, ZIPF_EXPONENT),
         };
-        let mut all: Vec<PartitionKeys> = Vec::new();
-        all.resize_with(partitions as usize, PartitionKeys::default);
+        let mut spread = KeySpread {
+            partitions: vec![Vec::new(); partitions as usize],
+        };
         for key in 0..count {
             let weight = f64::from(key + 1).powf(-exponent);
-            let partition = &mut all[partition_of(&key_text(key), partitions as usize)];
-            let before = partition.weight();
-            partition.keys.push((key, before + weight));
+            let partition = partition_of(&key_text(key), partitions as usize);
+            let before = spread.weight(partition as u32);
+            spread.partitions[partition].push((key, before + weight));
         }
-        Some(KeySpread { partitions: all })
+        Some(spread)
     }
 }
 
 impl KeySpread {
     /// Returns a partition's relative share of the load.
     pub fn weight(&self, partition: u32) -> f64 {
-        self.partitions[partition as usize].weight()
+        let keys = &self.partitions[partition as usize];
+        keys.last().map_or(0.0, |it| it.1)
     }
 
     /// Picks a key of `partition` at random, by weight.
     pub fn draw(&self, partition: u32, random: &mut Random) -> [u8; KEY_BYTES] {
         let keys = &self.partitions[partition as usize];
-        let at = random.below(1 << 53) as f64 / (1_u64 << 53) as f64 * keys.weight();
-        let found = keys.keys.partition_point(|it| it.1 <= at);
-        key_text(keys.keys.get(found).map_or(0, |it| it.0))
-    }
-}
-
-impl PartitionKeys {
-    fn weight(&self) -> f64 {
-        self.keys.last().map_or(0.0, |it| it.1)
+        let at = random.below(1 << 53) as f64 / (1_u64 << 53) as f64 * self.weight(partition);
+        let found = keys.partition_point(|it| it.1 <= at);
+        key_text(keys.get(found).map_or(0, |it| it.0))
     }
 }
 

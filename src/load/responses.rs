@@ -6,6 +6,7 @@ use super::batch::{HEAD_BYTES, LENGTH_AT};
 use super::encoding::Encoding;
 use super::reader::Reader;
 use super::route::{GlobalPartition, Numbering};
+use super::sink::Sink;
 
 /// Enough bytes to cover the framing and stamp of a batch's first record.
 const FIRST_RECORD_BYTES: usize = 64;
@@ -25,13 +26,6 @@ pub struct Produced {
     pub base_offset: i64,
 }
 
-/// One partition's result in a Fetch response, without its batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fetched {
-    pub partition: u32,
-    pub code: i16,
-}
-
 /// How much of each fetched batch is passed to the sink for verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
@@ -39,14 +33,6 @@ pub enum Depth {
     Head,
     /// The whole batch.
     Whole,
-}
-
-pub trait FetchSink {
-    fn partition(&mut self, fetched: Fetched);
-    /// Returns true if the next batch is sampled and must be passed whole.
-    fn is_sample(&mut self) -> bool;
-    /// Handles a batch of `total` bytes. With `Depth::Head`, `bytes` may be only its start.
-    fn batch(&mut self, partition: u32, total: usize, bytes: &[u8]);
 }
 
 impl<'a> Frame<'a> {
@@ -162,8 +148,7 @@ impl<'a> Frame<'a> {
 
     /// Skips the rest of the frame.
     pub fn end(mut self) -> Result<(), LoadError> {
-        let left = self.left;
-        self.skip(left)
+        self.skip(self.left)
     }
 
     /// Parses a Produce response, calling `each` per partition. Returns the correlation id.
@@ -214,7 +199,7 @@ impl<'a> Frame<'a> {
         mut self,
         numbering: Numbering,
         depth: Depth,
-        sink: &mut impl FetchSink,
+        sink: &mut Sink<'_>,
     ) -> Result<(i16, i32), LoadError> {
         // Correlation id.
         self.i32()?;
@@ -239,7 +224,7 @@ impl<'a> Frame<'a> {
         &mut self,
         partition: GlobalPartition,
         depth: Depth,
-        sink: &mut impl FetchSink,
+        sink: &mut Sink<'_>,
     ) -> Result<(), LoadError> {
         let code = self.i16()?;
         // High watermark, last stable offset, log start offset.
@@ -251,7 +236,9 @@ impl<'a> Frame<'a> {
         // Preferred read replica.
         self.i32()?;
         let records = self.length()?;
-        sink.partition(Fetched { partition, code });
+        if code != 0 {
+            sink.refused = Some(code);
+        }
         self.batches(partition, records, depth, sink)?;
         self.skip_tags()
     }
@@ -261,7 +248,7 @@ impl<'a> Frame<'a> {
         partition: u32,
         records: usize,
         depth: Depth,
-        sink: &mut impl FetchSink,
+        sink: &mut Sink<'_>,
     ) -> Result<(), LoadError> {
         if records > self.left {
             return Err(LoadError::Reply("records that are longer than their frame"));

@@ -4,6 +4,7 @@
 //! partitions in a fixed order; with keys, a hotter partition has more slots in the cycle. So a
 //! batch's number in its stream determines its position in the lane, and thus its due time.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -118,10 +119,7 @@ impl Route {
         spread: Option<&KeySpread>,
         numbering: Numbering,
     ) -> Self {
-        let mut slots: Vec<(u32, Vec<u32>)> = leader_of
-            .iter()
-            .map(|leader| (*leader, Vec::new()))
-            .collect();
+        let mut slots = Vec::from_iter(leader_of.iter().map(|leader| (*leader, Vec::new())));
         let mut leaders = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
             let led =
@@ -137,10 +135,7 @@ impl Route {
             for (at, partition) in order.iter().enumerate() {
                 slots[*partition as usize].1.push(at as u32);
             }
-            let partitions = slots
-                .iter()
-                .filter(|it| it.0 == index as u32 && !it.1.is_empty())
-                .count() as u32;
+            let partitions = BTreeSet::from_iter(&order).len() as u32;
             leaders.push(Leader {
                 address: Mutex::new(*address),
                 order,

@@ -216,7 +216,7 @@ fn run_workload(
         route.leaders.len()
     };
     let batches = &BatchPool::new(plan, spread, requests_filling);
-    let cursors = cursors(&ends(plan, route)?, None);
+    let cursors = cursors(&ends(plan, route)?, &[]);
     let idle: Vec<Stream> = (0..plan.idle)
         .map(|_| route.brokers.connect(plan.address, RESPONSE_TIMEOUT))
         .map(|connection| connection.map(Connection::into_stream))
@@ -272,7 +272,7 @@ fn live(
         ..*job
     };
     let mut driver = RunDriver::new(&job);
-    let ran = match plan.workload {
+    let (produced, consumed) = match plan.workload {
         Workload::EndToEnd => driver.end_to_end(cursors, observer),
         Workload::Both if plan.joins => {
             let task = match plan.backlog.0 {
@@ -286,7 +286,6 @@ fn live(
             driver.produce_and_follow(cursors, observer)
         }
     };
-    let (produced, consumed) = ran;
     let mut outcome = std::mem::take(&mut driver.outcome);
     let mut ledger = build_ledger(&job, produced, &mut outcome);
     // Every group has read the same streams.
@@ -419,7 +418,7 @@ fn replay(
     }
 
     observer.stage("reading the topic repeatedly");
-    let filled = self::cursors(&starts(cursors), Some(&ends));
+    let filled = self::cursors(&starts(cursors), &ends);
     let mut driver = RunDriver::new(job);
     let read = driver.read_repeatedly(&filled, &ledger, observer);
     let mut outcome = driver.outcome;
@@ -508,7 +507,7 @@ fn check_at(
             ledger.log_starts = starts.clone();
         }
         let ends = ends(job.plan, job.route)?;
-        let checked = verify(job, ledger, &self::cursors(&starts, Some(&ends)));
+        let checked = verify(job, ledger, &self::cursors(&starts, &ends));
         ledger.log_starts.clear();
         let is_gone = matches!(
             checked,
@@ -540,18 +539,12 @@ fn starts(cursors: &[PartitionCursor]) -> Vec<i64> {
     cursors.iter().map(|cursor| cursor.next).collect()
 }
 
-fn cursors(starts: &[i64], ends: Option<&[i64]>) -> Vec<PartitionCursor> {
-    let end_of = |at: usize| {
-        ends.and_then(|ends| ends.get(at))
-            .copied()
-            .unwrap_or(i64::MAX)
+/// Returns a cursor for each partition. One that `ends` lacks has no end.
+fn cursors(starts: &[i64], ends: &[i64]) -> Vec<PartitionCursor> {
+    let cursor = |at: usize| PartitionCursor {
+        partition: at as u32,
+        next: starts[at],
+        end: ends.get(at).copied().unwrap_or(i64::MAX),
     };
-    let numbered = starts.iter().enumerate();
-    numbered
-        .map(|(at, next)| PartitionCursor {
-            partition: at as u32,
-            next: *next,
-            end: end_of(at),
-        })
-        .collect()
+    (0..starts.len()).map(cursor).collect()
 }

@@ -15,15 +15,13 @@ use super::frame::{CLIENT_ID, Encoder};
 use super::measure::{Shared, Side};
 use super::open_loop::Schedule;
 use super::progress::LaneProgress;
-use super::route::{GlobalPartition, Lane, Route};
+use super::route::{Lane, Route};
 use super::{LoadError, Plan, WindowScope};
 use thalweg_base::limits::LOCAL_CONGESTION_CONTROL;
 use thalweg_client::{Connection, ConnectionConfig, Stream};
 
 /// The default response timeout, after which a broker is considered dead.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The size up to which small requests are combined into one write.
-const SEND_BYTES: usize = 256 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The context shared by all workers of a run.
@@ -88,11 +86,6 @@ impl ProducerResult {
     }
 }
 
-/// Returns the id of the stream of batches from `producer` to `partition`.
-pub fn stream_of(plan: &Plan, producer: u32, partition: GlobalPartition) -> u32 {
-    producer * plan.all_partitions() as u32 + partition
-}
-
 /// Returns the settings of a connection with `timeout` for every operation.
 pub fn connection_config(timeout: Duration) -> ConnectionConfig {
     ConnectionConfig {
@@ -116,18 +109,6 @@ pub fn into_data_socket(connection: Connection, address: SocketAddr) -> Stream {
 pub fn producer_id(job: &Job<'_>) -> Result<Option<ProducerId>, LoadError> {
     let allocate = || job.route.brokers.with_admin(job.plan, Admin::producer_id);
     job.plan.idempotent.then(allocate).transpose()
-}
-
-/// Creates an encoder for as many requests as fit in one write, at most `window`.
-pub fn encoder<'a>(
-    job: &Job<'a>,
-    progress: &LaneProgress<'_>,
-    producer: Option<ProducerId>,
-    window: usize,
-) -> Encoder<'a> {
-    let one = job.batches.batch_bytes * progress.request_batches();
-    let count = (SEND_BYTES / one.max(1) as usize).clamp(1, window);
-    Encoder::new(job, progress, producer, count)
 }
 
 /// Encodes the next batches into `count` requests.

@@ -7,7 +7,6 @@ use super::consumer::PartitionCursor;
 use super::ledger::{ReadHistory, RecordRange};
 use super::measure::Tally;
 use super::plan::PACKED_PER_STREAM;
-use super::responses::{FetchSink, Fetched};
 use super::route::BatchSlot;
 use super::sender::Job;
 use super::stamp::Stamp;
@@ -204,21 +203,15 @@ impl<'a> Sink<'a> {
         });
         self.note_all(partition, base, stamps);
     }
-}
 
-impl FetchSink for Sink<'_> {
-    fn partition(&mut self, fetched: Fetched) {
-        if fetched.code != 0 {
-            self.refused = Some(fetched.code);
-        }
-    }
-
-    fn is_sample(&mut self) -> bool {
+    /// Returns true if the next batch is sampled and must be passed whole.
+    pub fn is_sample(&mut self) -> bool {
         self.unsampled = (self.unsampled + 1) % SAMPLED;
         self.unsampled == 0
     }
 
-    fn batch(&mut self, partition: u32, total: usize, bytes: &[u8]) {
+    /// Handles a batch of `total` bytes. With `Depth::Head`, `bytes` may be only its start.
+    pub fn batch(&mut self, partition: u32, total: usize, bytes: &[u8]) {
         let at = self
             .by_partition
             .get(partition as usize)

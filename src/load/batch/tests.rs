@@ -30,9 +30,10 @@ fn check_patches(template: &BatchTemplate) {
             "{} records",
             template.records
         );
-        for (index, value) in template.values.iter().enumerate() {
-            let stamp = Stamp::read_checked(&bytes[value.at..value.at + value.bytes]);
-            let index = index as u32;
+        let mut records = thalweg_wire::batch::records(&bytes.clone().into(), bytes.len()).unwrap();
+        for index in 0..template.records {
+            let record = records.next().unwrap().unwrap();
+            let stamp = Stamp::read_checked(&record.value.unwrap());
             assert_eq!(
                 stamp,
                 Some(Stamp {
@@ -68,7 +69,7 @@ fn the_lengths_are_the_same_whatever_the_keys() {
     let one = BatchTemplate::new(&spec, |_| Some(*b"one"));
     let other = BatchTemplate::new(&spec, |_| Some(*b"two"));
 
-    assert_eq!(one.values(), other.values());
+    assert_eq!(one.offsets, other.offsets);
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn a_batch_respects_the_record_limit() {
 fn idempotent_sequence_numbers_count_records() {
     let template = template(&[100], 16 << 10);
     let mut bytes = template.bytes().to_vec();
-    template.init_producer(&mut bytes, ProducerId { id: 9, epoch: 3 });
+    set_producer(&mut bytes, ProducerId { id: 9, epoch: 3 }, 0);
     let records = u64::from(template.records);
     let numbers = [0, 1, 2, 70_000, (1 << 31) / records + 1];
     for pair in numbers.windows(2) {
