@@ -18,13 +18,8 @@ fn main() {
         .filter(|commit| !commit.is_empty());
     // Release builds only: otherwise every commit would force developers to rebuild the crate.
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let commit = given.or_else(|| {
-        if is_release {
-            packaged().or_else(checked_out)
-        } else {
-            None
-        }
-    });
+    let detect = || packaged().or_else(checked_out);
+    let commit = given.or_else(|| is_release.then(detect).flatten());
     let shown =
         commit.map(|commit| format!(" ({})", commit.get(..SHOWN_DIGITS).unwrap_or(&commit)));
     println!(

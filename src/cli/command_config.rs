@@ -79,7 +79,6 @@ pub(super) struct CommandConfig {
 #[derive(Debug)]
 struct ClientProperties {
     security: Arc<ClientSecurity>,
-    bootstrap_servers: Option<String>,
     /// All keys and values, in the order of the file.
     entries: Vec<(String, Secret)>,
 }
@@ -96,12 +95,6 @@ impl CommandConfig {
             file: (file.filter(|it| !it.as_os_str().is_empty())).map(|it| parse_file(it)),
             command: names.join(" "),
         }
-    }
-
-    /// Returns the file's `bootstrap.servers`.
-    pub(super) fn bootstrap_servers(&self) -> Option<&str> {
-        let properties = self.file.as_ref()?.as_ref().ok()?;
-        properties.bootstrap_servers.as_deref()
     }
 
     /// Returns the file's value of `key`.
@@ -174,7 +167,6 @@ fn parse_file(path: &Path) -> Result<ClientProperties, String> {
     };
     Ok(ClientProperties {
         security: Arc::new(ClientSecurity::from_properties(&lookup).map_err(fail)?),
-        bootstrap_servers: lookup("bootstrap.servers").filter(|it| !it.is_empty()),
         entries: entries
             .into_iter()
             .map(|it| (it.key, Secret::new(it.value)))

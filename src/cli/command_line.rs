@@ -30,10 +30,10 @@ pub(super) fn definition() -> clap::Command {
 pub(super) fn parse(args: &[OsString]) -> Result<CommandLine, Error> {
     let mut matches = definition().try_get_matches_from(args)?;
     let config = CommandConfig::of(&matches);
-    if let Some(servers) = config.bootstrap_servers() {
+    let servers = config.property("bootstrap.servers");
+    if let Some(servers) = servers.filter(|it| !it.is_empty()) {
         // clap wants a static default, and a process parses one command line.
-        let servers = servers.to_owned().leak();
-        let command = command_config::with_default_servers(definition(), servers);
+        let command = command_config::with_default_servers(definition(), servers.leak());
         matches = command.try_get_matches_from(args)?;
     }
     let mut command = Arguments::from_arg_matches(&matches)?.command;

@@ -208,19 +208,10 @@ fn to_text(finding: &Finding, width: usize, colours: bool) -> String {
 }
 
 fn to_json(findings: &[Finding]) -> serde_json::Value {
-    let all = findings.iter().map(|finding| {
-        json!({
-            "area": finding.area,
-            "what": finding.what,
-            "state": finding.state.name(),
-            "found": finding.found,
-            "fixes": finding.fixes,
-        })
-    });
     json!({
         "problems": count(findings, State::Problem),
         "advice": count(findings, State::Advice),
-        "findings": all.collect::<Vec<_>>(),
+        "findings": findings,
     })
 }
 

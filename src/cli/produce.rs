@@ -40,15 +40,13 @@ pub fn run(options: &Produce, connector: &Connector) -> Result<u8, Failure> {
     let ended = send_all(&input, is_interactive, options.partition, &mut producer);
     warn_about_input(input.warnings(), options);
     let sent = producer.sent;
-    ended.map_err(|failure| {
+    ended.map_err(|mut failure| {
         let done = match options.acks {
             ACKS_NONE => "sent",
             _ => "acknowledged",
         };
-        Failure {
-            message: format!("{}; records {done} before: {sent}", failure.message),
-            ..failure
-        }
+        failure.message += &format!("; records {done} before: {sent}");
+        failure
     })?;
     report(options, sent)?;
     Ok(0)

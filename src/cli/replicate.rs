@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::arguments::{Broker, Output};
-use super::{Failure, print_line};
+use super::Failure;
+use super::arguments::Broker;
 use thalweg_client::admin::assignments::{self, Assignment, Reassignment};
-use thalweg_client::admin::configs::ConfigResource;
+use thalweg_client::admin::configs::{ConfigResource, number_of};
 use thalweg_client::{Admin, Client, Connector, shown};
 use thalweg_cluster::balance::{Host, Loads};
 use thalweg_wire::codes::{CORDONED, SHARD_COUNT};
@@ -144,11 +144,8 @@ impl Chooser {
 fn default_factor(brokers: &[i32], admin: &Admin) -> Result<usize, Failure> {
     let resource = brokers.first().copied().map(ConfigResource::Broker);
     let configs = admin.describe_configs(resource.unwrap_or(ConfigResource::AllBrokers))?;
-    let mut values = configs.iter().filter_map(|config| {
-        let is_match = &*config.name == "default.replication.factor";
-        config.value.as_ref().filter(|_| is_match)?.parse().ok()
-    });
-    Ok(values.next().unwrap_or(1))
+    let factor = number_of(&configs, "default.replication.factor");
+    Ok(factor.and_then(|it| it.try_into().ok()).unwrap_or(1))
 }
 
 /// Returns why a topic with up to `current_max` replicas cannot have `count`, if it cannot.
@@ -173,29 +170,24 @@ fn report(
 ) -> Result<(), Failure> {
     let is_behind = |it: &&Assignment| it.isr.len() < it.replicas.len();
     let behind = partitions.iter().filter(is_behind).count();
-    if broker.output == Output::Json {
-        return print_line(json!({
-            "replicated": name,
-            "replicas": count,
-            "partitions_changed": changed,
-        }));
-    }
     let next = format!("`thalweg topic describe {name}` shows which replicas are in sync.");
-    match (changed, behind) {
-        (0, 0) => print_line(format_args!("Topic {name} has {count} replicas already.")),
-        (0, _) => print_line(format_args!(
+    let text = match (changed, behind) {
+        (0, 0) => format!("Topic {name} has {count} replicas already."),
+        (0, _) => format!(
             "Topic {name} has {count} replicas already, and {behind} of {} partitions are still \
              being copied: {next}",
             partitions.len()
-        )),
-        _ if partitions.iter().all(|it| it.target().len() >= count) => print_line(format_args!(
+        ),
+        _ if partitions.iter().all(|it| it.target().len() >= count) => format!(
             "Topic {name} keeps {count} of its replicas. The others are deleted once those are in \
              sync: `thalweg cluster status` shows the moves."
-        )),
-        _ => print_line(format_args!(
+        ),
+        _ => format!(
             "Topic {name} gets {count} replicas. They are copied while it is in use: {next}"
-        )),
-    }
+        ),
+    };
+    let json = json!({ "replicated": name, "replicas": count, "partitions_changed": changed });
+    broker.print(text, json)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ mod summary;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use thalweg_base::address::HostPort;
 use thalweg_client::{Connector, address_of};
 use thalweg_runtime::real::Stopper;
 use thalweg_server::logs;
@@ -67,9 +66,8 @@ fn next_command(startup: &Startup<'_>) -> String {
 
 /// Returns the address at which local commands reach a listener.
 fn local_address(listener: &Listener) -> String {
-    let (host, port) = (listener.at.host.clone(), listener.port);
-    let host = HostPort { host, port }.concrete_host();
-    address_of(&host.unwrap_or_else(|| "localhost".to_owned()), port)
+    let host = listener.at.concrete_host();
+    address_of(host.as_deref().unwrap_or("localhost"), listener.port)
 }
 
 /// How long startup waits for other nodes before it reports which are missing.

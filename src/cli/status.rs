@@ -9,7 +9,7 @@ use serde_json::json;
 use super::arguments::{Broker, Output};
 use super::{Failure, print_line};
 use thalweg_client::admin::status::Status;
-use thalweg_client::{Client, Connector, RetryPolicy};
+use thalweg_client::{Connector, RetryPolicy};
 use thalweg_server::values::duration::parse_duration;
 
 pub use thalweg_client::admin::status::quorum;
@@ -33,7 +33,7 @@ pub struct HealthFlags {
 /// # Errors
 /// With one of the flags: exit code 1 if the cluster is not healthy. 75 if no broker answers.
 pub fn run(flags: &HealthFlags, broker: &Broker, connector: &Connector) -> Result<u8, Failure> {
-    let query = || broker.admin(connector).status(count_copies);
+    let query = || broker.admin(connector).status();
     if !flags.check && flags.wait.is_none() {
         return print(broker, connector, query()).map(|_| 0);
     }
@@ -57,7 +57,7 @@ fn print(
     connector: &Connector,
     result: Result<Status, Failure>,
 ) -> Result<Status, Failure> {
-    let result = result.map(|it| it.count_copies(connector, count_copies));
+    let result = result.map(|it| it.count_copies(connector));
     match (&result, broker.output) {
         (Ok(status), Output::Text) => print_line(status)?,
         (Ok(status), Output::Json) => print_line(status.to_json())?,
@@ -69,10 +69,4 @@ fn print(
         (Err(_), Output::Text) => {}
     }
     result
-}
-
-/// Returns the number of set-aside copies on the client's node, if it answers.
-fn count_copies(client: &mut Client) -> Option<usize> {
-    let listing = client.list_set_aside().ok()?;
-    Some(listing.map_or(0, |it| it.copies.len()))
 }

@@ -111,7 +111,7 @@ fn delete(name: &str, broker: &Broker, connector: &Connector) -> Result<(), Fail
     broker.print(format!("Deleted topic {name}."), json!({ "deleted": name }))
 }
 
-fn list(broker: &Broker, connector: &Connector) -> Result<(), Failure> {
+pub(super) fn list(broker: &Broker, connector: &Connector) -> Result<(), Failure> {
     let reply = broker.connect(connector)?.metadata(None)?;
     let mut names: Vec<&str> = reply.topics.iter().filter_map(name_of).collect();
     names.sort_unstable();

@@ -106,15 +106,10 @@ impl GroupMember {
             self.member_id = reply.member_id.to_string();
             return Ok(None);
         }
-        let status = self.status(
-            coordinator,
-            reply.error_code,
-            "JoinGroup",
-            "joining the group",
-        )?;
-        if status == MemberStatus::Rebalance {
+        if self.must_rejoin(reply.error_code) {
             return Ok(None);
         }
+        coordinator.check_code(reply.error_code, "JoinGroup", "joining the group")?;
         self.member_id = reply.member_id.to_string();
         self.generation = reply.generation_id;
         let is_leader = reply.leader == reply.member_id;
@@ -141,13 +136,11 @@ impl GroupMember {
             .with_member_id(text(&self.member_id))
             .with_assignments(assignments.collect());
         let reply = coordinator.call(&request, SYNC_VERSION, |it| it.error_code)?;
-        let status = self.status(
-            coordinator,
-            reply.error_code,
-            "SyncGroup",
-            "the group's assignment",
-        )?;
-        Ok((status == MemberStatus::Member).then_some(reply.assignment))
+        if self.must_rejoin(reply.error_code) {
+            return Ok(None);
+        }
+        coordinator.check_code(reply.error_code, "SyncGroup", "the group's assignment")?;
+        Ok(Some(reply.assignment))
     }
 
     /// Sends one heartbeat.
@@ -160,12 +153,11 @@ impl GroupMember {
             .with_generation_id(self.generation)
             .with_member_id(text(&self.member_id));
         let reply = coordinator.call(&request, NEWEST, |it| it.error_code)?;
-        self.status(
-            coordinator,
-            reply.error_code,
-            "Heartbeat",
-            "the group's heartbeat",
-        )
+        if self.must_rejoin(reply.error_code) {
+            return Ok(MemberStatus::Rebalance);
+        }
+        coordinator.check_code(reply.error_code, "Heartbeat", "the group's heartbeat")?;
+        Ok(MemberStatus::Member)
     }
 
     /// Commits `offsets`. If the status is `Rebalance`, they were not stored.
@@ -175,12 +167,11 @@ impl GroupMember {
         offsets: impl IntoIterator<Item = (PartitionOf, i64)>,
     ) -> Result<MemberStatus, C::Error> {
         let code = self.send_commit(coordinator, offsets)?;
-        self.status(
-            coordinator,
-            code,
-            "OffsetCommit",
-            "committing the group's offsets",
-        )
+        if self.must_rejoin(code) {
+            return Ok(MemberStatus::Rebalance);
+        }
+        coordinator.check_code(code, "OffsetCommit", "committing the group's offsets")?;
+        Ok(MemberStatus::Member)
     }
 
     /// Sends OffsetCommit. Returns the first error code in the response, or 0.
@@ -224,24 +215,16 @@ impl GroupMember {
         *self = Self::nobody();
     }
 
-    /// Maps an error code to the member's status. Resets the member id if it is no longer valid.
-    fn status<C: GroupCoordinator>(
-        &mut self,
-        coordinator: &C,
-        code: i16,
-        api: &'static str,
-        what: &str,
-    ) -> Result<MemberStatus, C::Error> {
+    /// Returns true if `code` requires a new join. Resets the member id if it is no longer valid.
+    fn must_rejoin(&mut self, code: i16) -> bool {
         match ErrorCode::from_i16(code) {
-            Some(ErrorCode::RebalanceInProgress) => Ok(MemberStatus::Rebalance),
+            Some(ErrorCode::RebalanceInProgress) => true,
             Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
                 // Keep the generation: with -1, an empty group would accept a stale commit.
                 self.member_id.clear();
-                Ok(MemberStatus::Rebalance)
+                true
             }
-            _ => coordinator
-                .check_code(code, api, what)
-                .map(|()| MemberStatus::Member),
+            _ => false,
         }
     }
 }

@@ -7,11 +7,12 @@ mod record;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::{Client, Cluster, Failure, Round, lock, requests, text};
+use thalweg_tls::wall_time;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchBuilder, Codec, NewRecord};
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -77,7 +78,7 @@ impl ProducerPool {
     pub fn send(&self, cluster: Cluster, records: &[ProducerRecord]) -> Result<(), Failure> {
         let mut producer = Producer {
             id: lock(&self.idle).pop().unwrap_or(ProducerId::Uninitialized),
-            round_robin: now_ms() as usize,
+            round_robin: wall_time().0 as usize,
             ..Producer::new(cluster, ProducerConfig::default())
         };
         // After a failure the id is dropped, since it may be the cause.
@@ -325,7 +326,7 @@ impl Producer {
             let all = self.config.headers.iter().chain(&record.headers);
             headers.extend(all.map(|(key, value)| (key.as_str(), value.as_deref())));
             builder.push(NewRecord {
-                timestamp: record.timestamp_ms.unwrap_or_else(now_ms),
+                timestamp: record.timestamp_ms.unwrap_or_else(|| wall_time().0),
                 key: record.key.as_deref(),
                 value: record.value.as_deref(),
                 headers: &headers,
@@ -396,11 +397,6 @@ fn init_producer_id(client: &mut Client, acks: i16) -> Result<ProducerId, Failur
 /// Adds `count` to a sequence number, wrapping to 0 after `i32::MAX`.
 fn sequence_after(sequence: i32, count: usize) -> i32 {
     sequence.wrapping_add(count as i32) & i32::MAX
-}
-
-fn now_ms() -> i64 {
-    let since = UNIX_EPOCH.elapsed().unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

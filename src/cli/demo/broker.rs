@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::Failure;
@@ -17,7 +17,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// its data directory however this process exits.
 pub struct BrokerProcess {
     child: Child,
-    stdin: Option<ChildStdin>,
     directory: PathBuf,
     /// Whether the directory did not exist before, and so may be removed.
     is_ours: bool,
@@ -59,10 +58,9 @@ impl BrokerProcess {
             pid: child.id(),
             directory: directory.clone(),
             console: None,
-            lines: child.stdout.take().map(BufReader::new),
+            lines: BufReader::new(child.stdout.take().expect("it is piped")),
         };
         let running = Self {
-            stdin: child.stdin.take(),
             child,
             directory,
             is_ours,
@@ -84,7 +82,7 @@ impl BrokerProcess {
 
     /// Shuts the broker down cleanly, and removes its directory if the broker did not.
     pub fn stop(mut self) -> Result<ExitStatus, Failure> {
-        drop(self.stdin.take());
+        drop(self.child.stdin.take());
         let status = self.child.wait();
         let status = status
             .map_err(|error| Failure::failed(format!("cannot wait for the broker: {error}")))?;
@@ -117,15 +115,10 @@ pub struct BrokerOutput {
     pub directory: PathBuf,
     /// The URL of its console, once it has started.
     pub console: Option<String>,
-    lines: Option<BufReader<ChildStdout>>,
+    lines: BufReader<ChildStdout>,
 }
 
 impl BrokerOutput {
-    /// Prints the broker's startup summary, and returns its address once it is listening.
-    pub fn relay_startup(&mut self, printer: Printer) -> Result<SocketAddr, Failure> {
-        self.await_start(|line| printer.print(line))
-    }
-
     /// Waits until the broker listens and returns its address. Passes each output line to
     /// `on_line`.
     pub fn await_start(
@@ -136,8 +129,7 @@ impl BrokerOutput {
         let mut line = String::new();
         while !line.trim_start().starts_with("started in") {
             line.clear();
-            let lines = self.lines.as_mut();
-            if !lines.is_some_and(|lines| lines.read_line(&mut line).is_ok_and(|count| count > 0)) {
+            if !self.lines.read_line(&mut line).is_ok_and(|count| count > 0) {
                 return Err(Failure::failed(
                     "the broker ended before it listened; see its output above",
                 ));
@@ -165,9 +157,6 @@ impl BrokerOutput {
     /// Waits until the broker exits.
     pub fn await_end(&mut self) {
         // Treat a read error as an exit.
-        let _ = self
-            .lines
-            .as_mut()
-            .map(|lines| lines.read_to_end(&mut Vec::new()));
+        let _ = self.lines.read_to_end(&mut Vec::new());
     }
 }

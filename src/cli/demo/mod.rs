@@ -128,7 +128,7 @@ fn run_scenario(
     mut broker: BrokerOutput,
     started: Instant,
 ) -> Result<(), Failure> {
-    let address = broker.relay_startup(printer)?;
+    let address = broker.await_start(|line| printer.print(line))?;
     quick_start(address, printer)?;
     let first_message = started.elapsed();
     printer.print(&format!(
@@ -142,14 +142,11 @@ fn run_scenario(
          It takes up to {} of disk until the demo ends; {} are free.\n",
         budget.seconds, budget.needed, budget.free
     ))?;
-    let report = load(&broker, address, budget.seconds, device)?;
+    let mut report = load(&broker, address, budget.seconds, device)?;
+    report.json["first_message_ms"] = json!(first_message.as_millis() as u64);
     match options.output {
         Output::Text => print_line(report.to_table())?,
-        Output::Json => {
-            let mut summary = report.to_json();
-            summary["first_message_ms"] = json!(first_message.as_millis() as u64);
-            print_line(summary)?;
-        }
+        Output::Json => print_line(report.json)?,
     }
     if options.stay {
         let server = address.to_string();
@@ -243,10 +240,7 @@ fn quick_start(address: SocketAddr, printer: Printer) -> Result<(), Failure> {
     show("topic describe quickstart")?;
     topic::describe_partitions(TOPIC, &broker, connector)?;
     show("topic list")?;
-    let list = Topic::List {
-        broker: broker.clone(),
-    };
-    topic::run(&list, connector)?;
+    topic::list(&broker, connector)?;
     show("produce quickstart      # lines of standard input")?;
     let lines = ["the line of fastest flow", "in a river", "is its thalweg"];
     printer.print(&format!("{}\n", lines.join("\n")))?;

@@ -3,19 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::table::Table;
-use thalweg_load::Outcome;
+use thalweg_load::{Outcome, Verdict};
 use thalweg_runtime::probe::share_reached;
 use thalweg_wire::ErrorCode;
 
 use super::monitor::Monitor;
-
-/// One measurement, with its label and text for the table and its key and value for JSON.
-struct Figure {
-    name: &'static str,
-    text: String,
-    key: &'static str,
-    value: Value,
-}
 
 /// Explains why a load run has no valid results.
 pub fn failure_reason(outcome: &Outcome) -> String {
@@ -36,10 +28,13 @@ pub fn failure_reason(outcome: &Outcome) -> String {
     )
 }
 
-/// The measurements, in display order.
+/// The measurements, in both output formats.
 #[derive(Default)]
 pub struct Report {
-    figures: Vec<Figure>,
+    /// The label and text of each, in display order.
+    rows: Vec<(&'static str, String)>,
+    /// An object with the value of each.
+    pub json: Value,
 }
 
 impl Report {
@@ -67,20 +62,17 @@ impl Report {
             let flushes = (after.flushes - before.flushes) as f64 / seconds;
             report.add("flushes/s of the disk", 0, "flushes_per_s", flushes);
         }
-        let verdict = &outcome.verdict;
-        let counts = [verdict.lost, verdict.duplicated, verdict.reordered];
-        report.faults(counts);
+        report.faults(&outcome.verdict);
         report
     }
 
     /// Adds the counts of lost, duplicated and reordered records.
-    pub fn faults(&mut self, counts: [u64; 3]) {
-        self.figures.push(Figure {
-            name: "records lost, doubled, out of order",
-            text: counts.map(|count| count.to_string()).join(", "),
-            key: "lost_doubled_reordered",
-            value: json!(counts),
-        });
+    pub fn faults(&mut self, verdict: &Verdict) {
+        let counts = [verdict.lost, verdict.duplicated, verdict.reordered];
+        let text = counts.map(|count| count.to_string()).join(", ");
+        self.rows
+            .push(("records lost, doubled, out of order", text));
+        self.json["lost_doubled_reordered"] = json!(counts);
     }
 
     fn costs(&mut self, monitor: &Monitor, gigabytes: f64) {
@@ -89,59 +81,36 @@ impl Report {
         };
         let cpu = (after.cpu_seconds - before.cpu_seconds) / gigabytes.max(1e-9);
         self.add("broker CPU s/GB", 2, "broker_cpu_s_per_gb", cpu);
-        self.figures.push(Figure {
-            name: "broker resident",
-            text: format!("{} MiB", after.resident_bytes >> 20),
-            key: "broker_resident_bytes",
-            value: json!(after.resident_bytes),
-        });
+        let text = format!("{} MiB", after.resident_bytes >> 20);
+        self.rows.push(("broker resident", text));
+        self.json["broker_resident_bytes"] = json!(after.resident_bytes);
     }
 
     pub fn add(&mut self, name: &'static str, digits: usize, key: &'static str, value: f64) {
-        let text = format!("{value:.digits$}");
-        let value = json!(value);
-        self.figures.push(Figure {
-            name,
-            text,
-            key,
-            value,
-        });
+        self.rows.push((name, format!("{value:.digits$}")));
+        self.json[key] = json!(value);
     }
 
     /// Adds the throughput as a share of the disk's rate. Capped at 100 %, because the short disk
     /// probe can underestimate.
     fn share(&mut self, bytes: f64, device: f64) {
         let share = share_reached(bytes, device);
-        self.figures.push(Figure {
-            name: "share of the disk's flushed rate",
-            text: format!("{:.0} %", 100.0 * share),
-            key: "share_of_flushed_rate",
-            value: json!(share),
-        });
+        let text = format!("{:.0} %", 100.0 * share);
+        self.rows.push(("share of the disk's flushed rate", text));
+        self.json["share_of_flushed_rate"] = json!(share);
     }
 
     pub fn ms(&mut self, name: &'static str, key: &'static str, ms: f64) {
-        self.figures.push(Figure {
-            name,
-            text: format!("{ms:.2} ms"),
-            key,
-            value: json!(ms),
-        });
+        self.rows.push((name, format!("{ms:.2} ms")));
+        self.json[key] = json!(ms);
     }
 
     pub fn to_table(&self) -> Table {
         let mut table = Table::new(&["measured", ""]);
-        for figure in &self.figures {
-            table.row(vec![figure.name.to_owned(), figure.text.clone()]);
+        for (name, text) in &self.rows {
+            table.row(vec![(*name).to_owned(), text.clone()]);
         }
         table
-    }
-
-    pub fn to_json(&self) -> Value {
-        let pairs = self.figures.iter();
-        pairs
-            .map(|figure| (figure.key.to_owned(), figure.value.clone()))
-            .collect()
     }
 }
 
@@ -168,14 +137,12 @@ mod tests {
 
     #[test]
     fn the_share_of_the_disk_rate_is_capped_at_100_percent() {
-        let mut report = Report {
-            figures: Vec::new(),
-        };
+        let mut report = Report::default();
         for (bytes, device) in [(150.0, 100.0), (50.0, 100.0)] {
             report.share(bytes, device);
         }
 
-        let texts = report.figures.iter().map(|figure| figure.text.as_str());
+        let texts = report.rows.iter().map(|(_, text)| text.as_str());
         assert_eq!(texts.collect::<Vec<_>>(), ["100 %", "50 %"]);
     }
 }

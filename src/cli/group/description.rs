@@ -68,15 +68,6 @@ pub fn print_json(
     group: &str,
     positions: &Positions,
 ) -> Result<(), Failure> {
-    let members = found.members.iter().map(|member| {
-        json!({
-            "member": member.id,
-            "client": member.client,
-            "host": member.host,
-            "instance": member.instance,
-            "partitions": member.partitions,
-        })
-    });
     let offsets = positions.iter().map(|(at, position)| {
         json!({
             "topic": at.0,
@@ -91,7 +82,7 @@ pub fn print_json(
         "group": group,
         "state": found.state,
         "assignor": found.assignor,
-        "members": members.collect::<Vec<_>>(),
+        "members": found.members,
         "offsets": offsets.collect::<Vec<_>>(),
     }))
 }

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::lines::{Conversions, Lines};
 use crate::Failure;
+use thalweg_client::lock;
 
 /// Memory limit of the line buffer. A longer line is buffered on its own.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
@@ -91,7 +92,7 @@ impl Input {
         std::thread::spawn(move || {
             let lines = Lines::new(input, raw);
             let end = lines.and_then(|lines| reader.read_to_end(separator.as_deref(), lines));
-            reader.lock().end = Some(end);
+            lock(&reader.buffer).end = Some(end);
             reader.changed.notify_one();
         });
         shared
@@ -102,7 +103,7 @@ impl Input {
         let is_empty = |buffer: &mut LineBuffer| buffer.lines.is_empty() && buffer.end.is_none();
         let waited = self
             .changed
-            .wait_timeout_while(self.lock(), limit, is_empty);
+            .wait_timeout_while(lock(&self.buffer), limit, is_empty);
         waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 
@@ -114,7 +115,7 @@ impl Input {
         bytes_of: impl Fn(&Line) -> usize,
     ) -> Result<Option<Vec<Line>>, Failure> {
         let is_empty = |buffer: &mut LineBuffer| buffer.lines.is_empty() && buffer.end.is_none();
-        let buffer = self.changed.wait_while(self.lock(), is_empty);
+        let buffer = self.changed.wait_while(lock(&self.buffer), is_empty);
         let mut buffer = buffer.unwrap_or_else(PoisonError::into_inner);
         if let (true, Some(end)) = (buffer.lines.is_empty(), &buffer.end) {
             let unread = |error: &std::io::Error| {
@@ -133,7 +134,7 @@ impl Input {
     }
 
     pub fn warnings(&self) -> InputWarnings {
-        self.lock().warnings
+        lock(&self.buffer).warnings
     }
 
     fn read_to_end(
@@ -156,26 +157,19 @@ impl Input {
         let is_full = |buffer: &mut LineBuffer| {
             !buffer.lines.is_empty() && buffer.bytes + bytes > BUFFER_BYTES_MAX
         };
-        let buffer = self.changed.wait_while(self.lock(), is_full);
+        let buffer = self.changed.wait_while(lock(&self.buffer), is_full);
         let mut buffer = buffer.unwrap_or_else(PoisonError::into_inner);
         let warnings = &mut buffer.warnings;
         warnings.conversions = conversions;
-        if is_keyless {
-            warnings.keyless += 1;
-            warnings.first_keyless = match warnings.first_keyless {
-                0 => line.number,
-                first => first,
-            };
+        if is_keyless && warnings.keyless == 0 {
+            warnings.first_keyless = line.number;
         }
+        warnings.keyless += u64::from(is_keyless);
         buffer.bytes += bytes;
         buffer.lines.push_back(line);
         if buffer.lines.len() == 1 {
             self.changed.notify_one();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LineBuffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -230,7 +224,7 @@ mod tests {
 
         let mut numbers = Vec::new();
         while let Some(lines) = input.take(1, Line::bytes).expect("readable") {
-            assert!(input.lock().bytes <= BUFFER_BYTES_MAX);
+            assert!(lock(&input.buffer).bytes <= BUFFER_BYTES_MAX);
             numbers.extend(lines.iter().map(|line| (line.number, line.bytes())));
         }
         let long = long.len();

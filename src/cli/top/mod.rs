@@ -62,7 +62,7 @@ pub fn run(top: Top, connector: &Connector) -> Result<(), Failure> {
         && std::io::stdout().is_terminal()
         && std::env::var_os("TERM").is_none_or(|name| name != "dumb");
     match top.output {
-        Output::Json => print_line(render::json(&snapshot)),
+        Output::Json => print_line(snapshot),
         Output::Text if top.once || !has_terminal => print_line(render::once(&snapshot, &view)),
         Output::Text => live::run(api, view, snapshot),
     }

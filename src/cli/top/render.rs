@@ -32,18 +32,6 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
-/// Formats JSON. It also escapes DEL and the C1 controls, which JSON allows and terminals obey.
-pub fn json(snapshot: &Value) -> String {
-    let mut escaped = String::new();
-    for letter in snapshot.to_string().chars() {
-        match letter {
-            '\u{7f}'..='\u{9f}' => escaped += &format!("\\u{:04x}", u32::from(letter)),
-            _ => escaped.push(letter),
-        }
-    }
-    escaped
-}
-
 pub fn once(snapshot: &Value, view: &View) -> String {
     let mut lines = overview(&snapshot["overview"]);
     for section in view.sections() {
@@ -302,7 +290,7 @@ mod tests {
     #[test]
     fn names_are_escaped_and_numbers_are_exact() {
         let text = once(&snapshot(), &View::new(None, String::new()));
-        let json = json(&snapshot());
+        let json = crate::escape::lines(&snapshot().to_string());
 
         for expected in [
             r"a\u{1b}]0;b\u{7}\n\u{9b}\u{202e}  9007199254740993  90.0 s",

@@ -139,18 +139,14 @@ impl Admin {
         changes: Changes<'_>,
         validate_only: bool,
     ) -> Result<(), Failure> {
-        let set = changes.set.iter().map(|(key, value)| {
+        let change = |key: &str, operation, value| {
             AlterableConfig::default()
                 .with_name(text(key))
-                .with_config_operation(SET)
-                .with_value(Some(text(value)))
-        });
-        let unset = changes.unset.iter().map(|key| {
-            AlterableConfig::default()
-                .with_name(text(key))
-                .with_config_operation(DELETE)
-                .with_value(None)
-        });
+                .with_config_operation(operation)
+                .with_value(value)
+        };
+        let set = (changes.set.iter()).map(|(key, value)| change(key, SET, Some(text(value))));
+        let unset = changes.unset.iter().map(|key| change(key, DELETE, None));
         let changed = AlterConfigsResource::default()
             .with_resource_type(resource.kind())
             .with_resource_name(text(&resource.name()))

@@ -6,6 +6,9 @@ use super::duration;
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let split = text.find(|letter: char| !letter.is_ascii_digit());
     let (digits, unit) = text.split_at(split.unwrap_or(text.len()));
+    if digits.is_empty() {
+        return Err(format!("'{text}' does not begin with a number"));
+    }
     let unit = unit.trim();
     let shift = match unit.to_ascii_lowercase().as_str() {
         "" => 0,
@@ -14,7 +17,6 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         "m" | "mi" | "mib" => 20,
         "g" | "gi" | "gib" => 30,
         "t" | "ti" | "tib" => 40,
-        _ if digits.is_empty() => return Err(format!("'{text}' does not begin with a number")),
         other if other.contains(|letter: char| letter.is_ascii_digit()) => {
             return Err(format!(
                 "'{text}' must be digits only, with an optional unit: 1073741824, 1024MiB, 1GiB"
@@ -22,15 +24,9 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         }
         _ => return Err(format!("unknown unit '{unit}'; use KiB, MiB, GiB or TiB")),
     };
-    let count: u64 = match digits {
-        "" => return Err(format!("'{text}' does not begin with a number")),
-        _ => digits
-            .parse()
-            .map_err(|_| format!("'{text}' is too large"))?,
-    };
-    count
-        .checked_mul(1 << shift)
-        .ok_or_else(|| format!("'{text}' is too large"))
+    let count = digits.parse::<u64>().ok();
+    let bytes = count.and_then(|count| count.checked_mul(1 << shift));
+    bytes.ok_or_else(|| format!("'{text}' is too large"))
 }
 
 /// Parses bytes per second: a byte count, optionally followed by `/s`.

@@ -12,6 +12,11 @@ pub fn first_of(paths: &[PathBuf]) -> &Path {
     paths.first().map_or(Path::new("."), PathBuf::as_path)
 }
 
+/// Returns whether both paths exist, and lead to the same place.
+pub fn is_same(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
+}
+
 pub fn lock(path: &Path, remedy: &str) -> Result<File, Failure> {
     let name = path.join("lock");
     let file = OpenOptions::new()

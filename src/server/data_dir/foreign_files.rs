@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_base::failure::Failure;
 
+use super::files::is_same;
 use crate::data_dir;
 
 /// Names that file systems, NAS devices and desktops create on a volume. Ignored, like hidden
@@ -60,13 +61,6 @@ fn can_write(path: &Path) -> bool {
     fs::write(&name, "")
         .and_then(|()| fs::remove_file(&name))
         .is_ok()
-}
-
-fn is_same(one: &Path, other: &Path) -> bool {
-    match (one.canonicalize(), other.canonicalize()) {
-        (Ok(one), Ok(other)) => one == other,
-        _ => false,
-    }
 }
 
 /// The sorted names of the foreign files in a directory.

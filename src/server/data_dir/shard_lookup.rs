@@ -13,7 +13,7 @@ use thalweg_journal::incarnation_in;
 use thalweg_runtime::FileId;
 use thalweg_shard::ShardPlace;
 
-use super::files::{first_of, write_atomically};
+use super::files::{first_of, is_same, write_atomically};
 
 const OWNER_FILE: &str = "owner";
 
@@ -55,7 +55,7 @@ impl<'a> NamedDirectories<'a> {
             ),
             // The copy may be outdated. Release 0.2.0 recorded no owner.
             ([copy], owner)
-                if owner.as_ref().is_none_or(|it| self.is_first(it))
+                if owner.as_ref().is_none_or(|it| is_same(self.first(), it))
                     && stored.is_dir()
                     && is_changed(&stored, copy) =>
             {
@@ -63,7 +63,7 @@ impl<'a> NamedDirectories<'a> {
             }
             ([copy], _) => return Ok(self.notation(copy, name)),
             ([], _) if !stored.is_dir() => return Ok(shard.directory.clone()),
-            ([], Some(owner)) if !self.is_first(&owner) => format!(
+            ([], Some(owner)) if !is_same(self.first(), &owner) => format!(
                 "{} has shard {id} in {shown}, which is outside --data-dir and belongs to {}. \
                  Name all directories of this node, separated by commas; a copy of a node needs \
                  a copy of each. If the node was only moved, remove {}",
@@ -113,11 +113,6 @@ impl<'a> NamedDirectories<'a> {
 
     fn first(&self) -> &Path {
         first_of(self.paths)
-    }
-
-    fn is_first(&self, path: &Path) -> bool {
-        let first = self.first().canonicalize();
-        first.is_ok_and(|first| path.canonicalize().is_ok_and(|path| path == first))
     }
 
     /// Returns `name` for a shard in the first directory, and the absolute path for any other.

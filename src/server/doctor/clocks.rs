@@ -3,7 +3,6 @@
 //! DescribeQuorum reports each node's last contact, and a node reports the current time for itself.
 //! Apache Kafka does so only for the quorum leader, so only that node is compared.
 
-use thalweg_base::failure::Failure;
 use thalweg_client::admin::status;
 use thalweg_client::{Connector, address_of};
 use thalweg_tls::wall_time;
@@ -23,25 +22,21 @@ pub fn check(connector: &Connector, area: &'static str, listen: &str) -> Vec<Fin
     let brokers = metadata.brokers.iter();
     let findings = brokers.filter_map(|broker| {
         let id = broker.node_id.0;
-        let skew = skew(connector, id, &address_of(&broker.host, broker.port)).ok()??;
+        let skew = skew(connector, id, &address_of(&broker.host, broker.port))?;
         Some(finding(area, numbers.of(id), skew))
     });
     findings.collect()
 }
 
 /// Returns a lower bound on the clock skew in milliseconds, allowing for the round trip.
-fn skew(connector: &Connector, id: i32, address: &str) -> Result<Option<u64>, Failure> {
-    let mut client = connector.connect_advertised(address)?;
+fn skew(connector: &Connector, id: i32, address: &str) -> Option<u64> {
+    let mut client = connector.connect_advertised(address).ok()?;
     let sent = wall_time().0;
-    let quorum = status::quorum(&mut client);
+    let quorum = status::quorum(&mut client)?;
     let received = wall_time().0;
-    let reported = quorum.and_then(|quorum| {
-        let mut all = quorum.current_voters.iter().chain(&quorum.observers);
-        let state = all.find(|state| state.replica_id.0 == id);
-        state.map(|state| state.last_fetch_timestamp)
-    });
-    let reported = reported.filter(|reported| *reported > 0);
-    Ok(reported.map(|reported| outside(reported, sent, received)))
+    let mut all = quorum.current_voters.iter().chain(&quorum.observers);
+    let reported = all.find(|it| it.replica_id.0 == id)?.last_fetch_timestamp;
+    (reported > 0).then(|| outside(reported, sent, received))
 }
 
 fn outside(reported: i64, from: i64, until: i64) -> u64 {

@@ -1,7 +1,8 @@
 //! The result of one check, with suggested fixes.
 
 /// The severity of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum State {
     Ok,
     /// The broker runs, but could be faster or safer.
@@ -20,8 +21,8 @@ impl State {
     }
 }
 
-/// The result of one check. `what` is a stable name that scripts may rely on.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The result of one check. Scripts may rely on the fields' names, and on the value of `what`.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
     pub area: &'static str,
     pub what: &'static str,

@@ -10,11 +10,12 @@ mod repeats;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io;
 use std::panic::PanicHookInfo;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Instant;
 
 use thalweg_admin::loggers::{LogLevel, LoggerEdit, Loggers, ROOT};
 use thalweg_base::{Metric, Reading};
+use thalweg_client::lock;
 use thalweg_runtime::Watched;
 use thalweg_runtime::log_queue::{self, Severity};
 use tracing::level_filters::LevelFilter;
@@ -85,7 +86,7 @@ pub struct FlushOnDrop;
 
 impl Drop for FlushOnDrop {
     fn drop(&mut self) {
-        let summaries = repeats().end_all(Instant::now());
+        let summaries = lock(&REPEATS).end_all(Instant::now());
         summaries.iter().for_each(log_summary);
         log_queue::flush();
     }
@@ -134,12 +135,8 @@ impl<S: Subscriber> Layer<S> for RepeatFilter {
             return true;
         }
         let line = Line::of(event);
-        repeats().admit(line, Instant::now())
+        lock(&REPEATS).admit(line, Instant::now())
     }
-}
-
-fn repeats() -> MutexGuard<'static, Repeats> {
-    REPEATS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Logs what the log lacks: `dropped` lines, and the repeats whose window has ended.
@@ -149,7 +146,7 @@ fn report_left_out(dropped: u64) {
             "{dropped} log lines were dropped, because standard error was not read"
         );
     }
-    let summaries = repeats().end_expired(Instant::now());
+    let summaries = lock(&REPEATS).end_expired(Instant::now());
     summaries.iter().for_each(log_summary);
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
 use tracing::field::{Field, Visit};
@@ -72,9 +72,7 @@ impl Visit for Line {
 impl Repeats {
     /// Counts a line, and returns whether to log it.
     pub fn admit(&mut self, mut line: Line, now: Instant) -> bool {
-        let mut hasher = DefaultHasher::new();
-        line.hash(&mut hasher);
-        let key = hasher.finish();
+        let key = self.0.hasher().hash_one(&line);
         if self.0.len() >= WINDOWS_MAX && !self.0.contains_key(&key) {
             return true;
         }

@@ -8,10 +8,11 @@ use crate::Failure;
 use thalweg_client::offsets::OffsetLookup;
 use thalweg_client::{Cluster, Connector, Consumer, ConsumerConfig, LATEST, Retry};
 use thalweg_client::{Producer, ProducerConfig, ProducerRecord};
+use thalweg_load::Verdict;
 
 use super::TOPIC;
 use super::pace::Ack;
-use super::tally::{Tally, Verdict};
+use super::tally::Tally;
 
 const RECORD_BYTES: usize = 100;
 /// Records per batch, about 210 KiB. Large because only one batch is in flight.
@@ -60,7 +61,7 @@ pub fn read_back(servers: &[String], acks: &[Vec<Ack>]) -> Result<Verdict, Failu
     let mut sum = Verdict::default();
     for reader in readers {
         let read = reader.join();
-        sum += read.unwrap_or_else(|_| Err(Failure::failed("a reader panicked")))?;
+        sum.add_wrongs(read.unwrap_or_else(|_| Err(Failure::failed("a reader panicked")))?);
     }
     Ok(sum)
 }
@@ -89,7 +90,7 @@ fn read(servers: &[String], partition: i32, written: u64) -> Result<Verdict, Fai
         }
         consumer.cluster.after(round)?;
     }
-    Ok(tally.verdict())
+    Ok(tally.verdict)
 }
 
 /// Finds the leaders, with retries that add as little as possible to the measured gap.

@@ -19,6 +19,7 @@ use crate::arguments::{Broker, Demo, Output, Topic};
 use crate::{Failure, hint, print_line, program, topic};
 use thalweg_base::ByteCount;
 use thalweg_client::{Connector, RetryPolicy};
+use thalweg_load::Verdict;
 use thalweg_runtime::probe;
 use thalweg_runtime::real::Stopper;
 
@@ -26,7 +27,6 @@ use super::report::Report;
 use super::{LEFT_BYTES_MIN, Printer, StopOnDrop, check_free, showcase};
 use nodes::{Nodes, StartedNode};
 use pace::{Ack, Pace};
-use tally::Verdict;
 
 const TOPIC: &str = "survivor";
 /// The partition count: two leaders on each of three brokers.
@@ -79,7 +79,7 @@ fn run_scenario(
     for one in &mut started {
         one.await_start(printer)?;
     }
-    let servers: Vec<String> = started.iter().map(StartedNode::server).collect();
+    let servers: Vec<String> = started.iter().map(|it| it.server.clone()).collect();
     let broker = Broker {
         bootstrap_server: servers.join(","),
         output: options.output,
@@ -102,9 +102,9 @@ fn run_scenario(
     let report = report(&pace, &verdict);
     match options.output {
         Output::Text => print_line(report.to_table())?,
-        Output::Json => print_line(report.to_json())?,
+        Output::Json => print_line(report.json)?,
     }
-    if verdict.is_bad() {
+    if !verdict.holds() {
         return Err(Failure::failed(
             "verification failed: not every acknowledged record was read exactly once and in \
              order",
@@ -131,12 +131,12 @@ fn stay(
         node.await_start(printer)?;
         started.push(node);
     }
-    let servers: Vec<String> = started.iter().map(StartedNode::server).collect();
+    let servers: Vec<String> = started.iter().map(|it| it.server.clone()).collect();
     let servers = servers.join(",");
     let console = started.iter().find_map(|it| it.output.console.as_deref());
     printer.print(&showcase::start(&servers, console))?;
     printer.print(&format!("\nThe brokers stay at {servers} until Ctrl-C.\n"))?;
-    started.iter_mut().for_each(StartedNode::await_end);
+    started.iter_mut().for_each(|it| it.output.await_end());
     Ok(())
 }
 
@@ -217,7 +217,7 @@ fn kill_busiest(
     wait_for_load(is_over, length, ByteCount(free.0 - spare.0));
     let busiest = nodes::busiest_leader(servers)?;
     let mut brokers = started.iter();
-    let index = brokers.position(|one| one.server() == busiest.server);
+    let index = brokers.position(|one| one.server == busiest.server);
     let index = index.ok_or_else(|| {
         let server = &busiest.server;
         Failure::failed(format!(
@@ -274,6 +274,6 @@ fn report(pace: &Pace, verdict: &Verdict) -> Report {
     );
     report.add("records/s after it", 0, "records_per_s_after", pace.after);
     report.add("records acknowledged", 0, "records", pace.records as f64);
-    report.faults([verdict.lost, verdict.duplicated, verdict.reordered]);
+    report.faults(verdict);
     report
 }

@@ -31,7 +31,8 @@ pub struct Nodes {
 pub struct StartedNode {
     pub node: u16,
     pub output: BrokerOutput,
-    address: Option<SocketAddr>,
+    /// The client address, or an empty string before the node listens.
+    pub server: String,
 }
 
 impl Nodes {
@@ -93,7 +94,7 @@ impl Nodes {
         Ok(StartedNode {
             node,
             output,
-            address: None,
+            server: String::new(),
         })
     }
 
@@ -124,24 +125,13 @@ impl Nodes {
 impl StartedNode {
     /// Waits until the node listens, and prints its address.
     pub fn await_start(&mut self, printer: Printer) -> Result<(), Failure> {
-        self.address = Some(self.output.await_start(|_| Ok(()))?);
+        self.server = self.output.await_start(|_| Ok(()))?.to_string();
         let console = self.output.console.as_ref();
         let console = console.map_or_else(String::new, |url| format!(", console at {url}"));
         printer.print(&format!(
             "node {}: process {}, serves clients at {}{console}\n",
-            self.node,
-            self.output.pid,
-            self.server()
+            self.node, self.output.pid, self.server
         ))
-    }
-
-    /// Returns the node's client address, or an empty string before it listens.
-    pub fn server(&self) -> String {
-        self.address.map_or_else(String::new, |it| it.to_string())
-    }
-
-    pub fn await_end(&mut self) {
-        self.output.await_end();
     }
 }
 
@@ -153,17 +143,13 @@ fn fetch_metadata(servers: &str) -> Result<MetadataResponse, Failure> {
 
 /// Waits until every broker's metadata lists all brokers.
 pub fn await_all(servers: &[String]) -> Result<(), Failure> {
+    let all = servers.len();
     for server in servers {
-        RetryPolicy::default().run(|| {
-            let metadata = fetch_metadata(server)?.brokers.len();
-            if metadata == servers.len() {
-                Ok(())
-            } else {
-                Err(Failure::try_again(format!(
-                    "{server} knows {metadata} of {} brokers",
-                    servers.len()
-                )))
-            }
+        RetryPolicy::default().run(|| match fetch_metadata(server)?.brokers.len() {
+            listed if listed == all => Ok(()),
+            listed => Err(Failure::try_again(format!(
+                "{server} knows {listed} of {all} brokers"
+            ))),
         })?;
     }
     Ok(())

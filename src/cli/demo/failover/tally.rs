@@ -1,38 +1,15 @@
 //! Counts lost, duplicated and reordered records of one partition, numbered from 0.
 
-use std::ops::AddAssign;
-
-/// Counts of records that were not read exactly once and in order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
-    pub lost: u64,
-    pub duplicated: u64,
-    pub reordered: u64,
-}
-
-impl Verdict {
-    pub fn is_bad(&self) -> bool {
-        *self != Self::default()
-    }
-}
-
-impl AddAssign for Verdict {
-    fn add_assign(&mut self, other: Self) {
-        self.lost += other.lost;
-        self.duplicated += other.duplicated;
-        self.reordered += other.reordered;
-    }
-}
+use thalweg_load::Verdict;
 
 /// Counts records as they are read.
 pub struct Tally {
     /// Whether each record has been read, by record number.
     seen: Vec<bool>,
-    missing: u64,
     /// One more than the highest record number read.
     next: u64,
-    duplicated: u64,
-    reordered: u64,
+    /// The counts so far, in which every unread record is lost.
+    pub verdict: Verdict,
 }
 
 impl Tally {
@@ -40,37 +17,30 @@ impl Tally {
     pub fn new(written: u64) -> Self {
         Self {
             seen: vec![false; written as usize],
-            missing: written,
             next: 0,
-            duplicated: 0,
-            reordered: 0,
+            verdict: Verdict {
+                lost: written,
+                ..Verdict::default()
+            },
         }
     }
 
     pub fn add(&mut self, number: u64) {
         match self.seen.get_mut(number as usize) {
-            Some(seen) if *seen => self.duplicated += 1,
+            Some(seen) if *seen => self.verdict.duplicated += 1,
             Some(seen) => {
                 *seen = true;
-                self.missing -= 1;
-                self.reordered += u64::from(number < self.next);
+                self.verdict.lost -= 1;
+                self.verdict.reordered += u64::from(number < self.next);
                 self.next = self.next.max(number + 1);
             }
             // A record that was never written counts as reordered.
-            None => self.reordered += 1,
+            None => self.verdict.reordered += 1,
         }
     }
 
     pub fn is_complete(&self) -> bool {
-        self.missing == 0
-    }
-
-    pub fn verdict(&self) -> Verdict {
-        Verdict {
-            lost: self.missing,
-            duplicated: self.duplicated,
-            reordered: self.reordered,
-        }
+        self.verdict.lost == 0
     }
 }
 
@@ -81,7 +51,7 @@ mod tests {
     fn verdict(written: u64, read: &[u64]) -> [u64; 3] {
         let mut tally = Tally::new(written);
         read.iter().for_each(|number| tally.add(*number));
-        let verdict = tally.verdict();
+        let verdict = tally.verdict;
         [verdict.lost, verdict.duplicated, verdict.reordered]
     }
 

@@ -34,7 +34,10 @@ pub struct GroupDescription {
     pub is_shared: bool,
 }
 
+/// A group member, which serializes as `thalweg group describe` prints it.
+#[derive(serde::Serialize)]
 pub struct Member {
+    #[serde(rename = "member")]
     pub id: String,
     pub client: String,
     /// The client's host in Kafka's format, with a leading slash.

@@ -137,16 +137,11 @@ impl<'r> OffsetReset<'r> {
             )));
         }
         earliest.retain(|(_, number), _| only.is_empty() || only.contains(number));
-        match self.to {
-            ResetTo::Timestamp(time) => self.targets(
-                topic,
-                &earliest,
-                &latest,
-                &admin.offsets_at(topic, time)?,
-                interface,
-            ),
-            _ => self.targets(topic, &earliest, &latest, current, interface),
-        }
+        let base = match self.to {
+            ResetTo::Timestamp(time) => &admin.offsets_at(topic, time)?,
+            _ => current,
+        };
+        self.targets(topic, &earliest, &latest, base, interface)
     }
 
     /// `base` has the offsets at the time of `ResetTo::Timestamp`, or else the committed ones.

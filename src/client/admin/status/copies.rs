@@ -13,9 +13,11 @@ use thalweg_base::roles::Role;
 /// The status is needed most while a node hangs, so it waits no longer than this for the others.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the number of copies on the client's node, if it answers. The caller supplies it, since
-/// the format of the listing belongs to the broker.
-pub type CountCopies = fn(&mut Client) -> Option<usize>;
+/// Returns the number of copies on the client's node, if it answers.
+pub(super) fn count(client: &mut Client) -> Option<usize> {
+    let listing = client.list_set_aside().ok()?;
+    Some(listing.map_or(0, |it| it.copies.len()))
+}
 
 impl Status {
     /// Returns the running brokers whose copies are not counted.
@@ -26,9 +28,9 @@ impl Status {
     }
 
     /// Queries those brokers, all at once.
-    pub fn count_copies(mut self, connector: &Connector, count: CountCopies) -> Self {
+    pub fn count_copies(mut self, connector: &Connector) -> Self {
         let nodes = self.uncounted().map(|it| (it.address.clone(), it.id));
-        for (id, count) in connector.query_each(nodes, TIMEOUT, move |mut it| count(&mut it)) {
+        for (id, count) in connector.query_each(nodes, TIMEOUT, |mut it| count(&mut it)) {
             (self.nodes.entry(id)).and_modify(|it| it.copies = Some(count));
         }
         self

@@ -34,7 +34,6 @@ use thalweg_wire::messages::{
 use super::assignments::{self, Assignment};
 use super::{Admin, name_of};
 use crate::{Client, Failure, NodeNumbers, text};
-use copies::CountCopies;
 use moves::Moves;
 use racks::Racks;
 use unhealthy::UnhealthyPartitions;
@@ -44,14 +43,14 @@ pub use unhealthy::Partitions;
 
 impl Admin {
     /// Returns one broker's view of the cluster, with the number of its own set-aside copies.
-    pub fn status(&self, count: CountCopies) -> Result<Status, Failure> {
+    pub fn status(&self) -> Result<Status, Failure> {
         let mut client = self.connect()?;
         let mut status = Status::gather(&mut client)?;
         // The node's advertised address may not be reachable from here.
         if let Some(node) = status.nodes.get_mut(&status.reported_by)
             && status.numbers == NodeNumbers::OfThalweg
         {
-            node.copies = count(&mut client);
+            node.copies = copies::count(&mut client);
         }
         Ok(status)
     }

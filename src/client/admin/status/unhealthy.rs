@@ -12,7 +12,7 @@ use thalweg_wire::messages::metadata_response::MetadataResponsePartition;
 const RANGES_MAX: usize = 10;
 
 /// Partitions by topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Partitions(BTreeMap<String, Vec<i32>>);
 
 /// Unhealthy partitions by category. Each is listed only under its most severe problem.
@@ -51,10 +51,6 @@ impl Partitions {
             ends.into_iter()
                 .map(|(first, last)| (&**topic, first, last))
         })
-    }
-
-    fn to_json(&self) -> Value {
-        json!(self.0)
     }
 }
 
@@ -113,13 +109,13 @@ impl UnhealthyPartitions {
 
     pub fn to_json(&self) -> Value {
         let alone = self.unreplicated.iter();
-        let alone = alone
-            .map(|(node, partitions)| json!({ "node": node, "partitions": partitions.to_json() }));
+        let alone =
+            alone.map(|(node, partitions)| json!({ "node": node, "partitions": partitions }));
         json!({
-            "without_leader": self.leaderless.to_json(),
-            "below_minimum": self.under_min_isr.to_json(),
-            "lack_replicas": self.under_replicated.to_json(),
-            "share_a_rack": self.sharing_a_rack.to_json(),
+            "without_leader": self.leaderless,
+            "below_minimum": self.under_min_isr,
+            "lack_replicas": self.under_replicated,
+            "share_a_rack": self.sharing_a_rack,
             "on_one_node": alone.collect::<Vec<_>>(),
         })
     }

@@ -309,6 +309,7 @@ impl Batch {
 }
 
 /// The read position in one replica.
+#[derive(Default)]
 struct Cursor {
     node: i32,
     /// The offset to read next. None before the first read, which even an empty partition gets.
@@ -326,11 +327,7 @@ impl Cursor {
     fn new(node: i32) -> Self {
         Self {
             node,
-            next: None,
-            batches: VecDeque::new(),
-            log_start: 0,
-            reported: Vec::new(),
-            unreadable_end: 0,
+            ..Self::default()
         }
     }
 

@@ -89,7 +89,7 @@ impl<'a> Verification<'a> {
 
     /// Returns whether the metadata confirms that a topic was deleted, or created again.
     fn is_deleted(&mut self, topic: &MetadataResponseTopic) -> Result<bool, Failure> {
-        let found = fetch_metadata(self.client()?, &[name_of(topic).to_owned()])?.topics;
+        let found = self.client()?.metadata(Some(name_of(topic)))?.topics;
         Ok(found.iter().any(|it| match it.error_code {
             0 => it.topic_id != topic.topic_id,
             code => code == ErrorCode::UnknownTopicOrPartition.code(),
@@ -147,7 +147,7 @@ impl<'a> Verification<'a> {
 /// Fails unless an ACL allows Describe on all topics, because Metadata omits the others without an
 /// error. No topic can have the name `*`, so only such an ACL matches it.
 fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
-    let topics = fetch_metadata(client, &["*".to_owned()])?.topics;
+    let topics = client.metadata(Some("*"))?.topics;
     let denied = ErrorCode::TopicAuthorizationFailed.code();
     if topics.iter().all(|topic| topic.error_code != denied) {
         return Ok(());
@@ -159,15 +159,12 @@ fn check_sees_all_topics(client: &mut Client) -> Result<(), Failure> {
     )))
 }
 
-fn fetch_metadata(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
-    let mut request = metadata_request(topics);
-    request.topics.take_if(|it| it.is_empty());
-    Ok(client.call(&request)?.1)
-}
-
 /// Returns the metadata of `topics`, or of all topics if empty, sorted by name and partition.
 fn describe(client: &mut Client, topics: &[String]) -> Result<MetadataResponse, Failure> {
-    let mut metadata = fetch_metadata(client, topics)?;
+    let mut metadata = match topics {
+        [] => client.metadata(None)?,
+        _ => client.call(&metadata_request(topics))?.1,
+    };
     for topic in &mut metadata.topics {
         // Exit code 1 is reserved for replicas that differ.
         let checked = client.check(topic.error_code, None, &shown(name_of(topic)));
