@@ -68,7 +68,7 @@ impl Client {
 
     pub fn delete_set_aside(&mut self, copy: &ListedCopy) -> Result<(), Failure> {
         // A broker that ignored the tagged field would delete nothing below offset 0.
-        let mut request = delete_records_request(&copy.topic, &[copy.partition as i32], 0);
+        let mut request = delete_records_request(&copy.topic, &[copy.partition as i32], |_| 0);
         let tags = &mut request.topics[0].partitions[0].unknown_tagged_fields;
         tags.insert(SET_ASIDE, encode_tag(&copy.address));
         let (_, reply) = self.call(&request)?;

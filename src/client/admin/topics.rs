@@ -1,9 +1,13 @@
 //! Creates, describes, grows, empties and deletes topics.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
+
+use uuid::Uuid;
 
 use super::{ADMIN_TIMEOUT_MS, Admin};
-use crate::{Client, Failure, NEWEST, Round, requests, shown, text};
+use crate::offsets::OffsetLookup;
+use crate::{Client, Cluster, Failure, LATEST, NEWEST, Round, requests, shown, text};
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use thalweg_wire::messages::metadata_response::MetadataResponseTopic;
@@ -13,8 +17,6 @@ use thalweg_wire::messages::{
 
 /// The last DeleteTopics version with `topic_names`; later versions use `topics`.
 const DELETE_BY_NAME: i16 = 5;
-/// The DeleteRecords offset that stands for the high watermark.
-const HIGH_WATERMARK: i64 = -1;
 
 /// The partition and replica counts of a new topic; -1 means the broker's default.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +60,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Deletes all committed records, and returns each partition's new start offset.
+    /// Deletes the records that are committed at the time of the call, and returns each partition's
+    /// new start offset. The requests name offsets, so a late or repeated one deletes no more.
     ///
     /// # Errors
     /// The deletion is not atomic: the message counts the partitions that were emptied.
@@ -75,12 +78,17 @@ impl Admin {
 
     fn delete_records(&self, name: &str, starts: &mut BTreeMap<i32, i64>) -> Result<(), Failure> {
         let mut cluster = self.leaders_of(name)?;
-        let mut remaining = cluster.partitions();
+        let id = cluster.topic_id;
+        let ends = current_ends(&mut cluster)?;
+        let mut remaining = Vec::from_iter(ends.keys().copied());
         while !remaining.is_empty() {
             let mut round = Round::default();
             for (leader, partitions) in cluster.by_leader(&remaining) {
-                let request = delete_records_request(name, &partitions, HIGH_WATERMARK);
-                let result = cluster.client(leader).and_then(|it| it.call(&request));
+                let request = delete_records_request(name, &partitions, |it| ends[&it]);
+                let result = cluster.client(leader).and_then(|client| {
+                    client.check_topic_id(name, id)?;
+                    client.call(&request)
+                });
                 let Some((_, reply)) = round.note(result)? else {
                     continue;
                 };
@@ -120,17 +128,47 @@ impl Client {
         }
         Ok(reply)
     }
+
+    /// Fails if the topic was deleted and created again, which DeleteRecords would not notice.
+    fn check_topic_id(&mut self, name: &str, id: Uuid) -> Result<(), Failure> {
+        let topics = self.describe_topics(Some(name))?.topics;
+        if topics.iter().all(|it| it.topic_id == id) {
+            return Ok(());
+        }
+        let name = shown(name);
+        Err(Failure::failed(format!(
+            "{name} was deleted and created again meanwhile"
+        )))
+    }
 }
 
 pub fn name_of(topic: &MetadataResponseTopic) -> Option<&str> {
     topic.name.as_ref().map(|name| name.0.as_str())
 }
 
-pub fn delete_records_request(name: &str, partitions: &[i32], below: i64) -> DeleteRecordsRequest {
+/// Returns the high watermarks, unless they arrive so late that they may cover newer records.
+fn current_ends(cluster: &mut Cluster) -> Result<BTreeMap<i32, i64>, Failure> {
+    let started = Instant::now();
+    let mut lookup = OffsetLookup::at(LATEST, cluster.partitions());
+    lookup.find_all(cluster)?;
+    if started.elapsed() > cluster.connector().retry_timeout {
+        let name = shown(&cluster.topic);
+        return Err(Failure::try_again(format!(
+            "a leader of {name} did not respond in time; nothing was deleted"
+        )));
+    }
+    Ok(lookup.found)
+}
+
+pub fn delete_records_request(
+    name: &str,
+    partitions: &[i32],
+    below: impl Fn(i32) -> i64,
+) -> DeleteRecordsRequest {
     let partitions = partitions.iter().map(|index| {
         DeleteRecordsPartition::default()
             .with_partition_index(*index)
-            .with_offset(below)
+            .with_offset(below(*index))
     });
     let topic = DeleteRecordsTopic::default()
         .with_name(TopicName(text(name)))
@@ -139,3 +177,6 @@ pub fn delete_records_request(name: &str, partitions: &[i32], below: i64) -> Del
         .with_topics(vec![topic])
         .with_timeout_ms(ADMIN_TIMEOUT_MS)
 }
+
+#[cfg(test)]
+mod tests;
