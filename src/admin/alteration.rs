@@ -24,6 +24,12 @@ use super::listeners;
 use super::placement::Site;
 use super::resource::ResourceKind;
 
+const TOPIC_POLICY: &str = "cleanup.policy";
+const BROKER_POLICY: &str = "log.cleanup.policy";
+/// The policy to which an internal topic reverts. The broker's default would let retention delete
+/// committed offsets and the state of transactions and share groups.
+const INTERNAL_POLICY: &str = "compact";
+
 /// The current state against which a config change is validated.
 #[derive(Clone, Copy)]
 pub struct Alterable<'a> {
@@ -37,6 +43,12 @@ enum Target<'a> {
     Topic(&'a Topic),
     Group(&'a str),
     Broker(BrokerScope),
+}
+
+impl Target<'_> {
+    fn is_internal_topic(&self) -> bool {
+        matches!(self, Self::Topic(topic) if topic.is_internal())
+    }
 }
 
 /// Builds the AlterConfigs command, which replaces all overrides of the resource.
@@ -53,6 +65,9 @@ pub fn replacement<'a>(
             .as_ref()
             .ok_or_else(|| no_value(&config.name))?;
         configs.insert(config.name.to_string(), value.to_string());
+    }
+    if altered.is_internal_topic() && !configs.contains_key(TOPIC_POLICY) {
+        configs.insert(TOPIC_POLICY.to_owned(), INTERNAL_POLICY.to_owned());
     }
     match altered {
         Target::Topic(topic) => Ok(Command::AlterConfig {
@@ -80,7 +95,8 @@ pub fn edits<'a>(
     let altered = context.resolve(resource.resource_type, &resource.resource_name)?;
     reject_duplicates(resource.configs.iter().map(|config| &config.name))?;
     let edits = resource.configs.iter().map(edit);
-    let edits = edits.collect::<Result<Vec<ConfigEdit>, _>>()?;
+    let mut edits = edits.collect::<Result<Vec<ConfigEdit>, _>>()?;
+    context.resolve_default_policy(&altered, &mut edits);
     match altered {
         Target::Topic(topic) => Ok(Command::EditConfig {
             id: topic.id,
@@ -135,6 +151,35 @@ impl<'a> Alterable<'a> {
             }
             Some(ResourceKind::Group) => Ok(Target::Group(name)),
             None => request(format!("resources of type {kind} have no configuration")),
+        }
+    }
+
+    /// Makes an edit of the cleanup policy start from the policy that `target` inherits. `edited`
+    /// knows only the built-in default, and would add `delete` where nobody has configured it.
+    fn resolve_default_policy(&self, target: &Target<'_>, edits: &mut Vec<ConfigEdit>) {
+        let (key, overrides) = match target {
+            Target::Topic(topic) => (TOPIC_POLICY, &topic.overrides),
+            Target::Broker(scope) => (BROKER_POLICY, self.known.broker_overrides(*scope)),
+            Target::Group(_) => return,
+        };
+        let Some(edit) = edits.iter_mut().find(|edit| edit.name == key) else {
+            return;
+        };
+        let broker = match target {
+            Target::Broker(BrokerScope::Cluster) => InForce::fixed(self.fixed),
+            _ => InForce::of(self.fixed, self.site.node, Some(self.known)),
+        };
+        let inherited = broker.set(BROKER_POLICY).next();
+        let inherited = inherited.filter(|it| it.1 != "delete" && !overrides.contains_key(key));
+        match (&edit.what, inherited) {
+            (Edit::Delete, _) if target.is_internal_topic() => {
+                edit.what = Edit::Set(INTERNAL_POLICY.to_owned());
+            }
+            (Edit::Append(_) | Edit::Subtract(_), Some((_, policy))) => {
+                let (name, what) = (key.to_owned(), Edit::Set(policy.to_owned()));
+                edits.insert(0, ConfigEdit { name, what });
+            }
+            _ => {}
         }
     }
 

@@ -169,6 +169,41 @@ fn incremental_changes_accumulate_and_alter_configs_replaces_them() {
 }
 
 #[test]
+fn a_list_operation_adds_no_cleanup_policy_that_the_topic_did_not_inherit() {
+    let mut broker = Broker::start(1);
+    broker.edit(BROKER, "", &[("log.cleanup.policy", SET, Some("compact"))]);
+    for (topic, operation, item, expected) in [
+        ("a", APPEND, "compact", "compact"),
+        ("b", APPEND, "delete", "compact,delete"),
+        ("c", SUBTRACT, "delete", "compact"),
+    ] {
+        broker.create_topic(topic, 1);
+
+        broker.edit(TOPIC, topic, &[("cleanup.policy", operation, Some(item))]);
+
+        assert_eq!(broker.config(topic, "cleanup.policy"), (expected.into(), 1));
+    }
+}
+
+#[test]
+fn an_internal_topic_stays_compacted_if_its_policy_is_omitted_or_unset() {
+    let mut broker = Broker::start(1);
+    let socket = broker.connect();
+    let find = FindCoordinatorRequest::default().with_key(text("g"));
+    broker.call(socket, &find, 1);
+    broker.advance(Span::seconds(1));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(TOPIC)
+        .with_resource_name(text(OFFSETS_TOPIC));
+    let request = AlterConfigsRequest::default().with_resources(vec![resource]);
+
+    assert_eq!(broker.call(socket, &request, 2).responses[0].error_code, 0);
+    assert_eq!(broker.config(OFFSETS_TOPIC, "cleanup.policy").0, "compact");
+    broker.edit(TOPIC, OFFSETS_TOPIC, &[("cleanup.policy", DELETE, None)]);
+    assert_eq!(broker.config(OFFSETS_TOPIC, "cleanup.policy").0, "compact");
+}
+
+#[test]
 fn invalid_config_changes_are_rejected_with_a_reason() {
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
