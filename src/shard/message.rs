@@ -19,7 +19,7 @@ pub use crate::peer_protocol::request::RelayMessage;
 pub use crate::shard_moves::protocol::ShardMoveMessage;
 use thalweg_access::quota::QuotaUsage;
 use thalweg_access::sasl::SlowResult;
-use thalweg_base::{ByteCount, ShardId, Span, Ticks};
+use thalweg_base::{ByteCount, ShardId, Span, Ticks, WallMs};
 use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid, deadline::Deadline};
 use thalweg_groups::{GroupRequest, GroupResponse};
 use thalweg_journal::{Slice, StreamId};
@@ -76,8 +76,8 @@ pub enum Message {
     Join,
     /// Precedes `Snapshot` if the last changes of a single node's metadata may be lost.
     MetadataTailLost,
-    /// The sender has opened its partitions with metadata that lacks changes of their configs.
-    PauseCleanup,
+    /// The metadata may lack changes of configs, so retention and compaction wait until `end`.
+    PauseCleanup { end: WallMs },
     /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
     Snapshot { metadata: Box<Metadata> },
     /// Notifies shard 0 that the sender has opened its partitions, whose latest leader epoch is

@@ -44,7 +44,7 @@ impl Shard {
         match message {
             Message::Join => self.join_requested(from),
             Message::MetadataTailLost => self.metadata.history.is_tail_lost = true,
-            Message::PauseCleanup => self.pause_cleanup(),
+            Message::PauseCleanup { end } => self.pause_cleanup_until(end),
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),

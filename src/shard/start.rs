@@ -262,6 +262,7 @@ impl Shard {
             self.clients.listeners.state = ListenState::Requested;
             self.lifecycle.has_started = true;
             self.accept_damage();
+            self.broadcast_cleanup_pause();
             self.store_history_position();
             self.empty_former_replicas();
             self.report_kept_copies();

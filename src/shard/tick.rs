@@ -43,6 +43,7 @@ impl Shard {
         self.announce_full_disk();
         self.replicas.log_evicted_producers(self.turn.now.ticks);
         self.empty_former_replicas();
+        self.copy_registered_pauses();
         self.store_history_position();
         let rate = (self.replicas).scrub(&self.metadata, &self.config, self.turn.now);
         if let Some(cluster) = &mut self.cluster {

@@ -1,8 +1,9 @@
 //! The pause of retention and compaction after a loss of metadata, which may have included a
-//! longer retention or another cleanup policy. Each shard stores its end, so that a restart does
-//! not shorten it.
+//! longer retention or another cleanup policy. Each shard of each node stores its end, so that
+//! neither a restart nor the loss of the node that began it shortens it.
 
 use crate::machine::Shard;
+use crate::message::Message;
 use thalweg_base::WallMs;
 use thalweg_journal::{Index, Journal, StreamId};
 
@@ -11,9 +12,30 @@ const CLEANUP_PAUSE_MS: i64 = 3_600_000;
 
 impl Shard {
     pub(crate) fn pause_cleanup(&mut self) {
-        let end = WallMs(self.turn.now.wall.0 + CLEANUP_PAUSE_MS);
-        self.metadata.history.cleanup_resumes_at = Some(end);
+        self.pause_cleanup_until(self.end_of_new_pause());
+    }
+
+    pub(crate) fn pause_cleanup_until(&mut self, end: WallMs) {
+        let history = &mut self.metadata.history;
+        history.cleanup_resumes_at = history.cleanup_resumes_at.max(Some(end));
         self.store_cleanup_pause();
+    }
+
+    /// Sends this shard's pause to the others, which may have been added since it began.
+    pub(crate) fn broadcast_cleanup_pause(&mut self) {
+        if let Some(end) = self.metadata.history.cleanup_resumes_at {
+            self.turn.broadcast(|| Message::PauseCleanup { end });
+        }
+    }
+
+    /// Copies the pauses of other nodes, whose registrations end with their removal or a new disk.
+    /// An end that a wrong clock has put far into the future is not copied.
+    pub(crate) fn copy_registered_pauses(&mut self) {
+        let plausible = self.turn.now.wall..=self.end_of_new_pause();
+        let ends = self.registered_pauses();
+        if let Some(end) = ends.filter(|end| plausible.contains(end)).max() {
+            self.pause_cleanup_until(end);
+        }
     }
 
     /// Continues the pause of an earlier process. An end that a wrong clock has put far into the
@@ -21,7 +43,7 @@ impl Shard {
     pub(crate) fn load_cleanup_pause(&mut self) {
         let now = self.turn.now.wall;
         let end = stored_end(&self.replicas.journal).filter(|end| now < *end);
-        let latest = WallMs(now.0 + CLEANUP_PAUSE_MS);
+        let latest = self.end_of_new_pause();
         self.metadata.history.cleanup_resumes_at = end.map(|end| end.min(latest));
     }
 
@@ -37,11 +59,19 @@ impl Shard {
     /// Returns whether a pause that any node has begun still lasts. Partitions and their leaders
     /// move, so a pause holds on every shard of every node.
     pub(crate) fn is_cleanup_paused(&self) -> bool {
+        let local = self.metadata.history.cleanup_resumes_at;
+        let mut ends = self.registered_pauses().chain(local);
+        ends.any(|end| self.turn.now.wall < end)
+    }
+
+    fn registered_pauses(&self) -> impl Iterator<Item = WallMs> {
         let image = self.metadata.image().filter(|_| self.cluster.is_some());
         let members = image.into_iter().flat_map(|it| it.registrations());
-        let ends = members.filter_map(|it| it.cleanup_resumes_at);
-        let mut ends = ends.chain(self.metadata.history.cleanup_resumes_at);
-        ends.any(|end| self.turn.now.wall < end)
+        members.filter_map(|it| it.cleanup_resumes_at)
+    }
+
+    fn end_of_new_pause(&self) -> WallMs {
+        WallMs(self.turn.now.wall.0 + CLEANUP_PAUSE_MS)
     }
 }
 

@@ -10,7 +10,6 @@
 //! single node knows that it has lost the last changes of its own history.
 
 use crate::machine::Shard;
-use crate::message::Message;
 use thalweg_base::{ShardId, is_planted};
 use thalweg_cluster::history::HistoryPosition;
 
@@ -76,7 +75,7 @@ impl Shard {
         self.metadata.history.is_replaced_early = is_empty || is_tail_lost;
         if !is_empty {
             self.pause_cleanup();
-            self.turn.broadcast(|| Message::PauseCleanup);
+            self.broadcast_cleanup_pause();
             thalweg_base::warn!(
                 shard = %self.id,
                 "the metadata lacks changes that this shard had applied, so retention and \

@@ -72,7 +72,7 @@ pub struct HistoryCheck {
     pub is_tail_lost: bool,
     /// Whether the stored position is replaced without waiting for the end of the start.
     pub is_replaced_early: bool,
-    /// The end of the pause of retention and compaction that a shard of this node has begun.
+    /// The end of the pause of retention and compaction that this shard has begun or copied.
     pub cleanup_resumes_at: Option<WallMs>,
 }
 

@@ -141,6 +141,61 @@ fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes(
 }
 
 #[test]
+fn the_pause_holds_on_a_shard_that_is_added_during_it() {
+    let (mut cluster, _) = restored_to_a_short_retention(false);
+    cluster.accepts_metadata = Some(true);
+    assert!(starts(&mut cluster, 0, false));
+    cluster.advance(Span::seconds(10));
+    cluster.kill(0);
+    cluster.accepts_metadata = None;
+
+    cluster.enlarge(0, 3);
+    assert!(starts(&mut cluster, 0, false));
+
+    let [first, added] = [0, 2].map(|shard| {
+        let shard = cluster.net.world(0).machine(ShardId(shard));
+        let journal = &shard.expect("it runs").parts().replicas.journal;
+        journal.range(StreamId::CLEANUP_PAUSE)
+    });
+    assert!(first.is_some());
+    assert_eq!(added, first);
+}
+
+#[test]
+fn the_pause_outlasts_the_disk_of_the_recovered_node() {
+    let mut cluster = Cluster::formed(6_735);
+    cluster.create_assigned(&[0, 1, 2]);
+    cluster.until_healthy();
+    cluster.produce("one");
+    let from = cluster.metadata(0).expect("it is up").cluster_id();
+    let order = Recovery {
+        from: from.to_owned(),
+        to: "recovered".to_owned(),
+        ..Recovery::default()
+    };
+    (0..3).for_each(|node| cluster.kill(node));
+    (1..3).for_each(|node| cluster.wipe(node));
+    cluster.recovery = Some((0, order));
+    (0..3).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    let short = edit_of(configs::TOPIC, TOPIC, &[("retention.ms", SET, Some("1"))]);
+    assert_eq!(cluster.call(0, &short, 1).responses[0].error_code, 0);
+    cluster.advance(Span::seconds(10));
+
+    cluster.kill(0);
+    cluster.wipe(0);
+    cluster.recovery = None;
+    cluster.boot(0);
+    cluster.until_healthy();
+    cluster.advance(Span::seconds(30));
+
+    let stream = cluster.place(TOPIC, 0).stream;
+    assert_eq!(cluster.values_on_disk(1, stream), [b"one"]);
+    let member = cluster.metadata(1).and_then(|it| it.member(NodeId(0)));
+    assert!(member.is_some_and(|it| it.cleanup_resumes_at.is_some()));
+}
+
+#[test]
 fn a_restored_backup_gives_out_no_producer_id_again() {
     for has_peer_port in [false, true] {
         let mut cluster = single_node(6_734);
