@@ -185,7 +185,7 @@ impl Shard {
             config: &self.config,
             metadata: &self.metadata,
             clients: &self.clients,
-            proposed: &self.requests.calls.growth.total,
+            proposed: &self.requests.calls.growth,
             cluster: self.cluster.as_deref(),
             may_be_deposed: self.replicas.may_be_deposed(self.turn.now.ticks),
             now: self.turn.now,

@@ -201,7 +201,8 @@ impl Shard {
         (cluster.peers).answer_join(join, admission, self.turn.now.ticks);
         if let Some(node) = wanted {
             let reserve = Command::Roster(node, join.request.reservation());
-            self.propose_until(self.default_deadline(), vec![reserve], Proposer::Detached);
+            let deadline = Some(self.default_deadline());
+            self.propose_until(deadline, vec![reserve], Proposer::Detached);
         }
     }
 

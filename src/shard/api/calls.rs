@@ -219,32 +219,18 @@ impl Shard {
     /// Proposes commands to the controller, with the deadline of the call's request if it has one.
     pub(crate) fn propose(&mut self, commands: Vec<Command>, call: Proposer) {
         let deadline = self.deadline_of(&call);
-        self.propose_counted(deadline, commands, call);
-    }
-
-    pub(crate) fn propose_until(
-        &mut self,
-        deadline: Deadline,
-        commands: Vec<Command>,
-        call: Proposer,
-    ) {
-        self.propose_counted(Some(deadline), commands, call);
+        self.propose_until(deadline, commands, call);
     }
 
     /// Proposes commands, which count against the memory limits until they are decided.
-    fn propose_counted(
+    pub(crate) fn propose_until(
         &mut self,
         deadline: Option<Deadline>,
         commands: Vec<Command>,
         call: Proposer,
     ) {
-        let config_bytes = match &call {
-            Proposer::CreateTopics(call) => call.config_bytes,
-            Proposer::AlterConfigs(call) => call.config_bytes,
-            _ => 0,
-        };
         let (calls, metadata) = (&mut self.requests.calls, self.metadata.loaded());
-        let growth = metadata.map(|it| calls.growth.estimate(&commands, config_bytes, it));
+        let growth = metadata.map(|it| calls.growth.estimate(&commands, it));
         let token = calls.propose_until(deadline, commands, call, &mut self.turn);
         calls.growth.insert(token, growth.unwrap_or_default());
     }
@@ -266,7 +252,7 @@ impl Shard {
         let view = self.view();
         let missing = commands.iter().filter_map(|one| view.missing_sets(one));
         let missing: Vec<Command> = missing.collect();
-        let deadline = self.deadline_of(&call).unwrap_or(self.default_deadline());
+        let deadline = self.deadline_of(&call).or(Some(self.default_deadline()));
         if !missing.is_empty() {
             self.propose_until(deadline, missing, Proposer::Detached);
         }

@@ -1,6 +1,7 @@
 //! The results of an admin request that proposes one command for each valid resource.
 
 use crate::api::error::ApiError;
+use crate::connection::reservation::Reservation;
 use crate::message::{Outcome, RequestContext};
 
 /// A request that waits for the controller. `R` is the response's entry for one resource.
@@ -11,13 +12,13 @@ pub struct ProposalCall<R> {
     /// The index of the result that each proposed command belongs to.
     proposed: Vec<usize>,
     /// The memory of the proposed configs.
-    pub config_bytes: u64,
+    pub config_memory: Option<Reservation>,
 }
 
 impl<R> ProposalCall<R> {
     pub fn new(context: RequestContext) -> Self {
         Self {
-            config_bytes: 0,
+            config_memory: None,
             context,
             results: Vec::new(),
             proposed: Vec::new(),

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use super::open_connection::OpenConnection;
 use crate::config::address::Addresses;
 use crate::config::{ConnectionLimits, ShardConfig};
 use crate::connection::request_memory::RequestMemory;
@@ -33,9 +34,9 @@ const WARNING_WAIT: Span = Span::seconds(10);
 const NODE_WARNING_WAIT: Span = Span::seconds(600);
 
 /// The client connections of a shard, and their work queues.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Connections {
-    map: IdMap<ConnectionId, Connection>,
+    map: IdMap<ConnectionId, OpenConnection>,
     /// The connections to check at the end of the turn for replies to send and receives to start.
     touched: Vec<ConnectionId>,
     /// The FIFO queue of connections with complete frames left to decode.
@@ -68,22 +69,11 @@ pub struct Connections {
 impl Connections {
     pub fn new(config: &ShardConfig) -> Self {
         Self {
-            map: IdMap::default(),
-            touched: Vec::new(),
-            runnable: VecDeque::new(),
-            closes: Vec::new(),
-            secures: Vec::new(),
-            resets: Vec::new(),
-            to_attach: Vec::new(),
-            attaching: VecDeque::new(),
             request_memory: RequestMemory::new(config.request_memory),
             reply_memory: ReplyMemory::new(config.request_memory),
-            limited: BTreeSet::new(),
-            stages: None,
             limits: config.connections,
-            warned_of_node: LogThrottle::default(),
-            warned: LogThrottle::default(),
             has_workarounds: config.broker.is_on("client.workarounds.enable"),
+            ..Self::default()
         }
     }
 
@@ -92,11 +82,24 @@ impl Connections {
     }
 
     pub fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.open_mut(id).map(|it| &mut it.connection)
+    }
+
+    pub(super) fn open_mut(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
         self.map.get_mut(&id)
     }
 
     pub fn get(&self, id: ConnectionId) -> Option<&Connection> {
-        self.map.get(&id)
+        self.map.get(&id).map(|it| &it.connection)
+    }
+
+    fn insert(&mut self, id: ConnectionId, connection: Connection) {
+        let open = OpenConnection {
+            buffer: self.request_memory.reserve(connection.inbound.held()),
+            unsent: self.reply_memory.reserve(0),
+            connection,
+        };
+        self.map.insert(id, open);
     }
 
     /// Returns the shard's statistics and a connection's timings, if requests are timed.
@@ -129,7 +132,7 @@ impl Connections {
         );
         let (send_bytes_max, _) = self.reply_memory.progress_min();
         connection.outbound.send_bytes_max = send_bytes_max.as_usize();
-        self.map.insert(id, connection);
+        self.insert(id, connection);
         timers.set(
             now + self.check_interval().min(HANDSHAKE_WAIT),
             Timer::Connection(id),
@@ -158,9 +161,7 @@ impl Connections {
     pub fn reply(&mut self, id: ConnectionId, slot: Slot, pieces: Vec<Bytes>) {
         // The reply to a closed connection is dropped.
         if let Some(connection) = self.map.get_mut(&id) {
-            let bytes = pieces.iter().map(Bytes::len).sum();
-            connection.unsent_bytes += bytes;
-            let pieces = self.reply_memory.reserve_response(pieces, bytes);
+            let pieces = (self.reply_memory).reserve_response(pieces, &mut connection.unsent);
             connection.slots.fill(slot, pieces);
             touch(&mut self.touched, id, connection);
         }
@@ -175,7 +176,7 @@ impl Connections {
                 stats.clients.note(id, &mut timings.client);
                 stats.on_sent(timings, now);
             }
-            self.reply_memory.release_response(bytes);
+            connection.unsent.shrink(bytes);
             touch(&mut self.touched, id, connection);
         }
     }
@@ -189,15 +190,11 @@ impl Connections {
 
     /// Removes a connection that is closed or migrates, and releases its memory.
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
-        let mut connection = self.map.remove(&id)?;
+        let mut connection = self.map.remove(&id)?.connection;
         self.limited.remove(&id);
         if let (Some(stats), Some(timings)) = (&mut self.stages, &mut connection.timings) {
             stats.clients.on_removed(id, &mut timings.client);
         }
-        self.request_memory
-            .charge_buffer(std::mem::take(&mut connection.reserved_bytes), 0);
-        self.reply_memory
-            .release_response(std::mem::take(&mut connection.unsent_bytes));
         if let Some((frame, _)) = connection.partial_frame.take() {
             self.request_memory.end_frame(frame);
         }
@@ -226,10 +223,8 @@ impl Connections {
         let Some(connection) = self.attaching.pop_front() else {
             return;
         };
-        let held = connection.inbound.held();
-        self.request_memory.charge_buffer(0, held);
         let whole = connection.inbound.has_whole_frame();
-        self.map.insert(id, connection.migrated(now, held));
+        self.insert(id, connection.migrated(now));
         timers.set(now + self.check_interval(), Timer::Connection(id));
         if whole {
             self.make_runnable(id);
@@ -379,7 +374,7 @@ impl Connections {
             Some(Sending {
                 since: connection.outbound.waiting_since()?,
                 id: *id,
-                bytes: connection.unsent_bytes,
+                bytes: connection.unsent.bytes(),
                 has_resumed: connection.outbound.check_resumed(now),
             })
         });
@@ -418,8 +413,8 @@ impl Connections {
 
     /// Returns the connections whose finished responses are queued behind a delayed fetch.
     pub fn blocked_by_fetches(&self) -> Vec<ConnectionId> {
-        let is_blocked = |it: &Connection| {
-            it.unsent_bytes > it.outbound.bytes() && !it.waiting_fetches.is_empty()
+        let is_blocked = |it: &OpenConnection| {
+            it.unsent.bytes() > it.outbound.bytes() && !it.waiting_fetches.is_empty()
         };
         let blocked = self.map.iter().filter(|(_, it)| is_blocked(it));
         let mut ids: Vec<ConnectionId> = blocked.map(|(id, _)| *id).collect();
@@ -469,13 +464,13 @@ impl Connections {
 
     /// Returns whether no connection has outstanding replies.
     pub fn all_idle(&self) -> bool {
-        self.map.values().all(Connection::is_idle)
+        self.map.values().all(|it| it.is_idle())
     }
 
     /// Returns whether this workaround applies to the connection's client.
     pub fn needs(&self, id: ConnectionId, workaround: Workaround) -> bool {
         let is_needed = |it: &Connection| workaround.is_needed_by(it.view.library());
-        self.has_workarounds && self.map.get(&id).is_some_and(is_needed)
+        self.has_workarounds && self.get(id).is_some_and(is_needed)
     }
 
     /// Closes a connection once all queued bytes are sent.
@@ -541,7 +536,7 @@ impl Connections {
         timers: &mut Timers,
         actions: &mut Actions<Message>,
     ) {
-        let Some(connection) = self.map.get_mut(&id) else {
+        let Some(connection) = self.get_mut(id) else {
             return;
         };
         connection.touched = false;

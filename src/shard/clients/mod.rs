@@ -19,6 +19,7 @@ mod activity;
 mod admission;
 mod budget;
 mod login_memory;
+mod open_connection;
 mod rate_limiter;
 mod receive;
 mod stages;

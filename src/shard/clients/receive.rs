@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::open_connection::OpenConnection;
 use crate::connection::Connection;
 use crate::message::Message;
 use crate::timers::Timer;
@@ -74,7 +75,7 @@ impl Clients {
     /// Updates the memory reserved for a connection between receives. Decoded bytes are released
     /// now: the next receive may be far off, and connections that kept them could deadlock.
     fn account(&mut self, id: ConnectionId) {
-        let connection = self.connections.get_mut(id);
+        let connection = self.connections.open_mut(id);
         let Some(connection) = connection.filter(|it| !it.receiving) else {
             return;
         };
@@ -86,8 +87,7 @@ impl Clients {
         if !connection.access.is_authenticated {
             return self.account_login(id, held);
         }
-        let before = std::mem::replace(&mut connection.reserved_bytes, held);
-        self.connections.request_memory.charge_buffer(before, held);
+        connection.buffer.resize(held);
     }
 
     /// Moves the requests after the one just decoded to a smaller buffer, for a long pause. Returns
@@ -118,7 +118,7 @@ impl Clients {
     /// that the shard has too many calls in flight.
     pub fn next_frame(&mut self, id: ConnectionId, is_busy: bool, now: Ticks) -> Option<Frame> {
         let (turn, is_full) = (self.budget.turn, self.budget.is_spent());
-        let connection = self.connections.get_mut(id)?;
+        let connection = self.connections.open_mut(id)?;
         self.backpressure |= is_busy;
         match may_decode(connection, turn, is_busy) {
             Decode::Now if !is_full => {}
@@ -187,7 +187,7 @@ impl Clients {
         actions: &mut Actions<Message>,
     ) {
         self.backpressure |= is_busy;
-        let Some(connection) = self.connections.get_mut(id) else {
+        let Some(connection) = self.connections.open_mut(id) else {
             return;
         };
         if connection.receiving || connection.access.is_securing() {
@@ -250,7 +250,7 @@ impl Clients {
 
     fn receive(&mut self, id: ConnectionId, now: Ticks, actions: &mut Actions<Message>) {
         let others_wait = self.connections.request_memory.is_short();
-        let Some(connection) = self.connections.get_mut(id) else {
+        let Some(connection) = self.connections.open_mut(id) else {
             return;
         };
         if others_wait {
@@ -273,8 +273,7 @@ impl Clients {
             // This turn's closes were handed over already, so the next `account` closes any excess.
             return self.login_memory.set(id, held);
         }
-        let before = std::mem::replace(&mut connection.reserved_bytes, held);
-        self.connections.request_memory.charge_buffer(before, held);
+        connection.buffer.resize(held);
     }
 
     fn with(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {
@@ -284,7 +283,7 @@ impl Clients {
     }
 }
 
-fn may_decode(connection: &mut Connection, turn: u64, busy: bool) -> Decode {
+fn may_decode(connection: &mut OpenConnection, turn: u64, busy: bool) -> Decode {
     if connection.draining || connection.closing || connection.migrate_to.is_some() {
         return Decode::Blocked;
     }
@@ -298,7 +297,7 @@ fn may_decode(connection: &mut Connection, turn: u64, busy: bool) -> Decode {
     }
     let over = connection.in_flight() >= REQUESTS_PER_CONNECTION_MAX;
     // This includes the replies of this turn, which have not been sent yet.
-    let full = connection.unsent_bytes >= connection.unsent_bytes_max;
+    let full = connection.unsent.bytes() >= connection.unsent_bytes_max;
     if over || full || busy {
         return Decode::Blocked;
     }

@@ -36,10 +36,8 @@ const STALL_CHECK_WAIT: Span = Span::millis(100);
 #[derive(Debug, Default)]
 pub struct ReplyMemory {
     limit: u64,
-    /// The reservations of fetches in flight.
-    reads: ReservedTotal,
-    /// The queued responses. Connections move between threads, so they cannot hold a `Reservation`.
-    unsent: u64,
+    /// The reservations of fetches in flight and of queued responses.
+    reserved: ReservedTotal,
     /// The reserved bytes from which `is_tight` holds.
     tight_from: u64,
     /// The fetches that wait for memory, each with the end of its wait.
@@ -98,11 +96,11 @@ impl ReplyMemory {
     }
 
     pub fn reserve(&self, bytes: usize) -> Reservation {
-        self.reads.reserve(bytes)
+        self.reserved.reserve(bytes)
     }
 
     pub fn reserved(&self) -> u64 {
-        self.reads.bytes() + self.unsent
+        self.reserved.bytes()
     }
 
     /// Returns whether a read must check `must_wait`, and reserve the largest batch that it could
@@ -189,21 +187,16 @@ impl ReplyMemory {
     /// cache block, and keeps all 2 MiB of that in memory. So a small budget copies a response that
     /// the socket cannot take at once, unless it is the only one.
     #[inline]
-    pub fn reserve_response(&mut self, pieces: Vec<Bytes>, bytes: usize) -> Vec<Bytes> {
+    pub fn reserve_response(&self, pieces: Vec<Bytes>, unsent: &mut Reservation) -> Vec<Bytes> {
+        let bytes = pieces.iter().map(Bytes::len).sum();
         let must_copy =
             self.tight_from == 0 && bytes > REPLY_BYTES_MIN.as_usize() && self.reserved() > 0;
-        self.unsent += bytes as u64;
+        unsent.grow(bytes);
         if must_copy {
             copy(&pieces, bytes)
         } else {
             pieces
         }
-    }
-
-    /// Releases bytes of responses that were sent, or whose connection has closed.
-    pub fn release_response(&mut self, bytes: usize) {
-        assert!(self.unsent >= bytes as u64, "more released than reserved");
-        self.unsent -= bytes as u64;
     }
 }
 

@@ -54,9 +54,7 @@ pub struct Connection {
     pub outbound: Outbound,
     /// The stages of its requests, from the first receive after metrics got a reader.
     pub timings: Option<Box<Timings>>,
-    /// The reply bytes not yet written to the socket, charged to `ReplyMemory`.
-    pub unsent_bytes: usize,
-    /// The `unsent_bytes` from which no request is decoded.
+    /// The bytes of unsent replies from which no request is decoded.
     pub unsent_bytes_max: usize,
     /// The quota key, set once shard 0 admits the connection. Nothing is read until then.
     pub quota: Option<QuotaKey>,
@@ -76,8 +74,6 @@ pub struct Connection {
     pub touched: bool,
     /// Whether the connection is in `Connections::runnable`.
     pub runnable: bool,
-    /// The bytes held by a partial frame, charged to `RequestMemory`.
-    pub reserved_bytes: usize,
     /// The partially received frame and its start time.
     pub partial_frame: Option<(PartialFrameId, Ticks)>,
     /// When the newest receive was handed to the driver.
@@ -198,7 +194,6 @@ impl Connection {
             slots: Slots::default(),
             outbound: Outbound::default(),
             timings: None,
-            unsent_bytes: 0,
             unsent_bytes_max: UNSENT_BYTES_MAX.as_usize(),
             quota: None,
             receiving: false,
@@ -209,7 +204,6 @@ impl Connection {
             closing: false,
             touched: false,
             runnable: false,
-            reserved_bytes: 0,
             partial_frame: None,
             receiving_since: now,
             view: View::new(Layout::Auto),
@@ -241,7 +235,7 @@ impl Connection {
     }
 
     /// Resets the per-shard state after a migration. The new shard has reserved `held` bytes.
-    pub fn migrated(mut self, now: Ticks, held: usize) -> Self {
+    pub fn migrated(mut self, now: Ticks) -> Self {
         assert!(self.is_idle(), "it migrated with replies outstanding");
         self.steering.migrated(now);
         // The versions of the cache are per shard.
@@ -252,7 +246,6 @@ impl Connection {
         self.receiving_since = now;
         self.touched = false;
         self.runnable = false;
-        self.reserved_bytes = held;
         self.unsent_bytes_max = UNSENT_BYTES_MAX.as_usize();
         // Turn numbers are per shard.
         (self.turn, self.turn_requests, self.turn_bytes) = (0, 0, 0);
@@ -278,10 +271,8 @@ impl Connection {
 
     /// Records the completion of the oldest send, which restarts the idle timer. Returns its size.
     pub fn note_sent(&mut self, now: Ticks) -> usize {
-        let bytes = self.outbound.sent(now);
-        self.unsent_bytes -= bytes;
         self.last_active = Some(now);
-        bytes
+        self.outbound.sent(now)
     }
 
     /// Returns the time of the last send or receive, or `None` before the first complete request.

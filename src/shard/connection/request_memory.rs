@@ -15,10 +15,9 @@ use thalweg_runtime::ConnectionId;
 #[derive(Debug, Default)]
 pub struct RequestMemory {
     limit: u64,
-    /// The receive buffers. Connections move between threads, so they cannot hold a `Reservation`.
-    buffers: u64,
     /// The Produce requests in flight.
     produced: ReservedTotal,
+    /// The receive buffers, and all other requests.
     other: ReservedTotal,
     next_frame: u64,
     /// Connections with a partial frame, oldest frame first.
@@ -42,7 +41,7 @@ impl RequestMemory {
     }
 
     pub fn reserved(&self) -> u64 {
-        self.buffers + self.produced.bytes() + self.other.bytes()
+        self.produced.bytes() + self.other.bytes()
     }
 
     pub fn reserve(&self, bytes: usize) -> Reservation {
@@ -51,13 +50,6 @@ impl RequestMemory {
 
     pub fn reserve_produce(&self, bytes: usize) -> Reservation {
         self.produced.reserve(bytes)
-    }
-
-    /// Changes what a connection's receive buffer is charged from `before` to `after` bytes.
-    #[inline]
-    pub fn charge_buffer(&mut self, before: usize, after: usize) {
-        assert!(self.buffers >= before as u64, "more released than reserved");
-        self.buffers = self.buffers - before as u64 + after as u64;
     }
 
     /// Starts tracking a partially received frame.

@@ -43,6 +43,11 @@ impl Reservation {
         self.resize_part(bytes, 0);
     }
 
+    #[inline]
+    pub fn resize(&mut self, bytes: usize) {
+        self.resize_part(self.bytes, bytes);
+    }
+
     /// Changes a part of the reservation from `before` to `after` bytes.
     #[inline]
     pub fn resize_part(&mut self, before: usize, after: usize) {

@@ -17,7 +17,7 @@ use crate::config::ShardConfig;
 use crate::config::address::Endpoint;
 use crate::config::layout::Ids;
 use crate::metadata::MetadataCopy;
-use crate::metadata::proposed_growth::Growth;
+use crate::metadata::proposed_growth::ProposedGrowth;
 use thalweg_admin::replicas::PlacementContext;
 use thalweg_base::{Now, ShardId};
 use thalweg_cluster::{Command, Metadata, Placement, Uuid};
@@ -33,7 +33,7 @@ pub struct BrokerView<'a> {
     pub metadata: &'a MetadataCopy,
     pub clients: &'a Clients,
     /// What this shard's undecided proposals would add to the metadata.
-    pub proposed: &'a Growth,
+    pub proposed: &'a ProposedGrowth,
     /// The cluster state, or `None` on a standalone node.
     pub cluster: Option<&'a ClusterState>,
     /// Whether other nodes may have replaced this one as leader unnoticed.

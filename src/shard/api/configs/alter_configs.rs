@@ -124,7 +124,7 @@ impl Shard {
         if commands.is_empty() {
             return self.send_frame(context, call.finish(&[]));
         }
-        call.config_bytes = memory.taken;
+        call.config_memory = Some(memory.taken);
         self.propose(commands, Proposer::AlterConfigs(Box::new(call)));
     }
 }

@@ -1,9 +1,9 @@
 //! The limit that a node's memory sets on new users, ACLs and quotas. The node that receives a
 //! request applies its own limit. Stored and replicated entries are never checked.
 
+use crate::metadata::proposed_growth::FreeMemory;
 use thalweg_access::memory::MemoryEstimate;
 use thalweg_access::{AccessChange, AccessCommand, AccessState};
-use thalweg_base::ByteCount;
 use thalweg_cluster::Refusal;
 
 use crate::config::ShardConfig;
@@ -39,14 +39,9 @@ impl AccessMemory {
         let (limit, proposed) = (config.defaults.memory.access, self.proposed.bytes());
         let free_beside = |stored: u64| limit.0.saturating_sub(stored + proposed);
         if needed > self.stored_bytes_max.map_or(0, free_beside) {
-            let free = free_beside(*self.stored_bytes_max.insert(estimate.of_state(state)));
-            if needed > free {
-                let why = format!(
-                    "users, ACLs and quotas may take {limit} of this node's memory, of which {} \
-                     are free and {} are needed: delete some, or raise the memory limit",
-                    ByteCount(free),
-                    ByteCount(needed)
-                );
+            let stored = *self.stored_bytes_max.insert(estimate.of_state(state));
+            let mut free = FreeMemory::new(limit, stored + proposed);
+            if let Err(why) = free.take(needed, "users, ACLs and quotas", "delete some") {
                 thalweg_base::warn!("a new user, ACL or quota is refused: {why}");
                 return Err(Refusal::NotPossible { why: why.into() });
             }

@@ -333,7 +333,7 @@ impl Shard {
         if !call.in_flight.is_empty() || call.is_paused {
             return;
         }
-        call.reserved.shrink(call.reserved.bytes());
+        call.reserved.resize(0);
         if call.deadline > now && !call.parts.iter().any(Part::has_result) {
             return;
         }

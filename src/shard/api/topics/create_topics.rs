@@ -59,7 +59,7 @@ impl Shard {
         if commands.is_empty() {
             return self.respond(context, &call.finish(&self.view(), &[]));
         }
-        call.config_bytes = memory.configs.taken;
+        call.config_memory = Some(memory.configs.taken);
         self.propose_placed(commands, Proposer::CreateTopics(Box::new(call)));
     }
 }
@@ -85,7 +85,7 @@ pub(in crate::api) fn create_topic_command(
     let change = dry_run(view, metadata, &command);
     let change = change.map_err(|refusal| explain_refusal(view, &refusal))?;
     // The second client that creates a topic must get TOPIC_ALREADY_EXISTS from the controller.
-    if !view.proposed.topics.contains(topic.name.as_str()) {
+    if !view.proposed.total.topics.contains(topic.name.as_str()) {
         memory.configs.take(metadata, &change.kind)?;
         memory.take_topic(partitions_of(&change.kind))?;
     }

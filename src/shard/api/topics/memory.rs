@@ -2,8 +2,8 @@
 
 use crate::api::configs::memory::ConfigMemory;
 use crate::api::error::ApiError;
+use crate::metadata::proposed_growth::FreeMemory;
 use crate::view::BrokerView;
-use thalweg_base::ByteCount;
 use thalweg_wire::ErrorCode;
 
 /// The measured memory of a topic with its metrics, and of a partition with a few producers.
@@ -17,8 +17,7 @@ const REPLICAS: u64 = 3;
 /// request applies its own limit.
 #[derive(Debug)]
 pub(in crate::api) struct TopicMemory {
-    limit: ByteCount,
-    free: u64,
+    free: FreeMemory,
     /// This node's average memory for one partition of the cluster.
     partition_bytes: u64,
     pub configs: ConfigMemory,
@@ -30,14 +29,12 @@ impl TopicMemory {
         let brokers = image.map_or(0, |it| it.brokers().count() as u64);
         let partition_bytes = PARTITION_BYTES * REPLICAS / brokers.max(REPLICAS);
         let used = image.map_or(0, |it| {
-            let partitions = u64::from(it.partition_count()) + view.proposed.partitions;
-            let topics = it.topic_count() + view.proposed.topics.len();
+            let partitions = u64::from(it.partition_count()) + view.proposed.total.partitions;
+            let topics = it.topic_count() + view.proposed.total.topics.len();
             topics as u64 * TOPIC_BYTES + partitions * partition_bytes
         });
-        let limit = view.config.defaults.memory.topics;
         Self {
-            limit,
-            free: limit.0.saturating_sub(used),
+            free: FreeMemory::new(view.config.defaults.memory.topics, used),
             partition_bytes,
             configs: ConfigMemory::of(view),
         }
@@ -54,19 +51,11 @@ impl TopicMemory {
     }
 
     fn take(&mut self, bytes: u64) -> Result<(), ApiError> {
-        let Some(free) = self.free.checked_sub(bytes) else {
-            let message = format!(
-                "topics and partitions may take {} of this node's memory, of which {} are free and \
-                 {} are needed: delete topics, or raise the memory limit",
-                self.limit,
-                ByteCount(self.free),
-                ByteCount(bytes)
-            );
+        let taken = (self.free).take(bytes, "topics and partitions", "delete topics");
+        taken.map_err(|message| {
             // The response to an automatic creation has no message.
             thalweg_base::warn!("a new topic or partition is refused: {message}");
-            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
-        };
-        self.free = free;
-        Ok(())
+            ApiError::new(ErrorCode::PolicyViolation, message)
+        })
     }
 }

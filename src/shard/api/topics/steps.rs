@@ -80,7 +80,7 @@ impl Shard {
     ) {
         let now = self.turn.now.ticks;
         let left = Span(of.timeout().0.saturating_sub(now.since(of.since).0));
-        self.propose_until(self.deadline_since(now, left), commands, call);
+        self.propose_until(Some(self.deadline_since(now, left)), commands, call);
     }
 }
 
