@@ -118,14 +118,7 @@ impl Groups {
         out: &mut Effects,
     ) {
         if let Err(error) = self.check(partition, &request) {
-            // A heartbeat cannot be validated during loading, so report success.
-            let response = match (&request, error) {
-                (GroupRequest::Heartbeat(_), GroupError::Loading) => {
-                    GroupResponse::Heartbeat(Ok(()))
-                }
-                _ => request.refused(error),
-            };
-            return out.answers.push((caller, response));
+            return out.answers.push((caller, request.refused(error)));
         }
         if let GroupRequest::List { states, types } = &request {
             let visible = self.groups.values().filter(|group| group.is_visible());

@@ -455,6 +455,9 @@ impl GroupRequest {
                 GroupResponse::Joined(Box::new(Joined::refused(&request.member, error)))
             }
             Self::Sync(_) => GroupResponse::Synced(Synced::refused(error)),
+            // A heartbeat cannot be validated during loading. Kafka reports success, and aiokafka
+            // treats this error as fatal.
+            Self::Heartbeat(_) if error == GroupError::Loading => GroupResponse::Heartbeat(Ok(())),
             Self::Heartbeat(_) => GroupResponse::Heartbeat(Err(error)),
             Self::Beat(_) => GroupResponse::Beaten(Err(error)),
             Self::StreamsBeat(_) => GroupResponse::StreamsBeaten(Err(error)),

@@ -162,8 +162,6 @@ pub(super) fn sync_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encode
 
 pub(super) fn heartbeat_reply(to: ReplyTo, response: Option<GroupResponse>) -> Encoded {
     let result = match response {
-        // Kafka never answers a heartbeat with this error, and aiokafka treats it as fatal.
-        Some(GroupResponse::Heartbeat(Err(GroupError::Loading))) => Ok(()),
         Some(GroupResponse::Heartbeat(result)) => result,
         _ => Err(GroupError::NotAvailable),
     };
@@ -209,9 +207,16 @@ mod tests {
             version: 3,
             correlation_id: 1,
         };
-        let frame = |result| heartbeat_reply(to, Some(GroupResponse::Heartbeat(result))).unwrap();
+        let request = GroupRequest::Heartbeat(MemberRef {
+            group: "group".into(),
+            member: "member".into(),
+            instance: None,
+            generation: 1,
+        });
+        let frame = |response| heartbeat_reply(to, Some(response)).unwrap();
+        let success = frame(GroupResponse::Heartbeat(Ok(())));
 
-        assert_eq!(frame(Err(GroupError::Loading)), frame(Ok(())));
-        assert_ne!(frame(Err(GroupError::NotCoordinator)), frame(Ok(())));
+        assert_eq!(frame(request.refused(GroupError::Loading)), success);
+        assert_ne!(frame(request.refused(GroupError::NotCoordinator)), success);
     }
 }
