@@ -111,7 +111,7 @@ pub fn describe_cluster<'a>(
     wanted: Option<&'a [&'a str]>,
 ) -> impl Iterator<Item = Described> + 'a {
     let source = Source::DynamicDefaultBroker;
-    let all = describe_broker(broker, wanted).filter_map(move |mut described| {
+    describe_broker(broker, wanted).filter_map(move |mut described| {
         described.synonyms.retain(|one| one.source == source);
         let mut synonyms = described.synonyms.iter();
         let first = synonyms
@@ -122,8 +122,7 @@ pub fn describe_cluster<'a>(
             source,
             ..described
         })
-    });
-    all.filter(|described| !described.synonyms.is_empty())
+    })
 }
 
 fn topic_key(key: &'static ConfigKey, set: &Overrides, broker: InForce<'_>) -> Described {

@@ -12,7 +12,7 @@ use super::offset::Offset;
 use super::transactions::Transactions;
 use thalweg_base::limits::{PRODUCER_BATCHES_KEPT, PRODUCERS_PER_PARTITION_MAX};
 use thalweg_base::scale::Limit;
-use thalweg_base::{Span, Ticks};
+use thalweg_base::{Span, Ticks, is_planted};
 use thalweg_wire::batch::Marker;
 
 /// The producer id, epoch and sequence range in a batch header.
@@ -345,6 +345,19 @@ impl Producers {
         if self.list.len() < before {
             self.list.shrink_to_fit();
         }
+    }
+
+    /// Forgets the batches from `end` on, and the producers that had only such batches.
+    pub fn truncate(&mut self, end: Offset) {
+        let is_kept = |batch: &CachedBatch| {
+            batch.base_offset < end || is_planted("producer state not taken back")
+        };
+        self.list.retain_mut(|producer| {
+            let had_batches = producer.kept > 0;
+            producer.kept = producer.batches().partition_point(is_kept) as u8;
+            producer.kept > 0 || !had_batches
+        });
+        self.list.shrink_to_fit();
     }
 
     fn find(&self, id: i64) -> Result<usize, usize> {

@@ -4,9 +4,7 @@ use super::cleanable::Compacted;
 use super::offset::Offset;
 use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
-use super::producers::{CachedBatch, Producers, Restored};
 use super::snapshot;
-use thalweg_base::is_planted;
 use thalweg_journal::{EntryHead, Index, LostRange, Replay, Snapshots, StreamId};
 
 /// Returns whether the stream is a partition rather than an internal stream.
@@ -178,26 +176,7 @@ impl Partition {
         self.high_watermark = self.high_watermark.min(end);
         self.recovered_end = self.recovered_end.min(end);
         self.epochs.truncate(end);
-        let mut producers = Producers::default();
-        for known in self.producers.iter() {
-            let batches = known.batches();
-            let is_kept = |batch: &CachedBatch| {
-                batch.base_offset < end || is_planted("producer state not taken back")
-            };
-            let kept = batches.partition_point(is_kept);
-            // Drop a producer whose cached batches are all truncated. Keep one that had none, since
-            // a marker fenced its earlier epochs.
-            if kept > 0 || batches.is_empty() {
-                let restored = Restored {
-                    id: known.id,
-                    epoch: known.epoch,
-                    coordinator_epoch: known.coordinator_epoch,
-                    batches: &batches[..kept],
-                };
-                producers.restore(restored, known.seen());
-            }
-        }
-        self.producers = producers;
+        self.producers.truncate(end);
         if let Some(transactions) = &mut self.transactions {
             transactions.truncate(end);
         }

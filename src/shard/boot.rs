@@ -108,7 +108,7 @@ impl Shard {
             lag: None,
             share_partitions: SharePartitionManager::new(config.shares),
             turn: Turn::new(boot.shard, &config.shards, boot.now, random, secrets),
-            cluster: open_cluster_state(&boot, &config, controller.as_ref()),
+            cluster: ClusterState::new(&config, boot.shard, boot.pool.clone()),
             requests: Requests::new(&config.defaults, &clients),
             clients,
             replicas: ReplicaManager::new(journal, partitions),
@@ -119,6 +119,9 @@ impl Shard {
             shard_moves: Box::default(),
             config,
         };
+        if let (Some(cluster), Some(controller)) = (&mut shard.cluster, &shard.controller) {
+            cluster.peers.has_lost_metadata = controller.has_lost();
+        }
         shard.metadata.history.is_tail_lost = is_tail_lost;
         shard.load_cleanup_pause();
         if is_recovered {
@@ -156,16 +159,6 @@ fn new_partitions(config: &ShardConfig, now: Now) -> Partitions {
         partitions.track_damage();
     }
     partitions
-}
-
-fn open_cluster_state(
-    boot: &Boot<'_>,
-    config: &ShardConfig,
-    controller: Option<&Controller>,
-) -> Option<Box<ClusterState>> {
-    let mut cluster = ClusterState::new(config, boot.shard, boot.pool.clone())?;
-    cluster.peers.has_lost_metadata = controller.is_some_and(Controller::has_lost);
-    Some(cluster)
 }
 
 /// The controller of shard 0, with its committed metadata.

@@ -84,7 +84,7 @@ pub struct TxnMarker {
 type PendingWrite = (Id, Option<Transaction>, Option<(Caller, TxnResponse)>);
 
 /// One transactional id.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Entry {
     pub partition: u32,
     /// The durable state, or `None` while the first record is in flight.
@@ -129,11 +129,7 @@ impl Entry {
         Self {
             partition,
             transaction,
-            writing: None,
-            pending_markers: BTreeSet::new(),
-            waiting: VecDeque::new(),
-            timer: None,
-            warned: None,
+            ..Self::default()
         }
     }
 

@@ -39,7 +39,7 @@ struct Entry {
 }
 
 /// The addresses of all other nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PeerAddresses {
     local: NodeId,
     entries: BTreeMap<NodeId, Entry>,
@@ -56,12 +56,7 @@ impl PeerAddresses {
     pub fn new(local: NodeId, configured: &[Peer]) -> Self {
         let mut peers = Self {
             local,
-            entries: BTreeMap::new(),
-            registered: BTreeSet::new(),
-            controllers: BTreeSet::new(),
-            removals: Removals::default(),
-            rounds: 0,
-            was_behind: false,
+            ..Self::default()
         };
         for peer in configured {
             peers.add(Source::Configured, peer.clone());

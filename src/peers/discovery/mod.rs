@@ -34,7 +34,7 @@ use query::{Announcement, Query, QueryKind, Response, open, seal};
 const DISCOVERY_WAIT: Span = Span(2 * QUERY_INTERVAL.0 + Span::millis(200).0);
 
 /// A shard's knowledge of the members. Only shard 0 uses more than `update`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Discovery {
     update: PeerUpdate,
     addresses: PeerAddresses,
@@ -69,14 +69,8 @@ pub struct PendingJoin {
 impl Discovery {
     pub fn new(local: NodeId, configured: &[Peer]) -> Self {
         Self {
-            update: PeerUpdate::default(),
             addresses: PeerAddresses::new(local, configured),
-            version: 0,
-            may_reuse_ids: false,
-            removed_at: BTreeMap::new(),
-            started_at: None,
-            round_at: None,
-            dials: BTreeMap::new(),
+            ..Self::default()
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use thalweg_access::acl::{Acls, Permissions, ResourceType};
 use thalweg_log::{Isolation, LeaderEpoch};
 use thalweg_wire::{StrBytes, WireError};
 
@@ -56,31 +57,16 @@ pub fn text_of(name: Cow<'static, str>) -> StrBytes {
     }
 }
 
-// `authorized_operations` (KIP-430), as Kafka's bit fields: all operations of each resource type.
-// `authorize` replaces them in the responses to restricted clients.
-const READ: i32 = 1 << 3;
-const CREATE: i32 = 1 << 5;
-const DELETE: i32 = 1 << 6;
-const ALTER: i32 = 1 << 7;
-const DESCRIBE: i32 = 1 << 8;
-const CLUSTER_ACTION: i32 = 1 << 9;
-const DESCRIBE_CONFIGS: i32 = 1 << 10;
-const ALTER_CONFIGS: i32 = 1 << 11;
-const IDEMPOTENT_WRITE: i32 = 1 << 12;
-
-const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-pub const CLUSTER_OPERATIONS: i32 = CREATE
-    | ALTER
-    | DESCRIBE
-    | CLUSTER_ACTION
-    | DESCRIBE_CONFIGS
-    | ALTER_CONFIGS
-    | IDEMPOTENT_WRITE;
+/// Returns `authorized_operations` (KIP-430) with all operations of a resource type. `authorize`
+/// replaces them in the responses to restricted clients.
+pub fn all_operations(resource: ResourceType) -> i32 {
+    Permissions::Everything.operations(&Acls::default(), resource, "")
+}
 
 /// Returns the `authorized_operations` of a group, or the value for an omitted field.
 pub fn group_operations(is_requested: bool) -> i32 {
     if is_requested {
-        GROUP_OPERATIONS
+        all_operations(ResourceType::Group)
     } else {
         i32::MIN
     }

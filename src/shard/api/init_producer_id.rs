@@ -112,17 +112,13 @@ impl Shard {
     }
 
     fn assign_producer_ids(&mut self) {
-        while !self.requests.producer_ids.waiting.is_empty() {
+        while let Some(waiting) = self.requests.producer_ids.waiting.pop_front() {
             let Some(id) = self.requests.producer_ids.block.next() else {
-                return self.propose(
-                    vec![Command::NextProducerIdBlock],
-                    Proposer::ProducerIdBlock,
-                );
+                self.requests.producer_ids.waiting.push_front(waiting);
+                let commands = vec![Command::NextProducerIdBlock];
+                return self.propose(commands, Proposer::ProducerIdBlock);
             };
-            let Some(Waiting { context, routed }) = self.requests.producer_ids.waiting.pop_front()
-            else {
-                return;
-            };
+            let Waiting { context, routed } = waiting;
             if let Some(routed) = routed {
                 let (kind, mut routed) = *routed;
                 routed.set_new_producer_id(id);

@@ -62,8 +62,8 @@ use thalweg_base::stages::Stage;
 use thalweg_runtime::ConnectionId;
 use thalweg_wire::obsolete::ObsoleteRequest;
 use thalweg_wire::{
-    ApiKey, ReplyTo, Request, RequestHeader, StrBytes, WireError, later, old_admin, old_produce,
-    reply, request,
+    ApiKey, Request, RequestHeader, StrBytes, WireError, later, old_admin, old_produce, reply,
+    request,
 };
 
 const DECODER_PANICKED: &str = "decoding its request panicked";
@@ -104,12 +104,18 @@ impl Shard {
             let why = format!("{:?} requests are not supported", header.api);
             return self.clients.connections.refuse(id, &why, false);
         }
-        let Some(context) = self.request_context(id, header.reply_to(), bytes) else {
+        let Some(connection) = self.clients.connections.get_mut(id) else {
             return;
         };
+        self.requests.metrics.request(header.api);
         let context = RequestContext {
+            connection: id,
+            slot: Some(connection.slots.open()),
+            to: header.reply_to(),
             client_version,
-            ..context
+            bytes,
+            since: self.turn.now.ticks,
+            timeout_ms: deadlines::TIMEOUT_MS_MAX,
         };
         let client_id = header.client_id.as_ref();
         self.clients.note_client(context, client_id, &mut self.turn);
@@ -142,25 +148,6 @@ impl Shard {
             self.charge_request(context, client_id.as_deref().unwrap_or_default());
         }
         self.dispatch(context, request, client_id, refused);
-    }
-
-    fn request_context(
-        &mut self,
-        id: ConnectionId,
-        to: ReplyTo,
-        bytes: usize,
-    ) -> Option<RequestContext> {
-        let connection = self.clients.connections.get_mut(id)?;
-        self.requests.metrics.request(to.api);
-        Some(RequestContext {
-            connection: id,
-            slot: Some(connection.slots.open()),
-            to,
-            client_version: None,
-            bytes,
-            since: self.turn.now.ticks,
-            timeout_ms: deadlines::TIMEOUT_MS_MAX,
-        })
     }
 
     /// Handles a frame that cannot be decoded. Unknown ApiVersions versions get a reply (KIP-511),

@@ -11,7 +11,7 @@ use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{Message, OffloadResult, Offloaded, RequestContext};
 use thalweg_runtime::Errand;
-use thalweg_wire::{Request, RequestHeader, StrBytes, WireError, request};
+use thalweg_wire::{Request, RequestHeader, request};
 
 use super::{DECODER_PANICKED, has_large_response};
 
@@ -60,27 +60,17 @@ impl Shard {
         match product {
             OffloadResult::Reply(frame) => self.send_reply(context, frame),
             OffloadResult::Batches(converted) => self.batches_converted(context, converted),
+            OffloadResult::Request { .. } if self.clients.is_gone(context.connection) => {}
             OffloadResult::Request { client_id, decoded } => {
-                if !self.clients.is_gone(context.connection) {
-                    self.handle_offloaded(context, client_id, decoded);
+                if !has_large_response(context.to.api) {
+                    self.clients.resume_decoding(context.connection);
+                }
+                match decoded {
+                    Some(Ok(request)) => self.handle_request(context, request, client_id),
+                    Some(Err(error)) => self.clients.refuse_offloaded(context, &error),
+                    None => self.clients.refuse_offloaded(context, &DECODER_PANICKED),
                 }
             }
-        }
-    }
-
-    fn handle_offloaded(
-        &mut self,
-        context: RequestContext,
-        client_id: Option<StrBytes>,
-        decoded: Option<Result<Request, WireError>>,
-    ) {
-        if !has_large_response(context.to.api) {
-            self.clients.resume_decoding(context.connection);
-        }
-        match decoded {
-            Some(Ok(request)) => self.handle_request(context, request, client_id),
-            Some(Err(error)) => self.clients.refuse_offloaded(context, &error),
-            None => self.clients.refuse_offloaded(context, &DECODER_PANICKED),
         }
     }
 }

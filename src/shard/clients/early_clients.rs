@@ -32,7 +32,7 @@ struct EarlyClient {
 }
 
 /// The connections of one shard that arrived before the node joined its cluster.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EarlyClients {
     all: BTreeMap<ConnectionId, EarlyClient>,
     pool: BlockPool,
@@ -43,10 +43,8 @@ pub struct EarlyClients {
 impl EarlyClients {
     pub fn new(pool: BlockPool) -> Self {
         Self {
-            all: BTreeMap::new(),
             pool,
-            send: Vec::new(),
-            close: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -13,7 +13,7 @@ const LIMIT_MIN: ByteCount = ByteCount::mib(4);
 /// The bytes that each connection holds before its login. Beyond the limit, the connection that
 /// holds most is closed, and of equal ones the oldest. Connections do not wait for this memory,
 /// because unfinished frames would then delay real logins, whose frames are small.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LoginMemory {
     limit: u64,
     reserved: u64,
@@ -27,9 +27,7 @@ impl LoginMemory {
     pub fn beside(request_memory: ByteCount) -> Self {
         Self {
             limit: (request_memory.0 / REQUEST_MEMORY_SHARE).max(LIMIT_MIN.0),
-            reserved: 0,
-            held: BTreeMap::new(),
-            by_size: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

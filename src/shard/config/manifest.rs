@@ -28,7 +28,7 @@ pub struct Manifest {
     pub node: NodeId,
     /// When `thalweg doctor --accept-clock` last accepted the wall clock, in milliseconds since
     /// 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none", with = "wall_ms")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_accepted: Option<WallMs>,
     /// The recovery order written by `thalweg cluster recover`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,27 +58,6 @@ fn usual_segment() -> u64 {
 
 fn is_usual_segment(bytes: &u64) -> bool {
     *bytes == usual_segment()
-}
-
-/// Serializes a time as a plain number.
-mod wall_ms {
-    use super::{Deserialize, WallMs};
-
-    pub fn serialize<S: serde::Serializer>(
-        at: &Option<WallMs>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        match at {
-            Some(at) => serializer.serialize_i64(at.0),
-            None => serializer.serialize_none(),
-        }
-    }
-
-    pub fn deserialize<'de, D: serde::Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<WallMs>, D::Error> {
-        Ok(Option::<i64>::deserialize(deserializer)?.map(WallMs))
-    }
 }
 
 /// The storage location of a shard.

@@ -184,11 +184,7 @@ impl ShardConfig {
 
     /// Applies the static configuration of the broker.
     pub fn apply(&mut self, broker: Arc<BrokerConfig>) {
-        let number = |name| {
-            broker
-                .number(name)
-                .and_then(|count| u64::try_from(count).ok())
-        };
+        let number = |name| optional::<u64>(&broker, name);
         let partitions = number("num.partitions").unwrap_or(1);
         self.defaults = Defaults {
             partitions: partitions.min(u64::from(PARTITIONS_PER_TOPIC_MAX)) as u32,
@@ -213,9 +209,7 @@ impl ShardConfig {
             idle: number("connections.max.idle.ms").map(Span::millis),
         };
         self.layout = Layout::of(&broker);
-        self.ids_max = number("listener.ids.max")
-            .and_then(|count| u16::try_from(count).ok())
-            .unwrap_or(LISTENER_IDS_MAX);
+        self.ids_max = optional(&broker, "listener.ids.max").unwrap_or(LISTENER_IDS_MAX);
         if let Some(time) = number("producer.id.expiration.ms") {
             self.partitions.producer_expiration = Span::millis(time);
         }
@@ -234,11 +228,7 @@ impl ShardConfig {
     /// Returns `request.memory.bytes`, or else this shard's share of `queued.max.request.bytes`, or
     /// else the current value; at least enough for one request.
     fn request_memory_of(&self, broker: &BrokerConfig) -> ByteCount {
-        let number = |name| {
-            broker
-                .number(name)
-                .and_then(|count| u64::try_from(count).ok())
-        };
+        let number = |name| optional::<u64>(broker, name);
         let shards = self.shards.len().max(1) as u64;
         let is_set = broker.given("request.memory.bytes").is_some();
         let queued = number("queued.max.request.bytes").filter(|_| !is_set);
@@ -259,47 +249,37 @@ impl ShardConfig {
     }
 }
 
-/// Returns a numeric config, or `default` if it is unset or does not fit `T`.
-fn number<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str, default: T) -> T {
-    let given = broker.number(name);
-    given
-        .and_then(|given| T::try_from(given).ok())
-        .unwrap_or(default)
+/// Returns a numeric config whose key has a default, and a range that fits `T`.
+fn number<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str) -> T {
+    optional(broker, name).unwrap_or_else(|| panic!("{name} has no default, or too wide a range"))
+}
+
+/// Returns a numeric config, or `None` if it is unset or does not fit `T`.
+fn optional<T: TryFrom<i64>>(broker: &BrokerConfig, name: &str) -> Option<T> {
+    T::try_from(broker.number(name)?).ok()
 }
 
 /// Builds the transaction coordinator's settings.
 fn txn_config(broker: &BrokerConfig) -> TxnConfig {
-    let defaults = TxnConfig::default();
-    let partitions = "transaction.state.log.num.partitions";
     TxnConfig {
-        partitions: number(broker, partitions, defaults.partitions).max(1),
-        timeout_ms_max: number(
-            broker,
-            "transaction.max.timeout.ms",
-            defaults.timeout_ms_max,
-        ),
-        expiration_ms: number(
-            broker,
-            "transactional.id.expiration.ms",
-            defaults.expiration_ms,
-        ),
+        partitions: number(broker, "transaction.state.log.num.partitions"),
+        timeout_ms_max: number(broker, "transaction.max.timeout.ms"),
+        expiration_ms: number(broker, "transactional.id.expiration.ms"),
     }
 }
 
 /// Builds the share group settings.
 fn share_config(broker: &BrokerConfig) -> ShareConfig {
     // Each of these keys has a default and a range that fits the type.
-    let int = |name| number(broker, name, 1_i32);
-    let count = |name| int(name).max(1).unsigned_abs();
-    let time = |name| Span::millis(count(name).into());
+    let time = |name| Span::millis(number(broker, name));
     ShareConfig {
-        partitions: count("share.coordinator.state.topic.num.partitions"),
+        partitions: number(broker, "share.coordinator.state.topic.num.partitions"),
         session_timeout: time("group.share.session.timeout.ms"),
-        heartbeat_interval_ms: int("group.share.heartbeat.interval.ms"),
-        members_max: count("group.share.max.size") as usize,
+        heartbeat_interval_ms: number(broker, "group.share.heartbeat.interval.ms"),
+        members_max: number(broker, "group.share.max.size"),
         lock: time("group.share.record.lock.duration.ms"),
-        deliveries_max: int("group.share.delivery.count.limit") as i16,
-        in_flight_max: int("group.share.partition.max.record.locks").into(),
+        deliveries_max: number(broker, "group.share.delivery.count.limit"),
+        in_flight_max: number(broker, "group.share.partition.max.record.locks"),
         has_dead_letters: false,
         may_renew: true,
     }
@@ -307,42 +287,17 @@ fn share_config(broker: &BrokerConfig) -> ShareConfig {
 
 /// Builds the group coordinator's settings; `memory` is not configurable.
 fn group_config(broker: &BrokerConfig) -> GroupConfig {
-    let defaults = GroupConfig::default();
-    let int = |name, default: i32| number(broker, name, default);
-    let count = |name, default: u32| number(broker, name, default);
-    let retention = number(
-        broker,
-        "offsets.retention.minutes",
-        defaults.offsets_retention_ms / 60_000,
-    );
-    let metadata = count(
-        "offset.metadata.max.bytes",
-        defaults.metadata_bytes_max as u32,
-    );
+    let check_ms: i64 = number(broker, "offsets.retention.check.interval.ms");
     GroupConfig {
-        offsets_partitions: count("offsets.topic.num.partitions", defaults.offsets_partitions),
-        initial_rebalance_delay_ms: count(
-            "group.initial.rebalance.delay.ms",
-            defaults.initial_rebalance_delay_ms,
-        ),
-        session_timeout_ms_min: int(
-            "group.min.session.timeout.ms",
-            defaults.session_timeout_ms_min,
-        ),
-        session_timeout_ms_max: int(
-            "group.max.session.timeout.ms",
-            defaults.session_timeout_ms_max,
-        ),
-        members_max: count("group.max.size", defaults.members_max),
-        metadata_bytes_max: metadata as usize,
-        offsets_retention_ms: retention.saturating_mul(60_000),
-        retention_check_ms: number(
-            broker,
-            "offsets.retention.check.interval.ms",
-            i64::from(defaults.retention_check_ms),
-        )
-        .clamp(1, u32::MAX.into()) as u32,
-        memory: defaults.memory,
+        offsets_partitions: number(broker, "offsets.topic.num.partitions"),
+        initial_rebalance_delay_ms: number(broker, "group.initial.rebalance.delay.ms"),
+        session_timeout_ms_min: number(broker, "group.min.session.timeout.ms"),
+        session_timeout_ms_max: number(broker, "group.max.session.timeout.ms"),
+        members_max: number(broker, "group.max.size"),
+        metadata_bytes_max: number(broker, "offset.metadata.max.bytes"),
+        offsets_retention_ms: number::<i64>(broker, "offsets.retention.minutes") * 60_000,
+        retention_check_ms: u32::try_from(check_ms).unwrap_or(u32::MAX),
+        memory: GroupConfig::default().memory,
         consumer: consumer_config(broker),
         streams: streams_config(broker),
     }
@@ -350,62 +305,58 @@ fn group_config(broker: &BrokerConfig) -> GroupConfig {
 
 /// Builds the streams group settings.
 fn streams_config(broker: &BrokerConfig) -> StreamsConfig {
-    let defaults = StreamsConfig::default();
-    let int = |name, default: i32| number(broker, name, default);
     StreamsConfig {
-        session_timeout_ms: int(
-            "group.streams.session.timeout.ms",
-            defaults.session_timeout_ms,
-        ),
-        heartbeat_interval_ms: int(
-            "group.streams.heartbeat.interval.ms",
-            defaults.heartbeat_interval_ms,
-        ),
-        members_max: int("group.streams.max.size", i32::MAX).unsigned_abs(),
-        standby_replicas: int(
-            "group.streams.num.standby.replicas",
-            defaults.standby_replicas,
-        ),
-        initial_delay_ms: int(
-            "group.streams.initial.rebalance.delay.ms",
-            defaults.initial_delay_ms,
-        ),
-        assignment_interval_ms: int(
-            "group.streams.assignment.interval.ms",
-            defaults.assignment_interval_ms,
-        ),
-        task_offset_interval_ms: int(
-            "group.streams.task.offset.interval.ms",
-            defaults.task_offset_interval_ms,
-        ),
-        acceptable_recovery_lag: number(
-            broker,
-            "group.streams.acceptable.recovery.lag",
-            defaults.acceptable_recovery_lag,
-        ),
+        session_timeout_ms: number(broker, "group.streams.session.timeout.ms"),
+        heartbeat_interval_ms: number(broker, "group.streams.heartbeat.interval.ms"),
+        members_max: number(broker, "group.streams.max.size"),
+        standby_replicas: number(broker, "group.streams.num.standby.replicas"),
+        initial_delay_ms: number(broker, "group.streams.initial.rebalance.delay.ms"),
+        assignment_interval_ms: number(broker, "group.streams.assignment.interval.ms"),
+        task_offset_interval_ms: number(broker, "group.streams.task.offset.interval.ms"),
+        acceptable_recovery_lag: number(broker, "group.streams.acceptable.recovery.lag"),
     }
 }
 
 /// Builds the consumer group settings.
 fn consumer_config(broker: &BrokerConfig) -> ConsumerConfig {
     let defaults = GroupConfig::default().consumer;
-    let int = |name, default: i32| number(broker, name, default);
     let assignors = broker.value_of("group.consumer.assignors");
     let assignors = assignors.filter(|names| !names.is_empty());
     let migration = broker.value_of("group.consumer.migration.policy");
     ConsumerConfig {
-        session_timeout_ms: int(
-            "group.consumer.session.timeout.ms",
-            defaults.session_timeout_ms,
-        ),
-        heartbeat_interval_ms: int(
-            "group.consumer.heartbeat.interval.ms",
-            defaults.heartbeat_interval_ms,
-        ),
-        members_max: int("group.consumer.max.size", i32::MAX).unsigned_abs(),
+        session_timeout_ms: number(broker, "group.consumer.session.timeout.ms"),
+        heartbeat_interval_ms: number(broker, "group.consumer.heartbeat.interval.ms"),
+        members_max: number(broker, "group.consumer.max.size"),
         assignors: assignors.map_or(defaults.assignors, ConsumerConfig::assignors_of),
         migration: migration
             .and_then(Migration::named)
             .unwrap_or(defaults.migration),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_admin::broker_key::BrokerKey;
+
+    #[test]
+    fn the_defaults_of_the_keys_are_those_of_the_coordinators() {
+        let broker = BrokerConfig::default();
+
+        assert_eq!(group_config(&broker), GroupConfig::default());
+        assert_eq!(txn_config(&broker), TxnConfig::default());
+    }
+
+    #[test]
+    fn no_valid_value_is_too_wide_for_its_coordinator() {
+        for value in [i64::MIN, -1, 0, 1 << 16, i32::MAX.into(), i64::MAX] {
+            let mut broker = BrokerConfig::default();
+            let accepted = BrokerKey::all().filter(|it| broker.set(it, &value.to_string()).is_ok());
+            assert!(accepted.count() > 0);
+
+            assert!(group_config(&broker).offsets_partitions > 0);
+            assert!(txn_config(&broker).partitions > 0);
+            assert!(share_config(&broker).partitions > 0);
+        }
     }
 }

@@ -8,7 +8,7 @@ use crate::config::layout::Layout;
 use super::client_library::{Activity, Library, MetadataScope, Role};
 
 /// A connection's view of the brokers, and the client behaviour that determines it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct View {
     layout: Layout,
     /// The client library, or `None` before the first request.
@@ -35,12 +35,7 @@ impl View {
     pub fn new(layout: Layout) -> Self {
         Self {
             layout,
-            library: None,
-            is_guessed: false,
-            is_worker_by_id: false,
-            activity: Activity::None,
-            has_listed: false,
-            listed_shards: None,
+            ..Self::default()
         }
     }
 

@@ -34,8 +34,8 @@ enum Backend {
 /// The metadata log, and the proposals that are not answered yet.
 pub struct Controller {
     backend: Backend,
-    /// All shards but this one.
-    others: Vec<ShardId>,
+    /// The number of shards of this node.
+    shard_count: usize,
     next_id: u64,
     /// The request of each undecided command, and the command's index in it.
     pending: HashMap<ProposalToken, (RequestId, usize)>,
@@ -135,11 +135,7 @@ impl Controller {
     fn with(backend: Backend, version: u64, shard_id: ShardId, shards: &[ShardId]) -> Self {
         Self {
             backend,
-            others: shards
-                .iter()
-                .copied()
-                .filter(|id| *id != shard_id)
-                .collect(),
+            shard_count: shards.len(),
             next_id: 0,
             pending: HashMap::new(),
             requests: BTreeMap::new(),
@@ -342,16 +338,7 @@ impl Controller {
             }
         }
         let done = |request: &Request| request.outcomes.iter().all(Option::is_some);
-        let ended: Vec<RequestId> = self
-            .requests
-            .iter()
-            .filter(|(_, request)| done(request))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ended {
-            let Some(request) = self.requests.remove(&id) else {
-                continue;
-            };
+        for (_, request) in self.requests.extract_if(.., |_, request| done(request)) {
             let message = Message::Proposed {
                 token: request.token,
                 outcomes: request.outcomes.into_iter().flatten().collect(),
@@ -418,7 +405,7 @@ impl Controller {
     }
 
     pub fn all_joined(&self) -> bool {
-        self.ready && self.joined.len() == self.others.len()
+        self.ready && self.joined.len() + 1 == self.shard_count
     }
 
     /// Returns whether all proposals are complete, or none can complete because the quorum has no
@@ -443,13 +430,8 @@ impl Controller {
 
     fn send_replies(&mut self, out: &mut Outbox) {
         let applied_by_all = self.applied.values().copied().min().unwrap_or(u64::MAX);
-        while let Some((version, _, _)) = self.replies.front() {
-            if *version > applied_by_all {
-                return;
-            }
-            if let Some((_, from, message)) = self.replies.pop_front() {
-                out.push_back((from, message));
-            }
+        while let Some((_, to, message)) = self.replies.pop_front_if(|it| it.0 <= applied_by_all) {
+            out.push_back((to, message));
         }
     }
 }

@@ -40,14 +40,9 @@ impl QuorumStatus {
             term: quorum.term(),
             voters: voters.voters.clone(),
             learners: voters.learners.iter().chain(joining).copied().collect(),
-            missed: Vec::new(),
-            empty: Vec::new(),
             is_held_up: quorum.is_held_up(),
             is_stalled: quorum.is_stalled(),
-            is_unsure: false,
-            was_current: false,
-            peers: PeerUpdate::default(),
-            linked: Vec::new(),
+            ..Self::default()
         }
     }
 

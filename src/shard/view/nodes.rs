@@ -67,23 +67,14 @@ impl BrokerView<'_> {
             return view;
         }
         let id = self.ids().of(location.shard, sees_shards);
-        let replicas = vec![id];
-        if self.metadata.is_leaderless(location.shard) {
-            ReplicaView {
-                leader: -1,
-                epoch,
-                offline: replicas.clone(),
-                replicas,
-                ..ReplicaView::default()
-            }
-        } else {
-            ReplicaView {
-                leader: id,
-                epoch,
-                isr: replicas.clone(),
-                replicas,
-                ..ReplicaView::default()
-            }
+        let is_online = !self.metadata.is_leaderless(location.shard);
+        ReplicaView {
+            leader: if is_online { id } else { -1 },
+            epoch,
+            replicas: vec![id],
+            isr: Vec::from_iter(is_online.then_some(id)),
+            offline: Vec::from_iter((!is_online).then_some(id)),
+            ..ReplicaView::default()
         }
     }
 

@@ -48,7 +48,7 @@ impl SharePartition {
             count: 0,
             created: None,
             current: None,
-            throttle: Throttle::new(self.deliveries_max),
+            throttle: Throttle::new(self.config.deliveries_max),
         };
         let mut reached = from;
         for batch in batches {
@@ -62,7 +62,7 @@ impl SharePartition {
                 continue;
             }
             if batch.last >= self.end {
-                if self.end - self.start >= self.in_flight_max {
+                if self.end - self.start >= self.config.in_flight_max {
                     break;
                 }
                 self.add_in_flight(batch.last, &mut acquisition);

@@ -28,10 +28,7 @@ pub struct SharePartition {
     /// The last offset of each in-flight batch, by first offset. As in Kafka, an in-flight batch is
     /// a range of records that were first acquired together. Every available run lies in them.
     in_flight_batches: BTreeMap<i64, i64>,
-    deliveries_max: i16,
-    in_flight_max: i64,
-    has_dead_letters: bool,
-    may_renew: bool,
+    config: ShareConfig,
 }
 
 /// Consecutive records with the same state and delivery count.
@@ -186,10 +183,7 @@ impl SharePartition {
             end: saved.start,
             runs: BTreeMap::new(),
             in_flight_batches: BTreeMap::new(),
-            deliveries_max: config.deliveries_max,
-            in_flight_max: config.in_flight_max,
-            has_dead_letters: config.has_dead_letters,
-            may_renew: config.may_renew,
+            config: *config,
         };
         for SavedRun(first, last, state, deliveries) in &saved.runs {
             let (first, last) = ((*first).max(partition.end), *last);
@@ -200,7 +194,7 @@ impl SharePartition {
             let (state, deliveries) = match *state {
                 ACCEPTED => (State::Accepted, 0),
                 ARCHIVED => (State::Archived, 0),
-                ARCHIVING if *deliveries >= partition.deliveries_max => {
+                ARCHIVING if *deliveries >= partition.config.deliveries_max => {
                     (State::Archiving(Cause::Exhausted), *deliveries)
                 }
                 ARCHIVING => (State::Archiving(Cause::Rejected), *deliveries),
@@ -220,10 +214,7 @@ impl SharePartition {
 
     /// Applies new settings. Existing acquisition locks keep their deadlines.
     pub fn configure(&mut self, config: &ShareConfig) {
-        self.deliveries_max = config.deliveries_max;
-        self.in_flight_max = config.in_flight_max;
-        self.has_dead_letters = config.has_dead_letters;
-        self.may_renew = config.may_renew;
+        self.config = *config;
     }
 
     /// Returns the state to persist.
@@ -255,7 +246,7 @@ impl SharePartition {
     pub fn next(&self) -> Option<i64> {
         let mut runs = self.runs.iter();
         let free = runs.find(|(_, run)| run.state == State::Available);
-        let has_capacity = self.end - self.start < self.in_flight_max;
+        let has_capacity = self.end - self.start < self.config.in_flight_max;
         free.map(|(first, _)| *first)
             .or_else(|| has_capacity.then_some(self.end))
     }
@@ -266,7 +257,7 @@ impl SharePartition {
     /// The member does not hold the acquisition lock of every record, or it renews a lock although
     /// the group forbids that.
     pub fn acknowledge(&mut self, member: &str, acks: &[Ack]) -> Result<(), NotHeld> {
-        let is_allowed = |ack: &Ack| self.may_renew || !ack.verdict.is_renewal();
+        let is_allowed = |ack: &Ack| self.config.may_renew || !ack.verdict.is_renewal();
         if !(acks.iter()).all(|ack| self.holds(member, ack) && is_allowed(ack)) {
             return Err(NotHeld);
         }
@@ -384,7 +375,7 @@ impl SharePartition {
     /// Moves an acquired run to state `to`. A run at the delivery count limit is not made
     /// available.
     fn end_lock(&mut self, first: i64, to: State) {
-        let limit = self.deliveries_max;
+        let limit = self.config.deliveries_max;
         let Some(run) = self.runs.get_mut(&first) else {
             return;
         };
@@ -395,7 +386,7 @@ impl SharePartition {
             State::Available if run.deliveries >= limit => State::Archiving(Cause::Exhausted),
             to => to,
         };
-        if !self.has_dead_letters && matches!(run.state, State::Archiving(_)) {
+        if !self.config.has_dead_letters && matches!(run.state, State::Archiving(_)) {
             run.state = State::Archived;
         }
         if run.state.is_done() {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::api::fields::CLUSTER_OPERATIONS;
+use crate::api::fields::all_operations;
 use crate::message::RequestContext;
 use crate::view::BrokerView;
+use thalweg_access::acl::ResourceType;
 use thalweg_base::NodeId;
 use thalweg_cluster::roles::Role;
 use thalweg_wire::awaited::{AWAITED_TAG, Awaited};
@@ -42,7 +43,7 @@ pub fn describe_cluster(
     response.cluster_id = view.cluster_id();
     response.controller_id = id.into();
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = all_operations(ResourceType::Cluster);
     }
     let mut brokers = view.brokers(context.connection, false);
     if request.include_fenced_brokers {

@@ -338,7 +338,8 @@ fn unknown(
     let name = topic.name.as_ref().filter(|_| !by_id);
     let code = match name {
         _ if error.code == ErrorCode::TopicAuthorizationFailed => error.code,
-        Some(name) => why_unknown(&name.0, refused),
+        Some(name) if check_topic_name(name).is_err() => ErrorCode::InvalidTopicException,
+        Some(name) => refused.get(&name.0).copied().unwrap_or(error.code),
         // Not retriable.
         None if !by_id => ErrorCode::InvalidRequest,
         None => error.code,
@@ -351,12 +352,4 @@ fn unknown(
         .with_error_code(code.code())
         .with_name(shown)
         .with_topic_id(topic.topic_id)
-}
-
-fn why_unknown(name: &StrBytes, refused: &CreationErrors) -> ErrorCode {
-    if check_topic_name(name).is_err() {
-        return ErrorCode::InvalidTopicException;
-    }
-    let code = refused.get(name).copied();
-    code.unwrap_or(ErrorCode::UnknownTopicOrPartition)
 }

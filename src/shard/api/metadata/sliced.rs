@@ -8,8 +8,6 @@
 use std::sync::Arc;
 use std::vec;
 
-use bytes::Bytes;
-
 use crate::api::authorize::Visibility;
 use crate::machine::Shard;
 use crate::message::RequestContext;
@@ -144,36 +142,26 @@ impl Shard {
     }
 
     fn continue_reply(&mut self, mut pending: FullReply, left: &mut usize) {
-        match pending.add_slice(&self.view(), left) {
-            Ok(Progress::Partial) => self.requests.long.full_replies.push_back(pending),
-            Ok(Progress::Complete) => {
-                let pieces = pending.reply.finish();
-                // If the metadata changed meanwhile, the reply may have parts of both states: it is
-                // not cached.
-                if let (Ok(pieces), Some(key)) = (&pieces, pending.key)
-                    && pending.state_version == metadata_state_version(&self.view())
-                {
-                    self.requests
-                        .metadata_cache
-                        .insert(pending.state_version, key, pieces.clone());
-                }
-                self.respond_to_each(&pending.contexts, &pieces);
-            }
-            Err(error) => self.respond_to_each(&pending.contexts, &Err(error)),
+        let pieces = match pending.add_slice(&self.view(), left) {
+            Ok(Progress::Partial) => return self.requests.long.full_replies.push_back(pending),
+            Ok(Progress::Complete) => pending.reply.finish(),
+            Err(error) => Err(error),
+        };
+        // If the metadata changed meanwhile, the reply may have parts of both states: it is
+        // not cached.
+        if let (Ok(pieces), Some(key)) = (&pieces, pending.key)
+            && pending.state_version == metadata_state_version(&self.view())
+        {
+            self.requests
+                .metadata_cache
+                .insert(pending.state_version, key, pieces.clone());
         }
-    }
-
-    fn respond_to_each(
-        &mut self,
-        contexts: &[RequestContext],
-        pieces: &Result<Vec<Bytes>, WireError>,
-    ) {
-        for context in contexts {
-            let frame = match pieces {
+        for context in pending.contexts {
+            let frame = match &pieces {
                 Ok(pieces) => with_correlation_id(pieces, context.to).ok_or(WireError::Unencodable),
                 Err(error) => Err(*error),
             };
-            self.send_reply(*context, frame);
+            self.send_reply(context, frame);
         }
     }
 }
