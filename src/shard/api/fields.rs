@@ -6,12 +6,67 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::api::error::ApiError;
 use thalweg_access::acl::{Acls, Permissions, ResourceType};
 use thalweg_log::{Isolation, LeaderEpoch};
-use thalweg_wire::{StrBytes, WireError};
+use thalweg_wire::{StrBytes, WireError, messages};
 
 /// The frame of a response.
 pub type Encoded = Result<Bytes, WireError>;
+
+/// A response, or an entry of one, that has an error code and an error message.
+pub trait WithError: Default {
+    fn set_error(&mut self, error: ApiError);
+
+    fn with_error(mut self, error: ApiError) -> Self {
+        self.set_error(error);
+        self
+    }
+
+    fn of_error(error: ApiError) -> Self {
+        Self::default().with_error(error)
+    }
+}
+
+macro_rules! impl_with_error {
+    ($($response:ty,)*) => {
+        $(impl WithError for $response {
+            fn set_error(&mut self, error: ApiError) {
+                self.error_code = error.code.code();
+                self.error_message = error.message;
+            }
+        })*
+    };
+}
+
+impl_with_error! {
+    messages::AddRaftVoterResponse,
+    messages::AlterPartitionReassignmentsResponse,
+    messages::AlterShareGroupOffsetsResponse,
+    messages::ConsumerGroupHeartbeatResponse,
+    messages::DeleteShareGroupOffsetsResponse,
+    messages::DescribeAclsResponse,
+    messages::DescribeClientQuotasResponse,
+    messages::DescribeQuorumResponse,
+    messages::ListPartitionReassignmentsResponse,
+    messages::RemoveRaftVoterResponse,
+    messages::SaslAuthenticateResponse,
+    messages::ShareGroupHeartbeatResponse,
+    messages::UnregisterBrokerResponse,
+    messages::UpdateFeaturesResponse,
+    messages::alter_partition_reassignments_response::ReassignablePartitionResponse,
+    messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
+    messages::create_acls_response::AclCreationResult,
+    messages::create_partitions_response::CreatePartitionsTopicResult,
+    messages::create_topics_response::CreatableTopicResult,
+    messages::delete_acls_response::DeleteAclsFilterResult,
+    messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic,
+    messages::describe_producers_response::PartitionResponse,
+    messages::elect_leaders_response::PartitionResult,
+    messages::find_coordinator_response::Coordinator,
+    thalweg_wire::shares::ShareAcknowledgeResponse,
+    thalweg_wire::shares::ShareFetchResponse,
+}
 
 /// Returns a request's resources in order, with one entry per name and whether it was
 /// repeated. A reply has one result per name, as in Kafka.

@@ -1,6 +1,7 @@
 //! UpdateFeatures 0-2 (KIP-584): sets feature levels (see `features`), either all or none.
 
 use crate::api::calls::Proposer;
+use crate::api::fields::WithError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -29,10 +30,10 @@ impl Shard {
         match edits.collect::<Result<Vec<_>, _>>() {
             Err(why) => {
                 let error = ApiError::new(ErrorCode::InvalidUpdateVersion, why);
-                self.respond(context, &response(Some(error)));
+                self.respond(context, &UpdateFeaturesResponse::of_error(error));
             }
             Ok(edits) if edits.is_empty() || request.validate_only => {
-                self.respond(context, &response(None));
+                self.respond(context, &UpdateFeaturesResponse::of_error(ApiError::NONE));
             }
             Ok(edits) => {
                 let scope = FEATURES;
@@ -86,12 +87,5 @@ fn feature_edit(
 pub fn decided(outcomes: &[Outcome]) -> UpdateFeaturesResponse {
     let refusal = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
     // Changing nothing is not an error.
-    response(refusal.map(ApiError::from).filter(|it| !it.code.is_none()))
-}
-
-fn response(error: Option<ApiError>) -> UpdateFeaturesResponse {
-    let error = error.unwrap_or(ApiError::NONE);
-    UpdateFeaturesResponse::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
+    UpdateFeaturesResponse::of_error(refusal.map_or(ApiError::NONE, ApiError::from))
 }

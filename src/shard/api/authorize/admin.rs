@@ -3,6 +3,7 @@
 use super::check::{Check, Verdict};
 use crate::api::configs::alter_configs::{edit_result, replacement_result};
 use crate::api::error::ApiError;
+use crate::api::fields::WithError;
 use thalweg_access::acl::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Write};
 use thalweg_access::acl::{Action, CLUSTER_NAME, Operation, ResourceType};
 use thalweg_wire::StrBytes;
@@ -139,9 +140,7 @@ pub fn alter_reassignments(
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
         });
-        AlterPartitionReassignmentsResponse::default()
-            .with_responses(results.collect())
-            .with_error_code(error.code.code())
-            .with_error_message(error.message)
+        let results = results.collect();
+        AlterPartitionReassignmentsResponse::of_error(error).with_responses(results)
     })
 }

@@ -237,10 +237,13 @@ impl<'a> Check<'a> {
         action: Action<'_>,
         refusal: impl FnOnce(ApiError) -> R,
     ) -> Verdict {
-        match self.denial(action) {
-            Some(error) => self.respond(&refusal(error)),
-            None => Verdict::Allow,
-        }
+        let denial = self.denial(action);
+        self.refuse_if(denial.map(refusal))
+    }
+
+    /// Responds with `refusal`, or allows the request if there is none.
+    pub fn refuse_if(&self, refusal: Option<impl Encodable>) -> Verdict {
+        refusal.map_or(Verdict::Allow, |it| self.respond(&it))
     }
 
     /// Removes the items for which `refusal` returns a result, and returns those results.

@@ -2,8 +2,8 @@
 
 use super::check::{Check, Verdict};
 use crate::api::error::ApiError;
+use crate::api::fields::WithError;
 use crate::api::groups::find_coordinator::{GROUP, KEYS_SINCE, TRANSACTION, no_coordinator};
-use crate::api::shares::groups::heartbeat_refusal;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read};
 use thalweg_access::acl::ResourceType;
 use thalweg_wire::messages::consumer_group_describe_response as consumers;
@@ -62,19 +62,14 @@ pub fn consumer_heartbeat(
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Verdict {
     let topics = request.subscribed_topic_names.iter().flatten();
-    let Some(error) = heartbeat_denial(check, &request.group_id, topics.map(|it| &it.0)) else {
-        return Verdict::Allow;
-    };
-    let response = ConsumerGroupHeartbeatResponse::default().with_error_code(error.code.code());
-    check.respond(&response.with_error_message(error.message))
+    let denial = heartbeat_denial(check, &request.group_id, topics.map(|it| &it.0));
+    check.refuse_if(denial.map(ConsumerGroupHeartbeatResponse::of_error))
 }
 
 pub fn share_heartbeat(check: &mut Check<'_>, request: &ShareGroupHeartbeatRequest) -> Verdict {
     let topics = request.subscribed_topic_names.iter().flatten();
-    let Some(error) = heartbeat_denial(check, &request.group_id, topics.map(|it| &it.0)) else {
-        return Verdict::Allow;
-    };
-    check.respond(&heartbeat_refusal(error))
+    let denial = heartbeat_denial(check, &request.group_id, topics.map(|it| &it.0));
+    check.refuse_if(denial.map(ShareGroupHeartbeatResponse::of_error))
 }
 
 pub fn streams_heartbeat(

@@ -16,6 +16,7 @@ mod transactions;
 
 use std::net::Ipv4Addr;
 
+use crate::api::fields::WithError;
 use crate::api::security::refusal;
 use crate::machine::Shard;
 use crate::message::RequestContext;
@@ -30,17 +31,11 @@ pub use check::{Amendment, RefusedTopics, Visibility};
 use check::{Check, Verdict};
 
 /// Denies a request as a whole unless `$action` is allowed, with a response that has a top-level
-/// error code and, after `+`, a message.
+/// error code and no message.
 macro_rules! whole {
     ($check:ident, $action:expr, $response:ty) => {
         $check.whole($action, |error| {
             <$response>::default().with_error_code(error.code.code())
-        })
-    };
-    ($check:ident, $action:expr, $response:ty, +) => {
-        $check.whole($action, |error| {
-            let response = <$response>::default().with_error_code(error.code.code());
-            response.with_error_message(error.message)
         })
     };
 }
@@ -229,23 +224,28 @@ fn decide(check: &mut Check<'_>, request: &mut Request) -> Verdict {
         ),
         Request::DescribeLogDirs(_) => admin::describe_log_dirs(check),
         Request::DescribeQuorum(_) => {
-            whole!(check, Describe.on_cluster(), DescribeQuorumResponse, +)
+            check.whole(Describe.on_cluster(), DescribeQuorumResponse::of_error)
         }
         Request::UnregisterBroker(_) => {
-            whole!(check, Alter.on_cluster(), UnregisterBrokerResponse, +)
+            check.whole(Alter.on_cluster(), UnregisterBrokerResponse::of_error)
         }
-        Request::AddRaftVoter(_) => whole!(check, Alter.on_cluster(), AddRaftVoterResponse, +),
+        Request::AddRaftVoter(_) => check.whole(Alter.on_cluster(), AddRaftVoterResponse::of_error),
         Request::RemoveRaftVoter(_) => {
-            whole!(check, Alter.on_cluster(), RemoveRaftVoterResponse, +)
+            check.whole(Alter.on_cluster(), RemoveRaftVoterResponse::of_error)
         }
         Request::ElectLeaders(it) => admin::elect_leaders(check, it),
-        Request::UpdateFeatures(_) => whole!(check, Alter.on_cluster(), UpdateFeaturesResponse, +),
-        Request::AlterPartitionReassignments(it) => admin::alter_reassignments(check, it),
-        Request::ListPartitionReassignments(_) => {
-            whole!(check, Describe.on_cluster(), ListPartitionReassignmentsResponse, +)
+        Request::UpdateFeatures(_) => {
+            check.whole(Alter.on_cluster(), UpdateFeaturesResponse::of_error)
         }
+        Request::AlterPartitionReassignments(it) => admin::alter_reassignments(check, it),
+        Request::ListPartitionReassignments(_) => check.whole(
+            Describe.on_cluster(),
+            ListPartitionReassignmentsResponse::of_error,
+        ),
 
-        Request::DescribeAcls(_) => whole!(check, Describe.on_cluster(), DescribeAclsResponse, +),
+        Request::DescribeAcls(_) => {
+            check.whole(Describe.on_cluster(), DescribeAclsResponse::of_error)
+        }
         Request::CreateAcls(it) => {
             check.whole(Alter.on_cluster(), |error| refusal::create_acls(it, &error))
         }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::check::{Check, Verdict, offsets_topic_name};
+use crate::api::fields::WithError;
 use crate::api::groups::offset_fetch::{
     GROUP_ERROR_SINCE, GROUPS_SINCE, older_topic, refused_topic,
 };
 use crate::api::groups::offsets::{commit_result, delete_result, txn_commit_result};
-use crate::api::shares::groups::{alter_refusal, delete_refusal};
 use thalweg_access::acl::Operation::{Delete, Describe, Read, Write};
 use thalweg_wire::messages::alter_share_group_offsets_response as altered;
 use thalweg_wire::messages::delete_share_group_offsets_response as share_deleted;
@@ -180,7 +180,7 @@ pub fn alter_share_offsets(
     request: &mut AlterShareGroupOffsetsRequest,
 ) -> Verdict {
     if let Some(error) = check.denial(Read.on_group(&request.group_id)) {
-        return check.respond(&alter_refusal(error));
+        return check.respond(&AlterShareGroupOffsetsResponse::of_error(error));
     }
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let mut message = check.denial(Read.on_topic(&topic.topic_name))?.message;
@@ -204,13 +204,12 @@ pub fn delete_share_offsets(
     request: &mut DeleteShareGroupOffsetsRequest,
 ) -> Verdict {
     if let Some(error) = check.denial(Delete.on_group(&request.group_id)) {
-        return check.respond(&delete_refusal(error));
+        return check.respond(&DeleteShareGroupOffsetsResponse::of_error(error));
     }
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let error = check.denial(Read.on_topic(&topic.topic_name))?;
-        let result = share_deleted::DeleteShareGroupOffsetsResponseTopic::default();
-        let result = result.with_topic_name(topic.topic_name.clone());
-        Some((result.with_error_code(TOPIC_DENIED)).with_error_message(error.message))
+        let result = share_deleted::DeleteShareGroupOffsetsResponseTopic::of_error(error);
+        Some(result.with_topic_name(topic.topic_name.clone()))
     });
     check.append(refused, |it: &mut DeleteShareGroupOffsetsResponse| {
         &mut it.responses

@@ -1,6 +1,7 @@
 //! The rules for requests that describe, create or delete topics.
 
 use super::check::{Check, Verdict, topic_name};
+use crate::api::fields::WithError;
 use crate::api::topics::create_partitions;
 use crate::api::topics::delete_topics::topic_result as deletion_result;
 use thalweg_access::acl::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
@@ -43,8 +44,7 @@ pub fn describe_topic_partitions(
 pub fn create_topics(check: &mut Check<'_>, request: &mut CreateTopicsRequest) -> Verdict {
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
         let error = check.denial_unless(Create.on_cluster(), Create.on_topic(&topic.name))?;
-        let result = CreatableTopicResult::default().with_name(topic.name.clone());
-        Some((result.with_error_code(error.code.code())).with_error_message(error.message))
+        Some(CreatableTopicResult::of_error(error).with_name(topic.name.clone()))
     });
     let has_configs = check.version() >= CONFIGS_SINCE;
     check.amend(move |visible, response: &mut CreateTopicsResponse| {

@@ -74,12 +74,9 @@ pub fn add_partitions(check: &mut Check<'_>, request: &AddPartitionsToTxnRequest
 
 pub fn add_offsets(check: &mut Check<'_>, request: &AddOffsetsToTxnRequest) -> Verdict {
     let denial = check.denial(Write.on_transactional_id(&request.transactional_id));
-    match denial.or_else(|| check.denial(Read.on_group(&request.group_id))) {
-        None => Verdict::Allow,
-        Some(error) => {
-            check.respond(&AddOffsetsToTxnResponse::default().with_error_code(error.code.code()))
-        }
-    }
+    let denial = denial.or_else(|| check.denial(Read.on_group(&request.group_id)));
+    let response = AddOffsetsToTxnResponse::default();
+    check.refuse_if(denial.map(|error| response.with_error_code(error.code.code())))
 }
 
 pub fn end_txn(check: &mut Check<'_>, request: &EndTxnRequest) -> Verdict {

@@ -7,6 +7,7 @@
 
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::WithError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -154,11 +155,9 @@ fn not_available() -> ApiError {
 }
 
 pub fn no_coordinator(error: ApiError) -> Coordinator {
-    Coordinator::default()
+    Coordinator::of_error(error)
         .with_node_id((-1).into())
         .with_port(-1)
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
 }
 
 /// Builds the error for a failed creation of the internal topic.

@@ -5,6 +5,7 @@
 
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
+use crate::api::fields::WithError;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -111,20 +112,10 @@ impl Shard {
     }
 
     fn respond_to_member_call(&mut self, context: RequestContext, goal: Goal, error: ApiError) {
-        let (code, message) = (error.code.code(), error.message);
         match goal {
-            Goal::Unregister => {
-                let response = UnregisterBrokerResponse::default().with_error_code(code);
-                self.respond(context, &response.with_error_message(message));
-            }
-            Goal::AddVoter => {
-                let response = AddRaftVoterResponse::default().with_error_code(code);
-                self.respond(context, &response.with_error_message(message));
-            }
-            Goal::RemoveVoter => {
-                let response = RemoveRaftVoterResponse::default().with_error_code(code);
-                self.respond(context, &response.with_error_message(message));
-            }
+            Goal::Unregister => self.respond(context, &UnregisterBrokerResponse::of_error(error)),
+            Goal::AddVoter => self.respond(context, &AddRaftVoterResponse::of_error(error)),
+            Goal::RemoveVoter => self.respond(context, &RemoveRaftVoterResponse::of_error(error)),
         }
     }
 }

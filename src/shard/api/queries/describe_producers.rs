@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::api::error::{ApiError, invalid_request};
-use crate::api::fields::Encoded;
+use crate::api::fields::{Encoded, WithError};
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use thalweg_cluster::{Refusal, check_topic_name};
@@ -63,9 +63,7 @@ pub fn encode(call: QueryCall) -> Encoded {
                 response.with_active_producers(producers.collect())
             }
             Ok(other) => unreachable!("expected producers: {other:?}"),
-            Err(error) => response
-                .with_error_code(error.code.code())
-                .with_error_message(error.message),
+            Err(error) => response.with_error(error),
         }
     });
     let topics = topics.map(|(name, partitions)| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{error_of, refusal};
 use crate::api::error::{ApiError, invalid_request};
-use crate::api::fields::text;
+use crate::api::fields::{WithError, text};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use thalweg_access::acl::{
@@ -14,7 +14,7 @@ use thalweg_access::{AccessChange, AccessCommand};
 use thalweg_cluster::ChangeKind;
 use thalweg_wire::messages::create_acls_request::AclCreation;
 use thalweg_wire::messages::delete_acls_request::DeleteAclsFilter;
-use thalweg_wire::messages::delete_acls_response::DeleteAclsMatchingAcl;
+use thalweg_wire::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use thalweg_wire::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use thalweg_wire::messages::*;
 use thalweg_wire::{ErrorCode, StrBytes};
@@ -42,13 +42,9 @@ impl Shard {
             .with_host_filter(request.host_filter.clone())
             .with_operation(request.operation)
             .with_permission_type(request.permission_type);
-        let response = DescribeAclsResponse::default();
         let filter = match self.require_authorizer().and_then(|()| filter_of(&filter)) {
             Ok(filter) => filter,
-            Err(error) => {
-                let response = response.with_error_code(error.code.code());
-                return response.with_error_message(error.message);
-            }
+            Err(error) => return DescribeAclsResponse::of_error(error),
         };
         let acls: Vec<&Acl> = self.metadata.access().acls.matching(&filter).collect();
         let same_resource = |one: &&Acl, next: &&Acl| {
@@ -68,7 +64,7 @@ impl Shard {
                 .with_pattern_type(acls[0].pattern.code())
                 .with_acls(entries.collect())
         });
-        response.with_resources(resources.collect())
+        DescribeAclsResponse::default().with_resources(resources.collect())
     }
 
     pub(crate) fn create_acls(&mut self, context: RequestContext, request: &CreateAclsRequest) {
@@ -83,7 +79,7 @@ impl Shard {
             let errors = parsed
                 .iter()
                 .map(|it| it.as_ref().err().unwrap_or(&of_valid));
-            let results = errors.map(refusal::creation_result);
+            let results = errors.cloned().map(WithError::of_error);
             CreateAclsResponse::default().with_results(results.collect())
         });
     }
@@ -101,9 +97,9 @@ impl Shard {
                 removed.insert(acl.clone());
             }
             let results = parsed.iter().map(|filter| match filter {
-                Ok(filter) => refusal::deletion_result(&error_of(outcomes.first()))
+                Ok(filter) => DeleteAclsFilterResult::of_error(error_of(outcomes.first()))
                     .with_matching_acls(removed.matching(filter).map(matching_acl).collect()),
-                Err(error) => refusal::deletion_result(error),
+                Err(error) => DeleteAclsFilterResult::of_error(error.clone()),
             });
             DeleteAclsResponse::default().with_filter_results(results.collect())
         });

@@ -6,6 +6,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::api::error::ApiError;
+use crate::api::fields::WithError;
 use crate::clients::early_clients::OWN_SOFTWARE;
 use crate::connection::access::{LoginStage, SaslLogin, SaslSession};
 use crate::connection::slots::Slot;
@@ -198,7 +200,8 @@ impl Shard {
             return self.on_sasl_message(LoginReply::Response(context), &request.auth_bytes);
         }
         let message = "SaslAuthenticate must follow SaslHandshake, on a listener with SASL";
-        self.respond(context, &sasl_error(ErrorCode::IllegalSaslState, message));
+        let error = ApiError::new(ErrorCode::IllegalSaslState, message);
+        self.respond(context, &SaslAuthenticateResponse::of_error(error));
     }
 
     fn on_raw_sasl_message(&mut self, id: ConnectionId, message: &[u8]) {
@@ -366,8 +369,8 @@ impl Shard {
                     "Authentication failed due to invalid credentials with SASL mechanism \
                      {mechanism}; the broker's log has the cause"
                 );
-                let code = ErrorCode::SaslAuthenticationFailed;
-                self.respond(context, &sasl_error(code, message));
+                let error = ApiError::new(ErrorCode::SaslAuthenticationFailed, message);
+                self.respond(context, &SaslAuthenticateResponse::of_error(error));
             }
             LoginReply::Raw(id, slot) => self.skip_reply(id, Some(slot)),
         }
@@ -401,12 +404,6 @@ impl Shard {
             detail: Some(failure.why.clone()),
         });
     }
-}
-
-fn sasl_error(code: ErrorCode, message: impl Into<StrBytes>) -> SaslAuthenticateResponse {
-    SaslAuthenticateResponse::default()
-        .with_error_code(code.code())
-        .with_error_message(Some(message.into()))
 }
 
 /// Names the client that has sent a frame, by the client id that every request header has.

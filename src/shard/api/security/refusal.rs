@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::api::error::ApiError;
+use crate::api::fields::WithError;
 use thalweg_wire::StrBytes;
 use thalweg_wire::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use thalweg_wire::messages::create_acls_response::AclCreationResult;
@@ -11,25 +12,13 @@ use thalweg_wire::messages::describe_user_scram_credentials_response as describe
 use thalweg_wire::messages::*;
 
 pub fn create_acls(request: &CreateAclsRequest, error: &ApiError) -> CreateAclsResponse {
-    let results = vec![creation_result(error); request.creations.len()];
+    let results = vec![AclCreationResult::of_error(error.clone()); request.creations.len()];
     CreateAclsResponse::default().with_results(results)
 }
 
-pub(super) fn creation_result(error: &ApiError) -> AclCreationResult {
-    AclCreationResult::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message.clone())
-}
-
 pub fn delete_acls(request: &DeleteAclsRequest, error: &ApiError) -> DeleteAclsResponse {
-    let results = vec![deletion_result(error); request.filters.len()];
+    let results = vec![DeleteAclsFilterResult::of_error(error.clone()); request.filters.len()];
     DeleteAclsResponse::default().with_filter_results(results)
-}
-
-pub(super) fn deletion_result(error: &ApiError) -> DeleteAclsFilterResult {
-    DeleteAclsFilterResult::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message.clone())
 }
 
 pub fn describe_users(
@@ -59,17 +48,11 @@ pub fn alter_users(
 }
 
 pub(super) fn user_result(user: &StrBytes, error: &ApiError) -> AlterUserScramCredentialsResult {
-    AlterUserScramCredentialsResult::default()
-        .with_user(user.clone())
-        .with_error_code(error.code.code())
-        .with_error_message(error.message.clone())
+    AlterUserScramCredentialsResult::of_error(error.clone()).with_user(user.clone())
 }
 
 pub fn describe_quotas(error: ApiError) -> DescribeClientQuotasResponse {
-    DescribeClientQuotasResponse::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
-        .with_entries(None)
+    DescribeClientQuotasResponse::of_error(error).with_entries(None)
 }
 
 pub fn alter_quotas(

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::api::authorize::Visibility;
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
-use crate::api::fields::Encoded;
+use crate::api::fields::{Encoded, WithError};
 use crate::clients::reply_memory::ReplyMemory;
 use crate::connection::reservation::Reservation;
 use crate::connection::share_sessions::{
@@ -484,20 +484,8 @@ impl Part {
 
 /// Encodes the response to a ShareFetch or ShareAcknowledge that failed as a whole.
 pub fn error_reply(to: ReplyTo, error: ApiError) -> Encoded {
-    let (error_code, error_message) = (error.code.code(), error.message);
-    if to.api == ApiKey::ShareFetch {
-        let response = ShareFetchResponse {
-            error_code,
-            error_message,
-            ..Default::default()
-        };
-        reply::encode(to, &response)
-    } else {
-        let response = ShareAcknowledgeResponse {
-            error_code,
-            error_message,
-            ..Default::default()
-        };
-        reply::encode(to, &response)
+    match to.api {
+        ApiKey::ShareFetch => reply::encode(to, &ShareFetchResponse::of_error(error)),
+        _ => reply::encode(to, &ShareAcknowledgeResponse::of_error(error)),
     }
 }

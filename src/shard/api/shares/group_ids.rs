@@ -5,16 +5,17 @@
 
 use crate::api::calls::{Call, Proposer};
 use crate::api::error::ApiError;
-use crate::api::fields::Encoded;
+use crate::api::fields::{Encoded, WithError};
 use crate::machine::Shard;
 use crate::message::{Message, PartIndex, RequestContext};
 use crate::timers::Token;
 use thalweg_base::Quoted;
 use thalweg_groups::{GroupError, GroupRequest, GroupResponse, OFFSETS_TOPIC};
 use thalweg_shares::{SHARES_TOPIC, ShareError, ShareRequest, ShareResponse};
+use thalweg_wire::messages::{AlterShareGroupOffsetsResponse, ShareGroupHeartbeatResponse};
 use thalweg_wire::{ErrorCode, ReplyTo, reply};
 
-use super::groups::{Claim, ReplyKind, ShareGroupCall, alter_refusal, heartbeat_refusal};
+use super::groups::{Claim, ReplyKind, ShareGroupCall};
 
 impl Shard {
     /// Starts creating the internal topic if it is missing, and then fails so that the client
@@ -137,7 +138,7 @@ fn other_kind_reply(to: ReplyTo, kind: &ReplyKind, group: &str) -> Encoded {
     let message = format!("Group {} is not a share group.", Quoted(group));
     let error = ApiError::new(ErrorCode::GroupIdNotFound, message);
     match kind {
-        ReplyKind::Heartbeat(_) => reply::encode(to, &heartbeat_refusal(error)),
-        _ => reply::encode(to, &alter_refusal(error)),
+        ReplyKind::Heartbeat(_) => reply::encode(to, &ShareGroupHeartbeatResponse::of_error(error)),
+        _ => reply::encode(to, &AlterShareGroupOffsetsResponse::of_error(error)),
     }
 }

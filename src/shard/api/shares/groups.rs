@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::api::calls::Call;
 use crate::api::error::{ApiError, invalid_request};
-use crate::api::fields::{Encoded, group_operations, text};
+use crate::api::fields::{Encoded, WithError, group_operations, text};
 use crate::api::groups::call::CoordinatorCall;
 use crate::machine::Shard;
 use crate::message::{PartIndex, RequestContext, RequestId};
@@ -89,7 +89,8 @@ impl Shard {
             _ => None,
         };
         if let Some(reason) = refused {
-            return self.respond(context, &heartbeat_refusal(invalid_request(reason)));
+            let response = ShareGroupHeartbeatResponse::of_error(invalid_request(reason));
+            return self.respond(context, &response);
         }
         let topics = request.subscribed_topic_names;
         let joins = request.member_epoch == JOIN_EPOCH;
@@ -345,14 +346,14 @@ fn heartbeat_reply(to: ReplyTo, member: StrBytes, response: Option<ShareResponse
                 .with_heartbeat_interval_ms(heartbeat.interval_ms)
                 .with_assignment(assignment)
         }
-        Err(error) => heartbeat_refusal(error.into()),
+        Err(error) => ShareGroupHeartbeatResponse::of_error(error.into()),
     };
     reply::encode(to, &response)
 }
 
 fn altered_reply(to: ReplyTo, topics: Vec<Altered>, response: Option<ShareResponse>) -> Encoded {
     if let Err(error) = done(response) {
-        return reply::encode(to, &alter_refusal(error));
+        return reply::encode(to, &AlterShareGroupOffsetsResponse::of_error(error));
     }
     let topics = topics.into_iter().map(|(name, id, partitions)| {
         let partitions = partitions.into_iter().map(|(index, error)| {
@@ -377,15 +378,13 @@ fn deleted_reply(
     response: Option<ShareResponse>,
 ) -> Encoded {
     if let Err(error) = done(response) {
-        return reply::encode(to, &delete_refusal(error));
+        return reply::encode(to, &DeleteShareGroupOffsetsResponse::of_error(error));
     }
     let topics = topics.into_iter().map(|(name, id)| {
         let entry = deleted::DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(name);
         match id {
             Ok(id) => entry.with_topic_id(id),
-            Err(error) => entry
-                .with_error_code(error.code.code())
-                .with_error_message(error.message),
+            Err(error) => entry.with_error(error),
         }
     });
     let response = DeleteShareGroupOffsetsResponse::default().with_responses(topics.collect());
@@ -397,22 +396,4 @@ fn done(response: Option<ShareResponse>) -> Result<(), ApiError> {
         Some(ShareResponse::Done(result)) => result.map_err(ApiError::from),
         _ => Err(ShareError::NotAvailable.into()),
     }
-}
-
-pub fn heartbeat_refusal(error: ApiError) -> ShareGroupHeartbeatResponse {
-    ShareGroupHeartbeatResponse::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
-}
-
-pub fn alter_refusal(error: ApiError) -> AlterShareGroupOffsetsResponse {
-    AlterShareGroupOffsetsResponse::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
-}
-
-pub fn delete_refusal(error: ApiError) -> DeleteShareGroupOffsetsResponse {
-    DeleteShareGroupOffsetsResponse::default()
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
 }

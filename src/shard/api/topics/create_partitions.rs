@@ -5,7 +5,7 @@ use super::create_topics::dry_run;
 use super::memory::TopicMemory;
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
-use crate::api::fields::dedup_by_name;
+use crate::api::fields::{WithError, dedup_by_name};
 use crate::api::proposal::ProposalCall;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -85,8 +85,5 @@ impl CreatePartitionsCall {
 }
 
 pub fn topic_result(name: TopicName, error: ApiError) -> CreatePartitionsTopicResult {
-    CreatePartitionsTopicResult::default()
-        .with_name(name)
-        .with_error_code(error.code.code())
-        .with_error_message(error.message)
+    CreatePartitionsTopicResult::of_error(error).with_name(name)
 }

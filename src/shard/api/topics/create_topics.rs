@@ -4,7 +4,7 @@
 use super::memory::TopicMemory;
 use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
-use crate::api::fields::{dedup_by_name, text_of};
+use crate::api::fields::{WithError, dedup_by_name, text_of};
 use crate::api::proposal::ProposalCall;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -139,11 +139,7 @@ impl CreateTopicsCall {
                 describe_created(view, self.proposed_mut(index), &change.kind, version);
             }
         }
-        let topics = self.entries(outcomes, |result, error| {
-            result
-                .with_error_code(error.code.code())
-                .with_error_message(error.message)
-        });
+        let topics = self.entries(outcomes, CreatableTopicResult::with_error);
         CreateTopicsResponse::default().with_topics(topics)
     }
 }

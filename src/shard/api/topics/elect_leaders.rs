@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::steps::{ResultIndex, Steps, is_undecided, split_by_groups};
 use crate::api::calls::Proposer;
 use crate::api::error::{ApiError, invalid_request};
-use crate::api::fields::text;
+use crate::api::fields::{WithError, text};
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
 use crate::view::BrokerView;
@@ -66,12 +66,8 @@ impl Shard {
                             .or_default()
                             .push((*location, (at, result)));
                     }
-                    let error = checked.err();
-                    let error = error.unwrap_or(ApiError::NONE);
-                    PartitionResult::default()
-                        .with_partition_id(index)
-                        .with_error_code(error.code.code())
-                        .with_error_message(error.message)
+                    let error = checked.err().unwrap_or(ApiError::NONE);
+                    PartitionResult::of_error(error).with_partition_id(index)
                 });
                 let results = results.collect();
                 ReplicaElectionResult::default()
@@ -211,8 +207,7 @@ impl ElectLeadersCall {
                 _ => is_refused.then(|| ApiError::code_only(ErrorCode::ElectionNotNeeded)),
             };
             if let Some(error) = error.map(|it| undecided.clone().unwrap_or(it)) {
-                result.error_code = error.code.code();
-                result.error_message = error.message;
+                result.set_error(error);
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::steps::{ResultIndex, Steps, is_undecided, split_by_groups};
 use crate::api::calls::Proposer;
 use crate::api::error::ApiError;
-use crate::api::fields::text;
+use crate::api::fields::{WithError, text};
 use crate::config::ShardConfig;
 use crate::machine::Shard;
 use crate::message::{Outcome, RequestContext};
@@ -111,7 +111,7 @@ impl Shard {
                         partition: index as u32,
                         result: (at, results.len()),
                     })),
-                    Err(error) => set_error(&mut result, error),
+                    Err(error) => result.set_error(error),
                 }
                 results.push(result);
             }
@@ -315,10 +315,7 @@ fn reassign_shard(
 impl ReassignCall {
     fn on_step_decided(&mut self, outcomes: &[Outcome]) {
         let mut fail = |(topic, partition): ResultIndex, error: ApiError| {
-            set_error(
-                &mut self.response.responses[topic].partitions[partition],
-                error,
-            );
+            self.response.responses[topic].partitions[partition].set_error(error);
         };
         let refusals = || outcomes.iter().map(|outcome| outcome.as_ref().err());
         for (results, refusal) in self.steps.proposed().iter().zip(refusals()) {
@@ -381,9 +378,4 @@ fn ongoing(metadata: &Metadata, topic: &Topic, among: Option<&[i32]>) -> Ongoing
     OngoingTopicReassignment::default()
         .with_partitions(partitions)
         .with_name(TopicName(text(&topic.name)))
-}
-
-fn set_error(result: &mut ReassignablePartitionResponse, error: ApiError) {
-    result.error_code = error.code.code();
-    result.error_message = error.message;
 }
