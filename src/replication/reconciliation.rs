@@ -254,7 +254,6 @@ impl Replicator {
     fn retry_gaps_on_new_link(&mut self, peer: NodeShard, storage: &mut ShardStorage<'_>) {
         if let Some(link) = self.links.get_mut(&peer)
             && !std::mem::replace(&mut link.has_reported_logs, true)
-            && !is_planted("gaps are retried only by time")
         {
             storage.partitions.retry_all_gaps();
         }

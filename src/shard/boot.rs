@@ -15,7 +15,6 @@ use crate::partitions::high_watermarks::read_committed;
 use crate::share_partitions::SharePartitionManager;
 use thalweg_access::SecureRandom;
 use thalweg_base::limits::PRODUCERS_PER_SHARD;
-use thalweg_base::plant::is_planted;
 use thalweg_base::random::Random;
 use thalweg_base::{NodeId, Now, ShardId};
 use thalweg_cluster::metadata_log::MetadataError;
@@ -225,7 +224,6 @@ fn check_standalone(belongs: MetadataOwner, log: &MetadataLog) -> Result<(), Sha
             );
             Ok(())
         }
-        MetadataOwner::Shared if is_planted("a node of several starts alone") => Ok(()),
         MetadataOwner::Shared => {
             let metadata = log.metadata();
             let address = |node| {
@@ -313,10 +311,9 @@ fn apply_recovery(
         return Ok(Err(MetadataLog::discarding(metadata_of(&log), journal)));
     }
     thalweg_base::warn!(?recovery, "this node re-creates the cluster, as ordered");
-    let may_prepare = !is_planted("a recovery meets a busy journal");
     let mut to = BootJournal {
         journal,
-        directory: may_prepare.then_some(&mut *boot.directory),
+        directory: Some(&mut *boot.directory),
     };
     let archive = match log {
         Ok(quorum) => quorum.into_archive_at_boot(&mut to)?,

@@ -473,7 +473,7 @@ fn check_repair_from_a_returning_follower(damage: impl FnOnce(&mut Cluster, usiz
 
 /// Lets a follower's disk return with a record that has become a gap while that disk was away.
 /// Returns whether the leader has the record afterwards, and whether the follower has a copy.
-fn after_a_refill_over_a_gap() -> (bool, bool) {
+fn after_a_refill_over_a_gap(is_copy_intact: bool) -> (bool, bool) {
     // Without a cache, the leader finds the damage while it runs. A restart would begin a new
     // leader epoch, which alone protects the follower's log.
     let mut cluster = Cluster::down(97, 1);
@@ -511,6 +511,9 @@ fn after_a_refill_over_a_gap() -> (bool, bool) {
 
     *cluster.net.world(follower).disk(ShardId::ZERO) = disk;
     cluster.wiped[follower] = number;
+    if !is_copy_intact {
+        damage_the_only_value(&mut cluster, follower);
+    }
     cluster.boot(follower);
     cluster.until_healthy();
     cluster.advance(Span::seconds(2));
@@ -523,12 +526,10 @@ fn after_a_refill_over_a_gap() -> (bool, bool) {
 #[test]
 fn a_gap_is_repaired_from_a_returning_disk_or_its_log_is_set_aside_before_the_refill() {
     // The repair would keep the run from reaching the second safeguard.
-    let planted = plant("gaps are retried only by time");
-    let without_retry = after_a_refill_over_a_gap();
-    drop(planted);
-    let (is_repaired, _) = after_a_refill_over_a_gap();
+    let without_repair = after_a_refill_over_a_gap(false);
+    let (is_repaired, _) = after_a_refill_over_a_gap(true);
 
-    assert_eq!(without_retry, (false, true));
+    assert_eq!(without_repair, (false, true));
     assert!(is_repaired);
 }
 

@@ -3,8 +3,11 @@
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES, SPARE_MACHINE};
 use thalweg_base::liveness::REJECTED_MAX;
-use thalweg_base::plant::plant;
 use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_cluster::{Command, MetadataLog, ProposalToken};
+use thalweg_journal::Journal;
+use thalweg_log::{Partitions, PartitionsSettings};
+use thalweg_runtime::BlockPool;
 use thalweg_runtime::sim::logged;
 use thalweg_shard::ShardError;
 
@@ -15,6 +18,36 @@ impl Cluster {
         metadata
             .is_live(NodeId(node as u16))
             .then_some(member.process)
+    }
+
+    /// Stores a metadata change without a Raft entry on a stopped node, as a standalone start does.
+    fn change_stored_metadata(&mut self, node: usize) {
+        let (settings, world) = (self.journal_of(node), self.net.world(node));
+        let (now, pool) = (world.clocks(), BlockPool::default());
+        let disk = world.disk(ShardId::ZERO);
+        let mut directory = disk.directory(pool.clone(), None);
+        let mut partitions = Partitions::new(PartitionsSettings::default(), now);
+        let journal = Journal::open(settings, &mut directory, pool, now, &mut partitions);
+        let mut journal = journal.expect("the journal opens");
+        let mut log = MetadataLog::open(&mut journal, &mut directory).expect("it is intact");
+        assert!(!log.is_behind_raft_log(&mut journal, &mut directory));
+        assert!(log.propose(
+            &mut journal,
+            &Command::NextProducerIdBlock,
+            ProposalToken(0)
+        ));
+        let is_stored = (0..100).any(|_| {
+            let mut operations = Vec::new();
+            journal.end_turn(now, &partitions, &mut operations);
+            for operation in operations {
+                disk.submit(now.ticks, operation);
+            }
+            for ticket in disk.in_flight() {
+                journal.completed(now, disk.finish(ticket));
+            }
+            !log.settle(&mut journal).is_empty()
+        });
+        assert!(is_stored);
     }
 
     /// Starts a second process on the spare machine, from a copy of the node's disk.
@@ -48,11 +81,11 @@ fn a_node_of_a_cluster_does_not_start_alone_and_loses_nothing_by_the_attempt() {
 #[test]
 fn a_node_that_ran_standalone_cannot_rejoin_with_its_data() {
     let (mut cluster, _) = with_topic(102);
+    cluster.advance(Span::seconds(1));
     cluster.kill(0);
-    let bug = plant("a node of several starts alone");
+    cluster.change_stored_metadata(0);
     cluster.boot_as(0, false);
     cluster.advance(Span::seconds(1));
-    drop(bug);
     cluster.create_topic(0, "alone", 1);
     cluster.kill(0);
 

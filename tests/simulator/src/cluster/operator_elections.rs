@@ -8,9 +8,9 @@ use super::placement::MIN_ISR;
 use super::reassignment::reassignment_of;
 use crate::broker::{create_topic_request, name};
 use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
-use thalweg_base::plant::plant;
-use thalweg_base::{ByteCount, NodeId};
-use thalweg_cluster::Recovery;
+use thalweg_base::{ByteCount, NodeId, ShardId, WallMs};
+use thalweg_cluster::{BootJournal, MetadataError, MetadataLog, QuorumLog, Recovery};
+use thalweg_journal::JournalError;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
 use thalweg_wire::messages::{BrokerId, ElectLeadersRequest, ListPartitionReassignmentsRequest};
@@ -146,24 +146,40 @@ fn a_recovery_from_two_survivors_keeps_the_longest_log_of_each_partition() {
     });
 }
 
+/// Returns true if a recovery from node 0 does not fit into the open segment of its journal.
+fn needs_a_segment(cluster: &mut Cluster, order: &Recovery) -> bool {
+    cluster.with_journal_of(0, ShardId::ZERO, |journal, directory, _| {
+        let log = MetadataLog::open(journal, directory).expect("it is intact");
+        let Ok(Ok(quorum)) = QuorumLog::open(NodeId(0), log, journal, directory, 0) else {
+            panic!("the node has no quorum state");
+        };
+        let directory = None;
+        let mut to = BootJournal { journal, directory };
+        let recovered = quorum.into_archive_at_boot(&mut to).and_then(|log| {
+            QuorumLog::recover_at_boot(NodeId(0), log, order, &mut to, WallMs(0), 0)
+        });
+        matches!(recovered, Err(MetadataError::Journal(JournalError::Busy)))
+    })
+}
+
 #[test]
 fn a_recovery_starts_although_the_open_segment_is_full() {
-    let starts_after = |records: usize| {
+    let full_after = |records: usize| {
         let mut cluster = Cluster::down(2, 1);
         cluster.journal.segment_bytes = ByteCount::kib(256);
         cluster.journal.chunk_bytes = ByteCount::kib(64);
         cluster.journal.reserve_bytes = cluster.journal.segment_bytes;
         let mut cluster = with_topic(cluster, 1, &[0]);
         (0..records).for_each(|_| write(&mut cluster, 0, "record"));
-        order_recovery(&mut cluster, &[0]);
-        cluster.boot_at(0, 0, true).is_ok().then_some(cluster)
+        let order = order_recovery(&mut cluster, &[0]);
+        // The probe sees the disk as a power cut leaves it.
+        cluster.net.world(0).disk(ShardId::ZERO).cut_power();
+        needs_a_segment(&mut cluster, &order).then_some((cluster, records))
     };
-    let planted = plant("a recovery meets a busy journal");
-    let records = (0..64).find(|records| starts_after(*records).is_none());
-    let records = records.expect("some number of records fills the segment");
-    drop(planted);
+    let full = (0..64).find_map(full_after);
+    let (mut cluster, records) = full.expect("some number of records fills the segment");
 
-    let mut cluster = starts_after(records).expect("it starts");
+    cluster.boot_at(0, 0, true).expect("it starts");
 
     (1..3).for_each(|node| cluster.boot(node));
     cluster.until_healthy();
