@@ -74,14 +74,6 @@ pub(super) struct Producer {
     seen: Ticks,
 }
 
-/// A producer's state as stored in a snapshot.
-pub(super) struct Restored<'a> {
-    pub id: i64,
-    pub epoch: i16,
-    pub coordinator_epoch: i32,
-    pub batches: &'a [CachedBatch],
-}
-
 /// The producers of one partition, by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Producers {
@@ -295,13 +287,14 @@ impl Producers {
     }
 
     /// Restores a producer from a snapshot. Returns false for a duplicate id or too many batches.
-    pub fn restore(&mut self, known: Restored<'_>, now: Ticks) -> bool {
-        let Restored {
-            id,
-            epoch,
-            coordinator_epoch,
-            batches,
-        } = known;
+    pub fn restore(
+        &mut self,
+        id: i64,
+        epoch: i16,
+        coordinator_epoch: i32,
+        batches: &[CachedBatch],
+        now: Ticks,
+    ) -> bool {
         let Err(index) = self.find(id) else {
             return false;
         };
@@ -347,7 +340,8 @@ impl Producers {
         }
     }
 
-    /// Forgets the batches from `end` on, and the producers that had only such batches.
+    /// Drops the cached batches from `end` on, and a producer that has no others. One that had none
+    /// stays, since a marker fenced its earlier epochs.
     pub fn truncate(&mut self, end: Offset) {
         let is_kept = |batch: &CachedBatch| {
             batch.base_offset < end || is_planted("producer state not taken back")

@@ -17,7 +17,7 @@
 use super::epochs::{EpochStart, Epochs};
 use super::offset::{LeaderEpoch, Offset};
 use super::partition::Partition;
-use super::producers::{CachedBatch, Producers, Restored};
+use super::producers::{CachedBatch, Producers};
 use super::transactions::{Aborted, Ended, Open, Transactions};
 use thalweg_base::Ticks;
 
@@ -130,13 +130,7 @@ pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
         let [count] = take(at)?;
         let batches = (0..count).map(|_| decode_batch(at));
         let batches: Vec<CachedBatch> = batches.collect::<Option<_>>()?;
-        let restored = Restored {
-            id,
-            epoch,
-            coordinator_epoch,
-            batches: &batches,
-        };
-        if !state.producers.restore(restored, now) {
+        if !(state.producers).restore(id, epoch, coordinator_epoch, &batches, now) {
             return None;
         }
     }

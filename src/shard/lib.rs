@@ -30,6 +30,7 @@ pub mod machine;
 mod route;
 
 mod message;
+mod reservation;
 mod timers;
 mod turn;
 mod txn_message;

@@ -62,7 +62,7 @@ const LAYERED: &[Layered] = &[
             "Shard",
             "api changes metrics shard_moves testing workarounds",
         ),
-        shared: "timers",
+        shared: "reservation timers",
         submodules: &[
             ("config", ""),
             ("connection", "config"),

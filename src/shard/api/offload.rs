@@ -11,7 +11,7 @@ use crate::clients::Clients;
 use crate::machine::Shard;
 use crate::message::{Message, OffloadResult, Offloaded, RequestContext};
 use thalweg_runtime::Errand;
-use thalweg_wire::{Request, RequestHeader, request};
+use thalweg_wire::{RequestHeader, request};
 
 use super::{DECODER_PANICKED, has_large_response};
 

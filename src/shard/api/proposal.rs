@@ -1,8 +1,8 @@
 //! The results of an admin request that proposes one command for each valid resource.
 
 use crate::api::error::ApiError;
-use crate::connection::reservation::Reservation;
 use crate::message::{Outcome, RequestContext};
+use crate::reservation::Reservation;
 
 /// A request that waits for the controller. `R` is the response's entry for one resource.
 #[derive(Debug)]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use crate::clients::Clients;
 use crate::config::Defaults;
-use crate::connection::reservation::Reservation;
 use crate::connection::slots::Slot;
 use crate::message::LoginReply;
 use crate::metrics::requests::RequestMetrics;
 use crate::metrics::topic_traffic::TopicTraffic;
+use crate::reservation::Reservation;
 use crate::timers::Token;
 use crate::workarounds::disconnect::Disconnects;
 use thalweg_access::sasl::Mechanism;

@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 
 use crate::connection::Connection;
-use crate::connection::reservation::Reservation;
+use crate::reservation::Reservation;
 
 /// Only the `Connection` moves to another shard, because a reservation cannot leave its thread.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::connection::reservation::{Reservation, ReservedTotal};
+use crate::reservation::{Reservation, ReservedTotal};
 use crate::timers::Token;
 use thalweg_base::limits::{REPLY_BYTES_MIN, REPLY_MEMORY_SHARE, SEND_BYTES_MAX};
 use thalweg_base::{ByteCount, Span, Ticks};

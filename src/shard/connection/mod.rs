@@ -13,7 +13,6 @@ pub mod client_library;
 pub mod client_row;
 pub mod context;
 pub mod request_memory;
-pub mod reservation;
 pub mod share_sessions;
 pub mod slots;
 pub mod stage_stats;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::connection::reservation::{Reservation, ReservedTotal};
+use crate::reservation::{Reservation, ReservedTotal};
 use thalweg_base::ByteCount;
 use thalweg_framing::FrameSize;
 use thalweg_runtime::ConnectionId;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::connection::reservation::ReservedTotal;
+use crate::reservation::ReservedTotal;
 use crate::timers::Token;
 use thalweg_base::{ByteCount, IdMap};
 use thalweg_cluster::{Command, Metadata};

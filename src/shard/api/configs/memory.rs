@@ -1,8 +1,8 @@
 //! The limit that a node's memory sets on configs.
 
 use crate::api::error::{ApiError, invalid_request};
-use crate::connection::reservation::Reservation;
 use crate::metadata::proposed_growth::FreeMemory;
+use crate::reservation::Reservation;
 use crate::view::BrokerView;
 use thalweg_cluster::{ChangeKind, Metadata};
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::api::error::ApiError;
-use crate::connection::reservation::Reservation;
 use crate::message::{FetchPart, FetchedPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
+use crate::reservation::Reservation;
 use thalweg_access::acl::{Operation, Permissions};
 use thalweg_base::limits::{FETCH_BATCHES_MAX, FETCH_PARTITIONS_PER_TURN_MAX};
 use thalweg_base::{IdMap, ShardId, Span, Ticks};

@@ -6,8 +6,8 @@ use std::vec;
 use bytes::Bytes;
 
 use crate::api::error::ApiError;
-use crate::connection::reservation::Reservation;
 use crate::message::{FetchedPart, RequestContext};
+use crate::reservation::Reservation;
 use thalweg_cluster::Uuid;
 use thalweg_log::{Aborted, Isolation};
 use thalweg_wire::ErrorCode;

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::RequestContext;
 use crate::metadata::MetadataCopy;
+use crate::reservation::Reservation;
 use crate::timers::Timer;
 use thalweg_base::{ByteCount, Span, Ticks};
 use thalweg_runtime::ConnectionId;

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::api::calls::Call;
-use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{Conversions, OffloadResult, RequestContext};
+use crate::reservation::Reservation;
 use crate::timers::Token;
 use thalweg_base::ByteCount;
 use thalweg_base::limits::{CONVERSIONS_MAX, CONVERTED_BYTES_PER_LOT_MAX};

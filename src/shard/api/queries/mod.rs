@@ -15,13 +15,13 @@ use std::collections::BTreeMap;
 
 use crate::api::calls::Call;
 use crate::api::error::ApiError;
-use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::{
     OffloadResult, PartIndex, PartitionQuery, QueryPart, QueryResult, RequestContext, Results,
     ShardQuery,
 };
 use crate::metadata::MetadataCopy;
+use crate::reservation::Reservation;
 use crate::timers::Token;
 use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_base::{ShardId, Ticks};

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use crate::api::error::ApiError;
-use crate::connection::reservation::Reservation;
 use crate::machine::Shard;
 use crate::message::PartitionQuery;
+use crate::reservation::Reservation;
 use thalweg_base::limits::ELEMENTS_PER_TURN_MAX;
 use thalweg_wire::messages::TopicName;
 

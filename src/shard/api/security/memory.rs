@@ -7,7 +7,7 @@ use thalweg_access::{AccessChange, AccessCommand, AccessState};
 use thalweg_cluster::Refusal;
 
 use crate::config::ShardConfig;
-use crate::connection::reservation::{Reservation, ReservedTotal};
+use crate::reservation::{Reservation, ReservedTotal};
 
 /// A shard's accounting of that memory.
 #[derive(Debug, Default)]

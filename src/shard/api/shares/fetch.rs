@@ -13,7 +13,6 @@ use crate::api::calls::Call;
 use crate::api::error::ApiError;
 use crate::api::fields::{Encoded, WithError};
 use crate::clients::reply_memory::ReplyMemory;
-use crate::connection::reservation::Reservation;
 use crate::connection::share_sessions::{
     FINAL_EPOCH, INITIAL_EPOCH, SessionError, ShareSession, ShareSessions,
 };
@@ -22,6 +21,7 @@ use crate::message::{
     AcquirePart, AcquireRequest, AcquiredPart, Message, PartIndex, RequestContext, ShareMessage,
 };
 use crate::metadata::MetadataCopy;
+use crate::reservation::Reservation;
 use crate::timers::{Token, TokenOwner};
 use crate::turn::Turn;
 use thalweg_access::acl::{Operation, Permissions};

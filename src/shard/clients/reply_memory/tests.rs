@@ -130,14 +130,15 @@ fn a_copy_has_all_bytes_in_one_buffer_for_each_send() {
 #[test]
 fn only_a_small_budget_copies_and_only_beside_other_responses() {
     let block = Bytes::from(vec![7; 2 * MIB]);
-    let is_copied = |memory: &mut ReplyMemory| {
-        let pieces = memory.reserve_response(vec![block.slice(..MIB)], MIB);
+    let is_copied = |memory: &ReplyMemory, unsent: &mut Reservation| {
+        let pieces = memory.reserve_response(vec![block.slice(..MIB)], unsent);
         assert!(pieces.concat() == block[..MIB]);
         pieces[0].as_ptr() != block.as_ptr()
     };
     let check = |mib| {
-        let mut memory = ReplyMemory::new(ByteCount::mib(mib));
-        (is_copied(&mut memory), is_copied(&mut memory))
+        let memory = ReplyMemory::new(ByteCount::mib(mib));
+        let unsent = &mut memory.reserve(0);
+        (is_copied(&memory, unsent), is_copied(&memory, unsent))
     };
 
     assert_eq!(check(8), (false, true));
