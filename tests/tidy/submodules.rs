@@ -13,7 +13,7 @@ struct Layered {
     module: &'static str,
     /// The module's main type, and the submodules that may use it because they add methods to it.
     facade: (&'static str, &'static str),
-    /// The module's top-level files with shared types, which every submodule may use.
+    /// The module's parts with shared types, which every submodule may use.
     shared: &'static str,
     /// The submodules, lowest layer first, and what each may use. Adding a dependency is a design
     /// decision.
@@ -64,6 +64,7 @@ const LAYERED: &[Layered] = &[
         ),
         shared: "reservation timers",
         submodules: &[
+            ("reservation", ""),
             ("config", ""),
             ("connection", "config"),
             ("peer_protocol", "message"),

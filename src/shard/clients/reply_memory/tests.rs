@@ -3,13 +3,13 @@ use super::*;
 const MIB: usize = 1 << 20;
 const START: Ticks = Ticks(0);
 
-/// Returns a budget of 8 MiB that is full, and for which fetches 1 and 2 wait.
-fn full() -> ReplyMemory {
+/// Returns a budget of 8 MiB that is full, and for which fetches 1 and 2 wait, and what fills it.
+fn full() -> (ReplyMemory, Reservation) {
     let mut memory = ReplyMemory::new(ByteCount::mib(8));
-    memory.reserve_response(Vec::new(), 12 * MIB);
+    let unsent = memory.reserve(12 * MIB);
     memory.wait(Token(1), START);
     memory.wait(Token(2), START);
-    memory
+    (memory, unsent)
 }
 
 #[test]
@@ -34,10 +34,10 @@ fn few_fetches_get_all_they_want_and_many_share_the_rest() {
 
 #[test]
 fn waiting_fetches_are_admitted_in_order_and_a_new_one_does_not_overtake_them() {
-    let mut memory = full();
+    let (mut memory, mut unsent) = full();
     assert_eq!(memory.take_resumed(START), None);
 
-    memory.release_response(MIB);
+    unsent.shrink(MIB);
 
     assert!(memory.must_wait());
     assert_eq!(memory.wake_at(START), Some(START));
@@ -50,7 +50,7 @@ fn waiting_fetches_are_admitted_in_order_and_a_new_one_does_not_overtake_them() 
 
 #[test]
 fn a_wait_expires_at_its_deadline_or_when_too_many_wait() {
-    let mut memory = full();
+    let (mut memory, _unsent) = full();
     let expired = |fetch| Some((Token(fetch), WaitEnd::Expired));
 
     assert_eq!(memory.take_resumed(START + MEMORY_WAIT_MAX), expired(1));
@@ -65,7 +65,7 @@ fn a_wait_expires_at_its_deadline_or_when_too_many_wait() {
 
 #[test]
 fn stalls_are_checked_at_intervals_and_only_while_a_fetch_waits() {
-    let mut memory = full();
+    let (mut memory, _unsent) = full();
     let next = START + STALL_CHECK_WAIT;
 
     assert!(memory.begin_stall_check(START) && !memory.begin_stall_check(START));
@@ -84,7 +84,7 @@ fn the_longest_stalled_connections_are_closed_until_half_is_free() {
     };
     let chosen = |now_ms| {
         let all = [(1, 300), (2, 100), (3, 200), (4, 0)].map(sending).to_vec();
-        full().choose_stalled(all, START + Span::millis(now_ms))
+        full().0.choose_stalled(all, START + Span::millis(now_ms))
     };
 
     assert!(chosen(2_000).is_empty());
@@ -92,7 +92,7 @@ fn the_longest_stalled_connections_are_closed_until_half_is_free() {
     assert_eq!(chosen(9_000), [2, 3, 1].map(ConnectionId));
     assert_eq!(chosen(10_000), [4, 2, 3].map(ConnectionId));
     let late = START + Span::seconds(9);
-    let beside_reservations = full().choose_stalled(vec![sending((1, 0))], late);
+    let beside_reservations = full().0.choose_stalled(vec![sending((1, 0))], late);
     assert!(beside_reservations.is_empty());
 }
 
