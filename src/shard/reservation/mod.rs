@@ -1,4 +1,8 @@
 //! Memory that is charged to one of a shard's budgets for as long as a guard lives.
+//!
+//! Knows: byte counts.
+//! Must not know: what they are for, or any limit.
+//! May use: nothing else of `shard`.
 
 use std::cell::Cell;
 use std::rc::Rc;
