@@ -11,7 +11,7 @@ use crate::partitions::damage::{
     report_lost_changes, report_lost_metadata, report_lost_partitions, report_stray_records,
 };
 use crate::view::BrokerView;
-use thalweg_base::{ShardId, Span};
+use thalweg_base::{ShardId, Span, is_planted};
 use thalweg_cluster::deadline::Deadline;
 use thalweg_cluster::{Change, Command, Metadata, Placement, QuorumLog, Refusal};
 use thalweg_journal::StreamId;
@@ -208,7 +208,8 @@ impl Shard {
             return;
         };
         // Shards join again after every snapshot. A proposal for each would cause more snapshots.
-        if std::mem::replace(&mut self.lifecycle.has_elected, true) {
+        let has_elected = std::mem::replace(&mut self.lifecycle.has_elected, true);
+        if has_elected && !is_planted("each join proposes an election") {
             return;
         }
         let local = self.replicas.partitions.latest_epoch();

@@ -10,9 +10,11 @@ use super::snapshots::reconnect_behind_the_log;
 use crate::broker::admin_apis::deletion_of;
 use crate::broker::consumer_groups::join_request;
 use crate::broker::{batch_of, create_topic_request, name, produce_of};
+use thalweg_base::plant::plant;
 use thalweg_base::scale::{scale_down, set_sweep_interval};
 use thalweg_base::{ByteCount, NodeId, ShardId, Span};
 use thalweg_groups::{OFFSETS_TOPIC, partition_of};
+use thalweg_log::LeaderEpoch;
 use thalweg_runtime::sim::{LinkSpeed, logged, logged_at};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -163,9 +165,8 @@ fn a_single_node_creates_its_quorum_although_its_journal_is_busy_at_the_start() 
     assert!(was_busy);
 }
 
-/// The shards join again after each snapshot. An election for each could cause further snapshots.
-#[test]
-fn a_snapshot_during_its_start_makes_the_founder_propose_no_further_election() {
+/// Returns the founder's leader epoch after a start in which a snapshot hides its election.
+fn epoch_after_a_start_with_a_snapshot() -> LeaderEpoch {
     scale_down(Some(true));
     let mut cluster = Cluster::start_with(1_006, 2);
     cluster.until_healthy();
@@ -177,13 +178,19 @@ fn a_snapshot_during_its_start_makes_the_founder_propose_no_further_election() {
     (1..3).for_each(|node| cluster.net.set_link(node, 0, delayed_by(100)));
     cluster.boot(0);
     cluster.until("the election is committed", |it| epoch(it) > before);
-    let elected = epoch(&mut cluster);
 
     cluster.isolate(0);
     cluster.net.reset(0, 2);
     reconnect_behind_the_log(&mut cluster, 0, 1);
     scale_down(None);
+    epoch(&mut cluster)
+}
 
-    // The snapshot hid the outcome of the first election, so that one was sent again.
-    assert_eq!(epoch(&mut cluster).0, elected.0 + 1);
+/// The shards join again after each snapshot. An election for each could cause further snapshots.
+#[test]
+fn a_snapshot_during_its_start_makes_the_founder_propose_no_further_election() {
+    let epoch = epoch_after_a_start_with_a_snapshot();
+
+    let _planted = plant("each join proposes an election");
+    assert!(epoch < epoch_after_a_start_with_a_snapshot());
 }
