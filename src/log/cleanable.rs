@@ -44,6 +44,20 @@ pub(super) struct Compacted {
     pub refill: Refill,
 }
 
+/// The records that a round may cover, and the time at which their ages are taken.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Horizon {
+    pub end: Offset,
+    pub at: WallMs,
+}
+
+impl Horizon {
+    pub fn whole_log(at: WallMs) -> Self {
+        let end = Offset(i64::MAX);
+        Self { end, at }
+    }
+}
+
 /// A partition's clean and dirty bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cleanable {
@@ -124,7 +138,8 @@ impl Partitions {
             let Some(partition) = self.find(*stream) else {
                 continue;
             };
-            let cleanable = cleanable_of(partition, journal, compacted, time.at);
+            let cleanable =
+                cleanable_of(partition, journal, compacted, Horizon::whole_log(time.at));
             if self.is_due(journal, partition, &cleanable, time) {
                 due.push((cleanable.ratio(cleanable.dirty), *stream));
             }
@@ -213,11 +228,12 @@ impl Partitions {
         journal: &Journal,
         stream: StreamId,
         time: RetentionTime,
+        horizon: Horizon,
         has_full_isr: &dyn Fn(SetId) -> bool,
         capacity: MapCapacity,
     ) -> Option<Task> {
         let (compacted, partition) = (self.compacted.get(&stream)?, self.find(stream)?);
-        let cleanable = cleanable_of(partition, journal, compacted, time.at);
+        let cleanable = cleanable_of(partition, journal, compacted, horizon);
         // Damaged records hide keys, and lost rows hide aborted transactions.
         if !self.is_due(journal, partition, &cleanable, time) || self.has_repairable_damage(stream)
         {
@@ -234,7 +250,7 @@ impl Partitions {
             from: compacted.until.max(partition.log_start),
             until: cleanable.until,
             room: capacity,
-            now_ms: time.at.0,
+            now_ms: horizon.at.0,
             removal_ms: time
                 .at
                 .0
@@ -291,12 +307,12 @@ fn cleanable_of(
     partition: &Partition,
     journal: &Journal,
     compacted: &Compacted,
-    at: WallMs,
+    horizon: Horizon,
 ) -> Cleanable {
-    let stable = partition.last_stable_offset();
+    let stable = partition.last_stable_offset().min(horizon.end);
     let youngest = match partition.config.min_compaction_lag_ms {
         0 => i64::MAX,
-        lag => at.0.saturating_sub(lag),
+        lag => horizon.at.0.saturating_sub(lag),
     };
     let mut cleanable = Cleanable {
         oldest: compacted.until,

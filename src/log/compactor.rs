@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::cleanable::Horizon;
 use super::compaction::{MapCapacity, Round, Task};
 use super::key_reads::{KeyRead, KeyReads};
 use super::offset::Offset;
@@ -30,8 +31,11 @@ const CHECKPOINT_WAIT: Span = Span::seconds(2);
 #[derive(Debug, Default)]
 pub struct Compactor {
     active: Option<ActiveRound>,
-    /// The partitions waiting for compaction, most urgent last.
-    due: Vec<StreamId>,
+    /// The partitions waiting for compaction, most urgent last, each as the scan has found it.
+    due: Vec<(StreamId, Horizon)>,
+    scanned_at: Ticks,
+    /// The time up to which the configs are known to be current, or `None` if they always are.
+    confirmed_at: Option<Ticks>,
     /// Whether a round has made progress since the last scan, so that more work may be left.
     made_progress: bool,
     backoff_until: Ticks,
@@ -142,11 +146,31 @@ impl Compactor {
         self.due.clear();
     }
 
+    /// Makes rounds wait until `confirm` has passed the time of their scan. They then remove only
+    /// what they could have removed at that time.
+    pub fn require_confirmation(&mut self) {
+        self.confirmed_at.get_or_insert_default();
+    }
+
+    /// Declares that the partitions' configs have every change that took effect before `at`.
+    pub fn confirm(&mut self, at: Ticks) {
+        self.confirmed_at = self.confirmed_at.map(|before| before.max(at));
+    }
+
+    /// Returns whether the due partitions wait for neither a confirmation nor a checkpoint.
+    fn may_begin(&self, journal: &Journal, now: Ticks) -> bool {
+        self.confirmed_at.is_none_or(|at| self.scanned_at < at) && !self.is_settling(journal, now)
+    }
+
     fn find(&mut self, partitions: &mut Partitions, journal: &mut Journal, time: RetentionTime) {
         let (due, waits) = partitions.dirty(journal, time);
-        self.due = due;
         self.paused.retain(|_, until| time.ticks < *until);
-        self.due.retain(|it| !self.paused.contains_key(it));
+        let due = due.into_iter().filter(|it| !self.paused.contains_key(it));
+        self.due = Vec::from_iter(due.filter_map(|stream| {
+            let end = partitions.find(stream)?.last_stable_offset();
+            Some((stream, Horizon { end, at: time.at }))
+        }));
+        self.scanned_at = time.ticks;
         if waits
             && time.ticks >= self.next_roll
             && let Some(segment) = journal.end_segment()
@@ -174,13 +198,16 @@ impl Compactor {
         if self.due.is_empty() && std::mem::take(&mut self.made_progress) {
             self.find(partitions, journal, time);
         }
-        if self.is_settling(journal, time.ticks) {
+        if !self.may_begin(journal, time.ticks) {
             return;
         }
         while self.active.is_none()
-            && let Some(stream) = self.due.pop()
+            && let Some((stream, scanned)) = self.due.pop()
         {
-            let task = partitions.task(journal, stream, time, has_full_isr, capacity);
+            let horizon = self
+                .confirmed_at
+                .map_or(Horizon::whole_log(time.at), |_| scanned);
+            let task = partitions.task(journal, stream, time, horizon, has_full_isr, capacity);
             self.active = task.map(|task| {
                 let mut round = Box::new(Round::new(task, time.ticks));
                 round.decompressed_bytes_max = partitions.decompression.bytes_max;
@@ -208,7 +235,7 @@ impl Compactor {
 
     /// Returns whether a due partition can start its round now.
     pub fn has_more(&self, journal: &Journal, now: Ticks) -> bool {
-        self.active.is_none() && !self.due.is_empty() && !self.is_settling(journal, now)
+        self.active.is_none() && !self.due.is_empty() && self.may_begin(journal, now)
     }
 
     /// Cancels the round if its partition is no longer compacted, or has had records replaced: the

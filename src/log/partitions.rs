@@ -19,6 +19,7 @@ use super::producer_count::{EvictedProducers, ProducerCount};
 use super::producers::{CachedBatch, FirstSequence};
 use super::removal::UncleanElections;
 use super::replicated::SetId;
+use super::retention::Selected;
 use super::set_aside::SetAside;
 use super::settled::Settled;
 use super::streams::StreamMap;
@@ -115,6 +116,8 @@ pub struct Partitions {
     /// The next slot for retention to check. It starts at a different slot after each restart, so a
     /// process that never completes a round still reaches every partition.
     pub(super) retention_cursor: usize,
+    /// The partitions of one `select_for_retention` that wait for `retain_selected`.
+    pub(super) selected: VecDeque<Selected>,
     /// Partitions whose retention time is shorter than a retention round, each listed once.
     pub(super) short_retention: VecDeque<StreamId>,
     /// The leader epoch before which all records arrived long before this process started.
@@ -173,6 +176,7 @@ impl Partitions {
             producer_count: ProducerCount::default(),
             aborted_count: AbortedCount::default(),
             retention_cursor: now.ticks.0 as usize,
+            selected: VecDeque::new(),
             short_retention: VecDeque::new(),
             old_epoch: LeaderEpoch(i32::MIN),
             unreadable: Vec::new(),

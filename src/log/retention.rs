@@ -8,6 +8,20 @@ pub use super::retention_clock::{RetentionClock, RetentionTime};
 use thalweg_base::{Span, Ticks, WallMs};
 use thalweg_journal::{Extent, Journal, JournalError, StreamId};
 
+/// A partition as it was when it was selected for retention. Later records and a later time make
+/// nothing deletable, because the config may have changed by then.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Selected {
+    stream: StreamId,
+    epoch: LeaderEpoch,
+    time: RetentionTime,
+    log_start: Offset,
+    high_watermark: Offset,
+    /// The offset below which records are past their grace period, and can expire by time.
+    settled: Offset,
+    bytes: u64,
+}
+
 impl Partitions {
     /// Applies retention to the next `count` partitions, round-robin, and expires their idle
     /// producers. Returns the number of records deleted. Call every few seconds, so that a round
@@ -19,22 +33,67 @@ impl Partitions {
         time: RetentionTime,
         count: usize,
     ) -> Result<u64, LogError> {
+        let resumed = self.retain_selected(journal, Ticks(u64::MAX))?;
+        self.select_for_retention(journal, time, count)?;
+        Ok(resumed + self.retain_selected(journal, Ticks(u64::MAX))?)
+    }
+
+    /// Does the first half of `retain`, which expires no record. Selects nothing while an earlier
+    /// selection waits.
+    pub fn select_for_retention(
+        &mut self,
+        journal: &mut Journal,
+        time: RetentionTime,
+        count: usize,
+    ) -> Result<(), LogError> {
         self.drop_streams(journal)?;
-        let mut removed = 0;
+        if !self.selected.is_empty() {
+            self.expire_producers(time.ticks, count);
+            return Ok(());
+        }
         for _ in 0..count.min(self.slots.len()) {
             let slot = self.retention_cursor % self.slots.len();
-            let Some(records) = self.retain_slot(slot, journal, time)? else {
-                // The same partition comes first next time.
-                return Ok(removed);
-            };
-            removed += records;
+            self.select_slot(slot, journal, time);
             self.retention_cursor = slot + 1;
         }
-        if count >= self.slots.len() {
-            return Ok(removed);
+        if count < self.slots.len() {
+            for _ in 0..count.min(self.short_retention.len()) {
+                self.select_short(journal, time)?;
+            }
         }
-        for _ in 0..count.min(self.short_retention.len()) {
-            removed += self.retain_short(journal, time)?;
+        Ok(())
+    }
+
+    /// Applies their present configs to the partitions that were selected before `confirmed_at`.
+    /// Returns the number of records deleted. A busy or full journal leaves the rest selected.
+    pub fn retain_selected(
+        &mut self,
+        journal: &mut Journal,
+        confirmed_at: Ticks,
+    ) -> Result<u64, LogError> {
+        let mut removed = 0;
+        while let Some(selected) = self.selected.front().copied()
+            && selected.time.ticks < confirmed_at
+        {
+            let slot = self.slot(selected.stream).ok();
+            if let Some(partition) = slot.and_then(|slot| self.slots[slot].as_mut())
+                && partition.epoch == selected.epoch
+                && !self.damage.refuses_writes(partition, &self.led)
+            {
+                match retain_one(partition, journal, &selected) {
+                    Ok(0) => {}
+                    Ok(records) => {
+                        self.watches.changed(selected.stream);
+                        removed += records;
+                    }
+                    Err(JournalError::Busy | JournalError::Full) => break,
+                    Err(error) => {
+                        self.selected.clear();
+                        return Err(error.into());
+                    }
+                }
+            }
+            self.selected.pop_front();
         }
         Ok(removed)
     }
@@ -71,38 +130,29 @@ impl Partitions {
         }
     }
 
-    /// Applies retention to the next partition with a short retention time.
-    fn retain_short(
-        &mut self,
-        journal: &mut Journal,
-        time: RetentionTime,
-    ) -> Result<u64, LogError> {
+    /// Selects the next partition with a short retention time.
+    fn select_short(&mut self, journal: &Journal, time: RetentionTime) -> Result<(), LogError> {
         let round = self.settings.retention_check;
         let Some(stream) = self.short_retention.pop_front() else {
-            return Ok(0);
+            return Ok(());
         };
         let Some(partition) = self.find_mut(stream) else {
-            return Ok(0);
+            return Ok(());
         };
         partition.has_short_retention = grace_period(partition, round) < round;
         if !partition.has_short_retention {
-            return Ok(0);
+            return Ok(());
         }
         self.short_retention.push_back(stream);
         let slot = self.slot(stream)?;
-        Ok(self.retain_slot(slot, journal, time)?.unwrap_or(0))
+        self.select_slot(slot, journal, time);
+        Ok(())
     }
 
-    /// Applies retention to one slot. Returns the records deleted, or `None` if the journal is busy
-    /// or full.
-    fn retain_slot(
-        &mut self,
-        slot: usize,
-        journal: &mut Journal,
-        time: RetentionTime,
-    ) -> Result<Option<u64>, LogError> {
+    /// Expires the idle producers of one slot, and selects it if this node may delete its records.
+    fn select_slot(&mut self, slot: usize, journal: &Journal, time: RetentionTime) {
         let Some(partition) = &mut self.slots[slot] else {
-            return Ok(Some(0));
+            return;
         };
         let expiration = self.settings.producer_expiration;
         self.producer_count
@@ -110,7 +160,7 @@ impl Partitions {
         self.aborted_count.update(partition);
         // Followers mirror the leader's log start offset, since their clocks and segments differ.
         if self.damage.refuses_writes(partition, &self.led) {
-            return Ok(Some(0));
+            return;
         }
         if partition.arrivals.is_new()
             && let Some(found) = partition.epochs.before(self.old_epoch, partition.end)
@@ -119,14 +169,16 @@ impl Partitions {
         }
         let wait = grace_period(partition, self.settings.retention_check);
         let settled = partition.arrivals.settle(partition.end, wait, time.ticks);
-        match retain_one(partition, journal, time.at, settled) {
-            Ok(0) => Ok(Some(0)),
-            Ok(records) => {
-                self.watches.changed(partition.stream);
-                Ok(Some(records))
-            }
-            Err(JournalError::Busy | JournalError::Full) => Ok(None),
-            Err(error) => Err(error.into()),
+        if partition.config.cleanup.delete && partition.log_start < partition.high_watermark {
+            self.selected.push_back(Selected {
+                stream: partition.stream,
+                epoch: partition.epoch,
+                time,
+                log_start: partition.log_start,
+                high_watermark: partition.high_watermark,
+                settled,
+                bytes: journal.stream_bytes(partition.stream).0,
+            });
         }
     }
 }
@@ -139,23 +191,36 @@ fn grace_period(partition: &Partition, round: Span) -> Span {
     kept.map_or(round, |allowed| round.min(Span::millis(allowed)))
 }
 
-/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`. Only records
-/// below `settled` expire by time.
+/// Deletes a partition's oldest extents under `retention.ms` and `retention.bytes`.
 fn retain_one(
     partition: &mut Partition,
     journal: &mut Journal,
-    now: WallMs,
-    settled: Offset,
+    selected: &Selected,
 ) -> Result<u64, JournalError> {
     if !partition.config.cleanup.delete {
         return Ok(0);
     }
     let before = partition.log_start;
+    let (now, settled) = (selected.time.at, selected.settled);
+    // After a deletion since the selection, any of the bytes may be new.
+    let known = if before == selected.log_start {
+        selected.bytes
+    } else {
+        0
+    };
+    let added = journal
+        .stream_bytes(partition.stream)
+        .0
+        .saturating_sub(known);
     while let Some((extent, sealed)) = journal.oldest_extent(partition.stream) {
-        let kept = journal.stream_bytes(partition.stream).0;
+        let kept = journal
+            .stream_bytes(partition.stream)
+            .0
+            .saturating_sub(added);
         let end = Offset::from(extent.end);
         // Never delete above the high watermark.
-        if end > partition.high_watermark || end <= partition.log_start {
+        if end > partition.high_watermark.min(selected.high_watermark) || end <= partition.log_start
+        {
             break;
         }
         let is_old = end <= settled && is_too_old(partition, extent, now);

@@ -8,6 +8,7 @@ use thalweg_base::liveness::{
 use thalweg_base::{LogThrottle, ShardId, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
+use crate::confirmation::RaftPosition;
 use crate::duplicates::Claim;
 
 /// The controller's view of a registered incarnation.
@@ -47,6 +48,8 @@ pub struct Contact {
     pub(crate) fell_silent: bool,
     /// The send time of the latest ping that the peer answered on this link, or 0 if none.
     pub alive_at: Ticks,
+    /// The position that the response to that ping has named.
+    pub(crate) position: Option<RaftPosition>,
     /// Whether a probe has shown that the peer's process has exited.
     pub has_ended: bool,
     /// Throttles warnings about this peer.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::Peers;
+use crate::confirmation::RaftPosition;
 use crate::connection::Role;
 use crate::kind::HEARTBEAT;
 use thalweg_base::liveness::{FOLLOWER_TIMEOUT, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, PAUSE_MAX};
@@ -10,7 +11,7 @@ use thalweg_base::{NodeId, ShardId, Span, Ticks};
 use thalweg_runtime::ConnectionId;
 
 /// The optional suffix of a heartbeat, followed by a timestamp. A ping carries the sender's time,
-/// and the response echoes it.
+/// and the response echoes it. Zeros may follow, which the response replaces with a `RaftPosition`.
 const PING: u8 = 0;
 const PING_RESPONSE: u8 = 1;
 
@@ -57,7 +58,7 @@ impl Peers {
         let is_control = matches!(connection.role, Role::Control { .. });
         let frame = if std::mem::take(&mut connection.is_busy) && !is_control {
             connection.round_trips.on_ping(now);
-            self.ping(PING, &now.0.to_be_bytes())
+            self.ping(PING, now, Some(RaftPosition::default()))
         } else {
             self.heartbeat().into()
         };
@@ -88,16 +89,17 @@ impl Peers {
     }
 
     /// Encodes a `PING` or `PING_RESPONSE`. `time` is the ping's send time.
-    fn ping(&self, kind: u8, time: &[u8]) -> Bytes {
+    fn ping(&self, kind: u8, time: Ticks, position: Option<RaftPosition>) -> Bytes {
         let mut frame = self.heartbeat();
         frame.push(kind);
-        frame.extend_from_slice(time);
+        frame.extend_from_slice(&time.0.to_be_bytes());
+        frame.extend(position.into_iter().flat_map(RaftPosition::encode));
         frame.into()
     }
 
     /// Pings every peer. Each response sets `Contact::alive_at` to `now`.
     pub fn ping_all(&mut self, now: Ticks) {
-        let ping = self.ping(PING, &now.0.to_be_bytes());
+        let ping = self.ping(PING, now, Some(RaftPosition::default()));
         self.send_to_all(&[ping], now);
     }
 
@@ -112,17 +114,22 @@ impl Peers {
         if let Some(contact) = &mut contact {
             contact.version = u64::from_be_bytes(*version);
         }
-        match ping.split_first() {
-            Some((&PING, time)) => {
-                let response = self.ping(PING_RESPONSE, time);
+        let Some(([kind, time @ ..], position)) = ping.split_first_chunk::<9>() else {
+            return;
+        };
+        let sent = Ticks(u64::from_be_bytes(*time));
+        match *kind {
+            PING => {
+                let position = (!position.is_empty()).then_some(self.position);
+                let response = self.ping(PING_RESPONSE, sent, position);
                 self.send(id, vec![response], now);
             }
-            Some((&PING_RESPONSE, time)) => {
-                let Ok(sent) = time.try_into().map(u64::from_be_bytes).map(Ticks) else {
-                    return;
-                };
+            PING_RESPONSE => {
                 if let Some(contact) = contact {
                     contact.alive_at = sent;
+                    // A node that is still starting names no version, and may have lost entries.
+                    contact.position = (contact.version > 0)
+                        .then(|| RaftPosition::decode(position, contact.version));
                 }
                 if let Some(connection) = self.connections.get_mut(&id) {
                     connection.round_trips.on_response(sent, now);

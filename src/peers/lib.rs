@@ -42,6 +42,7 @@ mod fragments;
 pub mod kind;
 mod relay;
 
+mod confirmation;
 mod failure_detector;
 mod heartbeat;
 mod isolation;
@@ -83,6 +84,7 @@ use thalweg_base::{IdMap, LogThrottle, NodeId, ShardId, Span, Ticks};
 use thalweg_framing::NextFrame;
 use thalweg_runtime::{Actions, Block, BlockPool, ConnectionId, Dial, DialTicket, Secure};
 
+use confirmation::RaftPosition;
 use connection::{PeerConnection, Role, Stage, Unread, is_read};
 use dial::DialFailures;
 use discovery::Discovery;
@@ -135,6 +137,8 @@ pub struct Peers {
     /// The highest version reported by a peer as of the last tick, or `None` if this node was
     /// stale.
     due_version: Option<u64>,
+    /// This node's position in the metadata log. Only shard 0 knows it.
+    position: RaftPosition,
     connections: IdMap<ConnectionId, PeerConnection>,
     unread: Unread,
     migrations: Migrations,
@@ -185,6 +189,7 @@ impl Peers {
             has_lost_metadata: false,
             version: 0,
             due_version: None,
+            position: RaftPosition::default(),
             connections: IdMap::default(),
             unread: Unread::None,
             migrations: Migrations::default(),

@@ -406,6 +406,7 @@ impl Shard {
             self.rejoin_if_fenced();
             self.update_registration();
             self.publish_quorum_status();
+            self.confirm_metadata();
             self.log_missing_nodes();
         }
         self.update_readable_sets();

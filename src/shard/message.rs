@@ -115,6 +115,8 @@ pub enum Message {
     Troubled { is_so: bool },
     /// The status of the metadata quorum, broadcast by shard 0.
     Quorum(Box<QuorumStatus>),
+    /// No metadata newer than `version` was in effect before `at`. Broadcast by shard 0.
+    Confirmed { version: u64, at: Ticks },
     /// Announces during shutdown that the sender has no outstanding replies.
     Drained,
 

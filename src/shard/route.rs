@@ -63,6 +63,7 @@ impl Shard {
             Message::Room(free_space) => self.on_free_space(from, free_space),
             Message::Troubled { is_so: is_offline } => self.on_storage_offline(from, is_offline),
             Message::Quorum(seen) => self.on_quorum_status(*seen),
+            Message::Confirmed { version, at } => self.on_metadata_confirmed(version, at),
             Message::Drained => _ = self.lifecycle.drained.insert(from),
             Message::Listeners(all) => self.apply_listeners(all),
             Message::ConnectionQuota(it) => self.clients.quota_message(it, &mut self.turn),

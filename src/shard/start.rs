@@ -441,6 +441,9 @@ impl Shard {
         let Some(controller) = &mut self.controller else {
             return;
         };
+        if let (Some(cluster), Some(quorum)) = (&mut self.cluster, controller.quorum_ref()) {
+            (cluster.peers).note_raft_position(quorum.metadata().version(), quorum.last());
+        }
         if controller.quorum_ref().is_some_and(QuorumLog::is_outdated) {
             self.lifecycle.exit_code = Some(EXIT_STORAGE);
             return;

@@ -1,16 +1,22 @@
 //! Periodic work of a shard, every `TICK_WAIT`: retention and its clock, compaction, journal
 //! cleaning, the scrub, expiry of offsets.
+//!
+//! The cluster may have lengthened a retention or changed a cleanup policy without this node's
+//! knowledge. So a tick only selects partitions, and notes the time and their offsets. The deletion
+//! follows once shard 0 has confirmed that the local metadata has every change up to that time
+//! (`Peers::confirmed_at`). It takes only what was deletable at the tick, however late it comes.
 
 use crate::config::ShardConfig;
+use crate::message::Message;
 use crate::metadata::MetadataCopy;
 use crate::partitions::ReplicaManager;
 use crate::partitions::retention::ClockReading;
 use crate::turn::Turn;
 use thalweg_base::limits::TICK_WAIT;
-use thalweg_base::{ByteCount, Now, ShardId, Span, WallMs};
+use thalweg_base::{ByteCount, Now, ShardId, Span, Ticks, WallMs, is_planted};
 use thalweg_cluster::{Metadata, SetId};
 use thalweg_journal::ScrubSettings;
-use thalweg_log::{ClockEvent, RetentionClock, RetentionTime};
+use thalweg_log::{ClockEvent, LogError, RetentionClock, RetentionTime};
 
 use super::machine::Shard;
 use super::partitions::damage::report_scrub;
@@ -61,37 +67,54 @@ impl Shard {
         self.coordinators.transactions.tick(time.at, &mut self.turn);
     }
 
-    /// Applies retention to the next partitions, and finds those that need compaction.
+    /// Selects the next partitions for retention, and those that need compaction. A
+    /// standalone node needs no confirmation.
     fn clean_up(&mut self, time: RetentionTime) {
-        let is_paused = self.is_cleanup_paused() || self.awaits_current_configs();
+        let is_paused = self.is_cleanup_paused();
         let replicas = &mut self.replicas;
         let round = self.config.partitions.retention_check;
         let count = checked_per_tick(replicas.partitions.count(), round);
+        let skips_confirmation = is_planted("cleanup trusts the session timeout")
+            && !replicas.may_be_deposed(time.ticks);
+        let (partitions, journal) = (&mut replicas.partitions, &mut replicas.journal);
         if is_paused {
             replicas.compactor.suspend();
-            return replicas.partitions.expire_producers(time.ticks, count);
+            return partitions.expire_producers(time.ticks, count);
         }
-        if let Err(error) = replicas
-            .partitions
-            .retain(&mut replicas.journal, time, count)
-        {
-            thalweg_base::warn!(
-                ?error,
-                "retention was interrupted and is retried in a few seconds"
-            );
+        if self.cluster.is_none() || skips_confirmation {
+            log_interruption(partitions.retain(journal, time, count));
+        } else {
+            log_interruption(partitions.select_for_retention(journal, time, count));
+            replicas.compactor.require_confirmation();
         }
         replicas.check_compaction(time);
     }
 
-    /// Returns whether cleanup must wait because a retention may have been raised without this
-    /// node's knowledge. Its log start offsets would apply to all replicas once it leads again.
-    ///
-    /// A full disk is no exception, because the journal reserves space for the metadata. But a
-    /// change that no node can store must not keep them all from freeing space for it.
-    fn awaits_current_configs(&self) -> bool {
-        let now = self.turn.now.ticks;
-        self.replicas.was_paused(now)
-            || self.replicas.may_be_deposed(now) && !self.metadata.quorum.is_held_up_everywhere()
+    /// Tells all shards if the metadata is confirmed up to a later time. Runs on shard 0.
+    pub(super) fn confirm_metadata(&mut self) {
+        let (Some(cluster), Some(image)) = (&self.cluster, self.metadata.image()) else {
+            return;
+        };
+        let (version, quorum) = (image.version(), &self.metadata.quorum);
+        let at = (cluster.peers).confirmed_at(version, &quorum.voters, &quorum.learners);
+        if let Some(at) = at.filter(|at| *at > self.metadata.confirmed_at) {
+            self.metadata.confirmed_at = at;
+            self.turn.broadcast(|| Message::Confirmed { version, at });
+            self.on_metadata_confirmed(version, at);
+        }
+    }
+
+    /// Cleans up what was selected before `at`. A shard that has yet to apply `version` waits for
+    /// the next confirmation.
+    pub(super) fn on_metadata_confirmed(&mut self, version: u64, at: Ticks) {
+        let is_behind = self.metadata.image().map_or(0, Metadata::version) < version;
+        let is_closed = self.lifecycle.stopping.is_some() || self.replicas.has_failed();
+        if is_behind || is_closed || self.is_cleanup_paused() {
+            return;
+        }
+        let replicas = &mut self.replicas;
+        log_interruption((replicas.partitions).retain_selected(&mut replicas.journal, at));
+        replicas.compactor.confirm(at);
     }
 }
 
@@ -167,6 +190,15 @@ impl ReplicaManager {
             let memory = ByteCount(memory / config.shards.len().max(1) as u64);
             self.start_compaction(time, &has_all, memory);
         }
+    }
+}
+
+fn log_interruption<T>(result: Result<T, LogError>) {
+    if let Err(error) = result {
+        thalweg_base::warn!(
+            ?error,
+            "retention was interrupted and is retried in a few seconds"
+        );
     }
 }
 

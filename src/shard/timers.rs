@@ -124,6 +124,13 @@ impl Timers {
         self.heap.pop().map(|Reverse((_, timer))| timer)
     }
 
+    /// Returns when a timer of this kind is due.
+    #[cfg(feature = "testing")]
+    pub fn due_at(&self, timer: Timer) -> Option<Ticks> {
+        let mut all = self.heap.iter();
+        all.find_map(|Reverse((at, it))| (*it == timer).then_some(*at))
+    }
+
     /// Returns when the next timer is due.
     pub fn next(&self) -> Option<Ticks> {
         self.heap.peek().map(|Reverse((at, _))| *at)

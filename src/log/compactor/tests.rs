@@ -242,6 +242,21 @@ fn decode(record: &Record) -> Found {
 }
 
 #[test]
+fn a_round_waits_for_its_confirmation_and_covers_no_record_after_its_scan() {
+    let mut log = Compacted::new(&[]);
+    log.compactor.require_confirmation();
+    log.fill(300);
+    assert_eq!(log.compact(0), (0, 0));
+    let (end, scanned_at) = (log.world.end(P), log.compactor.scanned_at);
+    log.fill(300);
+
+    log.compactor.confirm(scanned_at + Span(1));
+    let (rounds, until) = log.compact(1);
+
+    assert!(rounds == 1 && until <= end, "{rounds} rounds until {until}");
+}
+
+#[test]
 fn the_newest_record_of_each_key_keeps_its_offset_across_a_restart() {
     let mut log = Compacted::new(&[]);
     log.fill(300);
@@ -545,7 +560,8 @@ fn more_keys_than_fit_take_several_rounds() {
         keys: 20,
         ..CAPACITY
     };
-    let task = partitions.task(journal, P, time, &|_| true, capacity);
+    let horizon = Horizon::whole_log(time.at);
+    let task = partitions.task(journal, P, time, horizon, &|_| true, capacity);
     let task = task.expect("it is dirty");
     let slices = log.world.read(0).expect("a read");
 

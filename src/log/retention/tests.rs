@@ -136,6 +136,25 @@ fn records_above_the_high_watermark_are_never_deleted() {
 }
 
 #[test]
+fn retention_waits_for_its_confirmation_and_ignores_the_bytes_appended_meanwhile() {
+    let configs = [("retention.bytes", "300000"), ("retention.ms", "-1")];
+    let expected = retain(&mut filled(&configs, 40), 0);
+    let mut world = filled(&configs, 40);
+    let time = RetentionClock::started(None, None, world.now).read(world.now);
+    let selected = (world.partitions).select_for_retention(&mut world.journal, time, 10);
+    for _ in 0..40 {
+        world.append(&batch(&[5; 1_000])).expect("appended");
+        world.flush();
+    }
+
+    let removed = [time.ticks, time.ticks + Span(1)]
+        .map(|at| world.partitions.retain_selected(&mut world.journal, at));
+
+    assert_eq!((selected, removed), (Ok(()), [Ok(0), Ok(expected)]));
+    assert!(retain(&mut world, 0) > 0);
+}
+
+#[test]
 fn unlimited_retention_and_compacted_topics_delete_nothing() {
     for kept in [("retention.ms", "-1"), ("cleanup.policy", "compact")] {
         let mut world = World::with(&[]);

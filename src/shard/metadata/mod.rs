@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::config::ShardConfig;
 use thalweg_access::AccessState;
 use thalweg_admin::InForce;
-use thalweg_base::{NodeId, ShardId, WallMs};
+use thalweg_base::{NodeId, ShardId, Ticks, WallMs};
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
 use thalweg_groups::partition_of;
@@ -42,6 +42,8 @@ pub struct MetadataCopy {
     /// Whether the metadata includes this node's registration. Until then, a cluster member has
     /// only the metadata from its disk, whose leaders may be stale.
     pub is_current: bool,
+    /// On shard 0, the time of the last `Message::Confirmed`.
+    pub confirmed_at: Ticks,
     /// The changes that are not fully applied.
     pub changes: Unapplied,
     /// The effective configuration of topics, with the broker's defaults.
@@ -98,6 +100,7 @@ impl MetadataCopy {
             shards: config.shards.clone(),
             image: metadata,
             is_current: config.cluster.is_none(),
+            confirmed_at: Ticks(0),
             changes: Unapplied::default(),
             topic_configs: TopicConfigs::new(InForce::fixed(&config.broker)),
             failed: BTreeSet::new(),

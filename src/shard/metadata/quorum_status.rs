@@ -52,14 +52,6 @@ impl QuorumStatus {
         !self.missed.is_empty() || self.is_held_up
     }
 
-    /// Returns whether this node cannot store a change, and knows that no other has applied it.
-    pub fn is_held_up_everywhere(&self) -> bool {
-        let is_linked = |node: &NodeId| self.linked.iter().any(|(other, _)| other == node);
-        let members = self.voters.iter().chain(&self.learners);
-        // This node has no link to itself.
-        self.is_held_up && !self.is_unsure && members.filter(|it| !is_linked(it)).count() <= 1
-    }
-
     /// Returns whether this node is cut off although it reaches a majority, which continues without
     /// it.
     pub fn is_left_out(&self) -> bool {
@@ -86,22 +78,6 @@ impl QuorumStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_change_is_held_up_everywhere_only_if_no_node_can_be_ahead() {
-        for (links, is_unsure, expected) in [(2, false, true), (2, true, false), (1, false, false)]
-        {
-            let status = QuorumStatus {
-                voters: (0..3).map(NodeId).collect(),
-                linked: (1..=links).map(|node| (NodeId(node), 1)).collect(),
-                is_held_up: true,
-                is_unsure,
-                ..QuorumStatus::default()
-            };
-
-            assert_eq!(status.is_held_up_everywhere(), expected, "{status:?}");
-        }
-    }
 
     #[test]
     fn one_node_of_a_minority_reports_for_it_and_none_of_a_majority() {

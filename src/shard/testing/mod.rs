@@ -12,9 +12,10 @@ use crate::metadata::MetadataCopy;
 use crate::metrics::lag::LagMonitor;
 use crate::partitions::ReplicaManager;
 use crate::stop::Lifecycle;
+use crate::timers::Timer;
 use crate::{Shard, ShardConfig};
 use thalweg_base::activity::Activity;
-use thalweg_base::{Now, ShardId};
+use thalweg_base::{Now, ShardId, Ticks};
 use thalweg_journal::StreamId;
 
 pub use crate::api::fetch::redirects::LEADER_SERVES;
@@ -82,6 +83,11 @@ impl Shard {
             controller: self.controller.as_mut(),
             cluster: self.cluster.as_deref_mut(),
         }
+    }
+
+    /// Returns when the shard next selects partitions for retention and compaction.
+    pub fn next_tick(&self) -> Option<Ticks> {
+        self.turn.timers.due_at(Timer::Tick)
     }
 
     /// Returns the partition that is being compacted.
