@@ -83,6 +83,7 @@ const EVENTS: &[&str] = &[
     "transaction: committed, protocol 2",
     "transaction: epochs used up",
     "transaction: producer replaced",
+    super::little_memory::REFUSED,
 ];
 
 /// The faults and events of runs with relaxed topics.

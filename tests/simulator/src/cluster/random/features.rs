@@ -54,6 +54,8 @@ pub enum Feature {
     Balancing,
     /// Nodes restart with more shards: see `shard_moves`.
     AddedShards,
+    /// Configs and aborted transactions have little memory: see `little_memory`.
+    LittleMemory,
     /// Admin requests go to any node, also to one that is cut off. This and the following features
     /// are in `operator`.
     Commands,
@@ -61,6 +63,8 @@ pub enum Feature {
     StrandedBatches,
     /// Leaders change without a fault, under a producer with `acks=1`.
     LeaderChanges,
+    /// Retention or `cleanup.policy` changes while a node has a fault, or before a `Recovery`.
+    CleanupConfigs,
     /// The target of a throttled move restarts.
     ThrottledMove,
     /// A group coordinator is cut off without noticing.
@@ -112,9 +116,11 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::Members, 75),
     (Feature::Balancing, 60),
     (Feature::AddedShards, 66),
+    (Feature::LittleMemory, 15),
     (Feature::Commands, 25),
     (Feature::StrandedBatches, 10),
     (Feature::LeaderChanges, 15),
+    (Feature::CleanupConfigs, 30),
     (Feature::ThrottledMove, 12),
     (Feature::CutOffCoordinator, 10),
     (Feature::LongHistory, 12),
@@ -161,11 +167,12 @@ impl Feature {
             Self::LastRelease | Self::Encryption | Self::Tombstones | Self::Racks | Self::Moves => {
                 nodes > 1
             }
-            Self::AddedShards => is_unfocused,
+            Self::AddedShards | Self::LittleMemory => is_unfocused,
             Self::Commands | Self::StrandedBatches | Self::LeaderChanges => {
                 nodes > 1 && is_unfocused
             }
-            Self::ThrottledMove
+            Self::CleanupConfigs
+            | Self::ThrottledMove
             | Self::LongHistory
             | Self::HiddenFault
             | Self::EmptyDirectory

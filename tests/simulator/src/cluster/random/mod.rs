@@ -34,6 +34,7 @@ mod focused_faults;
 mod groups;
 mod lag;
 mod ledger;
+mod little_memory;
 mod members;
 mod mixed_shards;
 mod moves;

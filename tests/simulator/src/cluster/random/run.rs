@@ -349,6 +349,7 @@ impl Run {
         let end = self.sim.now() + span;
         while self.sim.now() < end {
             self.sim.keep_active();
+            self.sim.limit_memory(true);
             self.step();
             let sim = &mut self.sim;
             self.faults.step(sim);
@@ -364,6 +365,7 @@ impl Run {
                 tombstones.damage(sim, node, false);
             }
         }
+        self.sim.limit_memory(false);
     }
 
     /// Repairs everything, starts all nodes, and waits until the cluster is healthy.

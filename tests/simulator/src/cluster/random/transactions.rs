@@ -2,8 +2,10 @@
 //! commits offsets, and sometimes aborts while batches are in flight.
 
 use super::super::clients::{ClientChannel, RequestState};
+use super::features::Feature;
 use super::focus::Focus;
 use super::ledger::{PartitionId, Transaction};
+use super::little_memory::REFUSED;
 use super::scenario::pick;
 use super::sender::{Identity, OUT_OF_ORDER_SEQUENCE_NUMBER, Sender, draw_sizes};
 use super::sim::Sim;
@@ -15,6 +17,7 @@ use thalweg_base::{Span, Ticks};
 use thalweg_wire::messages::*;
 
 const TIMEOUT_MS: i32 = 10_000;
+const POLICY_VIOLATION: i16 = 44;
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 /// The error codes that a producer gets after its transaction timed out: invalid producer epoch,
 /// invalid transaction state, producer fenced, transaction abortable.
@@ -123,10 +126,14 @@ impl Transactor {
     /// Returns true if the transaction has failed, and false if the request is to be retried.
     fn on_error(&mut self, sim: &mut Sim, api: &str, code: i16) -> bool {
         let may_be_late = sim.now().since(self.began) >= Span::millis(TIMEOUT_MS as u64);
-        let has_failed = TIMED_OUT.contains(&code) || code == OUT_OF_ORDER_SEQUENCE_NUMBER;
+        let is_refused = code == POLICY_VIOLATION && sim.scenario.has(Feature::LittleMemory);
+        sim.tally.add(REFUSED, is_refused.into());
+        let has_failed =
+            is_refused || TIMED_OUT.contains(&code) || code == OUT_OF_ORDER_SEQUENCE_NUMBER;
         // In protocol 2 an abort succeeds after a timeout too, and gives the next epoch.
         let abort = State::End { commits: false };
-        let may_fail = may_be_late && !(self.is_protocol_2 && self.state == abort)
+        let may_fail = is_refused
+            || may_be_late && !(self.is_protocol_2 && self.state == abort)
             || code == OUT_OF_ORDER_SEQUENCE_NUMBER
                 && (self.may_be_unknown_to_leader(sim) || Limit::Refusals.has_overflowed());
         // 55: another partition of the request had an error.

@@ -7,6 +7,7 @@ use super::super::run::Run;
 use super::super::scenario::pick;
 use super::super::stored::{check_reached, three_nodes};
 use thalweg_base::Span;
+use thalweg_base::limits::TICK_WAIT;
 use thalweg_base::random::Random;
 use thalweg_cluster::{MIN_ISR_KEY, Recovery};
 use thalweg_runtime::sim::LinkSpeed;
@@ -104,6 +105,10 @@ impl Run {
         let ids = self.create_on("recovered", &lists, &[])?;
         ids.iter().try_for_each(|id| self.write(*id, 2, 0))?;
         self.heal()?;
+        let mut lost_change = None;
+        if self.sim.scenario.has(Feature::CleanupConfigs) && self.sim.can_spare(survivor) {
+            lost_change = Some(self.hide_longer_retention(&brokers)?);
+        }
         let survivor_id = thalweg_base::NodeId(survivor as u16);
         for id in Vec::from_iter(self.sim.ledger.partitions.keys().copied()) {
             if !(self.sim.place(id)).is_some_and(|it| self.sim.metadata.holds(survivor_id, it)) {
@@ -128,6 +133,11 @@ impl Run {
         }
         self.elect_unclean(|_| true)?;
         self.heal()?;
+        if let Some(change) = lost_change {
+            // The first tick begins the grace period of the records.
+            self.advance(Span(2 * TICK_WAIT.0));
+            self.check_kept_records(&change)?;
+        }
         ids.iter().try_for_each(|id| self.read_back(*id))
     }
 }

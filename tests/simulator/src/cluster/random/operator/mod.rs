@@ -6,6 +6,7 @@
 
 mod acks_one;
 mod backups;
+mod cleanup;
 mod commands;
 mod coordinator;
 mod dead_leader;
@@ -40,6 +41,7 @@ const UNDER_LOAD: &[(Feature, Procedure)] = &[
 /// The procedures that may damage disks or lose partitions of the workload. They come after all
 /// other checks. The last three leave a cluster that the others do not expect.
 const FINAL: &[(Feature, Procedure)] = &[
+    (Feature::CleanupConfigs, Run::change_cleanup_configs),
     (
         Feature::ThrottledMove,
         Run::restart_target_of_throttled_move,
@@ -61,6 +63,7 @@ const FINAL: &[(Feature, Procedure)] = &[
 pub const EVENTS: &[&[&str]] = &[
     acks_one::EVENTS,
     backups::EVENTS,
+    cleanup::EVENTS,
     commands::EVENTS,
     coordinator::EVENTS,
     dead_leader::EVENTS,

@@ -308,7 +308,10 @@ impl Run {
 
     /// Waits until the metadata lists the process that has just been started on a node.
     pub fn until_registered(&mut self, node: usize) -> Option<()> {
-        let process = self.sim.cluster.processes;
+        self.until_registered_as(node, self.sim.cluster.processes)
+    }
+
+    pub fn until_registered_as(&mut self, node: usize, process: u64) -> Option<()> {
         self.until("a node does not register", |run| {
             let member = run.sim.metadata.member(NodeId(node as u16));
             member.is_some_and(|it| it.process == process) && run.sim.is_live(node)
