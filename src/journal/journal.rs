@@ -540,6 +540,19 @@ impl Journal {
         ByteCount(stream.map_or(0, Stream::bytes))
     }
 
+    /// Returns the bytes that `stream` can be relied on to have without its oldest part. The size
+    /// of a part that was truncated in a sealed segment is an estimate, which may be far too high.
+    /// Which part that was is not stored, so the largest candidate is left out.
+    pub fn bytes_after_oldest_extent(&self, stream: StreamId) -> ByteCount {
+        let Some(stream) = self.writer.catalog.streams.get(stream) else {
+            return ByteCount(0);
+        };
+        let later = stream.parts.iter().skip(1);
+        let candidates = later.clone().filter(|it| it.lowest() < stream.stale_below);
+        let uncertain = candidates.map(|it| it.bytes).max().unwrap_or(0);
+        ByteCount(later.map(|it| it.bytes).sum::<u64>() - uncertain)
+    }
+
     /// Returns the oldest part of `stream`, and whether it is in a sealed segment.
     pub fn oldest_extent(&self, stream: StreamId) -> Option<(Extent, bool)> {
         let stream = self.writer.catalog.streams.get(stream)?;

@@ -213,10 +213,6 @@ fn retain_one(
         .0
         .saturating_sub(known);
     while let Some((extent, sealed)) = journal.oldest_extent(partition.stream) {
-        let kept = journal
-            .stream_bytes(partition.stream)
-            .0
-            .saturating_sub(added);
         let end = Offset::from(extent.end);
         // Never delete above the high watermark.
         if end > partition.high_watermark.min(selected.high_watermark) || end <= partition.log_start
@@ -224,7 +220,7 @@ fn retain_one(
             break;
         }
         let is_old = end <= settled && is_too_old(partition, extent, now);
-        if !is_old && !exceeds_size(partition, extent, sealed, kept) {
+        if !is_old && !exceeds_size(partition, journal, sealed, added) {
             break;
         }
         journal.trim(partition.stream, extent.end)?;
@@ -267,16 +263,18 @@ fn trim_open(
 fn is_too_old(partition: &Partition, extent: Extent, now: WallMs) -> bool {
     let allowed = partition.config.retention_ms;
     let age = now.0.saturating_sub(extent.time_max);
-    // Compaction may have emptied the extent.
-    let is_older = |allowed| extent.bytes.0 == 0 || extent.time_max >= 0 && age > allowed;
+    // Compaction may have emptied the extent. Its size alone may be an estimate.
+    let is_empty = extent.bytes.0 == 0 && extent.time_max < 0;
+    let is_older = |allowed| is_empty || extent.time_max >= 0 && age > allowed;
     allowed.is_some_and(is_older)
 }
 
-/// Returns whether the extent is sealed and at least `retention.bytes` remain without it.
-fn exceeds_size(partition: &Partition, extent: Extent, sealed: bool, kept: u64) -> bool {
+/// Returns whether the oldest extent is sealed and at least `retention.bytes` remain without it.
+/// The bytes `added` since the selection do not count.
+fn exceeds_size(partition: &Partition, journal: &Journal, sealed: bool, added: u64) -> bool {
     let allowed = partition.config.retention_bytes;
-    let remain = kept.saturating_sub(extent.bytes.0);
-    sealed && allowed.is_some_and(|allowed| remain >= allowed)
+    let remain = || journal.bytes_after_oldest_extent(partition.stream).0;
+    sealed && allowed.is_some_and(|allowed| remain().saturating_sub(added) >= allowed)
 }
 
 #[cfg(test)]

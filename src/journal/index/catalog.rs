@@ -208,6 +208,7 @@ impl Catalog {
                 if let Some(stream) = self.streams.get_mut(row.stream) {
                     stream.truncate(row.first, segment, |change| *due |= apply(segments, change));
                     self.note_unresolved(row.stream);
+                    self.recount_last_part(row.stream);
                 }
             }
             Kind::Drop => {
@@ -223,6 +224,21 @@ impl Catalog {
             Kind::Checkpoint => self.mark_saved(row.stream, segment),
             Kind::Segments => {}
         }
+    }
+
+    /// Replaces the estimated size of a truncated part with the exact one, if its index is in
+    /// memory. Retention by size would otherwise count bytes that were truncated.
+    fn recount_last_part(&mut self, stream: StreamId) -> Option<()> {
+        let (part, earlier) = self.streams.get(stream)?.parts.split_last()?;
+        let index = self.segments.get(&part.segment)?.index.as_ref()?;
+        let run = index.runs.get(part.run as usize)?;
+        if !part.is_plain() || (run.stream, run.first) != (stream, part.first) {
+            return None;
+        }
+        let mut exact = part.clone();
+        (exact.bytes, exact.rows) = index.size_below(run, part.end)?;
+        self.replace(stream, earlier.len(), vec![exact]);
+        Some(())
     }
 
     /// Adds the stream to `unresolved` if it has a truncated folded part.

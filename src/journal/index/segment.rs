@@ -164,6 +164,18 @@ impl SegmentIndex {
         newest
     }
 
+    /// Returns the payload bytes and the rows of a run below `end`, if one of its rows ends there.
+    pub fn size_below(&self, run: &Run, end: Index) -> Option<(u64, u32)> {
+        let (mut bytes, mut rows) = (run.bytes, run.rows);
+        let mut entry = self.entries.get(run.tail as usize)?;
+        while entry.row.end() > end {
+            bytes -= u64::from(entry.row.length);
+            rows -= 1;
+            entry = self.entries.get(entry.previous as usize)?;
+        }
+        (entry.row.end() == end).then_some((bytes, rows))
+    }
+
     fn shortened(&mut self, mut run: Run, end: Index) -> Run {
         while let Some(entry) = self.entries.get(run.tail as usize).copied()
             && entry.row.end() > end

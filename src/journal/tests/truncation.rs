@@ -376,3 +376,31 @@ fn a_bad_footer_in_a_segment_with_truncations_loses_no_live_entry() {
         world.check_all();
     }
 }
+
+#[test]
+fn truncated_bytes_do_not_count_for_retention() {
+    for is_sealed in [false, true] {
+        let mut world = World::new(3);
+        let roll = |world: &mut World| {
+            let open = world.journal.writer.open_segment();
+            while world.journal.writer.open_segment() == open {
+                world.stage_retrying(17, 2, 3_000);
+            }
+        };
+        world.stage_retrying(16, 2, 100);
+        roll(&mut world);
+        world.stage_retrying(16, 100, 100);
+        let kept = world.journal.bytes_after_oldest_extent(StreamId(16));
+        world.stage_retrying(16, 2, 9_000);
+        if is_sealed {
+            roll(&mut world);
+        }
+        world.settle();
+        world.crash_and_reopen();
+
+        world.truncate(16, 102);
+
+        let counted = world.journal.bytes_after_oldest_extent(StreamId(16));
+        assert_eq!(counted, if is_sealed { ByteCount(0) } else { kept });
+    }
+}
