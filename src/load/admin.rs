@@ -48,6 +48,8 @@ pub struct Admin {
     address: SocketAddr,
     pub(super) connector: Connector,
     pub(super) connection: Connection,
+    /// The topics whose creation the broker has confirmed on this connection.
+    pub(super) created: Vec<String>,
 }
 
 impl Admin {
@@ -68,6 +70,7 @@ impl Admin {
             address,
             connector: connector.clone(),
             connection: connector.open(address, config)?,
+            created: Vec::new(),
         })
     }
 
@@ -132,8 +135,17 @@ impl Admin {
             let names = chunk.map(|it| plan.topic_name(it));
             let request =
                 requests::create_topics(names, counts, &plan.configs).with_timeout_ms(TIMEOUT_MS);
-            let code = |it: &CreateTopicsResponse| creation_error(it).map_or(0, |it| it.error_code);
-            if let Some(topic) = creation_error(&self.call_with_retries(&request, 5, code)?) {
+            let attempt = || {
+                let reply = self.call(&request, 5)?;
+                let created = reply.topics.iter().filter(|it| it.error_code == 0);
+                self.created.extend(created.map(|it| it.name.to_string()));
+                Ok::<_, LoadError>(reply)
+            };
+            let reply = RETRY.run(attempt, |reply| {
+                let error = reply.as_ref().ok().and_then(creation_error);
+                error.is_some_and(|it| is_retriable_code(it.error_code))
+            })?;
+            if let Some(topic) = creation_error(&reply) {
                 let (request, code) = ("CreateTopics", topic.error_code);
                 let message = topic.error_message.as_ref().filter(|it| !it.is_empty());
                 return Err(match message.map(ToString::to_string) {
@@ -156,8 +168,12 @@ impl Admin {
 
     /// Deletes those of the plan's topics that exist.
     pub fn delete_topics(&mut self, plan: &Plan) -> Result<(), LoadError> {
-        for chunk in chunks(0..plan.topics) {
-            let names = chunk.map(|it| plan.topic_name(it));
+        let names = (0..plan.topics).map(|it| plan.topic_name(it));
+        self.delete_named(&Vec::from_iter(names))
+    }
+
+    pub(super) fn delete_named(&mut self, topics: &[String]) -> Result<(), LoadError> {
+        for names in topics.chunks(TOPICS_PER_REQUEST as usize) {
             let request = requests::delete_topics(names).with_timeout_ms(TIMEOUT_MS);
             let code = deletion_error(&self.call_with_retries(&request, 4, deletion_error)?);
             check_code("DeleteTopics", code)?;

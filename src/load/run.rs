@@ -181,10 +181,12 @@ pub fn run_as(
     if !plan.keep_topic && !ran.as_ref().is_ok_and(|it| it.has_lost_cluster(plan)) {
         let groups = ran.iter().flat_map(|it| &it.groups);
         let groups: Vec<String> = groups.map(|it| it.name.clone()).collect();
+        // A broker with outdated metadata hides an existing topic from `check_topics`.
+        let topics = &admin.created;
         // The first connection is closed if its broker is down, or the run outlasted its idle
         // timeout.
         let deleted = brokers.with_admin(plan, |admin| {
-            admin.delete_topics(plan)?;
+            admin.delete_named(topics)?;
             admin.delete_groups(&groups)
         });
         // The report of an aborted run matters more than a failed cleanup.

@@ -232,3 +232,16 @@ fn readers_of_many_partitions_follow_leaders_that_move_after_the_topic_was_fille
         check_holds(&plan);
     }
 }
+
+#[test]
+fn a_topic_that_existed_is_not_among_those_that_a_run_deletes() {
+    let stub = Stub::of_brokers(3, Fault::None);
+    let plan = plan(&stub, WORKLOADS[0]);
+
+    for expected in [1, 0] {
+        let mut admin = Admin::connect(stub.address).unwrap();
+        admin.create_topics(&plan).unwrap();
+
+        assert_eq!(admin.created.len(), expected);
+    }
+}

@@ -311,6 +311,8 @@ fn create(request: &CreateTopicsRequest, world: &mut World) -> CreateTopicsRespo
         if replicas > brokers {
             let message = StrBytes::from_static_str("too few brokers");
             result = result.with_error_code(38).with_error_message(Some(message));
+        } else if world.partitions.contains_key(&(topic.name.clone(), 0)) {
+            result = result.with_error_code(36);
         }
         for index in (0..topic.num_partitions).filter(|_| result.error_code == 0) {
             let partition = Partition {
