@@ -45,6 +45,21 @@ impl TransactionInfo {
             "Ongoing" | "PrepareCommit" | "PrepareAbort" | HANGING
         )
     }
+
+    /// Returns whether `later` describes this ongoing transaction, or its abort, which bumps the
+    /// epoch once.
+    fn is_continued_by(&self, later: &Self) -> bool {
+        let (id, epoch) = self.producer;
+        match later.state.as_str() {
+            "Ongoing" => {
+                later.producer == self.producer && later.start_time_ms == self.start_time_ms
+            }
+            "PrepareEpochFence" | "PrepareAbort" | "CompleteAbort" => {
+                later.producer.0 == id && later.producer.1 <= epoch.saturating_add(1)
+            }
+            _ => false,
+        }
+    }
 }
 
 impl Admin {
@@ -82,7 +97,14 @@ impl Admin {
             .with_transactional_id(Some(TransactionalId(text(id))))
             .with_transaction_timeout_ms(TIMEOUT_MS);
         self.connector.with_retries(|| {
-            let reply = coordinator.call(&request, NEWEST, |reply| reply.error_code)?;
+            // The request names no transaction, so a late retry would abort a newer one.
+            if !found.is_continued_by(&described(&mut coordinator, id)?) {
+                return Err(Failure::failed(format!(
+                    "the transaction of {} has ended meanwhile, and may have been committed",
+                    shown(id)
+                )));
+            }
+            let reply = coordinator.call_once(&request, NEWEST, |reply| reply.error_code)?;
             self.check(reply.error_code, None, &shown(id))
         })?;
         Ok(found)
@@ -147,5 +169,29 @@ fn read(state: TransactionState) -> TransactionInfo {
             .then_some(state.transaction_start_time_ms),
         partitions,
         start_offset: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_abort_is_repeated_only_for_the_same_transaction() {
+        let info = |state, epoch, start| {
+            let state = TransactionState::default().with_transaction_state(text(state));
+            let state = state.with_producer_epoch(epoch);
+            read(state.with_transaction_start_time_ms(start))
+        };
+        for (later, expected) in [
+            (info("Ongoing", 3, 10), true),
+            (info("CompleteAbort", 4, -1), true),
+            (info("Ongoing", 3, 11), false),
+            (info("CompleteCommit", 3, 10), false),
+            (info("Empty", 5, -1), false),
+            (info("CompleteAbort", 5, -1), false),
+        ] {
+            assert_eq!(info("Ongoing", 3, 10).is_continued_by(&later), expected);
+        }
     }
 }
