@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use thalweg_base::Quoted;
+use thalweg_cluster::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
 use thalweg_cluster::{
     BrokerScope, Command, ConfigEdit, Edit, MIN_ISR_KEY, Metadata, Refusal, Topic,
     check_topic_name, edited,
@@ -24,11 +25,11 @@ use super::listeners;
 use super::placement::Site;
 use super::resource::ResourceKind;
 
-const TOPIC_POLICY: &str = "cleanup.policy";
+pub(super) const TOPIC_POLICY: &str = "cleanup.policy";
 const BROKER_POLICY: &str = "log.cleanup.policy";
 /// The policy to which an internal topic reverts. The broker's default would let retention delete
 /// committed offsets and the state of transactions and share groups.
-const INTERNAL_POLICY: &str = "compact";
+pub(super) const INTERNAL_POLICY: &str = "compact";
 
 /// The current state against which a config change is validated.
 #[derive(Clone, Copy)]
@@ -169,13 +170,17 @@ impl<'a> Alterable<'a> {
             Target::Broker(BrokerScope::Cluster) => InForce::fixed(self.fixed),
             _ => InForce::of(self.fixed, self.site.node, Some(self.known)),
         };
-        let inherited = broker.set(BROKER_POLICY).next();
-        let inherited = inherited.filter(|it| it.1 != "delete" && !overrides.contains_key(key));
+        let local = CleanupDefaults::parse(&cleanup_overrides(broker.topic_defaults()));
+        let brokers = self.known.brokers();
+        let all = brokers.filter_map(|node| CleanupDefaults::of(self.known, node));
+        let agreed = all.fold(local, CleanupDefaults::keeping_most);
+        let inherited = Some(agreed.policy_value());
+        let inherited = inherited.filter(|it| *it != "delete" && !overrides.contains_key(key));
         match (&edit.what, inherited) {
             (Edit::Delete, _) if target.is_internal_topic() => {
                 edit.what = Edit::Set(INTERNAL_POLICY.to_owned());
             }
-            (Edit::Append(_) | Edit::Subtract(_), Some((_, policy))) => {
+            (Edit::Append(_) | Edit::Subtract(_), Some(policy)) => {
                 let (name, what) = (key.to_owned(), Edit::Set(policy.to_owned()));
                 edits.insert(0, ConfigEdit { name, what });
             }

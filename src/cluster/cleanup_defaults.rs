@@ -6,6 +6,7 @@
 
 use super::command::BrokerScope;
 use super::decide::Refusal;
+use super::members::Registration;
 use super::metadata::Metadata;
 use thalweg_base::NodeId;
 use thalweg_log::{CleanupPolicy, ConfigKey, Overrides, TopicConfig};
@@ -31,6 +32,17 @@ pub struct CleanupDefaults {
 /// Returns those of a broker's topic defaults that concern cleanup.
 pub fn cleanup_overrides(mut defaults: Overrides) -> Overrides {
     defaults.retain(|key, _| KEYS.contains(&key.as_str()));
+    defaults
+}
+
+/// Returns those of a broker's topic defaults that keep records which the built-in ones delete.
+pub fn keeping_more(defaults: Overrides) -> Overrides {
+    let built_in = CleanupDefaults::parse(&Overrides::new());
+    let mut defaults = cleanup_overrides(defaults);
+    defaults.retain(|name, value| {
+        let alone = Overrides::from([(name.clone(), value.clone())]);
+        CleanupDefaults::parse(&alone).keeps_more_than(built_in)
+    });
     defaults
 }
 
@@ -63,7 +75,8 @@ impl CleanupDefaults {
         Vec::from_iter(others.filter_map(|node| Some((node, Self::of(metadata, node)?))))
     }
 
-    fn of(metadata: &Metadata, node: NodeId) -> Option<Self> {
+    /// Returns the registered defaults of a node, with the dynamic configs that apply to it.
+    pub fn of(metadata: &Metadata, node: NodeId) -> Option<Self> {
         let mut overrides = metadata.member(node)?.cleanup_defaults.clone()?;
         for scope in [BrokerScope::Cluster, BrokerScope::Node(node)] {
             for key in KEYS.into_iter().filter_map(ConfigKey::find) {
@@ -101,6 +114,16 @@ impl CleanupDefaults {
         self.policy.compact
     }
 
+    /// Returns the policy as a value of `cleanup.policy`.
+    pub fn policy_value(self) -> &'static str {
+        match (self.policy.compact, self.policy.delete) {
+            (true, true) => "compact,delete",
+            (true, false) => "compact",
+            (false, true) => "delete",
+            (false, false) => "",
+        }
+    }
+
     /// Sets the defaults in `config`. It stays compacted if it is, so that records still need keys.
     pub fn apply_to(self, config: &mut TopicConfig) {
         config.cleanup.delete = self.policy.delete;
@@ -112,6 +135,23 @@ impl CleanupDefaults {
 }
 
 impl Metadata {
+    /// Adds to a registration the node's former defaults that it omits and that keep more. A node
+    /// does that itself at its start, unless its disk is new.
+    pub(super) fn with_omitted_defaults(&self, node: NodeId, facts: &Registration) -> Registration {
+        let mut facts = facts.clone();
+        let former = self.member(node).and_then(|it| it.cleanup_defaults.clone());
+        if let Some((given, former)) = facts.cleanup_defaults.as_mut().zip(former) {
+            for (name, mut value) in keeping_more(former) {
+                if name == "cleanup.policy" {
+                    // The node accepts records without keys, which compaction would delete.
+                    value.clear();
+                }
+                given.entry(name).or_insert(value);
+            }
+        }
+        facts
+    }
+
     /// Checks that the other brokers would delete nothing more if `node` were no broker.
     pub(super) fn check_others_keep_as_much(&self, node: NodeId) -> Result<(), Refusal> {
         let mut others = CleanupDefaults::of_others(self, node);

@@ -120,6 +120,7 @@ impl Metadata {
     ) -> Result<ChangeKind, Refusal> {
         self.check_not_removed(node)?;
         let member = self.member(node);
+        let facts = &Arc::new(self.with_omitted_defaults(node, facts));
         if member == Some(facts) {
             return Err(Refusal::Unchanged);
         }

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use thalweg_admin::{BrokerConfig, InForce};
 use thalweg_base::failure::Failure;
-use thalweg_cluster::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
+use thalweg_cluster::cleanup_defaults::keeping_more;
 use thalweg_log::{ConfigKey, Overrides};
 
 use super::files::replace_file;
@@ -51,7 +51,7 @@ pub fn restore(
             key.broker_name, key.default
         ));
     }
-    let current = keeping_more(broker);
+    let current = keeping_more(InForce::fixed(broker).topic_defaults());
     // A full disk must not prevent the start that deletes records.
     if current != recorded
         && let Err(failure) = replace_file(directory, FILE, &serde_json::json!(current).to_string())
@@ -67,17 +67,6 @@ fn read(path: &Path) -> Result<Overrides, String> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Overrides::new()),
         Err(error) => Err(error.to_string()),
     }
-}
-
-/// Returns the defaults of `broker` that keep records which the built-in ones would delete.
-fn keeping_more(broker: &BrokerConfig) -> Overrides {
-    let built_in = CleanupDefaults::parse(&Overrides::new());
-    let mut defaults = cleanup_overrides(InForce::fixed(broker).topic_defaults());
-    defaults.retain(|name, value| {
-        let alone = Overrides::from([(name.clone(), value.clone())]);
-        CleanupDefaults::parse(&alone).keeps_more_than(built_in)
-    });
-    defaults
 }
 
 #[cfg(test)]

@@ -217,7 +217,10 @@ impl Shard {
     /// Computes the defaults for topics, and returns the former ones.
     fn replace_topic_defaults(&mut self) -> TopicConfigs {
         let (image, node) = (self.metadata.image(), self.config.node);
-        let others = image.map_or(Vec::new(), |it| CleanupDefaults::of_others(it, node));
+        let mut others = image.map_or(Vec::new(), |it| CleanupDefaults::of_others(it, node));
+        // The node's own registration may have defaults that were lost with its disk.
+        let registered = image.filter(|_| self.cluster.is_some());
+        others.extend(registered.and_then(|it| Some((node, CleanupDefaults::of(it, node)?))));
         let after = TopicConfigs::beside(self.metadata.broker_config(&self.config), &others);
         let differing = &after.differing_brokers;
         let is_new = *differing != self.metadata.topic_configs.differing_brokers;

@@ -411,3 +411,12 @@ fn an_internal_topic_keeps_its_partitions() {
     let code = ErrorCode::InvalidRequest.code();
     assert_eq!(response.results[0].error_code, code);
 }
+
+#[test]
+fn an_internal_topic_that_a_client_creates_is_compacted() {
+    let mut broker = Broker::start(1);
+
+    broker.create_topic(OFFSETS_TOPIC, 1);
+
+    assert_eq!(broker.config(OFFSETS_TOPIC, "cleanup.policy").0, "compact");
+}

@@ -2,7 +2,7 @@
 
 use super::scripted::TOPIC;
 use super::{Cluster, NODES};
-use crate::broker::configs::{BROKER, SET, edit_of};
+use crate::broker::configs::{self, APPEND, BROKER, SET, edit_of};
 use crate::broker::{batch_of, produce_of};
 use thalweg_base::{ByteCount, ShardId, Span};
 use thalweg_cluster::{MetadataVersion, Recovery};
@@ -207,4 +207,38 @@ fn the_defaults_are_registered_when_the_last_node_is_upgraded() {
     cluster.boot(0);
 
     assert_eq!(registered(&mut cluster), NODES);
+}
+
+#[test]
+fn a_longer_default_outlasts_new_disks_of_brokers_that_omit_it() {
+    let mut cluster = with_one_short_retention();
+    cluster.broker_configs.retain(|(key, _)| *key != KEY);
+
+    cluster.kill(1);
+    cluster.wipe(1);
+    cluster.boot(1);
+    cluster.until_healthy();
+
+    let known = cluster.metadata(0).expect("it is up");
+    let all = known.registrations().flat_map(|it| &it.cleanup_defaults);
+    let unlimited = all.filter(|it| it["retention.ms"] == "-1");
+    assert_eq!(unlimited.count(), NODES - 1);
+}
+
+#[test]
+fn appending_a_policy_adds_no_default_that_another_broker_lacks() {
+    let mut cluster = Cluster::down(6_749, 1);
+    cluster
+        .node_configs
+        .push((1, "log.cleanup.policy", "compact"));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, 1);
+    let append = [("cleanup.policy", APPEND, Some("compact"))];
+
+    cluster.call(0, &edit_of(configs::TOPIC, TOPIC, &append), 1);
+
+    let known = cluster.metadata(0).expect("it is up");
+    let topic = known.topic(TOPIC).expect("it exists");
+    assert_eq!(topic.overrides["cleanup.policy"], "compact");
 }
