@@ -1,6 +1,7 @@
 //! The journal's public API: stage, write, flush, read, trim and truncate.
 
 use crate::cleaning::cleaner::{Cleaner, Context};
+use crate::cleaning::recount::{Recount, later_parts};
 use crate::files::next::{FilesFound, Need};
 use crate::format::group::{HEAD_BYTES_MAX, Kind, Row, group_bytes};
 use crate::index::segment::SegmentIndex;
@@ -34,6 +35,7 @@ pub struct Journal {
     pub(super) reads: Reads,
     pub(super) cleaner: Cleaner,
     pub(super) scrub: Scrub,
+    recount: Recount,
     memory: Memory,
     tickets: Tickets,
     damage: Vec<Damage>,
@@ -93,6 +95,7 @@ impl Journal {
             reads: Reads::new(settings),
             cleaner: Cleaner::default(),
             scrub: Scrub::default(),
+            recount: Recount::default(),
             memory: Memory::new(growth, indexed_from),
             tickets: Tickets::default(),
             damage: found.damage,
@@ -370,6 +373,9 @@ impl Journal {
                 reads,
                 snapshots,
             });
+            if self.recount.is_active() {
+                self.recount.step(writer, reads);
+            }
             if self.scrub.is_active {
                 self.scrub.step(writer, reads);
             }
@@ -444,9 +450,9 @@ impl Journal {
         self.cleaner.rewritten(slices);
     }
 
-    /// Returns whether the cleaner has work ready, so the next turn should run without waiting.
+    /// Returns whether background work is ready, so the next turn should run without waiting.
     pub fn rewrites_on(&self) -> bool {
-        self.cleaner.wants_turn(&self.writer)
+        (self.cleaner.wants_turn(&self.writer) || self.recount.wants_turn(&self.reads))
             && self.writer.is_running()
             && !self.writer.is_closing()
     }
@@ -540,17 +546,15 @@ impl Journal {
         ByteCount(stream.map_or(0, Stream::bytes))
     }
 
-    /// Returns the bytes that `stream` can be relied on to have without its oldest part. The size
-    /// of a part that was truncated in a sealed segment is an estimate, which may be far too high.
-    /// Which part that was is not stored, so the largest candidate is left out.
+    /// Returns a lower bound on the bytes that `stream` has without its oldest part.
     pub fn bytes_after_oldest_extent(&self, stream: StreamId) -> ByteCount {
-        let Some(stream) = self.writer.catalog.streams.get(stream) else {
-            return ByteCount(0);
-        };
-        let later = stream.parts.iter().skip(1);
-        let candidates = later.clone().filter(|it| it.lowest() < stream.stale_below);
-        let uncertain = candidates.map(|it| it.bytes).max().unwrap_or(0);
-        ByteCount(later.map(|it| it.bytes).sum::<u64>() - uncertain)
+        let exact = later_parts(stream, &self.writer.catalog).filter(|part| part.is_exact);
+        ByteCount(exact.map(|part| part.bytes).sum())
+    }
+
+    /// Starts counting the parts that `bytes_after_oldest_extent` leaves out, if there are any.
+    pub fn recount(&mut self, stream: StreamId) {
+        self.recount.request(stream, &self.writer);
     }
 
     /// Returns the oldest part of `stream`, and whether it is in a sealed segment.

@@ -106,6 +106,9 @@ pub const READ_BACK: ReadToken = ReadToken(u64::MAX - 20);
 /// The token of `Journal::read_rows`.
 pub const ROWS_ONLY: ReadToken = ReadToken(u64::MAX - 17);
 
+/// The token of the reads of `Journal::recount`, which return no payloads.
+pub(super) const RECOUNT: ReadToken = ReadToken(u64::MAX - 21);
+
 /// The token of the scrub's reads.
 pub(super) const SCRUB: ReadToken = ReadToken(u64::MAX - 18);
 

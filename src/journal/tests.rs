@@ -19,6 +19,7 @@ mod returned;
 mod rewriting;
 mod scheduled;
 mod serve;
+mod sizes;
 mod space;
 mod starts;
 mod tailing;

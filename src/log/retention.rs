@@ -270,11 +270,17 @@ fn is_too_old(partition: &Partition, extent: Extent, now: WallMs) -> bool {
 }
 
 /// Returns whether the oldest extent is sealed and at least `retention.bytes` remain without it.
-/// The bytes `added` since the selection do not count.
-fn exceeds_size(partition: &Partition, journal: &Journal, sealed: bool, added: u64) -> bool {
-    let allowed = partition.config.retention_bytes;
-    let remain = || journal.bytes_after_oldest_extent(partition.stream).0;
-    sealed && allowed.is_some_and(|allowed| remain().saturating_sub(added) >= allowed)
+/// The bytes `added` since the selection do not count. Nor do estimated sizes, which the journal
+/// recounts for the next check.
+fn exceeds_size(partition: &Partition, journal: &mut Journal, sealed: bool, added: u64) -> bool {
+    let Some(allowed) = partition.config.retention_bytes.filter(|_| sealed) else {
+        return false;
+    };
+    if journal.stream_bytes(partition.stream).0 > allowed {
+        journal.recount(partition.stream);
+    }
+    let remaining = journal.bytes_after_oldest_extent(partition.stream).0;
+    remaining.saturating_sub(added) >= allowed
 }
 
 #[cfg(test)]

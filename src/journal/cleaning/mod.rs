@@ -9,6 +9,7 @@
 
 pub mod cleaner;
 pub mod phase;
+pub mod recount;
 
 mod merging;
 mod rewriting;

@@ -190,11 +190,8 @@ impl Part {
 
     /// Splits the part into up to three: before the run, the run, and after it.
     fn split_at(&self, record: &RunRecord, run_id: RunId) -> Vec<Self> {
-        let piece = Self {
-            first: record.first.max(self.first),
-            end: record.end.min(self.end),
-            ..Self::of_run(record, run_id)
-        };
+        let mut piece = Self::of_run(record, run_id);
+        piece.clip(self.first, self.end);
         let below = self.segments().take_while(|it| *it < run_id.segment).last();
         let link = (Some(record.link.segment) == below).then_some(record.link.run);
         let [older, newer] = self.without(&piece, link.unwrap_or(NONE));

@@ -227,7 +227,7 @@ impl Catalog {
     }
 
     /// Replaces the estimated size of a truncated part with the exact one, if its index is in
-    /// memory. Retention by size would otherwise count bytes that were truncated.
+    /// memory.
     fn recount_last_part(&mut self, stream: StreamId) -> Option<()> {
         let (part, earlier) = self.streams.get(stream)?.parts.split_last()?;
         let index = self.segments.get(&part.segment)?.index.as_ref()?;
@@ -237,6 +237,7 @@ impl Catalog {
         }
         let mut exact = part.clone();
         (exact.bytes, exact.rows) = index.size_below(run, part.end)?;
+        exact.is_exact = true;
         self.replace(stream, earlier.len(), vec![exact]);
         Some(())
     }

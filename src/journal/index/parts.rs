@@ -38,6 +38,8 @@ pub struct Part {
     /// Payload bytes.
     pub bytes: u64,
     pub rows: u32,
+    /// Whether `bytes` and `rows` are counted. Otherwise they are estimates, until a `recount`.
+    pub is_exact: bool,
     /// The segment and run of the part's newest entries. `run` is `NONE` if unknown.
     pub segment: u32,
     pub run: u32,
@@ -118,6 +120,7 @@ impl Part {
             time_max: row.time_max,
             bytes: u64::from(row.length),
             rows: 1,
+            is_exact: true,
             segment: run_id.segment,
             run: run_id.run,
             older: None,
@@ -132,10 +135,17 @@ impl Part {
             time_max: record.time_max,
             bytes: record.bytes,
             rows: record.rows,
+            is_exact: true,
             segment: run_id.segment,
             run: run_id.run,
             older: None,
         }
+    }
+
+    /// Restricts the part to `first..end`, and keeps its size as an estimate.
+    pub fn clip(&mut self, first: Index, end: Index) {
+        self.is_exact &= first <= self.first && self.end <= end;
+        (self.first, self.end) = (self.first.max(first), self.end.min(end));
     }
 
     /// Returns the public view of the part, clamped to the stream's first index.
@@ -228,6 +238,7 @@ impl Part {
             time_max: self.time_max.max(newer.time_max),
             bytes: self.bytes.saturating_add(newer.bytes),
             rows: self.rows.saturating_add(newer.rows),
+            is_exact: self.is_exact && newer.is_exact,
             segment: newer.segment,
             run: newer.run,
             older: Segments::of(older.filter(|segment| *segment != newer.segment)),
@@ -251,6 +262,7 @@ impl Part {
             (u128::from(bytes) * u128::from(count) / u128::from(others)) as u64,
             (u64::from(rows) * count / others) as u32,
         );
+        let is_exact = self.is_exact && piece.is_exact && (below.is_empty() || above.is_empty());
         let forgets = is_planted("front of a split part forgotten");
         let newest_below = below.split_last().filter(|_| !forgets);
         let older = newest_below.map(|(newest, rest)| Self {
@@ -258,6 +270,7 @@ impl Part {
             end: piece.first,
             bytes: older_bytes,
             rows: older_rows,
+            is_exact,
             time_max: self.time_max,
             segment: *newest,
             run: before,
@@ -268,6 +281,7 @@ impl Part {
             end: self.end,
             bytes: bytes - older_bytes,
             rows: rows - older_rows,
+            is_exact,
             time_max: self.time_max,
             segment: *newest,
             run: self.run,
@@ -286,12 +300,14 @@ impl Part {
             end: at,
             bytes,
             rows,
+            is_exact: false,
             ..self.clone()
         };
         let newer = Self {
             first: at,
             bytes: self.bytes - bytes,
             rows: self.rows - rows,
+            is_exact: false,
             ..self.clone()
         };
         [older, newer]
@@ -313,6 +329,7 @@ impl Part {
         let there: Vec<u32> = self.segments().filter(|it| exists(*it)).collect();
         let (newest, rest) = there.split_last()?;
         Some(Self {
+            is_exact: self.is_exact && there.len() == self.spread() as usize,
             segment: *newest,
             run: if *newest == self.segment {
                 self.run

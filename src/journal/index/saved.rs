@@ -3,7 +3,8 @@
 //! A stream's payload has the number of parts (4 bytes), the parts (48 bytes each), then the
 //! caller's snapshot. The last four bytes of a part are zero unless it is folded, and count the
 //! 8-byte words that follow: its lowest older segment, then the bitmap from there. The row's note
-//! holds the stream's end (8 bytes) and `Stream::stale_below` (4).
+//! holds the stream's end (8 bytes), `Stream::stale_below` (4) and a bitmap of the parts with exact
+//! sizes (4). Earlier releases ignore that bitmap, and write zeros.
 //!
 //! The table's payload has 32 bytes per segment. The first 8 bytes of its row's note are
 //! `saved_from`, without which recovery would read all footers for as long as it finds an old loss.
@@ -24,11 +25,23 @@ use super::streams::Stream;
 const PART_BYTES: usize = 48;
 const SEGMENT_BYTES: usize = 32;
 
-fn note_of(number: u64, segment: u32) -> [u8; 16] {
+fn note_of(number: u64, segment: u32, exact: u32) -> [u8; 16] {
     let mut note = [0; 16];
     put(&mut note, 0, number.to_le_bytes());
     put(&mut note, 8, segment.to_le_bytes());
+    put(&mut note, 12, exact.to_le_bytes());
     note
+}
+
+/// Returns how many adjacent parts share a bit in the bitmap of exact sizes.
+fn parts_per_bit(parts: &[Part]) -> usize {
+    parts.len().div_ceil(u32::BITS as usize).max(1)
+}
+
+fn exact_bitmap(parts: &[Part]) -> u32 {
+    let chunks = parts.chunks(parts_per_bit(parts)).enumerate();
+    let exact = chunks.filter(|(_, chunk)| chunk.iter().all(|part| part.is_exact));
+    exact.fold(0, |bitmap, (bit, _)| bitmap | 1 << bit)
 }
 
 /// Encodes a stream's state into `out` and returns the row to stage it with.
@@ -37,7 +50,11 @@ pub fn state_of(stream: &Stream, snapshots: &dyn Snapshots, out: &mut Vec<u8>) -
     snapshots.snapshot(stream.id, out);
     Row {
         term: stream.term,
-        note: note_of(stream.end.0 as u64, stream.stale_below),
+        note: note_of(
+            stream.end.0 as u64,
+            stream.stale_below,
+            exact_bitmap(&stream.parts),
+        ),
         length: out.len() as u32,
         body_sum: crc32c(out),
         ..Row::bare(Kind::Checkpoint, stream.id, stream.first)
@@ -94,6 +111,7 @@ fn read_part(bytes: &mut &[u8]) -> Option<Part> {
         time_max: get_u64(part, 16) as i64,
         bytes: get_u64(part, 24),
         rows: get_u32(part, 32),
+        is_exact: true,
         segment,
         run: get_u32(part, 40),
         older,
@@ -124,7 +142,11 @@ pub struct SavedState<'a> {
 /// Decodes a stream's state. Returns `None` if the payload is malformed.
 pub fn read_state<'a>(row: &Row, payload: &'a [u8]) -> Option<SavedState<'a>> {
     let mut rest = payload;
-    let parts = read_parts(&mut rest)?;
+    let mut parts = read_parts(&mut rest)?;
+    let (exact, per_bit) = (get_u32(&row.note, 12), parts_per_bit(&parts));
+    for (number, part) in parts.iter_mut().enumerate() {
+        part.is_exact = exact >> (number / per_bit) & 1 == 1;
+    }
     Some(SavedState {
         first: row.first,
         end: end_of(row),
@@ -162,7 +184,7 @@ pub fn table_of(catalog: &Catalog, saved_from: Sequence, out: &mut Vec<u8>) -> R
         out.extend_from_slice(&bytes);
     }
     Row {
-        note: note_of(saved_from.0, 0),
+        note: note_of(saved_from.0, 0, 0),
         length: out.len() as u32,
         body_sum: crc32c(out),
         ..Row::bare(Kind::Segments, StreamId::JOURNAL, Index(0))

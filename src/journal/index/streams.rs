@@ -129,8 +129,9 @@ impl Stream {
                 segment: old.segment,
                 ..Change::default()
             };
-            // The size of a part split off a folded one is an estimate and may be too low.
-            old.first = row.end();
+            // The size of a part split off a folded one is an estimate and may be too low. A
+            // rewritten row is shorter than those that it replaces.
+            old.clip(row.end(), old.end);
             old.bytes = old.bytes.saturating_sub(u64::from(row.length));
             old.rows = old.rows.saturating_sub(1);
             if old.first < old.end {

@@ -184,7 +184,7 @@ impl Unfolding {
             if end < piece.end {
                 piece = piece.below(end);
             }
-            piece.first = first;
+            piece.clip(first, end);
             self.here.push((piece, record.link));
         }
     }
@@ -199,7 +199,7 @@ impl Unfolding {
         let mut here = std::mem::take(&mut self.here);
         here.sort_unstable_by_key(|(piece, _)| std::cmp::Reverse(piece.first));
         for (mut piece, _) in here {
-            piece.end = piece.end.min(self.found_from);
+            piece.clip(piece.first, self.found_from);
             if piece.first < piece.end {
                 self.found_from = piece.first;
                 self.pieces.push(piece);

@@ -14,7 +14,7 @@ use crate::index::catalog::{Catalog, Segment};
 use crate::index::parts::Part;
 use crate::index::streams::Stream;
 use crate::index::unfold::{FoldId, Unfolded};
-use crate::requests::{CLEANING, PEEK, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
+use crate::requests::{CLEANING, PEEK, RECOUNT, ROWS_ONLY, ReadRequest, ReadToken, SearchRequest};
 use thalweg_base::Position;
 
 /// A row and the disk position of its payload.
@@ -314,7 +314,7 @@ impl<'a> Planner<'a> {
 /// marker and the read is not for raw rows.
 fn ends_at_hole(request: &ReadRequest, hole: &LocatedRow) -> bool {
     let is_marker = hole.row.time_max == EntryHead::GAP_TIME;
-    hole.row.count == 0 || is_marker && !matches!(request.token, CLEANING | ROWS_ONLY)
+    hole.row.count == 0 || is_marker && !matches!(request.token, CLEANING | RECOUNT | ROWS_ONLY)
 }
 
 /// Returns the parts in search order: by index for a given `time`, otherwise by descending

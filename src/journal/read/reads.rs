@@ -11,7 +11,7 @@ use crate::index::catalog::{Catalog, page_batch_range, pin, unpin};
 use crate::index::rescan::Rescan;
 use crate::index::unfold::{FoldId, Unfolded, Unfolding};
 use crate::requests::{
-    CLEANING, PEEK, READ_BACK, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY,
+    CLEANING, PEEK, READ_BACK, RECOUNT, ROWS_ONLY, ReadDone, ReadToken, SCRUB, Settings, VERIFY,
 };
 use crate::scheduler::{Read, Scheduler};
 use thalweg_base::limits::{READ_TRIES, UNFOLDED_PIECES_MAX};
@@ -61,6 +61,8 @@ pub struct Reads {
     pub lost_in_scrub: Vec<LostRange>,
     /// The result of the scrub's read.
     pub scrubbed: Option<ReadDone>,
+    /// The result of a recount's read.
+    pub recounted: Option<ReadDone>,
     /// The number of `Query::Peek` that wait for the disk.
     pub peeks_in_flight: usize,
     /// Groups from here on may not be on the device yet. Set before a read that bypasses the cache.
@@ -96,6 +98,7 @@ impl Reads {
             lost: Vec::new(),
             lost_in_scrub: Vec::new(),
             scrubbed: None,
+            recounted: None,
             peeks_in_flight: 0,
             unwritten_from: SegmentPosition::default(),
             near_segments: near as u32,
@@ -142,7 +145,9 @@ impl Reads {
             };
             let result = match planner.resolve(&mut query) {
                 Ok(entries) => match token {
-                    ROWS_ONLY => Ok(entries.iter().map(LocatedRow::without_payload).collect()),
+                    RECOUNT | ROWS_ONLY => {
+                        Ok(entries.iter().map(LocatedRow::without_payload).collect())
+                    }
                     PEEK => Ok(Vec::new()),
                     VERIFY | READ_BACK | SCRUB => {
                         return self.fetch_from_device(view, token, entries);
@@ -350,6 +355,7 @@ impl Reads {
         match done.token {
             CLEANING => self.cleaning = Some(done),
             SCRUB => self.scrubbed = Some(done),
+            RECOUNT => self.recounted = Some(done),
             PEEK => self.peeks_in_flight -= 1,
             _ => self.finished.push(done),
         }

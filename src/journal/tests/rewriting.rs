@@ -90,6 +90,7 @@ fn rewrite(world: &mut World, turns: usize) -> i64 {
 fn check(world: &mut World, originals: &[Staged], reached: i64) {
     let (first, end) = world.journal.range(STREAM).expect("the stream is there");
     let slices = world.read_range(STREAM, first.0, end.0);
+    world.check_sizes(STREAM, &slices);
     let mut next = first;
     for slice in &slices {
         assert_eq!(slice.head.first, next, "without a gap");

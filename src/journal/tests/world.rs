@@ -483,6 +483,7 @@ impl World {
                 continue;
             };
             let slices = self.read_range(stream, first.0, end.0);
+            self.check_sizes(stream, &slices);
             let mut found = slices.iter();
             for wanted in staged {
                 if wanted.first < first.0 {
