@@ -251,9 +251,8 @@ impl Partitions {
             until: cleanable.until,
             room: capacity,
             now_ms: horizon.at.0,
-            removal_ms: time
-                .at
-                .0
+            // A horizon from the retention clock would pass as soon as a jump is confirmed.
+            removal_ms: (time.at.0.saturating_add(time.held_back_ms))
                 .saturating_add(partition.config.delete_retention_ms),
             may_forget: partition.set().is_none_or(has_full_isr),
             aborted: known.map_or_else(Vec::new, |known| known.aborted.clone()),

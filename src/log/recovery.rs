@@ -175,6 +175,7 @@ impl Partition {
         self.log_start = self.log_start.min(end);
         self.high_watermark = self.high_watermark.min(end);
         self.recovered_end = self.recovered_end.min(end);
+        self.arrivals.truncate(end);
         self.epochs.truncate(end);
         self.producers.truncate(end);
         if let Some(transactions) = &mut self.transactions {

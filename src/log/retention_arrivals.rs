@@ -27,6 +27,11 @@ impl Arrivals {
         self.settled = end;
     }
 
+    /// Gives the records that replace those from `end` on a grace period of their own.
+    pub fn truncate(&mut self, end: Offset) {
+        (self.settled, self.marked) = (self.settled.min(end), self.marked.min(end));
+    }
+
     /// Samples the log end offset `end`, and returns the offset below which records have been
     /// stored for `wait`.
     pub fn settle(&mut self, end: Offset, wait: Span, now: Ticks) -> Offset {
@@ -68,6 +73,18 @@ mod tests {
                 "{second}: {settled}"
             );
         }
+    }
+
+    #[test]
+    fn records_at_truncated_offsets_get_a_new_grace_period() {
+        let mut arrivals = Arrivals::default();
+        arrivals.found(Offset(7));
+        arrivals.settle(Offset(9), WAIT, Ticks(5));
+
+        arrivals.truncate(Offset(3));
+
+        assert_eq!(arrivals.settle(Offset(9), WAIT, Ticks(6)), Offset(3));
+        assert_eq!(arrivals.settle(Offset(9), WAIT, Ticks(5) + WAIT), Offset(3));
     }
 
     #[test]

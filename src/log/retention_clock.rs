@@ -189,6 +189,11 @@ impl RetentionClock {
         if from(now.wall) >= from(self.reached(now.ticks)) {
             return None;
         }
+        if now.wall.0.saturating_sub(at.0) >= NEAR_MS {
+            // Another node has confirmed its own wall clock, and the local one is ahead of that.
+            (self.reached, self.anchored) = (at, now.ticks);
+            return None;
+        }
         self.trust(now);
         let because = "another shard has confirmed it";
         Some(ClockEvent::Believed { ahead_ms, because })

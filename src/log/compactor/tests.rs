@@ -1,6 +1,7 @@
 //! Tests of compaction on a real journal: what is retained, and what consumers read.
 
 mod cancellation;
+mod clock;
 mod repair;
 mod search;
 

@@ -322,6 +322,19 @@ fn other_shards_follow_a_persisted_confirmation_but_not_a_routine_update() {
     assert_eq!(other.noted(noted, world.now), None);
 }
 
+#[test]
+fn a_confirmation_by_another_node_holds_only_up_to_its_time() {
+    let mut world = World::new();
+    world.restart_after(WEEKEND_MS + 8 * HOUR_MS);
+    let confirmed = WallMs(world.now.wall.0 - 8 * HOUR_MS);
+
+    let event = world.clock.noted(confirmed, world.now);
+
+    assert_eq!(event, None);
+    let ahead_ms = world.clock.read(world.now).at.0 - confirmed.0;
+    assert!((0..=RESTART_ALLOWANCE_MS).contains(&ahead_ms), "{ahead_ms}");
+}
+
 /// If producers have correct clocks, retention never runs far ahead of the true time, and follows
 /// the wall clock soon after that is corrected.
 #[test]
