@@ -2,7 +2,7 @@
 
     last_copy.py THALWEG FOLDER
 
-Only Thalweg's own commands are used.
+Only Thalweg's own commands are used, except to set a quota.
 """
 
 import contextlib
@@ -11,10 +11,13 @@ import json
 import os
 import shutil
 import signal
+import struct
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 from loopback import Cluster
+from raw_client import Connection, array, frame, number_at, string
 
 TOPIC = "orders"
 
@@ -77,12 +80,19 @@ class OperatedCluster(Cluster):
     def copies(self):
         return self.json("cluster", "set-aside", "list")["copies"]
 
+    def limit_consumers(self, rate):
+        entity = array([string("user") + string("ANONYMOUS")])
+        quota = array([string("consumer_byte_rate") + struct.pack(">d?", rate, False)])
+        with Connection(int(self.addresses[1].split(":")[1])) as connection:
+            response = connection.call(frame(49, 0, array([entity + quota]) + b"\0"))
+        assert number_at(response, 8) == 0, response
+
 
 def content(records):
     return [(it["key"], it["value"], it["headers"], it["timestamp"]) for it in records]
 
 
-def elect_the_shorter_log(cluster):
+def elect_the_shorter_log(cluster, values):
     """Returns the records that only the replica which was down during the election had."""
     cluster.run("topic", "create", TOPIC, "--partitions", 1, "--replication-factor", 2,
                 "--config", "min.insync.replicas=1")
@@ -91,7 +101,7 @@ def elect_the_shorter_log(cluster):
     cluster.run("produce", TOPIC, stdin="both\n")
     cluster.end([stale], signal.SIGKILL)
     cluster.await_partitions("the ISR shrinks", lambda it: len(it["in_sync"]) == 1)
-    lines = "".join(f"key {number}:{'x' * 500}\n" for number in range(3000))
+    lines = "".join(f"key {number}:{value}\n" for number, value in enumerate(values))
     cluster.run("produce", TOPIC, "--key-separator", ":", "--header", "from=test",
                 "--compression", "lz4", stdin=lines)
     lost = cluster.read()[1:]
@@ -111,7 +121,7 @@ def elect_the_shorter_log(cluster):
 
 
 def unclean_election(cluster):
-    lost = elect_the_shorter_log(cluster)
+    lost = elect_the_shorter_log(cluster, ["x" * 500] * 3000)
     assert cluster.values() == ["both", "new"]
     [copy] = cluster.copies()
     assert (copy["topic"], copy["start_offset"], copy["end_offset"]) == (TOPIC, 1, 3001), copy
@@ -134,6 +144,20 @@ def unclean_election(cluster):
     assert cluster.copies() == [copy]
     cluster.run("cluster", "set-aside", "delete", name, "--execute")
     assert cluster.copies() == []
+
+
+def commands_that_share_a_quota(cluster):
+    # Each value fills a batch, so a skipped offset is a skipped record.
+    elect_the_shorter_log(cluster, [os.urandom(70_000).hex() for _ in range(8)])
+    [copy] = cluster.copies()
+    cluster.limit_consumers(400_000)
+
+    def concurrently(*words):
+        with ThreadPoolExecutor(3) as pool:
+            return list(pool.map(lambda _: cluster.json("cluster", *words), range(3)))
+
+    restores = concurrently("set-aside", "restore", copy["copy"])
+    assert [it["restored"] for it in restores] == [8] * 3, restores
 
 
 def start_without_the_disk(cluster):
@@ -227,8 +251,8 @@ def older_shard_zero(cluster):
 
 
 def main(thalweg, folder):
-    for story in (unclean_election, start_without_the_disk, segment_put_back,
-                  backup_that_ran_alone, older_shard_zero):
+    for story in (unclean_election, commands_that_share_a_quota, start_without_the_disk,
+                  segment_put_back, backup_that_ran_alone, older_shard_zero):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()
             story(cluster)

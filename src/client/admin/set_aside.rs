@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::topics::delete_records_request;
 use crate::consumer::whole_batches;
+use crate::retry::RetryPolicy;
 use crate::{Client, Failure, requests, shown};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::batch::BatchHeader;
@@ -46,11 +47,18 @@ impl Client {
         mut each: impl FnMut(&[(BatchHeader, Bytes)]) -> Result<(), Failure>,
     ) -> Result<BTreeSet<i64>, Failure> {
         let (mut next, mut damaged) = (copy.start_offset, BTreeSet::new());
+        let mut retry = RetryPolicy::new(self.connector().retry_timeout);
         while next < copy.end_offset {
             let (_, reply) = self.call(&fetch_request(copy, next))?;
             self.check(reply.error_code, None, &shown(&copy.topic))?;
             let data = reply.responses.iter().flat_map(|it| &it.partitions).next();
             let data = data.ok_or_else(|| Failure::failed("the node's response lacks the copy"))?;
+            if data.error_code == ErrorCode::OffsetNotAvailable.code() {
+                let why = "the node sends no records; check consumer_byte_rate and its memory";
+                retry.wait(Failure::try_again(why))?;
+                continue;
+            }
+            retry.reset();
             if data.error_code == ErrorCode::CorruptMessage.code() {
                 damaged.insert(next);
             } else {

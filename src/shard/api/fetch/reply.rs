@@ -9,7 +9,7 @@ use crate::api::error::ApiError;
 use crate::message::{FetchedPart, RequestContext};
 use crate::reservation::Reservation;
 use thalweg_cluster::Uuid;
-use thalweg_log::{Aborted, Isolation};
+use thalweg_log::{Aborted, CopyId, Isolation};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::fetch_reply::{AbortedTransaction, FetchReply, PartitionReply, TopicReply};
 use thalweg_wire::messages::TopicName;
@@ -50,7 +50,10 @@ pub fn error_reply(error: ErrorCode) -> FetchReply {
 }
 
 impl ReplyBuilder {
-    pub fn of(call: FetchCall) -> Self {
+    pub fn of(mut call: FetchCall) -> Self {
+        if call.is_throttled || call.is_out_of_memory {
+            fail_set_aside_reads(&mut call.parts);
+        }
         let partitions = call.parts.len() / call.topics.len().max(1);
         let topic = |(name, id): (TopicName, Uuid)| TopicReply {
             name: name.0,
@@ -120,6 +123,17 @@ impl ReplyBuilder {
         }
         reply.topics = self.topics;
         reply
+    }
+}
+
+/// Fails the reads of set-aside copies in a response that withholds its records. A restore takes an
+/// empty response for an offset that compaction has removed, and would skip a record.
+#[cold]
+fn fail_set_aside_reads(parts: &mut [Part]) {
+    for part in parts {
+        if matches!(&part.outcome, Some(Ok(it)) if CopyId::of(it.plan.stream).is_some()) {
+            part.outcome = Some(Err(ApiError::code_only(ErrorCode::OffsetNotAvailable)));
+        }
     }
 }
 
