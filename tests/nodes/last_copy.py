@@ -158,6 +158,9 @@ def commands_that_share_a_quota(cluster):
 
     restores = concurrently("set-aside", "restore", copy["copy"])
     assert [it["restored"] for it in restores] == [8] * 3, restores
+    # The restores have used up this lower quota on one replica.
+    cluster.limit_consumers(330_000)
+    cluster.run("cluster", "verify")
 
 
 def start_without_the_disk(cluster):

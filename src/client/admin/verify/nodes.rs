@@ -175,10 +175,21 @@ impl Nodes {
             .with_max_bytes(bytes_max);
         std::thread::sleep(self.next_fetch.saturating_duration_since(Instant::now()));
         let sent = Instant::now();
-        let topics = self.call(node, &request)?.responses.into_iter();
-        let data = topics.flat_map(|topic| topic.partitions).next();
-        let data = data.ok_or("the node's response lacks the partition")?;
-        let bytes = data.records.as_ref().map_or(0, |records| records.len());
+        let (data, bytes) = loop {
+            let response = self.call(node, &request)?;
+            let topics = response.responses.into_iter();
+            let data = topics.flat_map(|topic| topic.partitions).next();
+            let data = data.ok_or("the node's response lacks the partition")?;
+            let bytes = data.records.as_ref().map_or(0, |records| records.len());
+            // A used-up quota empties a response, which would pass for the end of the log.
+            if bytes > 0 || response.throttle_time_ms == 0 || data.high_watermark <= from {
+                break (data, bytes);
+            }
+            if sent.elapsed() >= self.connector.retry_timeout {
+                return Err("this client's consumer_byte_rate is used up".to_owned());
+            }
+            std::thread::sleep(RETRY_BACKOFF);
+        };
         self.bytes_read += bytes as u64;
         self.next_fetch = sent + Duration::from_secs_f64(bytes as f64 / self.rate as f64);
         Ok(data)
