@@ -118,7 +118,7 @@ fn a_refused_topic_is_reported_with_name_and_message_and_without_retries() {
         "the broker refused CreateTopics: INVALID_REPLICATION_FACTOR (Kafka error 38): too few \
          brokers"
     );
-    assert_eq!(stub.deletions(), 1);
+    assert_eq!((stub.creations(), stub.deletions()), (1, 0));
 }
 
 #[test]

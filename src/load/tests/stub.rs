@@ -104,6 +104,8 @@ struct World {
     acks: BTreeSet<i16>,
     /// The API keys that were answered with COORDINATOR_LOAD_IN_PROGRESS.
     loaded: BTreeSet<i16>,
+    /// The number of CreateTopics requests.
+    creations: usize,
     /// The number of DeleteTopics requests.
     deletions: usize,
 }
@@ -153,6 +155,7 @@ impl Stub {
             connections: 0,
             acks: BTreeSet::new(),
             loaded: BTreeSet::new(),
+            creations: 0,
             deletions: 0,
         }));
         let shared = Arc::clone(&world);
@@ -180,6 +183,11 @@ impl Stub {
     /// Returns the address of broker `id`.
     pub fn broker(&self, id: usize) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.world.lock().unwrap().ports[id])
+    }
+
+    /// Returns the number of CreateTopics requests so far.
+    pub fn creations(&self) -> usize {
+        self.world.lock().unwrap().creations
     }
 
     /// Returns the number of DeleteTopics requests so far.
@@ -297,6 +305,7 @@ impl World {
 }
 
 fn create(request: &CreateTopicsRequest, world: &mut World) -> CreateTopicsResponse {
+    world.creations += 1;
     let mut results = Vec::new();
     for topic in &request.topics {
         let brokers = world.ports.len() as i16;
