@@ -27,6 +27,8 @@ pub struct FencedLeaders(Vec<FencedLeader>);
 #[derive(Debug)]
 struct FencedLeader {
     node: NodeId,
+    /// The incarnation that is fenced.
+    process: u64,
     /// The version of the metadata that fences it.
     version: u64,
     /// The time at which its session has certainly ended.
@@ -89,18 +91,20 @@ impl FencedLeaders {
     /// Records that the next change of `metadata` fences a node.
     pub fn on_fenced(&mut self, node: NodeId, metadata: &Metadata, peers: &Peers, now: Ticks) {
         self.0.retain(|it| now < it.until);
-        let Some(contact) = peers.contact(node) else {
+        let Some((contact, member)) = peers.contact(node).zip(metadata.member(node)) else {
             return;
         };
-        // A node that lacks this shard has never sent anything to it.
-        let alive_at = match contact.process {
-            0 => now,
-            _ => contact.last_received,
+        // A process that lacks this shard has never sent anything to it.
+        let alive_at = if contact.process == member.process {
+            contact.last_received
+        } else {
+            now
         };
         let led = metadata.sets().filter(|set| set.leader == Some(node));
         let internal = led.filter(|set| set.kind.is_internal);
         self.0.push(FencedLeader {
             node,
+            process: member.process,
             version: metadata.version() + 1,
             until: alive_at + BELIEF_MAX,
             sets: internal.map(|set| set.id).collect(),
@@ -112,9 +116,11 @@ impl FencedLeaders {
     pub fn may_still_answer(&self, set: SetId, peers: &Peers, now: Ticks) -> bool {
         self.0.iter().any(|fenced| {
             let contact = peers.contact(fenced.node);
+            // A shard that had no link to the process may have seen an earlier one exit.
+            let has_exited = |it: &Contact| it.has_ended && it.process == fenced.process;
             now < fenced.until
                 && fenced.sets.contains(&set)
-                && contact.is_some_and(|it| !it.has_ended && it.version < fenced.version)
+                && contact.is_some_and(|it| !has_exited(it) && it.version < fenced.version)
                 && !is_planted("a new coordinator does not wait")
         })
     }

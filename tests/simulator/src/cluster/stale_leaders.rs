@@ -6,11 +6,13 @@ use super::planted::{code_of, numbered};
 use super::scripted::{TOPIC, with_topic};
 use super::{Cluster, NODES};
 use crate::broker::{create_topic_request, fetch_of, name};
-use thalweg_base::Span;
+use crate::clients::requests::offset_commit;
+use thalweg_base::{NodeId, ShardId, Span};
+use thalweg_groups::{OFFSETS_TOPIC, partition_of};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
-use thalweg_wire::messages::{ListOffsetsRequest, MetadataRequest};
+use thalweg_wire::messages::{ListOffsetsRequest, MetadataRequest, OffsetCommitResponse};
 
 impl Cluster {
     /// Waits until the next node reports a leader other than `old`, and returns it.
@@ -107,4 +109,44 @@ fn a_node_that_cannot_persist_metadata_reports_no_leader() {
     let response = cluster.call(old, &request, 12);
 
     assert!(response.topics[0].partitions[0].leader_id.0 < 0);
+}
+
+/// The second shards of the nodes 0 and 1 notice the exit of node 2, but get no link to its next
+/// process, because it has only one shard.
+#[test]
+fn a_new_coordinator_waits_also_on_a_shard_that_the_former_one_lacks() {
+    let mut cluster = Cluster::down_with(444, [2, 2, 1]);
+    (cluster.broker_configs).push(("offsets.topic.num.partitions", "6".to_owned()));
+    (0..NODES).for_each(|node| cluster.boot(node));
+    cluster.until_healthy();
+    cluster.create_topic(0, TOPIC, 1);
+    let code = |it: &OffsetCommitResponse| it.topics[0].partitions[0].error_code;
+    cluster.call_coordinator((0, "a"), &offset_commit("a", TOPIC, 1), 7, code);
+    cluster.kill(2);
+    cluster.advance(Span::seconds(3));
+    cluster.boot(2);
+    let coordinator = |it: &mut Cluster, group| it.leader(0, OFFSETS_TOPIC, partition_of(group, 6));
+    let mut group = None;
+    cluster.until("node 2 coordinates a group", |it| {
+        let mut groups = ["a", "b", "c", "d", "e", "f"].into_iter();
+        group = groups.find(|group| coordinator(it, group) == Some(2));
+        group.is_some() && it.is_healthy()
+    });
+    let group = group.expect("it was found");
+
+    cluster.isolate(2);
+    for node in 0..2 {
+        let shard = cluster.net.world(node).machine_mut(ShardId::ZERO);
+        let state = shard.and_then(|it| it.parts_mut().cluster);
+        state.expect("it is up").peers.disconnect(NodeId(2));
+    }
+    cluster.until("another leads", |it| coordinator(it, group) != Some(2));
+    let next = coordinator(&mut cluster, group).expect("it is led");
+    cluster.advance(Span::millis(200));
+
+    // Each connection is accepted by any shard.
+    let commit = offset_commit(group, TOPIC, 2);
+    let codes = [(); 12].map(|()| code(&cluster.call(next, &commit, 7)));
+    assert_eq!(codes, [ErrorCode::CoordinatorLoadInProgress.code(); 12]);
+    cluster.call_coordinator((0, group), &commit, 7, code);
 }
