@@ -39,6 +39,8 @@ impl Recovery<'_> {
         let last = closed.then_some(superblock.flushed);
         let items = self.scan(scan_from, before, last)?;
         let verdict = classify(&items, self.bounds(before, &superblock));
+        // Later groups are of a later process, which may have crashed.
+        superblock.clean &= verdict.last <= superblock.flushed;
         Ok(Discovery {
             superblock,
             sources,

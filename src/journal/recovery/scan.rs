@@ -467,6 +467,10 @@ pub fn scan(
                 && linked
         });
         let Some(group) = group else {
+            // The superblock may be outdated, so its last group ends the log only if none follows.
+            if previous.is_some() && filter.last == Some(filter.after) {
+                break;
+            }
             if at == end {
                 continues = may_continue(reader, at, filter)?;
             }
@@ -484,9 +488,6 @@ pub fn scan(
         end = at;
         items.push(Item::Group(group));
         continues = false;
-        if filter.last == Some(filter.after) {
-            break;
-        }
     }
     if continues {
         let unreadable = reader.bad_blocks_in(end..reader.length());

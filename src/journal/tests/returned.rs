@@ -233,6 +233,23 @@ fn a_returned_segment_that_nothing_referred_to_displaces_no_newer_one() {
 }
 
 #[test]
+fn the_superblock_of_an_earlier_clean_stop_hides_no_later_entry() {
+    let mut world = four_segments(true);
+    let outdated = contents_of(&mut world, FileId(0)).expect("it exists");
+    start(&mut world);
+    fill(&mut world, STREAM, 2);
+    let end = world.end_of(STREAM);
+    world.disk.remove(FileId(0)).expect("it can be removed");
+    put_back(&mut world, &vec![(FileId(0), outdated)]);
+
+    start(&mut world);
+
+    assert!(!world.journal.was_closed());
+    assert_eq!(world.end_of(STREAM), end);
+    world.check_all();
+}
+
+#[test]
 fn the_incarnation_is_read_from_either_slot_of_the_superblock() {
     let mut world = four_segments(true);
     let mut found = Vec::new();
