@@ -13,7 +13,7 @@ use thalweg_runtime::real::{Config, Listeners, RunError, ShardHome, Stats, Stopp
 use thalweg_shard::{Addresses, ClusterConfig, ShardConfig};
 
 use crate::data_dir::disk_space::DataDisks;
-use crate::data_dir::{self, DataDir, Wanted, foreign_files, omitted_defaults};
+use crate::data_dir::{self, DataDir, Wanted, foreign_files, journal_files, omitted_defaults};
 use crate::http::metrics;
 use crate::http::servers::Servers;
 use crate::machine::driver;
@@ -141,6 +141,7 @@ fn open_data_dir(
     let batch_max = settings.broker.number("message.max.bytes");
     let batch_max = ByteCount(batch_max.map_or(0, i64::unsigned_abs));
     let mut data_dir = DataDir::open_for(&settings.directories, new, batch_max, peers.is_some())?;
+    journal_files::check(&data_dir)?;
     peers.iter().try_for_each(|it| it.remember(&mut data_dir))?;
     omitted_defaults::restore(&data_dir.path, &mut settings.broker, &mut settings.notes)?;
     Ok(data_dir)

@@ -16,7 +16,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from loopback import Cluster
+from loopback import TIMEOUT_S, Cluster
 from raw_client import Connection, array, frame, number_at, string
 
 TOPIC = "orders"
@@ -204,6 +204,25 @@ def segment_put_back(cluster):
     assert any("neither served nor deleted" in line for line in cluster.log(1))
 
 
+def check_segment_is_refused(cluster, substitute, message):
+    cluster.shards[1] = 1
+    cluster.begin_alone()
+    cluster.run("produce", TOPIC, stdin="one\n")
+    with cluster.stopped(1) as data:
+        segment, away = f"{data}/shard-0/00000001.journal", os.path.abspath(f"{data}-away")
+        os.rename(segment, away)
+        substitute(away, segment)
+        cluster.start(1)
+        assert cluster.processes[1].wait(TIMEOUT_S) == 73
+        assert any(message in line for line in cluster.log(1))
+        os.rename(away, segment)
+    assert cluster.values() == ["one"]
+
+
+def linked_segment(cluster):
+    check_segment_is_refused(cluster, os.symlink, "is a symbolic link")
+
+
 def backup_that_ran_alone(cluster):
     cluster.begin_alone()
     backup = f"{cluster.folder}/backup"
@@ -255,7 +274,8 @@ def older_shard_zero(cluster):
 
 def main(thalweg, folder):
     for story in (unclean_election, commands_that_share_a_quota, start_without_the_disk,
-                  segment_put_back, backup_that_ran_alone, older_shard_zero):
+                  segment_put_back, linked_segment,
+                  backup_that_ran_alone, older_shard_zero):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()
             story(cluster)

@@ -7,6 +7,7 @@
 pub(crate) mod disk_space;
 mod files;
 pub(crate) mod foreign_files;
+pub(crate) mod journal_files;
 pub mod journals;
 pub(crate) mod omitted_defaults;
 mod shard_lookup;
