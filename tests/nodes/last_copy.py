@@ -223,6 +223,16 @@ def linked_segment(cluster):
     check_segment_is_refused(cluster, os.symlink, "is a symbolic link")
 
 
+def incomplete_segment(cluster):
+    def copy_front(source, target):
+        os.truncate(shutil.copy(source, target), 16 << 10)
+        # A short spare file must not prevent the next start.
+        with open(f"{os.path.dirname(target)}/00000009.journal", "wb") as spare:
+            spare.truncate(1 << 20)
+
+    check_segment_is_refused(cluster, copy_front, "00000001.journal is incomplete")
+
+
 def backup_that_ran_alone(cluster):
     cluster.begin_alone()
     backup = f"{cluster.folder}/backup"
@@ -274,7 +284,7 @@ def older_shard_zero(cluster):
 
 def main(thalweg, folder):
     for story in (unclean_election, commands_that_share_a_quota, start_without_the_disk,
-                  segment_put_back, linked_segment,
+                  segment_put_back, linked_segment, incomplete_segment,
                   backup_that_ran_alone, older_shard_zero):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()

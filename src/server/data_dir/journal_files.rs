@@ -1,10 +1,15 @@
 //! Refuses a start on journal files whose records recovery would miss, and later overwrite.
 
 use std::fs;
+use std::path::PathBuf;
 
 use thalweg_base::failure::Failure;
+use thalweg_base::limits::ALIGN_BYTES;
+use thalweg_runtime::FileId;
+use thalweg_shard::ShardPlace;
 
 use super::DataDir;
+use super::journals::{Nothing, open_journal};
 
 /// Checks the files of all shards. Errors of the disk are left to recovery, which reports them.
 pub fn check(dir: &DataDir) -> Result<(), Failure> {
@@ -21,6 +26,32 @@ pub fn check(dir: &DataDir) -> Result<(), Failure> {
                 link.display()
             )));
         }
+        if let Some(file) = incomplete_segment(dir, shard, files) {
+            return Err(Failure::data_dir(format!(
+                "{0} is incomplete: copy it again. If the rest is lost, give up its records with \
+                 'truncate -s {1} {0}'",
+                file.display(),
+                dir.manifest.segment_bytes
+            )));
+        }
     }
     Ok(())
+}
+
+/// Returns one of `files` that holds a segment, but is shorter than one.
+fn incomplete_segment(
+    dir: &DataDir,
+    shard: &ShardPlace,
+    mut files: Vec<PathBuf>,
+) -> Option<PathBuf> {
+    let is_short = |it: fs::Metadata| (1..dir.manifest.segment_bytes).contains(&it.len());
+    files.retain(|file| !file.ends_with(FileId(0).name()) && file.metadata().is_ok_and(is_short));
+    if files.is_empty() {
+        return None;
+    }
+    // A crash can leave a spare file short, and recovery may write its seal to that.
+    let mut segments = open_journal(dir, shard, &mut Nothing).ok()?.0.segments();
+    segments.retain(|segment| segment.used > ALIGN_BYTES);
+    let has_segment = |file: &PathBuf| segments.iter().any(|it| file.ends_with(it.file.name()));
+    files.into_iter().find(has_segment)
 }
