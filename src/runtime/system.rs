@@ -5,8 +5,6 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -299,21 +297,46 @@ pub(super) fn iovec(bytes: &[u8]) -> libc::iovec {
 
 /// Opens an existing file for reading and writing with the further `flags`, using only the kernel's
 /// cache of names (Linux 5.12). Fails with EAGAIN if the lookup would wait for the file system.
-pub(super) fn open_cached(path: &Path, flags: i32) -> Result<File, Errno> {
+pub(super) fn open_cached(directory: &File, name: &str, flags: i32) -> Result<File, Errno> {
     const RESOLVE_CACHED: u64 = 0x20;
-    let path = CString::new(path.as_os_str().as_bytes()).map_err(|_| libc::EINVAL)?;
+    let name = CString::new(name).map_err(|_| libc::EINVAL)?;
     // `struct open_how`: flags, mode and resolve.
     let how = [
         (libc::O_RDWR | libc::O_CLOEXEC | flags) as u64,
         0,
         RESOLVE_CACHED,
     ];
-    let (name, size) = (path.as_ptr(), size_of_val(&how));
+    let (directory, name, size) = (directory.as_raw_fd(), name.as_ptr(), size_of_val(&how));
     // SAFETY: `name` ends with a zero, and `how` is valid for reads of its size.
-    let fd = unsafe { libc::syscall(libc::SYS_openat2, libc::AT_FDCWD, name, how.as_ptr(), size) };
+    let fd = unsafe { libc::syscall(libc::SYS_openat2, directory, name, how.as_ptr(), size) };
     let fd = check(fd as isize)? as RawFd;
     // SAFETY: a descriptor that is returned is ours alone.
     Ok(unsafe { File::from_raw_fd(fd) })
+}
+
+/// Opens a file of `directory`. One that `flags` creates is accessible only to its owner.
+pub(super) fn open_in(directory: &File, name: &str, flags: i32) -> io::Result<File> {
+    let (name, flags) = (CString::new(name)?, flags | libc::O_CLOEXEC);
+    loop {
+        // SAFETY: `name` ends with a zero.
+        let fd = unsafe { libc::openat(directory.as_raw_fd(), name.as_ptr(), flags, 0o600_u32) };
+        match check(fd as isize) {
+            // SAFETY: a descriptor that is returned is ours alone.
+            Ok(_) => return Ok(unsafe { File::from_raw_fd(fd) }),
+            Err(libc::EINTR) => {}
+            Err(errno) => return Err(io::Error::from_raw_os_error(errno)),
+        }
+    }
+}
+
+/// Unlinks a file of `directory`.
+pub(super) fn unlink_in(directory: &File, name: &str) -> io::Result<()> {
+    let name = CString::new(name)?;
+    // SAFETY: `name` ends with a zero.
+    match unsafe { libc::unlinkat(directory.as_raw_fd(), name.as_ptr(), 0) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 /// Fills `memory` from a position. The count is short at the end of the file.

@@ -11,7 +11,8 @@ const BLOCKING: &str = "fs:: File::open File::create File::options OpenOptions::
     .exists() .is_file() .is_dir() .canonicalize() .sync_all() .sync_data() read_at( write_at( \
     write_durably( space_of( to_socket_addrs address::resolve .resolve() resolve_own( \
     TcpStream::connect connect_timeout( ureq:: Command::new thread::sleep print! println! eprint! \
-    eprintln! dbg! stdin() stdout() stderr() open_cached( Arc<File> runtime::probe crate::probe";
+    eprintln! dbg! stdin() stdout() stderr() open_cached( Arc<File> runtime::probe crate::probe \
+    open_in( unlink_in(";
 
 /// The paths whose code no core runs. Cores call into `server` only through `security` and the log.
 const NOT_ON_CORES: &str = "src/cli/ src/client/ src/console/ src/load/ src/runtime/probe/ \
@@ -42,7 +43,7 @@ const KNOWN: &[(&str, usize, &str)] = &[
     ("src/runtime/real/stop.rs", 1, "its thread"),
     ("src/runtime/real/volatile.rs", 5, "injected faults"),
     ("src/runtime/real/watchdog.rs", 4, "its thread"),
-    ("src/runtime/system.rs", 5, "its callers are checked"),
+    ("src/runtime/system.rs", 7, "its callers are checked"),
     ("src/server/security/audit.rs", 5, "its thread"),
     ("src/server/security/certificates.rs", 2, "its thread"),
     ("src/server/security/fixtures.rs", 5, "tests"),

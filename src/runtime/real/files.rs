@@ -22,6 +22,8 @@ const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 /// An open shard directory, shared by the core and its helper thread.
 pub(super) struct ShardDirectory {
     path: PathBuf,
+    /// Files are opened and unlinked through this, because a mount or a rename can make `path`
+    /// lead to another journal's files of the same names.
     directory: File,
     /// Whether to avoid O_DIRECT, for file systems without it.
     buffered: bool,
@@ -64,20 +66,15 @@ impl ShardDirectory {
     }
 
     pub(super) fn open_file(&self, file: FileId, create: bool) -> Result<File, DiskError> {
-        OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(create)
-            .mode(0o600)
-            .custom_flags(self.flags_of(file))
-            .open(self.path_of(file))
+        let flags = libc::O_RDWR | self.flags_of(file) | if create { libc::O_CREAT } else { 0 };
+        system::open_in(&self.directory, &file.name(), flags)
             .map_err(|error| failed("open", file, system::errno_of(&error)))
     }
 
     /// Opens an existing file without waiting for the file system. Fails if the kernel has not
     /// cached its name, and always before Linux 5.12 or if a seccomp filter refuses the call.
     pub(super) fn open_cached(&self, file: FileId) -> Option<File> {
-        system::open_cached(&self.path_of(file), self.flags_of(file)).ok()
+        system::open_cached(&self.directory, &file.name(), self.flags_of(file)).ok()
     }
 
     pub(super) fn list(&self) -> Result<Vec<Found>, DiskError> {
@@ -146,13 +143,12 @@ impl ShardDirectory {
     /// Returns `None` if it does not exist.
     pub(super) fn remove(&self, file: FileId) -> Result<Option<UnlinkedFile>, DiskError> {
         let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
-        let path = self.path_of(file);
-        let opened = match OpenOptions::new().write(true).open(&path) {
+        let opened = match system::open_in(&self.directory, &file.name(), libc::O_WRONLY) {
             Ok(opened) => Some(opened),
             Err(error) if is_missing(&error) => None,
             Err(error) => return Err(failed("open", file, system::errno_of(&error))),
         };
-        match std::fs::remove_file(&path) {
+        match system::unlink_in(&self.directory, &file.name()) {
             Err(error) if !is_missing(&error) => {
                 return Err(failed("unlink", file, system::errno_of(&error)));
             }
@@ -260,6 +256,24 @@ mod tests {
         assert_eq!(opened.metadata().expect("still open").len(), 0);
         assert!(!directory.path_of(file).exists());
         assert!(directory.remove(file).expect("no error").is_none());
+    }
+
+    #[test]
+    fn another_directory_that_takes_the_path_is_not_touched() {
+        let scratch = Scratch::new();
+        let (path, file) = (scratch.0.join("shard"), FileId(1));
+        std::fs::create_dir(&path).expect("a directory");
+        let directory = ShardDirectory::open(&path, true, 8).expect("it exists");
+        std::fs::rename(&path, scratch.0.join("renamed")).expect("ours");
+        std::fs::create_dir(&path).expect("a directory");
+        std::fs::write(path.join(file.name()), "records").expect("a file");
+
+        assert!(directory.open_cached(file).is_none());
+        directory.prepare(file, ByteCount(4096)).expect("space");
+        assert!(directory.remove(file).expect("no error").is_some());
+
+        let kept = std::fs::read(path.join(file.name())).expect("it stays");
+        assert_eq!(kept, b"records");
     }
 
     #[test]
