@@ -68,18 +68,26 @@ impl Metadata {
     /// Returns what is known of a partition's replicas, for a shard that has none of them.
     ///
     /// `is_running` tells whether this node is connected to a node's process. After a power cut the
-    /// metadata names a leader until it is fenced, although that leader's disk may be gone.
+    /// metadata names a leader until it is fenced, although that leader's disk may be gone. A sole
+    /// replica also stays the leader when its disk fails, which the metadata does not tell from a
+    /// full one. The caller checks the disks of `local_node`, so that a full one can be freed.
     pub fn other_replicas(
         &self,
         location: PartitionLocation,
+        local_node: NodeId,
         is_running: impl Fn(NodeId, u64) -> bool,
     ) -> OtherReplicas {
         let runs = |node| (self.member(node)).is_some_and(|it| is_running(node, it.process));
+        let has_disk = |node| {
+            node == local_node || !self.is_storage_offline(node, self.shard_on(node, location))
+        };
         if self.is_lost(location) {
             return OtherReplicas::Lost;
         }
         match location.set.and_then(|set| self.set(set)) {
-            Some(set) if !set.leader.is_some_and(runs) => OtherReplicas::Offline,
+            Some(set) if !set.leader.is_some_and(|it| runs(it) && has_disk(it)) => {
+                OtherReplicas::Offline
+            }
             set => OtherReplicas::Led {
                 unclean_epoch: set.and_then(|set| set.unclean_epoch),
             },
@@ -152,17 +160,35 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_with_offline_storage_proves_nothing_to_other_nodes() {
+        let (mut world, node) = (World::new(3, 1), NodeId(2));
+        world.create("t", 1, Replicas::Listed(vec![vec![node]]), 1);
+        let location = world.metadata.partition("t", 0).expect("it exists");
+        world.fence(&[node]);
+
+        world.start_with(node, |it| it.troubled = vec![location.shard]);
+
+        let seen_by = |local| world.metadata.other_replicas(location, local, |_, _| true);
+        assert_eq!(seen_by(NodeId(1)), OtherReplicas::Offline);
+        assert!(matches!(seen_by(node), OtherReplicas::Led { .. }));
+    }
+
+    #[test]
     fn only_a_running_complete_replica_proves_that_records_exist_elsewhere() {
         let (mut world, node) = (World::new(3, 1), NodeId(2));
         world.create("t", 1, Replicas::Listed(vec![vec![node]]), 1);
         let others = |world: &World| {
             let location = world.metadata.partition("t", 0).expect("it exists");
-            world.metadata.other_replicas(location, |_, _| true)
+            world
+                .metadata
+                .other_replicas(location, NodeId(1), |_, _| true)
         };
         let led = |unclean_epoch| OtherReplicas::Led { unclean_epoch };
         assert_eq!(others(&world), led(None));
         let location = world.metadata.partition("t", 0).expect("it exists");
-        let if_silent = world.metadata.other_replicas(location, |it, _| it != node);
+        let if_silent = world
+            .metadata
+            .other_replicas(location, NodeId(1), |it, _| it != node);
         assert_eq!(if_silent, OtherReplicas::Offline);
 
         world.fence(&[node]);

@@ -42,17 +42,18 @@ impl Shard {
                 || is_planted("a leader runs until it is fenced")
         };
         let has_missed_switch = self.shard_moves.has_missed_switch;
-        // A partition without a set has never left the founder, according to this metadata.
-        let has_missed_move =
-            |location: PartitionLocation| location.set.is_none() && !self.metadata.holds(location);
-        let others =
-            located.map(
-                |(_, location)| match has_missed_switch || has_missed_move(location) {
-                    true => (location.stream, OtherReplicas::Lost),
-                    false => (location.stream, image.other_replicas(location, is_running)),
-                },
-            );
-        let others = BTreeMap::from_iter(others);
+        let others_at = |location: PartitionLocation| {
+            let is_local = self.metadata.holds(location);
+            // A partition without a set has never left the founder, according to this metadata.
+            if has_missed_switch || location.set.is_none() && !is_local {
+                OtherReplicas::Lost
+            } else if is_local && self.metadata.failed.contains(&location.shard) {
+                OtherReplicas::Offline
+            } else {
+                image.other_replicas(location, self.config.node, is_running)
+            }
+        };
+        let others = BTreeMap::from_iter(located.map(|(_, it)| (it.stream, others_at(it))));
         // The deletion of a topic, which is applied in slices, removes its former replicas.
         let others_of = |stream| {
             others
