@@ -106,6 +106,13 @@ pub fn tail_step(local: &History, other: &History, is_witness: bool) -> TailStep
     }
 }
 
+/// Returns false if `other` starts beyond the leader's records, and no leader epoch shows that it
+/// has deleted those. A replica that has missed an unclean election has deleted different ones.
+pub fn is_start_proven(local: &History, other: &History) -> bool {
+    let last = local.epochs.last().filter(|_| local.start < local.end);
+    other.start <= local.end || last.is_none_or(|(epoch, _)| other.epoch_end(*epoch).is_some())
+}
+
 fn epoch_at(history: &History, offset: Offset) -> Option<LeaderEpoch> {
     let after = history
         .epochs
@@ -226,6 +233,20 @@ pub mod tests {
         (hole.count, hole.length) = (8, 0);
 
         assert_eq!(taken(&local, false, &compacted), 5);
+    }
+
+    #[test]
+    fn only_a_shared_epoch_proves_a_log_start_beyond_the_records_of_the_leader() {
+        let starting_later = |epoch| History {
+            start: Offset(100),
+            ..history(&[(epoch, 100)], 110)
+        };
+        let local = history(&[(1, 0), (3, 5)], 20);
+
+        let proven = [1, 3, 4].map(|epoch| is_start_proven(&local, &starting_later(epoch)));
+
+        assert_eq!(proven, [false, true, false]);
+        assert!(is_start_proven(&history(&[], 0), &starting_later(1)));
     }
 
     #[test]

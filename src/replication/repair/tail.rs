@@ -5,7 +5,7 @@
 //! of the partition. Without one it waits for every replica, and copies from the longest log that
 //! continues its own. Followers are not compared with the leader meanwhile, so they keep all.
 
-use super::choice::{TailStep, tail_step};
+use super::choice::{TailStep, is_start_proven, tail_step};
 use super::message::Offer;
 use super::repairer::{Context, JobState, RETRY_DELAY, Repairer, Round};
 use super::report::RepairEvent;
@@ -45,6 +45,7 @@ impl Repairer {
         let longer = round
             .offers
             .iter()
+            .filter(|(node, it)| set.may_lead(*node) || is_start_proven(&local, &it.history))
             .filter(|it| step(&it.1) != TailStep::Keep);
         let newest = |offer: &Offer| {
             (
@@ -83,6 +84,9 @@ impl Repairer {
             let append = |()| partitions.follow(journal, &entry, group, context.now);
             outcome = outcome.and_then(append).map(drop);
         }
+        // The first batch may begin before the source's log start offset.
+        outcome =
+            outcome.and_then(|()| partitions.follow_start(journal, stream, offer.history.start));
         partitions.continue_tail_repair(stream);
         if let Some(end) = partitions.lost_tail(stream).filter(|end| *end > from) {
             self.report.add(RepairEvent::Repaired {
