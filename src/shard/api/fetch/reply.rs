@@ -52,7 +52,7 @@ pub fn error_reply(error: ErrorCode) -> FetchReply {
 impl ReplyBuilder {
     pub fn of(mut call: FetchCall) -> Self {
         if call.is_throttled || call.is_out_of_memory {
-            fail_set_aside_reads(&mut call.parts);
+            fail_withheld_reads(&mut call);
         }
         let partitions = call.parts.len() / call.topics.len().max(1);
         let topic = |(name, id): (TopicName, Uuid)| TopicReply {
@@ -126,12 +126,17 @@ impl ReplyBuilder {
     }
 }
 
-/// Fails the reads of set-aside copies in a response that withholds its records. A restore takes an
-/// empty response for an offset that compaction has removed, and would skip a record.
+/// Fails the reads of `set-aside restore` and `cluster verify` in a response that withholds its
+/// records. They take an empty response for offsets that compaction has removed, and would skip
+/// records. A verification recognises a used-up quota by the throttle time.
 #[cold]
-fn fail_set_aside_reads(parts: &mut [Part]) {
-    for part in parts {
-        if matches!(&part.outcome, Some(Ok(it)) if CopyId::of(it.plan.stream).is_some()) {
+fn fail_withheld_reads(call: &mut FetchCall) {
+    let is_verification = call.is_out_of_memory && call.any_replica && !call.rack.is_local();
+    let must_fail = |it: &FetchedPart| {
+        CopyId::of(it.plan.stream).is_some() || is_verification && !it.plan.is_empty()
+    };
+    for part in &mut call.parts {
+        if matches!(&part.outcome, Some(Ok(it)) if must_fail(it)) {
             part.outcome = Some(Err(ApiError::code_only(ErrorCode::OffsetNotAvailable)));
         }
     }

@@ -3,6 +3,7 @@
 use super::shares::{ACCEPT, Member};
 use super::*;
 use thalweg_wire::ErrorCode;
+use thalweg_wire::codes::DEBUGGING_REPLICA_ID;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use thalweg_wire::messages::create_topics_request::CreatableTopicConfig;
 use thalweg_wire::messages::incremental_alter_configs_request::{
@@ -45,6 +46,29 @@ fn share_fetches_wait_for_response_memory_and_their_acknowledgements_do_not() {
     assert_eq!(honest.values(&mut broker, &[]).len(), 1);
     broker.advance(Span::seconds(130));
     assert_eq!(response_memory(&broker).0, 0);
+}
+
+#[test]
+fn a_verification_gets_an_error_where_a_consumer_gets_no_records_for_lack_of_memory() {
+    let mut broker = Broker::start_with(1, |config| config.request_memory = ByteCount::mib(8));
+    broker.create_topic_with("t", 1, &[("max.message.bytes", "2100000")]);
+    let (socket, fetch) = (broker.connect(), fetch_of(&[("t", 0, 0)], 0, 0));
+    broker.produce(socket, "t", 0, &vec![7; 2_000_000]);
+    for _ in 0..20 {
+        let stalled = broker.connect();
+        broker.world.stall(stalled, true);
+        broker.send(stalled, &fetch, 12);
+    }
+    broker.advance(Span::millis(100));
+
+    let codes = [-1, DEBUGGING_REPLICA_ID].map(|id| {
+        let response = broker.call(socket, &fetch.clone().with_replica_id(id.into()), 12);
+        let data = &response.responses[0].partitions[0];
+        assert!(values_in(data.records.as_ref()).is_empty());
+        data.error_code
+    });
+
+    assert_eq!(codes, [0, ErrorCode::OffsetNotAvailable.code()]);
 }
 
 #[test]
