@@ -25,11 +25,8 @@ use super::listeners;
 use super::placement::Site;
 use super::resource::ResourceKind;
 
-pub(super) const TOPIC_POLICY: &str = "cleanup.policy";
+const TOPIC_POLICY: &str = "cleanup.policy";
 const BROKER_POLICY: &str = "log.cleanup.policy";
-/// The policy to which an internal topic reverts. The broker's default would let retention delete
-/// committed offsets and the state of transactions and share groups.
-pub(super) const INTERNAL_POLICY: &str = "compact";
 
 /// The current state against which a config change is validated.
 #[derive(Clone, Copy)]
@@ -46,12 +43,6 @@ enum Target<'a> {
     Broker(BrokerScope),
 }
 
-impl Target<'_> {
-    fn is_internal_topic(&self) -> bool {
-        matches!(self, Self::Topic(topic) if topic.is_internal())
-    }
-}
-
 /// Builds the AlterConfigs command, which replaces all overrides of the resource.
 pub fn replacement<'a>(
     resource: &'a AlterConfigsResource,
@@ -66,9 +57,6 @@ pub fn replacement<'a>(
             .as_ref()
             .ok_or_else(|| no_value(&config.name))?;
         configs.insert(config.name.to_string(), value.to_string());
-    }
-    if altered.is_internal_topic() && !configs.contains_key(TOPIC_POLICY) {
-        configs.insert(TOPIC_POLICY.to_owned(), INTERNAL_POLICY.to_owned());
     }
     match altered {
         Target::Topic(topic) => Ok(Command::AlterConfig {
@@ -155,17 +143,22 @@ impl<'a> Alterable<'a> {
         }
     }
 
-    /// Makes an edit of the cleanup policy start from the policy that `target` inherits. `edited`
-    /// knows only the built-in default, and would add `delete` where nobody has configured it.
+    /// Inserts a SET of the inherited cleanup policy before an APPEND or SUBTRACT, if `target` has
+    /// no policy of its own. The inherited policy is what all brokers have in their defaults.
+    ///
+    /// Without the SET, the edit starts from the built-in `delete`. Appending `compact` to a topic
+    /// that inherits `compact` would then enable retention.
     fn resolve_default_policy(&self, target: &Target<'_>, edits: &mut Vec<ConfigEdit>) {
         let (key, overrides) = match target {
             Target::Topic(topic) => (TOPIC_POLICY, &topic.overrides),
             Target::Broker(scope) => (BROKER_POLICY, self.known.broker_overrides(*scope)),
             Target::Group(_) => return,
         };
-        let Some(edit) = edits.iter_mut().find(|edit| edit.name == key) else {
+        let is_list_edit = |it: &ConfigEdit| matches!(it.what, Edit::Append(_) | Edit::Subtract(_));
+        if overrides.contains_key(key) || !edits.iter().any(|it| it.name == key && is_list_edit(it))
+        {
             return;
-        };
+        }
         let broker = match target {
             Target::Broker(BrokerScope::Cluster) => InForce::fixed(self.fixed),
             _ => InForce::of(self.fixed, self.site.node, Some(self.known)),
@@ -173,18 +166,12 @@ impl<'a> Alterable<'a> {
         let local = CleanupDefaults::parse(&cleanup_overrides(broker.topic_defaults()));
         let brokers = self.known.brokers();
         let all = brokers.filter_map(|node| CleanupDefaults::of(self.known, node));
-        let agreed = all.fold(local, CleanupDefaults::keeping_most);
-        let inherited = Some(agreed.policy_value());
-        let inherited = inherited.filter(|it| *it != "delete" && !overrides.contains_key(key));
-        match (&edit.what, inherited) {
-            (Edit::Delete, _) if target.is_internal_topic() => {
-                edit.what = Edit::Set(INTERNAL_POLICY.to_owned());
-            }
-            (Edit::Append(_) | Edit::Subtract(_), Some(policy)) => {
-                let (name, what) = (key.to_owned(), Edit::Set(policy.to_owned()));
-                edits.insert(0, ConfigEdit { name, what });
-            }
-            _ => {}
+        let inherited = all
+            .fold(local, CleanupDefaults::keeping_most)
+            .policy_value();
+        if inherited != "delete" {
+            let (name, what) = (key.to_owned(), Edit::Set(inherited.to_owned()));
+            edits.insert(0, ConfigEdit { name, what });
         }
     }
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use thalweg_base::Quoted;
-use thalweg_cluster::{Command, INTERNAL_TOPICS, Placement, Uuid};
+use thalweg_cluster::{Command, Placement, Uuid};
 use thalweg_log::Overrides;
 use thalweg_wire::messages::BrokerId;
 use thalweg_wire::messages::create_topics_request::CreatableTopic;
 
-use super::alteration::{INTERNAL_POLICY, TOPIC_POLICY};
 use super::error::AdminError;
 use super::placement::Site;
 use super::replicas::{PlacementContext, listed};
@@ -111,9 +110,6 @@ fn assigned<T>(
 /// Collects the topic's config overrides. As in Kafka, the last of duplicate keys wins.
 fn configs(topic: &CreatableTopic) -> Result<Overrides, AdminError> {
     let mut configs = Overrides::new();
-    if INTERNAL_TOPICS.contains(&topic.name.as_str()) {
-        configs.insert(TOPIC_POLICY.to_owned(), INTERNAL_POLICY.to_owned());
-    }
     for config in &topic.configs {
         let Some(value) = &config.value else {
             let name = Quoted(&config.name);

@@ -12,7 +12,7 @@ use super::metadata_version::MetadataVersion;
 use super::name::{BadTopicName, check_topic_name};
 use super::reassignment::moved;
 use super::replicas::MIN_ISR_KEY;
-use super::topic::{Run, Topic};
+use super::topic::{INTERNAL_TOPICS, Run, Topic};
 use thalweg_access::{AccessCommand, AccessRefusal};
 use thalweg_base::limits::{
     GROUPS_CONFIGURED_MAX, PARTITIONS_PER_NODE_MAX, PARTITIONS_PER_TOPIC_MAX,
@@ -304,6 +304,7 @@ impl Metadata {
         if is_reserved(id) || self.topic_by_id(id).is_some() {
             return Err(Refusal::IdTaken);
         }
+        let configs = &with_internal_policy(name, configs);
         let config = TopicConfig::from_overrides(configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
         let topic = Topic {
@@ -341,6 +342,7 @@ impl Metadata {
         default_minimum: Option<u16>,
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.require_topic(id)?);
+        let configs = &with_internal_policy(&topic.name, configs);
         if topic.overrides == *configs {
             return Err(Refusal::Unchanged);
         }
@@ -470,6 +472,17 @@ impl Metadata {
         }
         Ok(shards)
     }
+}
+
+/// Adds `cleanup.policy=compact` to the configs of an internal topic that have no policy. The
+/// broker's default would let retention delete committed offsets and the state of transactions.
+fn with_internal_policy(topic: &str, configs: &Overrides) -> Overrides {
+    let mut configs = configs.clone();
+    if INTERNAL_TOPICS.contains(&topic) {
+        let policy = configs.entry("cleanup.policy".to_owned());
+        policy.or_insert_with(|| "compact".to_owned());
+    }
+    configs
 }
 
 /// Returns true for the ids that Kafka reserves for "no topic" and its metadata (`Uuid.RESERVED`).
