@@ -129,7 +129,9 @@ impl Partition {
         let claim = claim_of(&batch.header);
         // Check for a duplicate first: a retry gets the same response even if the configuration or
         // the clock has changed.
-        if let Some(kept) = claim.and_then(|claim| self.producers.find_duplicate(&claim)) {
+        if let Some(kept) = claim.and_then(|claim| self.producers.find_duplicate(&claim))
+            && self.may_be_retry(batch, kept.base_offset)
+        {
             return Ok(Verdict::Duplicate(kept));
         }
         let admitted = admit(&self.config, batch, check, now.wall, work)?;
@@ -138,7 +140,7 @@ impl Partition {
         };
         if let Some(claim) = claim {
             let checked = self.producers.check(&claim, first, now.ticks, expiration);
-            checked.map_err(|error| self.unless_duplicate(error, &claim))?;
+            checked.map_err(|error| self.unless_duplicate(error, batch, &claim))?;
             if !batch.header.is_transactional() && self.open_transaction(claim.id).is_some() {
                 return Err(LogError::InvalidTransactionState);
             }
@@ -148,6 +150,16 @@ impl Partition {
         Ok(Verdict::Append(stamped))
     }
 
+    /// Returns whether `batch` may repeat one that was appended no later than at `original`.
+    ///
+    /// No producer awaits a batch of a transaction that has ended. Its sequences come again with
+    /// other records if `__transaction_state` has lost an epoch, and a second producer gets it.
+    #[cold]
+    fn may_be_retry(&self, batch: &CheckedBatch, original: Offset) -> bool {
+        let open = self.open_transaction(batch.header.producer_id);
+        !batch.header.is_transactional() || open.is_some_and(|first| first <= original)
+    }
+
     /// Recognises the retry of a batch that is too old for the producer's batch cache.
     ///
     /// The Java client limits requests in flight per connection, not per partition. It sends new
@@ -155,13 +167,19 @@ impl Partition {
     /// ones afterwards. Only a replicated partition can conclude that it has them, because there no
     /// batch overtakes an earlier one, even from a new producer.
     #[cold]
-    fn unless_duplicate(&self, error: LogError, claim: &ProducerBatch) -> LogError {
+    fn unless_duplicate(
+        &self,
+        error: LogError,
+        batch: &CheckedBatch,
+        claim: &ProducerBatch,
+    ) -> LogError {
         let LogError::OutOfOrderSequence { expected, found } = error else {
             return error;
         };
         let applies = self.set().is_some() && !is_planted("an old retry is out of order");
         match self.producers.appended_below(claim).filter(|_| applies) {
             None => error,
+            Some(end) if !self.may_be_retry(batch, Offset(end.0 - 1)) => error,
             Some(end) if end <= self.high_watermark => {
                 LogError::DuplicateSequence { expected, found }
             }

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::admit::NO_PRODUCER;
-use crate::test_world::{P, World, batch, config, produced, transactional};
+use crate::test_world::{P, World, batch, config, marker, produced, transactional};
 use thalweg_base::crc::crc32c;
 use thalweg_journal::{Index, Term};
+use thalweg_wire::batch::{BatchBuilder, check_produced};
 
 fn history(start: i64, end: i64, epochs: &[(i32, i64)]) -> History {
     let epochs = epochs
@@ -185,4 +186,29 @@ fn a_set_lists_only_its_present_partitions() {
     assert_eq!(partitions.set_slots[&first].len(), 1);
     let epochs = [other, P].map(|stream| world.facts(stream).leader_epoch == LeaderEpoch(9));
     assert_eq!(epochs, [true, false]);
+}
+
+#[test]
+fn a_batch_with_the_sequences_of_an_ended_transaction_is_not_acknowledged() {
+    // With eight batches, the first is no longer cached.
+    for expected in [1, 8] {
+        let mut world = World::with(&[]);
+        world.partitions.enter_set(P, SetId(1));
+        world.partitions.lead_set(SetId(1), true);
+        for sequence in 0..expected {
+            let builder = BatchBuilder::new().producer(7, 0, sequence).transactional();
+            let batch = check_produced(&builder.value(5, b"old").build());
+            world
+                .append(&batch.expect("it is valid"))
+                .expect("it is in order");
+        }
+        world.append(&marker(7, true, 5)).expect("it is valid");
+
+        let result = world.append(&transactional(7, 6));
+
+        assert_eq!(
+            result,
+            Err(LogError::OutOfOrderSequence { expected, found: 0 })
+        );
+    }
 }
