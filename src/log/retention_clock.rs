@@ -43,6 +43,8 @@ pub struct RetentionClock {
     /// How far the wall clock may be ahead without needing confirmation.
     allowance_ms: i64,
     jump: Option<SuspectJump>,
+    /// Whether `reached` comes from the wall clock at the first start, which nothing has checked.
+    is_assumed: bool,
 }
 
 /// A reading of the retention clock.
@@ -131,6 +133,7 @@ impl RetentionClock {
             anchored: now.ticks,
             allowance_ms: reached.map_or(0, |_| RESTART_ALLOWANCE_MS),
             jump: None,
+            is_assumed: reached.is_none(),
         };
         clock.detect_jump(now);
         if let Some(jump) = &mut clock.jump {
@@ -171,6 +174,7 @@ impl RetentionClock {
         let jump = self.jump.as_mut()?;
         let ahead_ms = jump.ahead_ms;
         if let Some(because) = jump.confirm(now.ticks, evidence) {
+            self.is_assumed = false;
             self.trust(now);
             return Some(ClockEvent::Believed { ahead_ms, because });
         }
@@ -184,6 +188,12 @@ impl RetentionClock {
 
     /// Applies a newly persisted time, which shows whether another shard now trusts the wall clock.
     pub fn noted(&mut self, at: WallMs, now: Now) -> Option<ClockEvent> {
+        let lead_ms = self.reached(now.ticks).0.saturating_sub(at.0);
+        if self.is_assumed && lead_ms > RESTART_ALLOWANCE_MS {
+            // The founders' clocks differ. The next check treats the later time as a jump.
+            (self.reached, self.anchored, self.jump) = (at, now.ticks, None);
+            return None;
+        }
         let ahead_ms = self.jump?.ahead_ms;
         let from = |clock: WallMs| clock.0.saturating_sub(at.0).saturating_abs();
         if from(now.wall) >= from(self.reached(now.ticks)) {

@@ -335,6 +335,20 @@ fn a_confirmation_by_another_node_holds_only_up_to_its_time() {
     assert!((0..=RESTART_ALLOWANCE_MS).contains(&ahead_ms), "{ahead_ms}");
 }
 
+#[test]
+fn the_time_of_a_first_start_needs_confirmation_if_another_node_has_an_earlier_one() {
+    let mut world = World::new();
+    let earlier = WallMs(world.now.wall.0 - YEAR_MS);
+
+    world.clock.noted(earlier, world.now);
+    world.pass(600, NOTHING, &[]);
+    assert_eq!((world.lag_ms(), world.jumps_reported()), (YEAR_MS, 1));
+
+    world.pass(70, KERNEL, &[]);
+    world.clock.noted(earlier, world.now);
+    assert_eq!(world.lag_ms(), 0);
+}
+
 /// If producers have correct clocks, retention never runs far ahead of the true time, and follows
 /// the wall clock soon after that is corrected.
 #[test]

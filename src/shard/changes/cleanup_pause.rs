@@ -11,8 +11,11 @@ use thalweg_journal::{Index, Journal, StreamId};
 const CLEANUP_PAUSE_MS: i64 = 3_600_000;
 
 impl Shard {
+    /// Begins a pause. It counts from the persisted time if the wall clock is behind that.
     pub(crate) fn pause_cleanup(&mut self) {
-        self.pause_cleanup_until(self.end_of_new_pause());
+        let persisted = self.metadata.image().and_then(|it| it.retention_clock());
+        let start = self.turn.now.wall.max(persisted.unwrap_or(WallMs(0)));
+        self.pause_cleanup_until(WallMs(start.0 + CLEANUP_PAUSE_MS));
     }
 
     pub(crate) fn pause_cleanup_until(&mut self, end: WallMs) {
@@ -31,7 +34,7 @@ impl Shard {
     /// Copies the pauses of other nodes, whose registrations end with their removal or a new disk.
     /// An end that a wrong clock has put far into the future is not copied.
     pub(crate) fn copy_registered_pauses(&mut self) {
-        let plausible = self.turn.now.wall..=self.end_of_new_pause();
+        let plausible = self.certain_time()..=self.end_of_new_pause();
         let ends = self.registered_pauses();
         if let Some(end) = ends.filter(|end| plausible.contains(end)).max() {
             self.pause_cleanup_until(end);
@@ -41,8 +44,7 @@ impl Shard {
     /// Continues the pause of an earlier process. An end that a wrong clock has put far into the
     /// future pauses each process for no longer than a new pause would.
     pub(crate) fn load_cleanup_pause(&mut self) {
-        let now = self.turn.now.wall;
-        let end = stored_end(&self.replicas.journal).filter(|end| now < *end);
+        let end = stored_end(&self.replicas.journal);
         let latest = self.end_of_new_pause();
         self.metadata.history.cleanup_resumes_at = end.map(|end| end.min(latest));
     }
@@ -61,7 +63,13 @@ impl Shard {
     pub(crate) fn is_cleanup_paused(&self) -> bool {
         let local = self.metadata.history.cleanup_resumes_at;
         let mut ends = self.registered_pauses().chain(local);
-        ends.any(|end| self.turn.now.wall < end)
+        ends.any(|end| self.certain_time() < end)
+    }
+
+    /// Returns the wall time without an unconfirmed jump, which would end a pause early.
+    fn certain_time(&self) -> WallMs {
+        let (clock, now) = (self.replicas.retention.clock, self.turn.now);
+        clock.map_or(WallMs(0), |it| it.reached(now.ticks).min(now.wall))
     }
 
     fn registered_pauses(&self) -> impl Iterator<Item = WallMs> {

@@ -74,7 +74,6 @@ impl Shard {
         if let Some(version) = applied {
             self.sets_changed(&changed);
             self.report_logs();
-            self.copy_registered_pauses();
             self.store_history_position();
             self.turn.send(ShardId::ZERO, Message::Applied { version });
         }

@@ -118,6 +118,32 @@ fn a_lifted_retention_returns_only_with_the_operators_consent_and_after_a_pause(
 }
 
 #[test]
+fn a_wrong_clock_does_not_end_the_pause() {
+    const DAY_MS: i64 = 86_400_000;
+    for (before, during, restarts) in [
+        (0, DAY_MS, false),
+        (0, DAY_MS, true),
+        (-DAY_MS, DAY_MS, false),
+    ] {
+        let (mut cluster, stream) = restored_to_a_short_retention(false);
+        cluster.accepts_metadata = Some(true);
+        cluster.net.world(0).jump_wall_clock(before);
+        assert!(starts(&mut cluster, 0, false));
+        cluster.advance(Span::seconds(10));
+
+        cluster.net.world(0).jump_wall_clock(during);
+        if restarts {
+            cluster.kill(0);
+            cluster.accepts_metadata = None;
+            assert!(starts(&mut cluster, 0, false));
+        }
+        cluster.advance(Span::seconds(40));
+
+        assert!(has_records(&mut cluster, 0, stream), "{before} {restarts}");
+    }
+}
+
+#[test]
 fn the_pause_of_one_shard_holds_on_the_others_and_is_registered_for_other_nodes() {
     let (mut cluster, _) = restored_to_a_short_retention(true);
     cluster.accepts_metadata = Some(true);
