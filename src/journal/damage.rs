@@ -78,3 +78,12 @@ impl Damage {
         );
     }
 }
+
+/// Logs a quarantined file that the journal does not read.
+pub(super) fn report_quarantined(file: FileId) {
+    thalweg_base::warn!(
+        file = file.name(),
+        "this file was damaged or replaced, and may hold records that are not served; it is no \
+         longer used, and never deleted. To free its space, delete it while the broker is stopped"
+    );
+}

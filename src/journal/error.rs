@@ -36,7 +36,7 @@ pub enum JournalError {
     OutOfRange,
     /// The directory holds a journal in a format that this version cannot read.
     Format { file: FileId, found: u32 },
-    /// The directory holds another journal, as the incarnation in `file` shows.
+    /// The directory holds another journal, or another history of this one, as `file` shows.
     Foreign { file: FileId },
 }
 

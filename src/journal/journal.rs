@@ -81,7 +81,7 @@ impl Journal {
             },
             footers_due: found.footers_due,
             saved_from: found.saved_from,
-            is_damaged: !found.damage.is_empty(),
+            is_damaged: !found.damage.is_empty() || found.has_quarantined,
         };
         let mut writer = Writer::new(settings, pool, start, now);
         let mut buffered = Vec::new();

@@ -444,8 +444,9 @@ impl std::fmt::Display for ErrorWithLocation<'_> {
             JournalError::Foreign { file } => {
                 return write!(
                     f,
-                    "{} belongs to another shard or data directory than the manifest says: put \
-                     the right directory in its place. Nothing was deleted",
+                    "{} belongs to another shard or data directory than the manifest says, or to \
+                     a copy from another time: put the right directory in its place, without \
+                     other files. Nothing was deleted",
                     file.name()
                 );
             }

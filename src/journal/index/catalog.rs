@@ -85,12 +85,17 @@ pub struct Tail {
     pub previous_sum: u32,
 }
 
+/// The files that are never reused or deleted (`recovery::quarantine`), each with the number of its
+/// segment, or 0 if it has none.
+pub type Quarantined = BTreeMap<FileId, u32>;
+
 /// The in-memory map of all streams and segments.
 #[derive(Debug, Default)]
 pub struct Catalog {
     pub streams: Streams,
     /// The segments by number, oldest first.
     pub segments: BTreeMap<u32, Segment>,
+    pub quarantined: Quarantined,
     /// Whether a segment may have become empty since the last sweep.
     pub sweep_due: bool,
     /// The limit on parts per stream. Unlimited during recovery, whose rows refer to unfolded

@@ -8,6 +8,9 @@
 //!
 //! The table's payload has 32 bytes per segment. The first 8 bytes of its row's note are
 //! `saved_from`, without which recovery would read all footers for as long as it finds an old loss.
+//! Each quarantined file has a record before those of the segments, with its segment in place of
+//! `used`. It repeats the first segment's number, so that segment's record replaces it in earlier
+//! releases.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +21,7 @@ use crate::requests::Snapshots;
 use thalweg_base::crc::crc32c;
 use thalweg_runtime::FileId;
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, Quarantined};
 use super::parts::{FOLD_WORDS_MAX, Part, Segments};
 use super::streams::Stream;
 
@@ -169,7 +172,15 @@ pub struct SavedSegment {
 
 /// Encodes the segment table into `out` and returns the row to stage it with.
 pub fn table_of(catalog: &Catalog, saved_from: Sequence, out: &mut Vec<u8>) -> Row {
-    out.reserve_exact(catalog.segments.len() * SEGMENT_BYTES);
+    out.reserve_exact((catalog.quarantined.len() + catalog.segments.len()) * SEGMENT_BYTES);
+    let first = catalog.segments.keys().next().copied().unwrap_or(0);
+    for (file, segment) in &catalog.quarantined {
+        let mut bytes = [0; SEGMENT_BYTES];
+        put(&mut bytes, 0, first.to_le_bytes());
+        put(&mut bytes, 4, file.0.to_le_bytes());
+        put(&mut bytes, 8, segment.to_le_bytes());
+        out.extend_from_slice(&bytes);
+    }
     for segment in catalog.segments.values() {
         let mut bytes = [0; SEGMENT_BYTES];
         put(&mut bytes, 0, segment.number.to_le_bytes());
@@ -196,7 +207,16 @@ pub fn saved_from(table: &Row) -> Sequence {
     Sequence(get_u64(&table.note, 0))
 }
 
-/// Reads a table of segments.
+/// Reads the quarantined files from a table of segments.
+pub fn read_quarantined(payload: &[u8]) -> Quarantined {
+    let records = payload.chunks_exact(SEGMENT_BYTES);
+    let pairs = records.clone().zip(records.skip(1));
+    let replaced = pairs.take_while(|(one, next)| get_u32(one, 0) == get_u32(next, 0));
+    let files = replaced.map(|(bytes, _)| (FileId(get_u32(bytes, 4)), get_u32(bytes, 8)));
+    files.collect()
+}
+
+/// Reads a table of segments. Of several records with one number, the last counts.
 pub fn read_table(payload: &[u8]) -> BTreeMap<u32, SavedSegment> {
     let segments = payload.chunks_exact(SEGMENT_BYTES).map(|bytes| {
         let footer = Footer {

@@ -39,6 +39,9 @@ impl Recovery<'_> {
         let last = closed.then_some(superblock.flushed);
         let items = self.scan(scan_from, before, last)?;
         let verdict = classify(&items, self.bounds(before, &superblock));
+        if !closed {
+            self.check_history(&items, &verdict, &superblock)?;
+        }
         // Later groups are of a later process, which may have crashed.
         superblock.clean &= verdict.last <= superblock.flushed;
         Ok(Discovery {
@@ -59,6 +62,7 @@ impl Recovery<'_> {
         let is_missed = |missing: &MissingSegment| self.spare.contains(&missing.file);
         discovery.superblock.clean
             && discovery.losses.is_empty()
+            && self.diverged.is_empty()
             && verdict.losses.is_empty()
             && verdict.kept == discovery.items.len()
             && verdict.last == discovery.superblock.flushed

@@ -19,4 +19,5 @@ pub mod slots;
 pub mod sources;
 pub mod torn;
 
+mod quarantine;
 mod tail;

@@ -14,8 +14,8 @@ use crate::entry::{Index, Sequence};
 use crate::error::JournalError;
 use crate::format::group::{Kind, rows};
 use crate::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
-use crate::index::catalog::{Catalog, Tail};
-use crate::index::saved::{SavedSegment, read_table, saved_from};
+use crate::index::catalog::{Catalog, Quarantined, Tail};
+use crate::index::saved::{SavedSegment, read_quarantined, read_table, saved_from};
 use crate::requests::{Replay, Settings};
 use thalweg_runtime::disk::Found as FoundFile;
 use thalweg_runtime::{BlockPool, Directory, FileId};
@@ -42,6 +42,8 @@ pub struct Recovered {
     pub lost_indexes: i64,
     /// The index to store for the segments that this start has missed: see `returned`.
     pub missed: Option<Index>,
+    /// Whether files were quarantined that no table lists yet.
+    pub has_quarantined: bool,
     /// Files that hold no segment.
     pub spare: Vec<FileId>,
     /// Sealed segments without a footer.
@@ -67,20 +69,24 @@ pub struct Recovery<'a> {
     /// The write group since which every stream has been checkpointed, according to `table`.
     pub saved_from: Sequence,
     /// Segments from this one on have never been freed.
-    freed_below: u32,
+    pub freed_below: u32,
     /// A segment number higher than any found.
     pub next_segment: u32,
     /// A file number higher than any found.
     pub next_file: u32,
     pub spare: Vec<FileId>,
     /// The spare files that hold a segment which the table does not list, with its number.
-    unlisted: Vec<(u32, FileId)>,
+    pub unlisted: Vec<(u32, FileId)>,
     /// The spare files that hold a segment of another journal.
     foreign: Vec<FileId>,
     /// The files whose place in the log another file has, with their segments. They are kept.
     pub displaced: Vec<(u32, FoundFile)>,
     /// The files with nothing but seals, whose place returned segments have taken again.
     pub superseded: Vec<FileId>,
+    /// The quarantine according to `table`, until the catalog takes it.
+    pub quarantined: Quarantined,
+    /// The scanned files with flushed groups that are not part of the log. They are not written.
+    pub diverged: Quarantined,
 }
 
 /// The result of the read-only scan of the journal's files.
@@ -123,11 +129,13 @@ pub fn recover(
         damage,
         lost_indexes,
     } = recovery.rebuild(&mut log, buffered.as_ref(), replay)?;
-    recovery.keep_returned_files(&catalog, &damage);
+    recovery.keep_returned_files(&catalog);
+    let has_quarantined = recovery.update_quarantine(&log, &mut catalog, &damage)?;
     let (tail, superblock) = recovery.end_log(&log, &mut catalog)?;
     Ok(Recovered {
         missed: recovery.index_of_missed(&catalog, &damage),
-        footers_due: footers_due(&catalog, &tail),
+        footers_due: footers_due(&log.sources, &tail),
+        has_quarantined,
         next_segment: recovery.next_segment,
         next_file: recovery.next_file,
         spare: recovery.spare,
@@ -142,12 +150,11 @@ pub fn recover(
     })
 }
 
-/// Returns the sealed segments that a crash left without a footer.
-fn footers_due(catalog: &Catalog, tail: &Tail) -> Vec<u32> {
-    let segments = catalog.segments.values();
-    let sealed = segments.filter(|segment| segment.number < tail.segment);
-    let due = sealed.filter(|segment| segment.footer.is_none());
-    due.map(|segment| segment.number).collect()
+/// Returns the sealed segments that a crash left without a footer, if it overwrites no group.
+fn footers_due(sources: &[Source], tail: &Tail) -> Vec<u32> {
+    let sealed = sources.iter().filter(|it| it.segment < tail.segment);
+    let due = sealed.filter(|it| it.footer.is_none() && !it.has_diverged);
+    due.map(|it| it.segment).collect()
 }
 
 impl<'a> Recovery<'a> {
@@ -174,6 +181,8 @@ impl<'a> Recovery<'a> {
             foreign: Vec::new(),
             displaced: Vec::new(),
             superseded: Vec::new(),
+            quarantined: Quarantined::new(),
+            diverged: Quarantined::new(),
         })
     }
 
@@ -228,10 +237,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Keeps the files of missing segments, and their names, out of use: see `returned`.
-    fn keep_returned_files(&mut self, catalog: &Catalog, damage: &[Damage]) {
-        let gone = damage.iter().filter(|it| it.gone);
-        self.next_file = gone.fold(self.next_file, |next, it| next.max(it.file.0 + 1));
+    /// Keeps the files of missing segments out of use: see `returned`.
+    fn keep_returned_files(&mut self, catalog: &Catalog) {
         let unlisted = self.unlisted.iter();
         let returned = unlisted.filter(|it| Self::was_missed(catalog, it.0));
         let displaced = self.displaced.iter().map(|it| it.1.file);
@@ -281,6 +288,7 @@ impl<'a> Recovery<'a> {
         self.segments = numbered.segments;
         (self.spare, self.unlisted) = (numbered.spare, Vec::new());
         self.foreign = numbered.foreign;
+        self.diverged.clear();
         (self.displaced, self.superseded) = (numbered.displaced, Vec::new());
         self.next_segment = self.next_segment.max(numbered.last + 1);
         Ok(())
@@ -297,7 +305,8 @@ impl<'a> Recovery<'a> {
         let files = self.segments.get(&segment).into_iter();
         for file in files.chain(others.map(|it| &it.1)) {
             let mut reader = Reader::new(self.directory, *file);
-            (self.table, self.saved_from) = table_at(&mut reader, at, self.settings.incarnation)?;
+            (self.table, self.saved_from, self.quarantined) =
+                table_at(&mut reader, at, self.settings.incarnation)?;
             if !self.table.is_empty() {
                 break;
             }
@@ -322,10 +331,8 @@ impl<'a> Recovery<'a> {
         }
         let (spare, unlisted) = (&mut self.spare, &mut self.unlisted);
         self.segments.retain(|number, found| {
-            let is_listed = table
-                .get(number)
-                .is_some_and(|saved| saved.file == found.file);
-            let live = *number >= newest || is_listed;
+            let is_newer = *number > newest && !self.quarantined.contains_key(&found.file);
+            let live = is_newer || table.contains_key(number);
             if !live {
                 spare.push(found.file);
                 unlisted.push((*number, found.file));
@@ -442,6 +449,9 @@ impl<'a> Recovery<'a> {
                 None => Reader::new(self.directory, *file),
             };
             let (items, _) = scan(&mut reader, filter)?;
+            if reader.has_diverged {
+                self.diverged.insert(file.file, *number);
+            }
             for item in items {
                 if let Item::Group(group) = &item {
                     filter.after = group.header.sequence;
@@ -480,6 +490,7 @@ impl<'a> Recovery<'a> {
                     ends_at: None,
                     replayed: true,
                     pages: Vec::new(),
+                    has_diverged: self.diverged.values().any(|it| *it == found.segment),
                 });
             }
             if let Some(source) = sources.last_mut() {
@@ -516,11 +527,15 @@ pub(super) fn first_of(
     Ok(first)
 }
 
-/// A segment table, and the group since which every stream has been checkpointed.
-type Table = (BTreeMap<u32, SavedSegment>, Sequence);
+/// A segment table, the group since which every stream has been checkpointed, and the quarantine.
+type Table = (BTreeMap<u32, SavedSegment>, Sequence, Quarantined);
 
 /// Reads the segment table in the group at `at`. Returns an empty table if it is unreadable.
-fn table_at(reader: &mut Reader<'_>, at: u32, incarnation: u64) -> Result<Table, JournalError> {
+pub(super) fn table_at(
+    reader: &mut Reader<'_>,
+    at: u32,
+    incarnation: u64,
+) -> Result<Table, JournalError> {
     let at = u64::from(at);
     let Some(group) = group_at(reader, at, incarnation)? else {
         return Ok(Table::default());
@@ -536,7 +551,13 @@ fn table_at(reader: &mut Reader<'_>, at: u32, incarnation: u64) -> Result<Table,
     let table = table.and_then(|(row, at)| {
         let payload = bytes.get(*at as usize..(*at + row.length) as usize)?;
         let fits = row.matches(payload);
-        fits.then(|| (read_table(payload), saved_from(row)))
+        fits.then(|| {
+            (
+                read_table(payload),
+                saved_from(row),
+                read_quarantined(payload),
+            )
+        })
     });
     Ok(table.unwrap_or_default())
 }

@@ -37,6 +37,8 @@ pub struct Reader<'a> {
     bad_blocks: BTreeSet<u64>,
     /// Whether payload verification is skipped.
     skims: bool,
+    /// Whether `scan` has rejected a group of its segment that was flushed, and so is no torn tail.
+    pub has_diverged: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -55,6 +57,7 @@ impl<'a> Reader<'a> {
             unreadable: UNREADABLE_UNITS_MAX,
             bad_blocks: BTreeSet::new(),
             skims: false,
+            has_diverged: false,
         }
     }
 
@@ -447,26 +450,23 @@ pub fn scan(
     let (mut at, mut end) = (0_u64, 0_u64);
     let mut previous: Option<(Sequence, u32)> = None;
     let mut continues = false;
+    let mut rejected: Option<Header> = None;
     while at < reader.length() {
         let found = group_at(reader, at, filter.incarnation)?;
         let step = step_over(found.as_ref());
+        let header = found.as_ref().map(|group| group.header);
         let group = found.filter(|group| {
             let header = &group.header;
-            // An adjacent group must be the direct successor. After a gap, at least one is lost.
-            let linked = previous.is_none_or(|(sequence, sum)| {
-                if at == end {
-                    header.sequence.0 == sequence.0 + 1 && header.previous == sum
-                } else {
-                    header.sequence.0 > sequence.0 + 1
-                }
-            });
             header.segment == filter.segment
                 && header.session >= filter.session
                 && header.sequence > filter.after
                 && header.sequence < filter.before
-                && linked
+                && previous.is_none_or(|it| may_follow(header, it, at == end))
         });
         let Some(group) = group else {
+            if let Some(header) = header.filter(|it| it.segment == filter.segment) {
+                reader.has_diverged |= note_rejected(&mut rejected, header);
+            }
             // The superblock may be outdated, so its last group ends the log only if none follows.
             if previous.is_some() && filter.last == Some(filter.after) {
                 break;
@@ -494,6 +494,22 @@ pub fn scan(
         items.push(Item::Gap { unreadable });
     }
     Ok((items, end as u32))
+}
+
+/// Returns whether a group may follow the one with this sequence and checksum. An adjacent group
+/// must be the direct successor. After a gap, at least one is lost.
+fn may_follow(header: &Header, (sequence, sum): (Sequence, u32), is_adjacent: bool) -> bool {
+    if is_adjacent {
+        header.sequence.0 == sequence.0 + 1 && header.previous == sum
+    } else {
+        header.sequence.0 > sequence.0 + 1
+    }
+}
+
+/// Keeps the first rejected group of a session. Returns whether `header` says that it was flushed.
+fn note_rejected(first: &mut Option<Header>, header: Header) -> bool {
+    first.take_if(|first| first.session != header.session);
+    first.get_or_insert(header).sequence <= header.flushed
 }
 
 /// Returns whether a group may be hidden at `at`: its header block is unreadable, or a valid header

@@ -41,6 +41,8 @@ pub struct Source {
     /// The footer's pages, cached from verification until replay. Empty if they did not fit in
     /// memory.
     pub pages: Vec<u8>,
+    /// Whether the file has flushed groups that are not part of the log.
+    pub has_diverged: bool,
 }
 
 /// A segment listed in the segment table but missing from the directory.
@@ -82,6 +84,7 @@ impl Source {
             ends_at: None,
             replayed,
             pages: Vec::new(),
+            has_diverged: false,
         }
     }
 
@@ -102,6 +105,7 @@ impl Source {
         let groups = items.iter().filter_map(Item::group);
         self.groups = groups.map(|group| (0, group.clone())).collect();
         self.used = used;
+        self.has_diverged |= reader.has_diverged;
         self.footer = None;
         Ok(())
     }
@@ -144,6 +148,26 @@ impl Source {
         }
         self.ends_at = Some(item);
         Ok(item + 1)
+    }
+
+    /// Returns whether the file lacks the last page of its listed footer. That page was written
+    /// last, so no other version of the file has it. Replay verifies its own footers.
+    pub fn lacks_footer(
+        &self,
+        directory: &mut dyn Directory,
+        incarnation: u64,
+    ) -> Result<bool, JournalError> {
+        let Some(footer) = self.footer.filter(|it| !self.replayed && it.pages() > 0) else {
+            return Ok(false);
+        };
+        let mut reader = FooterReader {
+            reader: Reader::with_window(directory, self.file, UNIT as u64),
+            pages: &[],
+            incarnation,
+            segment: self.segment,
+            footer,
+        };
+        Ok(reader.page(footer.pages() - 1)?.is_none())
     }
 
     /// Returns the rows of the scanned groups, in order.

@@ -32,6 +32,10 @@ impl Recovery<'_> {
         self.remove_torn(kept, torn, catalog)?;
         if before.flushed > last_group(kept).map_or(Sequence(0), |it| it.1.header.sequence) {
             self.skip_numbers();
+            // A blank file may stand for a lost segment, whose return must not replace a newer one.
+            for file in std::mem::take(&mut self.spare) {
+                self.directory.remove(file)?;
+            }
         }
         let mut tail = self.tail(kept, &log.verdict, catalog)?;
         self.seal(&mut tail, &superblock, catalog)?;
@@ -75,7 +79,7 @@ impl Recovery<'_> {
         let last_kept = kept.last().map_or(0, |found| found.segment);
         let first_cut = torn.first().map_or(u32::MAX, |found| found.segment);
         for (number, file) in self.segments.range(last_kept.min(first_cut)..) {
-            if !catalog.segments.contains_key(number) {
+            if !catalog.segments.contains_key(number) && !self.diverged.contains_key(&file.file) {
                 self.directory.remove(file.file)?;
             }
         }
@@ -86,7 +90,7 @@ impl Recovery<'_> {
     }
 
     /// Returns the append position. After a loss at the end it is unknown, so a new segment is
-    /// started.
+    /// started. The same holds if flushed groups may lie behind it.
     fn tail(
         &mut self,
         kept: &[Found],
@@ -94,7 +98,7 @@ impl Recovery<'_> {
         catalog: &mut Catalog,
     ) -> Result<Tail, JournalError> {
         let sequence = Sequence(verdict.last.0 + 1);
-        match last_group(kept) {
+        match last_group(kept).filter(|_| self.diverged.is_empty()) {
             Some((segment, group)) if group.header.sequence == verdict.last => Ok(Tail {
                 segment,
                 file: catalog.segments[&segment].file,

@@ -1,10 +1,10 @@
-//! Tests of segment files that are missing at one start, and are put back afterwards.
+//! Tests of segment files that are missing or damaged at one start, and are put back afterwards.
 
 use bytes::Bytes;
 
 use super::world::World;
 use crate::write::checkpoint::Round;
-use crate::{StreamId, incarnation_in};
+use crate::{JournalError, StreamId, incarnation_in};
 use thalweg_base::{ByteCount, Position, Span};
 use thalweg_runtime::{Directory, FileId};
 
@@ -262,4 +262,141 @@ fn the_incarnation_is_read_from_either_slot_of_the_superblock() {
 
     let stored = Some(world.settings.incarnation);
     assert_eq!(found, [stored, None, stored]);
+}
+
+/// Returns the file of a segment, with its contents.
+fn copy_of(world: &mut World, segment: u32) -> (FileId, Bytes) {
+    let file = world.journal.writer.catalog.segments[&segment].file;
+    (file, contents_of(world, file).expect("it exists"))
+}
+
+fn overwrite(world: &mut World, file: FileId, at: usize, bytes: &Bytes) {
+    let written = world.disk.write(file, Position(at as u64), bytes);
+    written.and_then(|()| world.disk.flush(file)).expect("ok");
+}
+
+/// Zeroes the last groups of segment 4. Returns its file as it was.
+fn zero_tail(world: &mut World) -> (FileId, Bytes) {
+    let (file, bytes) = copy_of(world, 4);
+    let at = world.journal.writer.horizon().at as usize - (32 << 10);
+    overwrite(world, file, at, &vec![0; 32 << 10].into());
+    (file, bytes)
+}
+
+#[test]
+fn a_repaired_file_is_kept_under_any_name_even_after_its_segment_was_freed() {
+    for (is_freed, name) in [
+        (false, None),
+        (true, None),
+        (false, Some(50)),
+        (true, Some(50)),
+    ] {
+        let mut world = four_segments(true);
+        let (file, bytes) = zero_tail(&mut world);
+        start(&mut world);
+        if is_freed {
+            check_kept(&mut world, &Away::new());
+        }
+
+        let file = name.map_or(file, FileId);
+        overwrite(&mut world, file, 0, &bytes);
+
+        check_kept(&mut world, &vec![(file, bytes)]);
+    }
+}
+
+#[test]
+fn a_repaired_file_is_kept_if_its_damage_looked_like_a_torn_tail() {
+    let mut world = four_segments(false);
+    let (file, bytes) = zero_tail(&mut world);
+    start(&mut world);
+    assert_eq!(world.journal.damage(), []);
+    fill(&mut world, 21, 70);
+
+    overwrite(&mut world, file, 0, &bytes);
+
+    check_kept(&mut world, &vec![(file, bytes)]);
+}
+
+#[test]
+fn the_name_of_a_blank_segment_file_is_not_reused() {
+    for segment in [2, 4] {
+        let mut world = four_segments(true);
+        let (file, bytes) = copy_of(&mut world, segment);
+        overwrite(&mut world, file, 0, &vec![0; bytes.len()].into());
+
+        for _ in 0..2 {
+            start(&mut world);
+            fill(&mut world, 21, 200);
+
+            assert!(world.journal.segments().iter().all(|it| it.file != file));
+        }
+    }
+}
+
+#[test]
+fn a_renamed_segment_file_is_served() {
+    let mut world = four_segments(true);
+    let mut away = take_away(&mut world, &[2], false);
+    away[0].0 = FileId(50);
+    put_back(&mut world, &away);
+
+    start(&mut world);
+
+    assert_eq!(world.journal.damage(), []);
+    world.check_all();
+}
+
+/// Returns the first segment file after the fourth, of a journal that has run on for a while.
+fn later_segment(is_closed: bool) -> Away {
+    let mut world = four_segments(is_closed);
+    start(&mut world);
+    fill(&mut world, STREAM, 150);
+    vec![(FileId(50), copy_of(&mut world, 5).1)]
+}
+
+#[test]
+fn a_closed_journal_is_refused_with_a_later_segment_that_does_not_continue_it() {
+    let mut world = four_segments(true);
+    put_back(&mut world, &later_segment(true));
+
+    let opened = world.reopen();
+
+    assert_eq!(opened, Err(JournalError::Foreign { file: FileId(50) }));
+    world.disk.remove(FileId(50)).expect("it exists");
+    start(&mut world);
+    world.check_all();
+}
+
+#[test]
+fn flushed_groups_of_another_history_are_no_torn_tail() {
+    let (mut world, later) = (four_segments(false), later_segment(false));
+    start(&mut world);
+    start(&mut world);
+
+    put_back(&mut world, &later);
+
+    assert_eq!(
+        world.reopen(),
+        Err(JournalError::Foreign { file: FileId(50) })
+    );
+}
+
+#[test]
+fn checkpoints_of_another_history_free_no_segment_that_they_do_not_know() {
+    let (mut world, mut other) = (four_segments(false), four_segments(false));
+    fill(&mut world, 21, 130);
+    (0..200).for_each(|_| fill(&mut other, STREAM, 1));
+    let fifth = vec![copy_of(&mut world, 5)];
+    let newest = other.journal.writer.open_segment();
+
+    put_back(
+        &mut world,
+        &vec![(FileId(50), copy_of(&mut other, newest).1)],
+    );
+
+    start(&mut world);
+    world.drop_stream(21);
+    world.settle();
+    check_kept(&mut world, &fifth);
 }

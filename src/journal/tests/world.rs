@@ -361,6 +361,7 @@ impl World {
             damage.is_empty(),
             "what was never flushed is no damage: {damage:?}"
         );
+        assert!(self.journal.writer.catalog.quarantined.is_empty());
         self.forget_lost(flushed);
         self.check_all();
     }

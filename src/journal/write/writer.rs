@@ -1,5 +1,6 @@
 //! The writer: places staged rows in write groups, and owns the state of the write path.
 
+use crate::damage::report_quarantined;
 use crate::entry::{Index, Placed, Sequence, StreamId};
 use crate::error::JournalError;
 use crate::files::next::{Files, FilesFound, Need};
@@ -67,7 +68,7 @@ pub struct Start {
     pub footers_due: Vec<u32>,
     /// The write group since which every stream has been checkpointed.
     pub saved_from: Sequence,
-    /// Whether acknowledged data is lost, so that checkpoints wait for `accept_damage`.
+    /// Whether data is lost or newly quarantined, so that checkpoints wait for `accept_damage`.
     pub is_damaged: bool,
 }
 
@@ -430,15 +431,19 @@ impl Writer {
         self.footers.is_pending(segment)
     }
 
-    /// Removes a segment from the catalog and recycles its file. Returns false if its footer is
-    /// being written.
+    /// Removes a segment from the catalog and recycles its file, unless that is quarantined.
+    /// Returns false if its footer is being written.
     pub fn free_segment(&mut self, number: u32) -> bool {
         if self.footers.is_writing(number) {
             return false;
         }
         self.footers.forget(number);
         if let Some(segment) = self.catalog.remove_segment(number) {
-            self.files.add_used(segment.file);
+            if self.catalog.quarantined.contains_key(&segment.file) {
+                report_quarantined(segment.file);
+            } else {
+                self.files.add_used(segment.file);
+            }
         }
         true
     }

@@ -1,0 +1,142 @@
+//! Quarantine of files that may hold entries which the catalog does not know.
+//!
+//! A segment is freed when no stream refers to it. That proves nothing about a file that has lost
+//! groups, because it may be repaired at any time, or about one that differs from what the journal
+//! wrote. Such a file is served as far as it is known, but neither it nor its name is ever reused.
+//! The segment table stores the quarantine (`index::saved`).
+
+use crate::damage::{Damage, report_quarantined};
+use crate::error::JournalError;
+use crate::format::group::{Kind, rows_in};
+use crate::format::superblock::{SUPERBLOCK_FILE, Superblock};
+use crate::index::catalog::Catalog;
+
+use super::recover::{Discovery, Recovery, table_at};
+use super::scan::{Reader, ScannedGroup};
+use super::sources::Source;
+use super::torn::{Found, Loss, Verdict};
+
+impl Recovery<'_> {
+    /// Refuses a segment of another history of this journal, as a restore into a used directory
+    /// leaves it. It would hide the groups with its sequences, and its checkpoints replace ours.
+    pub(super) fn check_history(
+        &self,
+        items: &[Found],
+        verdict: &Verdict,
+        superblock: &Superblock,
+    ) -> Result<(), JournalError> {
+        let last_in = |segment: u32| {
+            let mut items = items.iter().rev().filter(|it| it.segment == segment);
+            items.find_map(|it| Some(it.item.group()?.header.sequence))
+        };
+        let mut diverged = self.diverged.values().copied();
+        let unrelated = diverged.find(|it| !self.table.contains_key(it) && last_in(*it).is_none());
+        let end = superblock.flushed;
+        let is_broken = !self.diverged.is_empty() || verdict.losses.iter().any(|it| it.last > end);
+        let newest = self.segments.keys().next_back().copied();
+        let after_stop =
+            newest.filter(|it| superblock.clean && is_broken && last_in(*it) > Some(end));
+        match unrelated.or(after_stop).map(|it| self.segments[&it].file) {
+            Some(file) => Err(JournalError::Foreign { file }),
+            None => Ok(()),
+        }
+    }
+
+    /// Extends the stored quarantine, and takes its files out of the spares. Returns whether a
+    /// checkpoint has to store it.
+    pub(super) fn update_quarantine(
+        &mut self,
+        log: &Discovery,
+        catalog: &mut Catalog,
+        damage: &[Damage],
+    ) -> Result<bool, JournalError> {
+        let stored = self.quarantined.len();
+        self.compare_scanned_table(log)?;
+        for (index, source) in log.sources.iter().enumerate() {
+            let next = log.sources.get(index + 1);
+            let is_indexed = self
+                .table
+                .get(&source.segment)
+                .is_some_and(|it| it.footer.is_some());
+            let is_unverified = is_indexed && source.footer.is_none() && !source.checked;
+            if source.has_diverged
+                || is_unverified
+                || log.losses.iter().any(|it| may_hold(source, next, it))
+                || source.lacks_footer(self.directory, self.settings.incarnation)?
+            {
+                self.quarantined.insert(source.file.file, source.segment);
+            }
+        }
+        let is_used = |file| catalog.segments.values().any(|it| it.file == file);
+        // A missing segment's file may return under its name.
+        let needed = self.table.range(self.freed_below..).map(|it| it.1.file);
+        let gone = damage.iter().filter(|it| it.gone).map(|it| it.file);
+        for file in needed.chain(gone) {
+            if file != SUPERBLOCK_FILE && !is_used(file) {
+                self.quarantined.entry(file).or_default();
+            }
+        }
+        self.quarantined.extend(&self.diverged);
+        (self.quarantined).extend(self.displaced.iter().map(|it| (it.1.file, it.0)));
+        for (number, file) in &self.unlisted {
+            if self.quarantined.values().any(|it| it == number) {
+                self.quarantined.insert(*file, *number);
+            }
+        }
+        for file in self.quarantined.keys() {
+            self.next_file = self.next_file.max(file.0.saturating_add(1));
+            if self.spare.contains(file) || self.diverged.contains_key(file) && !is_used(*file) {
+                report_quarantined(*file);
+            }
+        }
+        self.spare.retain(|it| !self.quarantined.contains_key(it));
+        catalog.quarantined = std::mem::take(&mut self.quarantined);
+        Ok(catalog.quarantined.len() > stored)
+    }
+
+    /// Takes over the quarantine of the newest scanned table, and adds the segments that it
+    /// describes differently if the log is broken: its checkpoints may be of another history.
+    fn compare_scanned_table(&mut self, log: &Discovery) -> Result<(), JournalError> {
+        let is_broken = !log.losses.is_empty() || !self.diverged.is_empty();
+        if !is_broken && !self.table.is_empty() {
+            return Ok(());
+        }
+        let items = log.items[..log.verdict.kept].iter().rev();
+        let mut groups = items.filter_map(|it| it.item.group());
+        let Some(header) = groups
+            .find(|it| it.intact && has_table(it))
+            .map(|it| it.header)
+        else {
+            return Ok(());
+        };
+        let mut reader = Reader::new(self.directory, self.segments[&header.segment]);
+        let (table, _, quarantined) = table_at(&mut reader, header.at, header.incarnation)?;
+        self.quarantined.extend(quarantined);
+        if !is_broken || table.is_empty() {
+            return Ok(());
+        }
+        for source in log.sources.iter().filter(|it| it.segment < header.segment) {
+            let listed = table.get(&source.segment).map(|it| (it.first, it.used));
+            if listed != Some((source.first, source.used)) {
+                self.quarantined.insert(source.file.file, source.segment);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_table(group: &ScannedGroup) -> bool {
+    let rows = rows_in(&group.header, &group.table).unwrap_or_default();
+    rows.iter().any(|(row, _)| row.kind == Kind::Segments)
+}
+
+/// Returns whether unknown rows of `loss` may have been in `source`, which `next` follows. Known
+/// rows need no quarantine, because their streams keep the segment.
+fn may_hold(source: &Source, next: Option<&Source>, loss: &Loss) -> bool {
+    let mut headers = source.groups.iter().map(|(_, group)| &group.header);
+    let lacks_front = headers.clone().next().is_some_and(|it| it.at > 0);
+    source.checked
+        && source.first.0 <= loss.last.0 + u64::from(lacks_front)
+        && next.is_none_or(|next| loss.first < next.first)
+        && !headers.any(|it| it.sequence == loss.first)
+}
