@@ -283,7 +283,7 @@ pub const PARTITIONS_CHANGED_PER_TURN_MAX: usize = 1_000;
 
 /// Maximum partitions that one metadata change reassigns or elects at a client's request. It is
 /// applied in a single turn. Each change also holds the whole topic, so they must not be too many.
-pub const REASSIGNED_AT_ONCE_MAX: usize = 2 * PARTITIONS_CHANGED_PER_TURN_MAX;
+pub const REASSIGNED_AT_ONCE_MAX: usize = 1_024;
 
 /// Maximum pairs of a replica set and a new replica list in such a change. Each pair may begin a
 /// leader epoch, for which a shard visits all its partitions.

@@ -1,5 +1,6 @@
 //! Topic metadata and partition locations.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -7,6 +8,7 @@ use uuid::Uuid;
 
 use super::replicas::SetId;
 use thalweg_base::ShardId;
+use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
 use thalweg_journal::StreamId;
 use thalweg_log::{Overrides, TopicConfig};
 
@@ -20,6 +22,9 @@ pub const INTERNAL_TOPICS: [&str; 3] = [
 /// Reassignments split runs only at multiples of this, which bounds the runs of a topic however
 /// scattered its moves are. A single partition that moves adds at most this many entries.
 const BLOCK_PARTITIONS: u32 = 128;
+
+// Steps that reassign every n-th partition then end between two blocks, which keeps the runs small.
+const _: () = assert!(REASSIGNED_AT_ONCE_MAX.is_multiple_of(BLOCK_PARTITIONS as usize));
 
 /// The metadata of one topic. Immutable, and shared between the copies of `Metadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +130,14 @@ impl Run {
 
     /// Returns true if this run would give the partitions of `next` their locations.
     fn continues_with(&self, next: &Self) -> bool {
-        next.locations().all(|it| self.location(it.partition) == it)
+        self.agrees_with(next, next.first..next.end())
+    }
+
+    /// Returns true if both runs give these partitions the same locations. Two periodic sequences
+    /// that agree for the sum of their periods agree everywhere (Fine and Wilf).
+    fn agrees_with(&self, other: &Self, partitions: Range<u32>) -> bool {
+        let mut compared = partitions.take(self.shards.len() + other.shards.len());
+        compared.all(|it| self.location(it) == other.location(it))
     }
 
     /// Returns the partition count for each entry of `shards`. A shard may occur more than once.
@@ -227,17 +239,23 @@ impl Topic {
         &'a self,
         before: &'a Self,
     ) -> impl Iterator<Item = (PartitionLocation, PartitionLocation)> + 'a {
-        let has_changed = |run: &&Run| {
-            let found = before.runs.binary_search_by_key(&run.first, |it| it.first);
-            !found.is_ok_and(|index| before.runs[index] == **run)
-        };
-        let changed = self.runs.iter().filter(has_changed);
-        let pairs = changed.flat_map(|run| before.partitions_from(run.first).zip(run.locations()));
+        let overlaps = self.runs.iter().flat_map(|run| {
+            let start = before.runs.partition_point(|it| it.end() <= run.first);
+            let former = before.runs[start..].iter();
+            let former = former.take_while(move |it| it.first < run.end());
+            former.map(move |it| (it, run, it.first.max(run.first)..it.end().min(run.end())))
+        });
+        let changed = overlaps.filter(|(former, run, common)| {
+            former != run && !former.agrees_with(run, common.clone())
+        });
+        let pairs = changed.flat_map(|(former, run, common)| {
+            common.map(|it| (former.location(it), run.location(it)))
+        });
         pairs.filter(|(former, present)| former != present)
     }
 
     /// Returns the streams of all partitions, as ranges of consecutive ids.
-    pub fn stream_ranges(&self) -> impl Iterator<Item = std::ops::Range<StreamId>> + '_ {
+    pub fn stream_ranges(&self) -> impl Iterator<Item = Range<StreamId>> + '_ {
         let end = |run: &Run| StreamId(run.first_stream.0 + u64::from(run.count));
         self.runs.iter().map(move |run| run.first_stream..end(run))
     }
