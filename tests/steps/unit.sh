@@ -60,15 +60,19 @@ step_simulator() {
     return "$status"
 }
 
-# One process per core. The first runs the seeds from 0 on, and the second begins at SEED.
+# One process per core. One begins at SEED. The other begins at 0, except in the long run, where all
+# seeds are fresh.
 step_clusters() {
-    local test=(simulator --nocapture random_clusters) other status
-    # For thousands of seeds, the longer build of an optimised simulator pays off.
-    [ -z "${THALWEG_LONG:-}" ] || local TESTED=(--locked --profile seeds -p simulator)
+    local test=(simulator --nocapture random_clusters) first=0 other status
+    if [ -n "${THALWEG_LONG:-}" ]; then
+        # For thousands of seeds, the longer build of an optimised simulator pays off.
+        local TESTED=(--locked --profile seeds -p simulator)
+        first=$((SEED + CLUSTER_SEEDS / 2))
+    fi
     THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$((CLUSTER_SEEDS / 2)) tested "${test[@]}" \
         >"$SCRATCH/clusters.log" 2>&1 &
     other=$!
-    THALWEG_SIM_SEEDS=$((CLUSTER_SEEDS / 2)) tested "${test[@]}"
+    THALWEG_SIM_FIRST=$first THALWEG_SIM_SEEDS=$((CLUSTER_SEEDS / 2)) tested "${test[@]}"
     status=$?
     wait "$other" || status=1
     cat "$SCRATCH/clusters.log"
