@@ -68,6 +68,14 @@ impl ReplicaSet {
         without(&self.nodes, self.target())
     }
 
+    /// Returns true for an incomplete copy of a single replica, whose reassignment was cancelled.
+    /// It stays only as a source of repairs, and does not catch up: its disk may be full.
+    pub fn is_cancelled_copy(&self, node: NodeId) -> bool {
+        self.moving.as_ref().is_some_and(|Move { former, target }| {
+            former.len() == 1 && former[0] != node && !target.contains(&node)
+        }) && !self.may_be_needed(node)
+    }
+
     /// Returns true if the target of a move is in the ISR, and has the leader.
     pub fn is_target_ready(&self) -> bool {
         self.moving.as_ref().is_some_and(|Move { target, .. }| {
@@ -82,7 +90,10 @@ impl ReplicaSet {
     pub(super) fn reassigned(mut self, target: &[NodeId], kind: &SetKind, may_move: bool) -> Self {
         let former = self.former();
         let mut removing = without(&self.nodes, target);
-        removing.retain(|node| former.contains(node) || self.may_be_needed(*node));
+        // Any copy of a single replica may be the only good one, so it stays until the completion.
+        if former.len() > 1 || !may_move {
+            removing.retain(|node| former.contains(node) || self.may_be_needed(*node));
+        }
         let nodes = [target, &removing].concat();
         let added = without(target, &former);
         // A cancellation could not restore the order from `Joining`.

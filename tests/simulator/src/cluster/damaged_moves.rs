@@ -158,3 +158,26 @@ fn a_move_retries_a_gap_that_a_start_without_the_disk_has_confirmed() {
     let stream = cluster.place(TOPIC, 0).stream;
     assert!(cluster.values_on_disk(1, stream).contains(&VALUE.into()));
 }
+
+#[test]
+fn a_cancelled_move_of_a_single_replica_repairs_it_from_the_incomplete_copy() {
+    let mut cluster = cluster_with(5_217, 5, &[1], &[]);
+    cluster.produce(VALUE);
+    let stream = cluster.place(TOPIC, 0).stream;
+    stop(&mut cluster, 4);
+    cluster.reassign_all(TOPIC, Some(&[4, 2]));
+    cluster.until("it is copied", |it| it.set_of(TOPIC, 0).in_sync.len() == 2);
+    stop(&mut cluster, 2);
+    let disk = cluster.net.world(1).disk(ShardId::ZERO);
+    assert!(disk.rot_bytes(VALUE.as_bytes()));
+
+    cluster.reassign_all(TOPIC, None);
+    cluster.boot(4);
+    cluster.produce("later");
+    cluster.advance(Span::seconds(5));
+    assert!(cluster.on_disk(4, stream).is_empty(), "a copy has grown");
+    cluster.boot(2);
+    cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
+
+    assert!(cluster.values_on_disk(1, stream).contains(&VALUE.into()));
+}
