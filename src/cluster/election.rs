@@ -210,6 +210,7 @@ impl ReplicaSet {
         // `FlushMark`. The replicas that would show this may be down, or may have moved away.
         let may_have_lost = self.candidates.restarted.contains(&leader)
             && (self.is_relaxed || !is_planted("a restarted leader has all records"));
+        self.had_unclean_election |= !self.may_lead(leader);
         if !self.may_lead(leader) || may_have_lost {
             self.unclean_epoch = Some(epoch);
         }

@@ -136,6 +136,7 @@ impl ReplicaSet {
         let mut set = Self::new(self.id, self.shard, target, kind, self.epoch);
         set.set_shards(&Vec::from_iter(self.replicas().take(set.nodes.len())));
         (set.is_relaxed, set.unclean_epoch) = (self.is_relaxed, self.unclean_epoch);
+        set.had_unclean_election = self.had_unclean_election;
         set.leader = self.leader.filter(|it| set.is_in_sync(*it)).or(set.leader);
         set
     }

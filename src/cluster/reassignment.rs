@@ -234,6 +234,7 @@ impl Metadata {
                 && set.leader == wanted.leader
                 && set.joining == wanted.joining
                 && set.moving == wanted.moving
+                && set.had_unclean_election == wanted.had_unclean_election
                 && are_same(&set.in_sync, &wanted.in_sync)
                 && are_same(&set.eligible, &wanted.eligible)
                 && are_same(&set.candidates.restarted, &wanted.candidates.restarted)

@@ -89,6 +89,7 @@ impl Metadata {
             set.leader = None;
             set.version += 1;
             (set.epoch, set.unclean_epoch) = (epoch, Some(epoch));
+            set.had_unclean_election = true;
             set.restrict_to(&survivors, compares_partitions);
             set
         });

@@ -62,6 +62,10 @@ pub struct ReplicaSet {
     /// Replicas set older records aside before they remove them. Older releases ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_epoch: Option<LeaderEpoch>,
+    /// Whether a leader has ever come from outside the ISR and ELR, or from a recovery. A restart
+    /// does not count, unlike for `unclean_epoch`. Older releases ignore this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_unclean_election: bool,
     /// The ISR: replicas that have all committed records, and that the high watermark waits for.
     pub in_sync: Vec<NodeId>,
     /// The ELR (KIP-966): replicas whose removal left the ISR below min ISR, and that therefore
@@ -99,6 +103,7 @@ impl ReplicaSet {
             other_shards: Vec::new(),
             leader: nodes.first().copied(),
             unclean_epoch: None,
+            had_unclean_election: false,
             in_sync: nodes.clone(),
             eligible: Vec::new(),
             candidates: Candidates::default(),

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::config::TxnConfig;
-use super::dispatch::{initial_transition, next_transition, success_response};
+use super::dispatch::{
+    initial_transition, next_transition, success_response, transition_after_loss,
+};
 use super::error::TxnError;
 use super::invariants::assert_transition;
 use super::long_running::{LongTransaction, WARN_AFTER_MS};
@@ -97,6 +99,8 @@ pub(super) struct Entry {
     timer: Option<Ticks>,
     /// The start time of the last transaction that was logged as long-running.
     warned: Option<WallMs>,
+    /// The producer id that was loaded from the log.
+    loaded_id: Option<i64>,
 }
 
 /// One partition of `__transaction_state`.
@@ -104,7 +108,9 @@ pub(super) struct Entry {
 pub(super) struct StatePartition {
     pub is_loaded: bool,
     /// Whether the partition has replicas on other nodes, one of which may have become leader.
-    is_replicated: bool,
+    pub is_replicated: bool,
+    /// Whether the partition may have lost records, and with them epochs that producers have used.
+    pub may_lack_epochs: bool,
 }
 
 /// The transaction coordinator of one shard.
@@ -128,6 +134,7 @@ impl Entry {
     pub fn new(partition: u32, transaction: Option<Transaction>) -> Self {
         Self {
             partition,
+            loaded_id: transaction.as_ref().map(|it| it.producer.id),
             transaction,
             ..Self::default()
         }
@@ -226,15 +233,16 @@ impl Transactions {
             self.insert(id.clone(), Entry::new(partition, None));
         }
         let Some(entry) = self.entries.get_mut(&id) else {
-            return self.refuse(
-                caller,
-                partition,
-                request.refused(TxnError::InvalidMapping),
-                out,
-            );
+            let refusal = request.refused(TxnError::InvalidMapping);
+            return self.refuse(caller, partition, refusal, out);
         };
+        let may_lack_epochs =
+            (self.partitions.get(&partition)).is_some_and(|it| it.may_lack_epochs);
         let transition = match &entry.transaction {
             _ if entry.is_writing() => Ok(Transition::Wait),
+            Some(txn) if may_lack_epochs && entry.loaded_id == Some(txn.producer.id) => {
+                transition_after_loss(txn, &request, now.wall)
+            }
             Some(txn) => next_transition(txn, &request, now.wall),
             None => initial_transition(&request, now.wall),
         };
@@ -312,13 +320,6 @@ impl Transactions {
             self.append(partition, ("".into(), None, Some((caller, refusal))), out)
         } else {
             out.answers.push((caller, refusal))
-        }
-    }
-
-    /// Sets whether the partition has replicas on other nodes.
-    pub fn set_replicated(&mut self, partition: u32, is_replicated: bool) {
-        if let Some(hosted) = self.partitions.get_mut(&partition) {
-            hosted.is_replicated = is_replicated;
         }
     }
 

@@ -42,6 +42,21 @@ pub(super) fn next_transition(
     }
 }
 
+/// Like `next_transition`, for a producer id whose later epochs the log may have lost. A new
+/// producer gets a new id, because in a used epoch its batches would be acknowledged as duplicates.
+pub(super) fn transition_after_loss(
+    txn: &Transaction,
+    request: &TxnRequest,
+    now: WallMs,
+) -> Result<Transition, TxnError> {
+    match (request, next_transition(txn, request, now)?) {
+        (TxnRequest::Begin(request), Transition::To(_)) if request.known.is_none() => {
+            Ok(Transition::To(Transaction::new(request, now)))
+        }
+        (_, transition) => Ok(transition),
+    }
+}
+
 /// Builds the response to a successful request.
 pub(super) fn success_response(request: &TxnRequest, txn: &Transaction) -> TxnResponse {
     match request {

@@ -14,6 +14,20 @@ impl Transactions {
         self.partitions.insert(partition, StatePartition::default());
     }
 
+    /// Sets whether the partition has replicas on other nodes.
+    pub fn set_replicated(&mut self, partition: u32, is_replicated: bool) {
+        if let Some(hosted) = self.partitions.get_mut(&partition) {
+            hosted.is_replicated = is_replicated;
+        }
+    }
+
+    /// Records that the partition may have lost committed records before it was loaded.
+    pub fn note_loss(&mut self, partition: u32) {
+        if let Some(hosted) = self.partitions.get_mut(&partition) {
+            hosted.may_lack_epochs = true;
+        }
+    }
+
     /// Replays the next record of the log. Returns false if it cannot be decoded and was skipped.
     pub fn replay(&mut self, partition: u32, key: &[u8], value: Option<Bytes>) -> bool {
         let Some(id) = decode_key(key) else {

@@ -71,6 +71,11 @@ impl TransactionCoordinator {
         });
     }
 
+    /// Records that a partition of `__transaction_state` may have lost committed records.
+    pub fn note_loss(&mut self, partition: u32) {
+        self.state.txns.note_loss(partition);
+    }
+
     /// Completes a marker write, which is retried unless `is_done`.
     pub fn on_marker_result(&mut self, token: Token, is_done: bool, turn: &mut Turn) {
         let Some(marker) = self.state.markers.remove(&token) else {

@@ -234,6 +234,10 @@ impl Shard {
         let home = image.and_then(|it| it.partition(TRANSACTIONS_TOPIC, partition));
         let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
         let coordinator = &mut self.coordinators.transactions;
+        let set = home.and_then(|it| image?.set(it.set?));
+        if set.is_some_and(|it| it.had_unclean_election) {
+            coordinator.note_loss(partition);
+        }
         coordinator.on_request(from, id, partition, is_replicated, routed, turn);
     }
 

@@ -6,15 +6,18 @@ use super::Cluster;
 use super::elections::{kill_and_wait, leader, set_of, write};
 use super::placement::MIN_ISR;
 use super::reassignment::reassignment_of;
-use crate::broker::{create_topic_request, name};
+use crate::broker::{create_topic_request, name, text};
 use thalweg_base::limits::REASSIGNED_AT_ONCE_MAX;
 use thalweg_base::{ByteCount, NodeId, ShardId, WallMs};
 use thalweg_cluster::quorum_log::BootJournal;
 use thalweg_cluster::{MetadataError, MetadataLog, QuorumLog, Recovery};
 use thalweg_journal::JournalError;
+use thalweg_txn::TRANSACTIONS_TOPIC;
 use thalweg_wire::messages::create_topics_request::CreatableReplicaAssignment;
 use thalweg_wire::messages::elect_leaders_request::TopicPartitions;
-use thalweg_wire::messages::{BrokerId, ElectLeadersRequest, ListPartitionReassignmentsRequest};
+use thalweg_wire::messages::{
+    BrokerId, ElectLeadersRequest, InitProducerIdRequest, ListPartitionReassignmentsRequest,
+};
 
 const TOPIC: &str = "t";
 const SMALL: u32 = 0;
@@ -275,4 +278,48 @@ fn scattered_partitions_are_elected_in_steps_that_share_the_reports_of_their_rep
         [Some(3), Some(4)]
     );
     assert_eq!(leader(&mut cluster, 1), None);
+}
+
+/// Starts a transactional producer at its coordinator, and returns its producer id and epoch.
+fn init_producer(cluster: &mut Cluster, coordinator: usize) -> (i64, i16) {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(text("tx").into()))
+        .with_transaction_timeout_ms(20_000);
+    let mut producer = (-1, -1);
+    cluster.until("the coordinator has loaded", |it| {
+        let response = it.call(coordinator, &request, 4);
+        producer = (response.producer_id.0, response.producer_epoch);
+        response.error_code == 0
+    });
+    producer
+}
+
+#[test]
+fn a_coordinator_that_was_elected_uncleanly_repeats_no_producer_epoch() {
+    let mut cluster = with_topic(Cluster::down_of(5, &[1; 5]), 1, &[0]);
+    let mut request = create_topic_request(TRANSACTIONS_TOPIC, -1, &[(MIN_ISR, "1")]);
+    let brokers = [2, 3].map(|it| BrokerId(NodeId(it).broker_id()));
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(brokers.into());
+    request.topics[0].assignments = vec![assignment];
+    cluster.create(&request).expect("it is created");
+    let (id, _) = init_producer(&mut cluster, 2);
+    kill_and_wait(&mut cluster, 3);
+    assert_eq!(init_producer(&mut cluster, 2), (id, 1));
+    kill_and_wait(&mut cluster, 2);
+    cluster.boot(3);
+    let partitions = TopicPartitions::default()
+        .with_topic(name(TRANSACTIONS_TOPIC))
+        .with_partitions(vec![0]);
+    let election = ElectLeadersRequest::default()
+        .with_election_type(1)
+        .with_topic_partitions(Some(vec![partitions]));
+
+    cluster.until("node 3 leads", |it| {
+        it.call(0, &election, 2);
+        it.serves(3) && it.leader(0, TRANSACTIONS_TOPIC, 0) == Some(3)
+    });
+
+    let (new_id, _) = init_producer(&mut cluster, 3);
+    assert_ne!(new_id, id);
+    assert_eq!(init_producer(&mut cluster, 3), (new_id, 1));
 }
