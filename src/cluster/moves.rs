@@ -68,11 +68,11 @@ impl ReplicaSet {
         without(&self.nodes, self.target())
     }
 
-    /// Returns true for an incomplete copy of a single replica, whose reassignment was cancelled.
+    /// Returns true for an incomplete added replica whose reassignment was cancelled or replaced.
     /// It stays only as a source of repairs, and does not catch up: its disk may be full.
     pub fn is_cancelled_copy(&self, node: NodeId) -> bool {
         self.moving.as_ref().is_some_and(|Move { former, target }| {
-            former.len() == 1 && former[0] != node && !target.contains(&node)
+            !former.contains(&node) && !target.contains(&node)
         }) && !self.may_be_needed(node)
     }
 
@@ -90,8 +90,9 @@ impl ReplicaSet {
     pub(super) fn reassigned(mut self, target: &[NodeId], kind: &SetKind, may_move: bool) -> Self {
         let former = self.former();
         let mut removing = without(&self.nodes, target);
-        // Any copy of a single replica may be the only good one, so it stays until the completion.
-        if former.len() > 1 || !may_move {
+        // Beside a single in-sync replica, any copy of a record may be the only good one. So it
+        // stays until the completion.
+        if former.iter().filter(|it| self.is_in_sync(**it)).count() > 1 || !may_move {
             removing.retain(|node| former.contains(node) || self.may_be_needed(*node));
         }
         let nodes = [target, &removing].concat();

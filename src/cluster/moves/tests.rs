@@ -162,6 +162,26 @@ fn a_cancellation_keeps_an_added_replica_of_the_isr_until_the_former_ones_are_re
 }
 
 #[test]
+fn an_incomplete_copy_of_the_only_in_sync_replica_stays_until_the_completion() {
+    for target in [[1, 2], [1, 4]] {
+        let mut world = world(&[1, 2]);
+        world.fence(&[NodeId(2)]);
+        world.move_to(&[1, 3]);
+
+        world.move_to(&target);
+        let waiting = world.set("t", 0);
+        world.start(NodeId(2));
+        world.catch_up(&target);
+        world.complete().expect("the target is ready");
+
+        assert!(waiting.removing().contains(&NodeId(3)));
+        assert!(waiting.is_cancelled_copy(NodeId(3)));
+        assert!(!waiting.is_cancelled_copy(NodeId(2)));
+        assert_eq!(world.set("t", 0).nodes, nodes(&target));
+    }
+}
+
+#[test]
 fn a_new_target_drops_only_the_added_replicas_that_have_not_caught_up() {
     let mut world = world(&[1, 2]);
     world.move_to(&[3, 4]);
