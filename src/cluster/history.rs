@@ -117,6 +117,12 @@ impl Metadata {
         (self.highest_epoch, self.next_stream())
     }
 
+    /// Returns true if a whole epoch lies between `position` and the current epoch.
+    pub fn has_epoch_since(&self, position: HistoryPosition) -> bool {
+        let version = position.0.unsigned_abs() >> ID_BITS;
+        matches!(self.history.0[..], [.., (previous, _), _] if previous > version)
+    }
+
     /// Returns true if this metadata is known never to have been in the state at `position`.
     pub fn lacks(&self, position: HistoryPosition) -> bool {
         let version = position.0.unsigned_abs() >> ID_BITS;

@@ -48,10 +48,20 @@ impl Shard {
         self.metadata.history.numbers_at_stored_position = None;
     }
 
+    /// Returns true if this shard of a single node may be older than the others: it has missed a
+    /// start, or another shard has paused the cleanup because the metadata lacks changes.
+    pub(crate) fn may_be_restored(&self) -> bool {
+        let history = &self.metadata.history;
+        let opened = self.metadata.image().zip(history.position_at_open);
+        let has_missed_start = opened.is_some_and(|(image, at)| image.has_epoch_since(at));
+        self.is_single() && (has_missed_start || history.cleanup_resumes_at.is_some())
+    }
+
     /// Returns true, and logs why the node cannot start, if the metadata has another history than
     /// this shard's records. If the shard may open them all the same, it pauses their cleanup.
     pub(crate) fn has_other_history(&mut self) -> bool {
         let stored = HistoryPosition::stored_in(&self.replicas.journal);
+        self.metadata.history.position_at_open = stored;
         let (Some(image), Some(stored)) = (self.metadata.image(), stored) else {
             return false;
         };

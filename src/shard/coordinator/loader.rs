@@ -1,7 +1,7 @@
 //! Loads the internal topic partitions that this shard coordinates, one slice per turn. Meanwhile
 //! the coordinator responds with COORDINATOR_LOAD_IN_PROGRESS.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -32,6 +32,8 @@ pub struct Loader {
     timer: Timer,
     token_owner: TokenOwner,
     pub streams: BTreeMap<u32, StreamId>,
+    /// The partitions in which loading has skipped damaged records.
+    pub damaged: BTreeSet<u32>,
     /// The end offset of each partition when its loading finished.
     ends: BTreeMap<u32, Offset>,
     /// Partitions that are not loaded yet.
@@ -77,6 +79,7 @@ impl Loader {
             timer,
             token_owner,
             streams: BTreeMap::new(),
+            damaged: BTreeSet::new(),
             ends: BTreeMap::new(),
             loading: VecDeque::new(),
             positions: BTreeMap::new(),
@@ -224,11 +227,11 @@ impl Loader {
                     "skipped a damaged record of {topic}: committed offsets, members of a group or \
                      transactions may be missing; check groups with `thalweg group`"
                 );
-                from.plus(1)
+                self.skip_damage(partition, from.plus(1))
             }
             Some((_, Err(LogError::Journal(error @ JournalError::Lost { end, .. })))) => {
                 thalweg_base::error!(?error, partition, "{topic} may have lost records");
-                end.into()
+                self.skip_damage(partition, end.into())
             }
             Some((_, Err(error))) => {
                 thalweg_base::error!(
@@ -244,6 +247,12 @@ impl Loader {
         self.positions.insert(partition, next);
         turn.timers.set(turn.now.ticks + wait, self.timer);
         slice
+    }
+
+    /// Marks the partition as damaged, and returns `end`, at which its loading continues.
+    fn skip_damage(&mut self, partition: u32, end: Offset) -> Offset {
+        self.damaged.insert(partition);
+        end
     }
 
     /// Passes each entry of a slice to `apply`.

@@ -65,6 +65,9 @@ impl TransactionCoordinator {
     ) {
         let (Token(token), PartIndex(part)) = id;
         let caller = Caller { shard, token, part };
+        if self.log.damaged.contains(&partition) {
+            self.note_loss(partition);
+        }
         self.run(turn, |state, now, out| {
             state.txns.set_replicated(partition, is_replicated);
             state.txns.handle(caller, partition, request, now, out);

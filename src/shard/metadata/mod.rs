@@ -20,6 +20,7 @@ use crate::config::ShardConfig;
 use thalweg_access::AccessState;
 use thalweg_admin::InForce;
 use thalweg_base::{NodeId, ShardId, Ticks, WallMs};
+use thalweg_cluster::history::HistoryPosition;
 use thalweg_cluster::timeouts::Timeouts;
 use thalweg_cluster::{Change, Metadata, PartitionLocation};
 use thalweg_groups::partition_of;
@@ -70,6 +71,8 @@ pub struct HistoryCheck {
     /// `Metadata::assigned_numbers` when this process last stored the position of the metadata, or
     /// `None` if another change has made that due.
     pub numbers_at_stored_position: Option<(LeaderEpoch, StreamId)>,
+    /// The position that was stored when the partitions were opened.
+    pub position_at_open: Option<HistoryPosition>,
     /// Whether shard 0 of a single node has found that its last changes may be lost.
     pub is_tail_lost: bool,
     /// Whether the stored position is replaced without waiting for the end of the start.

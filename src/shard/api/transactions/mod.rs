@@ -225,6 +225,7 @@ impl Shard {
         routed: TxnRequest,
         newest: Option<StreamId>,
     ) {
+        let may_be_restored = self.may_be_restored();
         let turn = &mut self.turn;
         if !knows_partitions(&self.metadata, &routed, newest) {
             let refusal = routed.refused(TxnError::Concurrent);
@@ -235,7 +236,7 @@ impl Shard {
         let is_replicated = home.is_some_and(|it| self.metadata.is_shared(it));
         let coordinator = &mut self.coordinators.transactions;
         let set = home.and_then(|it| image?.set(it.set?));
-        if set.is_some_and(|it| it.had_unclean_election) {
+        if may_be_restored || set.is_some_and(|it| it.had_unclean_election) {
             coordinator.note_loss(partition);
         }
         coordinator.on_request(from, id, partition, is_replicated, routed, turn);

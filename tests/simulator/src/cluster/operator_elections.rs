@@ -281,7 +281,7 @@ fn scattered_partitions_are_elected_in_steps_that_share_the_reports_of_their_rep
 }
 
 /// Starts a transactional producer at its coordinator, and returns its producer id and epoch.
-fn init_producer(cluster: &mut Cluster, coordinator: usize) -> (i64, i16) {
+pub fn init_producer(cluster: &mut Cluster, coordinator: usize) -> (i64, i16) {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(text("tx").into()))
         .with_transaction_timeout_ms(20_000);

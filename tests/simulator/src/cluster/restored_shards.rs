@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Cluster;
+use super::operator_elections::init_producer;
 use super::scripted::TOPIC;
 use crate::broker::configs::{self, SET, edit_of};
 use crate::broker::{batch_of, create_topic_request, produce_of};
@@ -11,6 +12,7 @@ use thalweg_cluster::Recovery;
 use thalweg_journal::StreamId;
 use thalweg_runtime::sim::SimDisk;
 use thalweg_shard::testing::EXIT_STORAGE;
+use thalweg_txn::TRANSACTIONS_TOPIC;
 use thalweg_wire::messages::InitProducerIdRequest;
 
 const SECOND: ShardId = ShardId(1);
@@ -318,4 +320,32 @@ fn a_survivor_sets_aside_a_partition_that_the_recovered_metadata_leaves_on_the_f
     cluster.advance(Span::seconds(5));
 
     assert_eq!(cluster.set_aside_on(1).len(), 1);
+}
+
+#[test]
+fn a_coordinator_on_a_damaged_or_restored_shard_repeats_no_producer_epoch() {
+    for (shard, is_damaged) in [(SECOND, true), (SECOND, false), (ShardId::ZERO, false)] {
+        let mut cluster = single_node(6_739);
+        cluster.create_topic(0, TOPIC, 2 + i32::from(shard.0));
+        cluster.create_topic(0, TRANSACTIONS_TOPIC, 1);
+        assert_eq!(cluster.place(TRANSACTIONS_TOPIC, 0).shard, shard);
+        let (id, _) = init_producer(&mut cluster, 0);
+        cluster.kill(0);
+        let backup = cluster.net.world(0).disk(shard).clone();
+        assert!(starts(&mut cluster, 0, false));
+        assert_eq!(init_producer(&mut cluster, 0), (id, 1));
+        write(&mut cluster, 0, TOPIC);
+        cluster.kill(0);
+
+        if is_damaged {
+            assert!(cluster.net.world(0).disk(shard).rot_bytes(b"\0\x02tx"));
+        } else {
+            replace(&mut cluster, (0, shard), backup);
+            cluster.accepts_metadata = (shard == ShardId::ZERO).then_some(true);
+        }
+        assert!(starts(&mut cluster, 0, false));
+
+        let (new_id, _) = init_producer(&mut cluster, 0);
+        assert_ne!(new_id, id, "{shard:?} {is_damaged}");
+    }
 }
