@@ -39,10 +39,26 @@ impl FileId {
     /// write, such a write can hang with its file system, so no core may wait for it.
     pub const WRITE_BUFFER: Self = Self(u32::MAX);
 
+    /// The ids from this one on are those of write buffers.
+    const FIRST_WRITE_BUFFER: u32 = u32::MAX - u16::MAX as u32;
+
+    /// Returns the file `write-buffer.N`, in which recovery keeps the write buffer of `session`.
+    pub fn kept_write_buffer(session: u32) -> Self {
+        Self(Self::FIRST_WRITE_BUFFER + session % u32::from(u16::MAX))
+    }
+
+    /// Returns true for the write buffer and for kept ones.
+    pub fn is_write_buffer(self) -> bool {
+        self.0 >= Self::FIRST_WRITE_BUFFER
+    }
+
     /// Returns the file's name in its directory.
     pub fn name(self) -> String {
         if self == Self::WRITE_BUFFER {
             return "write-buffer".to_owned();
+        }
+        if self.is_write_buffer() {
+            return format!("write-buffer.{}", self.0 - Self::FIRST_WRITE_BUFFER);
         }
         format!("{:08}.journal", self.0)
     }
@@ -75,7 +91,8 @@ pub enum DiskOp {
         length: ByteCount,
     },
     /// Creates `file` with `length` allocated zero bytes, and completes when file and directory are
-    /// durable. An existing longer file keeps its length.
+    /// durable. An existing longer file keeps its length. Fails with EEXIST if another program has
+    /// added the file since the directory was opened, under a number above all others.
     Prepare {
         ticket: Ticket,
         file: FileId,
@@ -166,6 +183,11 @@ impl DiskError {
     /// Returns true for ENOENT.
     pub fn is_missing_file(&self) -> bool {
         self.errno == 2
+    }
+
+    /// Returns true for EEXIST.
+    pub fn is_existing_file(&self) -> bool {
+        self.errno == 17
     }
 }
 

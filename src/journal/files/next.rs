@@ -475,6 +475,8 @@ impl Files {
                 }
                 Next::Ready(file)
             }
+            // The file is not ours, so its number is skipped. The next start examines it.
+            Err(error) if error.is_existing_file() => Next::Wanted,
             Err(error) => {
                 thalweg_base::warn!(?error, "no file could be prepared for the next segment");
                 self.spares.add_failed(file);
@@ -488,6 +490,7 @@ impl Files {
         self.survey_due = true;
         self.reserve = match result {
             Ok(_) => Reserve::Ready(file),
+            Err(error) if error.is_existing_file() => Reserve::Wanted,
             Err(error) => {
                 thalweg_base::warn!(?error, "no file could be prepared out of the reserve");
                 self.spares.add_failed(file);

@@ -4,17 +4,17 @@
 use super::torn::{Found, Verdict};
 use crate::entry::Sequence;
 use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes};
-use crate::format::group::Row;
+use crate::format::group::{Kind, Row, UNIT, rows_in};
 use crate::requests::Settings;
 use thalweg_base::limits::WRITE_BUFFER_BYTES;
-use thalweg_base::{Position, is_planted};
-use thalweg_runtime::{Directory, DiskError, FileId};
+use thalweg_base::{ByteCount, Position, is_planted};
+use thalweg_runtime::{BlockPool, Directory, DiskError, FileId};
 
 /// Rows and their payloads, in the order in which they were staged.
 pub type BufferedEntries = Vec<(Row, Vec<u8>)>;
 
 /// Returns the write buffer's entries that the scanned log may lack, or `None` if there is no such
-/// file.
+/// file. Keeps a copy of the file if it may have acknowledged entries that cannot be appended.
 pub(super) fn read_write_buffer(
     directory: &mut dyn Directory,
     settings: &Settings,
@@ -38,6 +38,11 @@ pub(super) fn read_write_buffer(
     // Every start removes the file, so all copies are of one session.
     let session = copies.first().map_or(0, |(header, _)| header.session);
     let last = last_group_of(session, items, verdict);
+    let is_late = !copies.is_empty() && has_run_since(session, &items[..verdict.kept]);
+    // After a loss at the end of the log, a gap may be a missing file instead of a power cut.
+    let lost_end = verdict.losses.iter().find(|loss| loss.last >= last);
+    let is_unlogged = |it: &CopyHeader| lost_end.is_some_and(|loss| loss.first <= it.group);
+    let unlogged = copies.iter().filter(|(it, _)| is_unlogged(it)).count();
     copies.retain(|(it, _)| last < it.group || is_planted("written copies are appended"));
     // A power cut may have lost any copies. Ignore all after a gap, so that a replica which lost an
     // entry has no later one of another stream: elections compare log lengths.
@@ -49,6 +54,9 @@ pub(super) fn read_write_buffer(
         copies.truncate(intact);
     }
     copies.retain(|(it, _)| it.requires <= last || is_planted("a copy outlives a lost truncation"));
+    if is_late || copies.len() < unlogged {
+        keep(directory, session, file.filled_bytes())?;
+    }
     if !copies.is_empty() {
         thalweg_base::info!(
             batches = copies.len(),
@@ -59,6 +67,32 @@ pub(super) fn read_write_buffer(
         .iter()
         .map(|(it, payload)| (it.row, payload.to_vec()));
     Ok(Some(entries.collect()))
+}
+
+/// Returns whether a process has run after `session`, and may have reused the indexes of its
+/// copies. An interrupted recovery writes only entries of topics.
+fn has_run_since(session: u32, kept: &[Found]) -> bool {
+    let groups = kept.iter().filter_map(|found| found.item.group());
+    let later = groups.filter(|group| group.header.session > session);
+    let mut rows = later.flat_map(|it| rows_in(&it.header, &it.table).unwrap_or_default());
+    rows.any(|(row, _)| row.kind != Kind::Entry || row.stream.is_internal())
+}
+
+/// Stores the write buffer of `session` under a name that no start reads or removes.
+fn keep(directory: &mut dyn Directory, session: u32, bytes: &[u8]) -> Result<(), DiskError> {
+    let file = FileId::kept_write_buffer(session);
+    let length = bytes.len().next_multiple_of(UNIT);
+    let mut block = BlockPool::default().take(ByteCount(length as u64));
+    block.append(bytes);
+    block.append(&[0; UNIT][..length - bytes.len()]);
+    directory.write(file, Position(0), &block.freeze())?;
+    directory.flush(file)?;
+    thalweg_base::error!(
+        file = file.name(),
+        "the write buffer does not continue the journal, so relaxed topics may lack their last \
+         records; it is kept in this file, which is neither served nor deleted"
+    );
+    Ok(())
 }
 
 /// Returns the consecutive copies at the start of each slot. Anything after them is stale.

@@ -163,7 +163,8 @@ impl<'a> Recovery<'a> {
         directory: &'a mut dyn Directory,
         pool: &'a BlockPool,
     ) -> Result<Self, JournalError> {
-        let files = directory.list()?;
+        let mut files = directory.list()?;
+        files.retain(|found| !found.file.is_write_buffer());
         Ok(Self {
             settings,
             directory,

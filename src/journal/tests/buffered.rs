@@ -75,6 +75,7 @@ fn open(disk: &mut SimDisk, ops_left: Option<u64>) -> Option<Journal> {
     }
     let mut journal = opened.expect("it opens");
     assert!(journal.damage().is_empty(), "{:?}", journal.damage());
+    assert!(journal.writer.catalog.quarantined.is_empty());
     journal.enable_write_buffer();
     Some(journal)
 }
@@ -264,6 +265,13 @@ impl History {
                 break journal;
             }
         };
+        let files = self.disk.directory(BlockPool::default(), None).list();
+        assert!(
+            !files
+                .expect("a list")
+                .iter()
+                .any(|it| it.file.is_write_buffer())
+        );
         let is_promised = |it: &Version| {
             let survives_kill = it.group <= written || it.copy.is_some_and(|copy| copy <= stored);
             it.group <= flushed || survives_kill && !has_lost_power

@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 use super::world::World;
+use crate::format::buffered::CopyHeader;
+use crate::format::group::{Kind, Row};
 use crate::write::checkpoint::Round;
-use crate::{JournalError, StreamId, incarnation_in};
+use crate::{Index, JournalError, StreamId, incarnation_in};
 use thalweg_base::{ByteCount, Position, Span};
 use thalweg_runtime::{Directory, FileId};
 
@@ -399,4 +401,34 @@ fn checkpoints_of_another_history_free_no_segment_that_they_do_not_know() {
     world.drop_stream(21);
     world.settle();
     check_kept(&mut world, &fifth);
+}
+
+#[test]
+fn the_write_buffer_is_kept_if_a_start_has_missed_it_or_the_newest_segment() {
+    for is_late in [false, true] {
+        let mut world = four_segments(false);
+        let writer = &world.journal.writer;
+        let copy = CopyHeader {
+            session: writer.superblock.session,
+            number: 1,
+            group: writer.staged(),
+            requires: writer.written(),
+            previous_group: writer.written(),
+            row: Row::bare(Kind::Entry, StreamId(STREAM), Index(world.end_of(STREAM))),
+        };
+        let mut bytes = copy.encode(world.settings.incarnation).to_vec();
+        bytes.resize(4096, 0);
+        let bytes = Bytes::from(bytes);
+
+        if is_late {
+            start(&mut world);
+            fill(&mut world, STREAM, 70);
+        } else {
+            take_away(&mut world, &[4], false);
+        }
+        overwrite(&mut world, FileId::WRITE_BUFFER, 0, &bytes);
+
+        let kept = FileId::kept_write_buffer(copy.session);
+        check_kept(&mut world, &vec![(kept, bytes)]);
+    }
 }

@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use crate::disk::{DiskError, DiskSpace, FileId, Found};
 use crate::system::{self, Errno};
@@ -27,6 +27,8 @@ pub(super) struct ShardDirectory {
     directory: File,
     /// Whether to avoid O_DIRECT, for file systems without it.
     buffered: bool,
+    /// The highest number of the files that were there at the opening, or were created since.
+    highest: AtomicU32,
     /// The descriptors that the shard may use for files.
     pub(super) files_max: usize,
     /// The number of files that wait for the helper to close them.
@@ -43,7 +45,10 @@ impl ShardDirectory {
             .custom_flags(libc::O_DIRECTORY)
             .open(path)
             .map_err(|error| system::errno_of(&error))?;
+        let entries = std::fs::read_dir(path).map_err(|error| system::errno_of(&error))?;
+        let files = entries.filter_map(|it| file_of_name(it.ok()?.file_name().to_str()?));
         Ok(Self {
+            highest: AtomicU32::new(files.max().map_or(0, |file| file.0)),
             path: path.to_path_buf(),
             directory,
             buffered,
@@ -66,6 +71,9 @@ impl ShardDirectory {
     }
 
     pub(super) fn open_file(&self, file: FileId, create: bool) -> Result<File, DiskError> {
+        if create && !file.is_write_buffer() {
+            self.highest.fetch_max(file.0, Ordering::Relaxed);
+        }
         let flags = libc::O_RDWR | self.flags_of(file) | if create { libc::O_CREAT } else { 0 };
         system::open_in(&self.directory, &file.name(), flags)
             .map_err(|error| failed("open", file, system::errno_of(&error)))
@@ -109,9 +117,14 @@ impl ShardDirectory {
     pub(super) fn prepare(&self, file: FileId, length: ByteCount) -> Result<bool, DiskError> {
         #[cfg(any(test, feature = "faults"))]
         self.flush_pending(file)?;
+        let is_new = !file.is_write_buffer() && file.0 > self.highest.load(Ordering::Relaxed);
         let opened = self.open_file(file, true)?;
         let fail = |call| move |error: std::io::Error| failed(call, file, system::errno_of(&error));
         let held = opened.metadata().map_err(fail("fstat"))?.len();
+        // Only a recycled file is longer, which recovery may have created through another handle.
+        if is_new && (1..=length.0).contains(&held) {
+            return Err(failed("create", file, libc::EEXIST));
+        }
         // Overwrite a prefix in place; otherwise truncate and reallocate the file.
         // The write buffer gets its pages now, so that no producer waits for their allocation.
         let written = if held > length.0 || file == FileId::WRITE_BUFFER {
@@ -274,6 +287,21 @@ mod tests {
 
         let kept = std::fs::read(path.join(file.name())).expect("it stays");
         assert_eq!(kept, b"records");
+    }
+
+    #[test]
+    fn a_file_that_was_added_after_the_opening_is_not_prepared() {
+        let scratch = Scratch::new();
+        let path = |number| scratch.0.join(FileId(number).name());
+        std::fs::write(path(1), "spare").expect("a file");
+        let directory = ShardDirectory::open(&scratch.0, true, 8).expect("a directory");
+        std::fs::write(path(2), "records").expect("a file");
+
+        let prepared = [1, 2, 3, 3].map(|it| directory.prepare(FileId(it), ByteCount(4096)));
+
+        let errors = prepared.map(|it| it.err().map(|error| error.errno));
+        assert_eq!(errors, [None, Some(libc::EEXIST), None, None]);
+        assert_eq!(std::fs::read(path(2)).expect("it stays"), b"records");
     }
 
     #[test]
