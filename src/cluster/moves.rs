@@ -68,14 +68,6 @@ impl ReplicaSet {
         without(&self.nodes, self.target())
     }
 
-    /// Returns true for an incomplete added replica whose reassignment was cancelled or replaced.
-    /// It stays only as a source of repairs, and does not catch up: its disk may be full.
-    pub fn is_cancelled_copy(&self, node: NodeId) -> bool {
-        self.moving.as_ref().is_some_and(|Move { former, target }| {
-            !former.contains(&node) && !target.contains(&node)
-        }) && !self.may_be_needed(node)
-    }
-
     /// Returns true if the target of a move is in the ISR, and has the leader.
     pub fn is_target_ready(&self) -> bool {
         self.moving.as_ref().is_some_and(|Move { target, .. }| {

@@ -61,7 +61,7 @@ impl Replicator {
         if let Some(link) = self
             .links
             .get_mut(&peer)
-            .filter(|link| link.is_up && is_replica && !state.set.is_cancelled_copy(node))
+            .filter(|link| link.is_up && is_replica)
         {
             self.rounds += 1;
             self.idle_at = None;

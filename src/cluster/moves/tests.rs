@@ -175,8 +175,6 @@ fn an_incomplete_copy_of_the_only_in_sync_replica_stays_until_the_completion() {
         world.complete().expect("the target is ready");
 
         assert!(waiting.removing().contains(&NodeId(3)));
-        assert!(waiting.is_cancelled_copy(NodeId(3)));
-        assert!(!waiting.is_cancelled_copy(NodeId(2)));
         assert_eq!(world.set("t", 0).nodes, nodes(&target));
     }
 }

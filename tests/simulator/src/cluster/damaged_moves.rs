@@ -172,10 +172,7 @@ fn a_cancelled_move_of_a_single_replica_repairs_it_from_the_incomplete_copy() {
     assert!(disk.rot_bytes(VALUE.as_bytes()));
 
     cluster.reassign_all(TOPIC, None);
-    cluster.boot(4);
-    cluster.produce("later");
     cluster.advance(Span::seconds(5));
-    assert!(cluster.on_disk(4, stream).is_empty(), "a copy has grown");
     cluster.boot(2);
     cluster.until("the move ends", |cluster| cluster.is_on(TOPIC, &[1]));
 
