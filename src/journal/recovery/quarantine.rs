@@ -5,6 +5,8 @@
 //! wrote. Such a file is served as far as it is known, but neither it nor its name is ever reused.
 //! The segment table stores the quarantine (`index::saved`).
 
+use std::collections::BTreeSet;
+
 use crate::damage::{Damage, report_quarantined};
 use crate::error::JournalError;
 use crate::format::group::{Kind, rows_in};
@@ -67,7 +69,8 @@ impl Recovery<'_> {
                 self.quarantined.insert(source.file.file, source.segment);
             }
         }
-        let is_used = |file| catalog.segments.values().any(|it| it.file == file);
+        let used = BTreeSet::from_iter(catalog.segments.values().map(|it| it.file));
+        let is_used = |file| used.contains(&file);
         // A missing segment's file may return under its name.
         let needed = self.table.range(self.freed_below..).map(|it| it.1.file);
         let gone = damage.iter().filter(|it| it.gone).map(|it| it.file);
