@@ -39,10 +39,10 @@ pub(super) fn read_write_buffer(
     let session = copies.first().map_or(0, |(header, _)| header.session);
     let last = last_group_of(session, items, verdict);
     let is_late = !copies.is_empty() && has_run_since(session, &items[..verdict.kept]);
-    // After a loss at the end of the log, a gap may be a missing file instead of a power cut.
+    // A missing newest segment can look like a power cut, so no copy is known to be expendable.
     let lost_end = verdict.losses.iter().find(|loss| loss.last >= last);
-    let is_unlogged = |it: &CopyHeader| lost_end.is_some_and(|loss| loss.first <= it.group);
-    let unlogged = copies.iter().filter(|(it, _)| is_unlogged(it)).count();
+    let log_end = lost_end.map_or(Sequence(last.0 + 1), |loss| loss.first);
+    let unlogged = copies.iter().filter(|(it, _)| log_end <= it.group).count();
     copies.retain(|(it, _)| last < it.group || is_planted("written copies are appended"));
     // A power cut may have lost any copies. Ignore all after a gap, so that a replica which lost an
     // entry has no later one of another stream: elections compare log lengths.

@@ -266,12 +266,8 @@ impl History {
             }
         };
         let files = self.disk.directory(BlockPool::default(), None).list();
-        assert!(
-            !files
-                .expect("a list")
-                .iter()
-                .any(|it| it.file.is_write_buffer())
-        );
+        let mut files = files.expect("a list").into_iter();
+        assert!(files.all(|it| it.file != thalweg_runtime::FileId::WRITE_BUFFER));
         let is_promised = |it: &Version| {
             let survives_kill = it.group <= written || it.copy.is_some_and(|copy| copy <= stored);
             it.group <= flushed || survives_kill && !has_lost_power

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::world::World;
+use crate::entry::Sequence;
 use crate::format::buffered::CopyHeader;
 use crate::format::group::{Kind, Row};
 use crate::write::checkpoint::Round;
@@ -405,15 +406,17 @@ fn checkpoints_of_another_history_free_no_segment_that_they_do_not_know() {
 
 #[test]
 fn the_write_buffer_is_kept_if_a_start_has_missed_it_or_the_newest_segment() {
-    for is_late in [false, true] {
+    for (is_late, is_noticed) in [(true, true), (false, true), (false, false)] {
         let mut world = four_segments(false);
         let writer = &world.journal.writer;
+        // Only the copy refers to the write group of a segment whose loss is not noticed.
+        let last = Sequence(writer.written().0 + u64::from(!is_noticed));
         let copy = CopyHeader {
             session: writer.superblock.session,
             number: 1,
-            group: writer.staged(),
-            requires: writer.written(),
-            previous_group: writer.written(),
+            group: Sequence(last.0 + 1),
+            requires: last,
+            previous_group: last,
             row: Row::bare(Kind::Entry, StreamId(STREAM), Index(world.end_of(STREAM))),
         };
         let mut bytes = copy.encode(world.settings.incarnation).to_vec();
@@ -423,7 +426,7 @@ fn the_write_buffer_is_kept_if_a_start_has_missed_it_or_the_newest_segment() {
         if is_late {
             start(&mut world);
             fill(&mut world, STREAM, 70);
-        } else {
+        } else if is_noticed {
             take_away(&mut world, &[4], false);
         }
         overwrite(&mut world, FileId::WRITE_BUFFER, 0, &bytes);
