@@ -45,6 +45,9 @@ impl Shard {
             Message::Join => self.join_requested(from),
             Message::MetadataTailLost => self.metadata.history.is_tail_lost = true,
             Message::PauseCleanup { end } => self.pause_cleanup_until(end),
+            Message::OpenTransactions { epochs } => {
+                (self.coordinators.transactions).note_open_transactions(epochs)
+            }
             Message::Snapshot { metadata } => self.metadata_received(*metadata),
             Message::Joined { epoch } => self.joined(from, epoch),
             Message::Listen => self.start_listening(),

@@ -327,6 +327,7 @@ impl Shard {
         self.note_missed_switch(&former);
         self.give_up_replicas(former);
         self.delete_copies_of_deleted_topics();
+        self.broadcast_open_transactions();
         Ok(())
     }
 

@@ -100,7 +100,7 @@ pub(super) struct Entry {
     /// The start time of the last transaction that was logged as long-running.
     warned: Option<WallMs>,
     /// The producer id that was loaded from the log.
-    loaded_id: Option<i64>,
+    pub loaded_id: Option<i64>,
 }
 
 /// One partition of `__transaction_state`.
@@ -119,6 +119,8 @@ pub struct Transactions {
     config: TxnConfig,
     pub(super) entries: BTreeMap<Id, Entry>,
     pub(super) partitions: BTreeMap<u32, StatePartition>,
+    /// The producer ids and epochs of the transactions that were open when the node started.
+    pub(super) open_at_start: BTreeSet<(i64, i16)>,
     timers: BTreeSet<(Ticks, Id)>,
     writes: BTreeMap<WriteId, PendingWrite>,
     /// Estimated memory used by all transactional ids.
@@ -160,6 +162,7 @@ impl Transactions {
             config,
             entries: BTreeMap::new(),
             partitions: BTreeMap::new(),
+            open_at_start: BTreeSet::new(),
             timers: BTreeSet::new(),
             writes: BTreeMap::new(),
             usage: 0,
@@ -232,17 +235,14 @@ impl Transactions {
             }
             self.insert(id.clone(), Entry::new(partition, None));
         }
+        let needs_new_id = matches!(request, TxnRequest::Begin(_)) && self.may_lack_epochs(&id);
         let Some(entry) = self.entries.get_mut(&id) else {
             let refusal = request.refused(TxnError::InvalidMapping);
             return self.refuse(caller, partition, refusal, out);
         };
-        let may_lack_epochs =
-            (self.partitions.get(&partition)).is_some_and(|it| it.may_lack_epochs);
         let transition = match &entry.transaction {
             _ if entry.is_writing() => Ok(Transition::Wait),
-            Some(txn) if may_lack_epochs && entry.loaded_id == Some(txn.producer.id) => {
-                transition_after_loss(txn, &request, now.wall)
-            }
+            Some(txn) if needs_new_id => transition_after_loss(txn, &request, now.wall),
             Some(txn) => next_transition(txn, &request, now.wall),
             None => initial_transition(&request, now.wall),
         };

@@ -51,7 +51,10 @@ pub(super) fn transition_after_loss(
 ) -> Result<Transition, TxnError> {
     match (request, next_transition(txn, request, now)?) {
         (TxnRequest::Begin(request), Transition::To(_)) if request.known.is_none() => {
-            Ok(Transition::To(Transaction::new(request, now)))
+            let mut next = Transaction::new(request, now);
+            // Flink stops aborting old transactions at the first id whose epoch is 0, as unused.
+            next.producer.epoch += 1;
+            Ok(Transition::To(next))
         }
         (_, transition) => Ok(transition),
     }

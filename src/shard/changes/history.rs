@@ -10,6 +10,7 @@
 //! single node knows that it has lost the last changes of its own history.
 
 use crate::machine::Shard;
+use crate::message::Message;
 use thalweg_base::{ShardId, is_planted};
 use thalweg_cluster::history::HistoryPosition;
 
@@ -55,6 +56,18 @@ impl Shard {
         let opened = self.metadata.image().zip(history.position_at_open);
         let has_missed_start = opened.is_some_and(|(image, at)| image.has_epoch_since(at));
         self.is_single() && (has_missed_start || history.cleanup_resumes_at.is_some())
+    }
+
+    /// Tells this node's transaction coordinators which epochs are in use. A coordinator's shard
+    /// may have been restored from a snapshot of the last run, which no position reveals.
+    pub(crate) fn broadcast_open_transactions(&mut self) {
+        let epochs = Vec::from_iter(self.replicas.partitions.open_producer_epochs());
+        if !epochs.is_empty() {
+            self.turn.broadcast(|| Message::OpenTransactions {
+                epochs: epochs.clone(),
+            });
+            (self.coordinators.transactions).note_open_transactions(epochs);
+        }
     }
 
     /// Returns true, and logs why the node cannot start, if the metadata has another history than

@@ -79,6 +79,11 @@ impl TransactionCoordinator {
         self.state.txns.note_loss(partition);
     }
 
+    /// Records the producer ids and epochs of transactions that a shard found open at its start.
+    pub fn note_open_transactions(&mut self, epochs: Vec<(i64, i16)>) {
+        self.state.txns.note_open_transactions(epochs);
+    }
+
     /// Completes a marker write, which is retried unless `is_done`.
     pub fn on_marker_result(&mut self, token: Token, is_done: bool, turn: &mut Turn) {
         let Some(marker) = self.state.markers.remove(&token) else {

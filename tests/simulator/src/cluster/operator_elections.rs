@@ -321,5 +321,5 @@ fn a_coordinator_that_was_elected_uncleanly_repeats_no_producer_epoch() {
 
     let (new_id, _) = init_producer(&mut cluster, 3);
     assert_ne!(new_id, id);
-    assert_eq!(init_producer(&mut cluster, 3), (new_id, 1));
+    assert_eq!(init_producer(&mut cluster, 3), (new_id, 2));
 }

@@ -6,13 +6,14 @@ use super::Cluster;
 use super::operator_elections::init_producer;
 use super::scripted::TOPIC;
 use crate::broker::configs::{self, SET, edit_of};
-use crate::broker::{batch_of, create_topic_request, produce_of};
+use crate::broker::{batch_of, create_topic_request, produce_of, transactions};
 use thalweg_base::{NodeId, ShardId, Span};
 use thalweg_cluster::Recovery;
 use thalweg_journal::StreamId;
 use thalweg_runtime::sim::SimDisk;
 use thalweg_shard::testing::EXIT_STORAGE;
 use thalweg_txn::TRANSACTIONS_TOPIC;
+use thalweg_wire::batch::BatchBuilder;
 use thalweg_wire::messages::InitProducerIdRequest;
 
 const SECOND: ShardId = ShardId(1);
@@ -348,4 +349,43 @@ fn a_coordinator_on_a_damaged_or_restored_shard_repeats_no_producer_epoch() {
         let (new_id, _) = init_producer(&mut cluster, 0);
         assert_ne!(new_id, id, "{shard:?} {is_damaged}");
     }
+}
+
+#[test]
+fn a_coordinator_that_is_restored_unnoticed_repeats_no_epoch_of_an_open_transaction() {
+    for is_restored in [true, false] {
+        let mut cluster = single_node(6_740);
+        cluster.create_topic(0, TOPIC, 3);
+        cluster.create_topic(0, TRANSACTIONS_TOPIC, 1);
+        assert_eq!(cluster.place(TRANSACTIONS_TOPIC, 0).shard, SECOND);
+        assert_eq!(cluster.place(TOPIC, 0).shard, ShardId::ZERO);
+        init_producer(&mut cluster, 0);
+        cluster.advance(Span::millis(100));
+        let snapshot = cluster.net.world(0).disk(SECOND).clone();
+        let first = init_producer(&mut cluster, 0);
+        assert_eq!(write_in_transaction(&mut cluster, first), 0);
+        cluster.kill(0);
+
+        if is_restored {
+            replace(&mut cluster, (0, SECOND), snapshot);
+        }
+        assert!(starts(&mut cluster, 0, false));
+        cluster.kill(0);
+        assert!(starts(&mut cluster, 0, false));
+
+        let second = init_producer(&mut cluster, 0);
+        assert_ne!(write_in_transaction(&mut cluster, second), 0);
+        assert_eq!(second.0 != first.0, is_restored);
+    }
+}
+
+/// Writes a producer's first batch to partition 0, and returns its offset.
+fn write_in_transaction(cluster: &mut Cluster, (id, epoch): (i64, i16)) -> i64 {
+    let batch = BatchBuilder::new().producer(id, epoch, 0).transactional();
+    let batch = batch.value(1_760_000_000_000, b"a record").build();
+    let request = produce_of(TOPIC, 0, -1, batch).with_transactional_id(Some(transactions::id()));
+    let response = cluster.call(0, &request, 12);
+    let partition = &response.responses[0].partition_responses[0];
+    assert_eq!(partition.error_code, 0);
+    partition.base_offset
 }
