@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use super::compaction::{MapCapacity, Round, Task};
 use super::config::TopicConfig;
+use super::former_replicas::NO_REPLICA;
 use super::future::CopyState;
 use super::offset::Offset;
 use super::partition::Partition;
@@ -135,7 +136,7 @@ impl Partitions {
         let next = self.compacted.range(self.compacted_cursor..);
         for (stream, compacted) in next.take(SCANNED_MAX) {
             (scanned, last) = (scanned + 1, *stream);
-            let Some(partition) = self.find(*stream) else {
+            let Some(partition) = self.find_to_compact(*stream) else {
                 continue;
             };
             let cleanable =
@@ -165,6 +166,12 @@ impl Partitions {
         }
         journal.spare(due.clone());
         (due, waits)
+    }
+
+    /// Returns the partition unless it is a former replica, which gets no changes of its topic's
+    /// config and may be the last copy.
+    fn find_to_compact(&self, stream: StreamId) -> Option<&Partition> {
+        self.find(stream).filter(|it| it.set() != Some(NO_REPLICA))
     }
 
     /// Returns whether the partition has cleanable records and exceeds its dirty ratio or maximum
@@ -232,7 +239,7 @@ impl Partitions {
         has_full_isr: &dyn Fn(SetId) -> bool,
         capacity: MapCapacity,
     ) -> Option<Task> {
-        let (compacted, partition) = (self.compacted.get(&stream)?, self.find(stream)?);
+        let (compacted, partition) = (self.compacted.get(&stream)?, self.find_to_compact(stream)?);
         let cleanable = cleanable_of(partition, journal, compacted, horizon);
         // Damaged records hide keys, and lost rows hide aborted transactions.
         if !self.is_due(journal, partition, &cleanable, time) || self.has_repairable_damage(stream)

@@ -63,6 +63,20 @@ fn a_round_removes_nothing_once_its_topic_is_no_longer_compacted() {
 }
 
 #[test]
+fn a_former_replica_is_not_compacted_until_it_returns() {
+    let mut log = Compacted::new(&[]);
+    log.fill(300);
+    log.world.partitions.change_set(P, SetId(1));
+
+    log.world.partitions.give_up([P]);
+    let (rounds_while_away, _) = log.compact(0);
+    log.world.partitions.change_set(P, SetId(2));
+
+    assert_eq!(rounds_while_away, 0);
+    assert!(log.compact(0).0 > 0);
+}
+
+#[test]
 fn a_suspended_compactor_starts_no_round_until_it_is_polled() {
     let mut log = Compacted::new(&[]);
     log.fill(300);
