@@ -87,7 +87,7 @@ impl History {
     ///
     /// Partitions and running producers remember ids that a restored backup of the metadata does
     /// not. A new producer with such an id would have its batches taken for duplicates. The first
-    /// epoch continues no other, so it starts at 0 as Kafka does.
+    /// epoch skips none, so a new node begins a second one before it serves clients.
     pub fn producer_ids_from(&self, next: i64, count: u32) -> i64 {
         let [_, .., (_, id)] = self.0[..] else {
             return next;

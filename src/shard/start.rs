@@ -53,6 +53,9 @@ impl Shard {
     }
 
     fn register(&mut self) {
+        let epoch = self.cluster.is_none().then(|| Command::BeginEpoch {
+            term: u64::from_le_bytes(self.turn.secrets.bytes()),
+        });
         let mut commands = Vec::new();
         if self
             .metadata
@@ -61,11 +64,13 @@ impl Shard {
         {
             let cluster_id = self.config.cluster_id.clone();
             commands.push(Command::FirstStart { cluster_id });
-        } else if self.cluster.is_none() {
+            // The epoch selects the producer ids. This directory may stand in for a disk that is
+            // not mounted, whose partitions would take a repeated id's batches for retries.
+            commands.extend(epoch);
+        } else {
             // Precedes the changes of this start, or failed starts on a backup would reach the
-            // positions of the original. Naming the cluster begins the first epoch.
-            let term = u64::from_le_bytes(self.turn.secrets.bytes());
-            self.propose_detached([Command::BeginEpoch { term }]);
+            // positions of the original.
+            self.propose_detached(epoch);
         }
         let (node, shards) = (self.config.node, self.config.shards.clone());
         commands.push(Command::RegisterNode { node, shards });

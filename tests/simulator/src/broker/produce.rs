@@ -235,7 +235,11 @@ fn an_idempotent_producers_retry_is_answered_with_its_first_offset() {
 
 /// Produces an idempotent batch with this sequence, and returns the error code.
 fn send_numbered(broker: &mut Broker, socket: SocketId, sequence: i32) -> i16 {
-    let batch = BatchBuilder::new().producer(9, 0, sequence);
+    send_as(broker, socket, 9, sequence)
+}
+
+fn send_as(broker: &mut Broker, socket: SocketId, producer_id: i64, sequence: i32) -> i16 {
+    let batch = BatchBuilder::new().producer(producer_id, 0, sequence);
     let batch = batch.value(1_760_000_000_000, &[sequence as u8]).build();
     let response = broker.call(socket, &produce_of("t", 0, -1, batch), 10);
     response.responses[0].partition_responses[0].error_code
@@ -274,10 +278,9 @@ fn a_new_producer_starts_at_sequence_zero_however_often_it_sends_a_later_batch()
     let mut broker = Broker::start(2);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    // `send_numbered` uses an id of the first block.
-    assert_eq!(broker.call(socket, &no_transactions(), 4).producer_id.0, 0);
+    let id = broker.call(socket, &no_transactions(), 4).producer_id.0;
 
-    let codes = [1, 1, 1, 0, 1].map(|sequence| send_numbered(&mut broker, socket, sequence));
+    let codes = [1, 1, 1, 0, 1].map(|sequence| send_as(&mut broker, socket, id, sequence));
 
     let retry = ErrorCode::NotLeaderOrFollower.code();
     let out_of_order = ErrorCode::OutOfOrderSequenceNumber.code();
@@ -293,12 +296,12 @@ fn a_producer_continues_its_sequence_in_a_topic_that_was_created_again() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
     let socket = broker.connect();
-    assert_eq!(broker.call(socket, &no_transactions(), 4).producer_id.0, 0);
+    let id = broker.call(socket, &no_transactions(), 4).producer_id.0;
     let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
     assert_eq!(broker.call(socket, &deletion, 5).responses[0].error_code, 0);
     broker.create_topic("t", 1);
 
-    let codes = [57, 58, 57, 58].map(|sequence| send_numbered(&mut broker, socket, sequence));
+    let codes = [57, 58, 57, 58].map(|sequence| send_as(&mut broker, socket, id, sequence));
 
     let retry = ErrorCode::NotLeaderOrFollower.code();
     assert_eq!(codes, [retry, retry, 0, 0]);
@@ -321,6 +324,19 @@ fn producer_ids_are_unique_across_shards() {
             assert!(seen.insert(granted.producer_id.0), "an id given twice");
         }
     }
+}
+
+#[test]
+fn empty_directories_with_the_same_cluster_id_give_out_different_producer_ids() {
+    let [one, other] = [1, 2].map(|seed| {
+        let mut broker = Broker::start(1);
+        broker.world = World::new(seed, 1, DiskFaults::NONE);
+        broker.boot(1);
+        let socket = broker.connect();
+        broker.call(socket, &no_transactions(), 4).producer_id.0
+    });
+
+    assert!((one - other).abs() >= 1 << 20, "{one} and {other}");
 }
 
 fn no_transactions() -> InitProducerIdRequest {
