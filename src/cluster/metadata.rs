@@ -198,13 +198,15 @@ impl Metadata {
     }
 
     fn apply_topic(&mut self, topic: &Arc<Topic>, what: TopicChange) {
+        let before = self.topics.remove(&topic.name);
+        let after = (what != TopicChange::Deleted).then_some(&**topic);
         // Counting the new partitions first keeps the entries that both versions of the topic use.
-        if what != TopicChange::Deleted {
-            self.count(topic, true);
+        if after.is_some() {
+            self.count(topic, before.as_deref(), true);
             self.topic_and_group_config_bytes += excess_bytes(&topic.overrides);
         }
-        if let Some(before) = self.topics.remove(&topic.name) {
-            self.count(&before, false);
+        if let Some(before) = before {
+            self.count(&before, after, false);
             self.topic_and_group_config_bytes -= excess_bytes(&before.overrides);
         }
         self.next_stream = self.next_stream.max(topic.streams_end());
@@ -230,18 +232,23 @@ impl Metadata {
         self.apply_topic(&topic, TopicChange::Created);
     }
 
-    fn count(&mut self, topic: &Topic, added: bool) {
+    /// Adds or subtracts the partitions of `topic`, except the runs that its `other` version has
+    /// too. A step of a scattered reassignment changes only a few of many runs.
+    fn count(&mut self, topic: &Topic, other: Option<&Topic>, added: bool) {
         let change = if added {
             u32::saturating_add
         } else {
             u32::saturating_sub
         };
-        self.partitions = change(self.partitions, topic.partition_count());
-        for (shard, count) in topic.runs.iter().flat_map(|run| run.counts()) {
-            update_count(&mut self.loads, shard, |load| change(load, count));
-        }
-        for (set, count) in topic.runs.iter().flat_map(|run| run.set_counts()) {
-            update_count(&mut self.set_loads, set, |load| change(load, count));
+        let runs = topic.runs.iter();
+        for run in runs.filter(|run| !other.is_some_and(|it| it.has_run(run))) {
+            self.partitions = change(self.partitions, run.count);
+            for (shard, count) in run.counts() {
+                update_count(&mut self.loads, shard, |load| change(load, count));
+            }
+            for (set, count) in run.set_counts() {
+                update_count(&mut self.set_loads, set, |load| change(load, count));
+            }
         }
     }
 

@@ -300,6 +300,11 @@ impl Topic {
         parts.for_each(|part| push_run(runs, part));
     }
 
+    pub(super) fn has_run(&self, run: &Run) -> bool {
+        let found = self.runs.binary_search_by_key(&run.first, |it| it.first);
+        found.is_ok_and(|index| self.runs[index] == *run)
+    }
+
     /// Returns true if any partition is in a replica set that passes the test.
     pub(super) fn uses_set(&self, is_meant: impl Fn(SetId) -> bool) -> bool {
         let mut counts = self.runs.iter().flat_map(|run| run.set_counts());

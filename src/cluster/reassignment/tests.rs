@@ -273,6 +273,13 @@ fn scattered_moves_of_a_huge_topic_and_their_cancellation_take_small_changes_and
             assert_eq!(set.nodes, nodes);
             assert!(world.metadata.set_load(set.id) as usize <= 2 * REASSIGNED_AT_ONCE_MAX);
         }
+        let mut loads = BTreeMap::new();
+        for partition in 0..140_000 {
+            *loads.entry(world.set("t", partition).id).or_insert(0) += 1;
+        }
+        for (set, load) in loads {
+            assert_eq!(world.metadata.set_load(set), load);
+        }
     }
 }
 
