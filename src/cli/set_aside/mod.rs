@@ -156,13 +156,26 @@ fn delete(
         let (_, client) = nodes.get_mut(node).expect("it was listed");
         client.delete_set_aside(copy)?;
     }
-    let heading = match execute {
+    let json = json!({ "executed": execute, "copies": Vec::from_iter(found.iter().map(to_json)) });
+    broker.print(deletion_text(&found, execute), json)?;
+    Ok(0)
+}
+
+fn deletion_text(found: &[Found], is_executed: bool) -> String {
+    let heading = match is_executed {
         true => "Deleted",
         false => "With --execute, these records would be deleted for good",
     };
-    let json = json!({ "executed": execute, "copies": Vec::from_iter(found.iter().map(to_json)) });
-    broker.print(format!("{heading}:\n{}", table(&found)), json)?;
-    Ok(0)
+    let mut text = format!("{heading}:\n{}", table(found));
+    for one in found.iter().filter(|(_, copy)| copy.is_incomplete) {
+        text += &format!(
+            "\nWARNING: {} shows only the offsets copied so far. Deleting it also gives up the \
+             rest of that replica, from offset {} on.",
+            name_of(one),
+            one.1.end_offset
+        );
+    }
+    text
 }
 
 fn connect(broker: &Broker, connector: &Connector, node: NodeId) -> Result<Client, Failure> {
@@ -230,6 +243,21 @@ fn to_json(one: &Found) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dry_run_names_the_uncopied_records_of_an_incomplete_copy() {
+        let found = [(2, false), (3, true)].map(|(node, is_incomplete)| {
+            let mut copy = ListedCopy::default();
+            (copy.end_offset, copy.is_incomplete) = (7, is_incomplete);
+            (NodeId(node), copy)
+        });
+
+        let text = deletion_text(&found, false);
+
+        assert_eq!(text.matches("WARNING").count(), 1, "{text}");
+        assert!(text.contains("\nWARNING: 3.0.0 "), "{text}");
+        assert!(text.ends_with("from offset 7 on."), "{text}");
+    }
 
     #[test]
     fn a_name_is_read_as_it_is_shown_and_nothing_else_is_a_name() {
