@@ -164,8 +164,8 @@ fn to_text(report: &RecoveryReport, options: &Recover) -> String {
     text += &if options.execute {
         format!(
             "The next start of this node with --peers rebuilds the cluster with a new id. \
-             {others} A node that still has its data keeps its records after this, which comes \
-             before any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} \
+             {others} Another node that still has its data keeps its records after this, which \
+             comes before any start:\n  thalweg cluster recover --data-dir DIR --join {new_id} \
              --execute"
         )
     } else {

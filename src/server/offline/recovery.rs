@@ -50,6 +50,7 @@ pub fn recover(
 ) -> Result<RecoveryReport, Failure> {
     let (metadata, end, committed) = read_metadata(dir)?;
     let recovery = plan(survivors, join, &metadata, end)?;
+    check_not_first_survivor(&recovery, dir.manifest.recovery.as_ref())?;
     check_same_history(&recovery, committed)?;
     let mut shards = survey(dir, &metadata);
     let report = RecoveryReport::of(recovery, &metadata, end, dir.manifest.node, &shards);
@@ -98,6 +99,21 @@ pub fn plan(
         survivors,
         joins: join.is_some(),
     })
+}
+
+/// Refuses a join of the cluster that this node is `scheduled` to create. The join would replace
+/// that request, and all nodes would wait for a cluster that none creates.
+fn check_not_first_survivor(
+    recovery: &Recovery,
+    scheduled: Option<&Recovery>,
+) -> Result<(), Failure> {
+    if scheduled.is_some_and(|it| !it.joins && it.to == recovery.to) {
+        return Err(Failure::failed(
+            "--join: this node is the first survivor, whose next start creates that cluster. \
+             Nothing was changed. Run --join only on the other survivors",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a join if this node has applied the version `committed`, and the first survivor's log
@@ -215,6 +231,21 @@ impl RecoveryReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_survivor_does_not_join_its_own_recovery() {
+        let request = |to: &str, joins| Recovery {
+            to: to.to_owned(),
+            joins,
+            ..Recovery::default()
+        };
+        let scheduled = [request("a", false), request("a", true), request("b", false)];
+
+        let join = request("a", true);
+        let may_join = scheduled.map(|it| check_not_first_survivor(&join, Some(&it)).is_ok());
+
+        assert_eq!(may_join, [false, true, true]);
+    }
 
     #[test]
     fn a_survivor_joins_none_whose_log_ends_before_its_committed_changes() {
