@@ -172,7 +172,9 @@ impl Peers {
     pub(crate) fn complete(&mut self, id: ConnectionId, greetings: &Greetings, now: Ticks) {
         let (remote, purpose) = (&greetings.remote, greetings.purpose);
         if self.is_former_node(remote) {
-            return self.end(id);
+            // The node that has taken its id must be dialled again.
+            let dialled = greetings.is_dialler.then_some(remote.from);
+            return self.refuse(id, dialled, "it runs on the disk of a removed node", now);
         }
         let Some(connection) = self.connections.get_mut(&id) else {
             return;

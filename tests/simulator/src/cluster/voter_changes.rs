@@ -79,6 +79,7 @@ fn an_empty_node_takes_a_removed_id_and_the_removed_disk_stays_refused() {
     assert_eq!(cluster.exit_codes.get(&2), None);
 
     cluster.kill(2);
+    let (new_disk, new_journal) = (cluster.snapshot_disk(2), cluster.wiped[2]);
     *cluster.net.world(2).disk(ShardId::ZERO) = removed_disk;
     // The manifest of that disk names its own journal.
     cluster.wiped[2] = 0;
@@ -88,7 +89,13 @@ fn an_empty_node_takes_a_removed_id_and_the_removed_disk_stays_refused() {
     // With a link it would have got the new generation, and so pass for the new node now.
     cluster.boot(2);
     cluster.advance(Span::seconds(5));
-    assert_eq!(cluster.exit_codes.get(&2).copied(), Some(EXIT_REMOVED));
+    assert_eq!(cluster.exit_codes.remove(&2), Some(EXIT_REMOVED));
+
+    *cluster.net.world(2).disk(ShardId::ZERO) = new_disk;
+    cluster.wiped[2] = new_journal;
+    cluster.boot(2);
+    cluster.until_healthy();
+    cluster.check_everywhere(&["one"]);
 }
 
 /// The node has no metadata by which it could be told from a new one.
