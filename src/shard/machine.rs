@@ -65,7 +65,7 @@ impl Machine for Shard {
 
     fn handle(&mut self, now: Now, event: Event<Message>, actions: &mut Actions<Message>) {
         if self.cluster.is_some() && now.ticks.since(self.turn.now.ticks) >= PAUSE_MAX {
-            self.replicas.on_process_paused(now.ticks);
+            self.on_process_paused(now.ticks);
         }
         self.turn.now = now;
         self.replicas.set_time(now.ticks);

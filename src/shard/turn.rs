@@ -4,6 +4,7 @@ use thalweg_access::SecureRandom;
 use thalweg_base::random::Random;
 use thalweg_base::{ByteCount, Now, ShardId};
 use thalweg_cluster::Uuid;
+use thalweg_cluster::deadline::Pauses;
 use thalweg_journal::StreamId;
 use thalweg_log::{FetchParams, Isolation, Offset};
 use thalweg_runtime::{Actions, Errand};
@@ -34,6 +35,8 @@ pub struct Turn {
     pub chores: Vec<Errand<Message>>,
     /// Password and token checks for the login thread.
     pub logins: Vec<Errand<Message>>,
+    /// The pauses of the process, as `note_running` and a cluster member's events show them.
+    pub pauses: Pauses,
     last_token: u64,
 }
 
@@ -76,6 +79,7 @@ impl Turn {
             errands: Vec::new(),
             chores: Vec::new(),
             logins: Vec::new(),
+            pauses: Pauses::default(),
             last_token: first_token(now),
         }
     }

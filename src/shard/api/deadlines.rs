@@ -3,6 +3,7 @@
 use crate::api::calls::Proposer;
 use crate::machine::Shard;
 use crate::message::RequestContext;
+use thalweg_base::liveness::PAUSE_MAX;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::Metadata;
 use thalweg_cluster::deadline::{Deadline, RESPONSE_WAIT_MAX};
@@ -66,6 +67,24 @@ impl Proposer {
 }
 
 impl Shard {
+    /// Records that a cluster member was paused from the previous event until `now`.
+    #[cold]
+    pub(crate) fn on_process_paused(&mut self, now: Ticks) {
+        self.replicas.on_process_paused(now);
+        self.turn.note_running();
+        self.turn.pauses.on_turn(now, 0, PAUSE_MAX);
+    }
+
+    /// Returns the time from which a DeleteRecords deletes nothing more. The timeout counts from
+    /// the start of a pause that has just ended.
+    pub(super) fn deletion_deadline(&mut self, received: Ticks, timeout_ms: i32) -> Ticks {
+        self.turn.note_running();
+        let arrival = self.deadline_since(received, Span(0));
+        let timeout = u64::try_from(timeout_ms).ok().filter(|it| *it > 0);
+        let timeout = timeout.map_or(RESPONSE_WAIT_MAX, Span::millis);
+        self.turn.pauses.backdated(arrival).respond_by() + timeout
+    }
+
     /// Returns the deadline of a call's commands, or `None` if they are not a client's.
     pub(super) fn deadline_of(&self, call: &Proposer) -> Option<Deadline> {
         let request = call.request()?;

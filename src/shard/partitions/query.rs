@@ -7,7 +7,7 @@ use crate::message::{PartitionQuery, QueryPart, QueryResult, ShardQuery};
 use crate::timers::Token;
 use crate::turn::Turn;
 use thalweg_base::limits::LONG_SEARCHES_MAX;
-use thalweg_base::{Now, ShardId};
+use thalweg_base::{Now, ShardId, Ticks};
 use thalweg_journal::JournalError;
 use thalweg_log::{LogError, Offset};
 
@@ -22,6 +22,9 @@ const LISTED_MAX: usize = 500;
 pub struct PendingQueries {
     reply: ReplyId,
     parts: VecDeque<QueryPart>,
+    /// The request's deadline. A later deletion could include records that were acknowledged after
+    /// its client gave up.
+    until: Ticks,
 }
 
 impl ReplicaManager {
@@ -31,6 +34,7 @@ impl ReplicaManager {
         let pending = PendingQueries {
             reply: (self.acks).open_query(from, token, request.parts.len(), request.until),
             parts: request.parts.into(),
+            until: request.until,
         };
         // Queue behind earlier requests, which new queries could otherwise starve.
         if !self.pending_queries.is_empty() {
@@ -85,7 +89,10 @@ impl ReplicaManager {
                 }
                 continue;
             }
-            let (found, waits) = self.run_query(&part, turn.now);
+            let (found, waits) = match turn.now.ticks < pending.until {
+                true => self.run_query(&part, turn.now),
+                false => (Err(LogError::TimedOut), false),
+            };
             if let Err(LogError::Journal(JournalError::Busy)) = found {
                 pending.parts.push_front(part);
                 return Some(pending);

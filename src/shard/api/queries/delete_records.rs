@@ -6,7 +6,6 @@ use crate::api::fields::Encoded;
 use crate::machine::Shard;
 use crate::message::{PartitionQuery, QueryResult, RequestContext};
 use crate::metadata::MetadataCopy;
-use thalweg_base::Span;
 use thalweg_cluster::Uuid;
 use thalweg_log::Offset;
 use thalweg_wire::codes::SET_ASIDE;
@@ -28,8 +27,7 @@ impl Shard {
         request: DeleteRecordsRequest,
     ) {
         let mut call = QueryCall::new(context, QueryKind::DeleteRecords);
-        let wait = Span::millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        call.until = self.turn.now.ticks + wait;
+        call.until = self.deletion_deadline(context.since, request.timeout_ms);
         for topic in request.topics {
             call.topic(topic.name.clone());
             for partition in topic.partitions {

@@ -103,6 +103,24 @@ fn records_are_deleted_in_every_version_and_never_beyond_the_end() {
 }
 
 #[test]
+fn a_deletion_that_times_out_during_a_pause_deletes_nothing() {
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", 1);
+    let socket = broker.connect();
+    broker.produce(socket, "t", 0, b"x");
+
+    broker.world.pause(Span::seconds(30));
+    broker.send(socket, &deletion_of("t", &[(0, -1)]), 2);
+    broker.advance(Span::seconds(60));
+    let (_, late) = broker.reply::<DeleteRecordsRequest>(socket, 2);
+
+    let timed_out = ErrorCode::RequestTimedOut.code();
+    assert_eq!(late.topics[0].partitions[0].error_code, timed_out);
+    assert_eq!(broker.earliest("t", 0), 0);
+    assert_eq!(broker.delete("t", 0, -1).low_watermark, 1);
+}
+
+#[test]
 fn a_deletion_is_not_answered_before_its_flush_completes() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);
