@@ -87,7 +87,7 @@ fn keep(directory: &mut dyn Directory, session: u32, bytes: &[u8]) -> Result<(),
     block.append(&[0; UNIT][..length - bytes.len()]);
     directory.write(file, Position(0), &block.freeze())?;
     directory.flush(file)?;
-    thalweg_base::error!(
+    thalweg_base::warn!(
         file = file.name(),
         "the write buffer does not continue the journal, so relaxed topics may lack their last \
          records; it is kept in this file, which is neither served nor deleted"
