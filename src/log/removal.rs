@@ -132,6 +132,11 @@ impl Partitions {
     /// Records that the set's logs are those of its leader in `epoch`, or prefixes of them.
     pub fn note_reconciled(&mut self, set: SetId, epoch: LeaderEpoch) {
         self.unclean.unproven.remove(&set);
+        if !self.set_aside.is_idle() {
+            for stream in Vec::from_iter(self.members(set).map(|it| it.stream)) {
+                self.set_aside.note_reconciled(stream);
+            }
+        }
         if self.unclean.epochs.contains_key(&set) {
             let members = Vec::from_iter(self.members(set).map(|it| (it.stream, epoch)));
             self.unclean.reconciled.extend(members);

@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use super::error::LogError;
 use super::offset::{AckToken, LeaderEpoch, Offset};
+use super::partition::Partition;
 use super::partitions::{Partitions, partition_at};
 use super::pending::Pending;
 use super::replicated::{Followed, SetId, pending};
@@ -65,7 +66,7 @@ pub struct CopyFacts {
     pub id: CopyId,
     pub offsets: Range<Offset>,
     pub bytes: ByteCount,
-    /// Whether records are still being copied, or wait for disk space.
+    /// Whether records are still being copied, or wait for disk space or for a leader.
     pub is_incomplete: bool,
 }
 
@@ -77,6 +78,9 @@ struct Job {
     /// The offset at which the last read has failed on damage.
     damaged_at: Option<Offset>,
     is_done: bool,
+    /// Whether a truncation waits for the job. If the replica has kept the records after all, the
+    /// deletion of their copy gives up only a duplicate.
+    is_awaited: bool,
 }
 
 /// The copies of a shard, and those that are being made.
@@ -86,6 +90,9 @@ pub(super) struct SetAside {
     pub copies: BTreeSet<StreamId>,
     /// The jobs by the stream of their original. One ends when that is truncated.
     jobs: BTreeMap<StreamId, Job>,
+    /// The originals that had copies at the start, and have not been reconciled with a leader
+    /// since. Jobs are not stored, so these copies may have been interrupted.
+    unreconciled: BTreeSet<StreamId>,
     /// The originals whose jobs may have work. The first is being copied.
     queue: VecDeque<StreamId>,
     /// The originals whose jobs were added since the last `take_set_aside`.
@@ -102,7 +109,23 @@ impl SetAside {
     /// Returns true if these records are copied, or the operator has given them up.
     pub fn has_copied(&self, stream: StreamId, records: &Range<Offset>) -> bool {
         let job = self.jobs.get(&stream);
-        job.is_some_and(|job| job.is_done && job.covers(records))
+        job.is_some_and(|job| {
+            let has_copy = job.copy.is_some_and(|it| self.copies.contains(&it));
+            job.is_done && job.covers(records) && (has_copy || job.is_awaited)
+        })
+    }
+
+    /// Returns true if `note_reconciled` would change nothing for any partition.
+    pub fn is_idle(&self) -> bool {
+        self.jobs.is_empty() && self.unreconciled.is_empty()
+    }
+
+    /// Records that the partition leads, or follows a leader that has all its records.
+    pub fn note_reconciled(&mut self, stream: StreamId) {
+        self.unreconciled.remove(&stream);
+        if let Some(job) = self.jobs.get_mut(&stream) {
+            job.is_awaited = false;
+        }
     }
 
     /// Returns true if records of the partition are being set aside, or wait for that.
@@ -112,7 +135,9 @@ impl SetAside {
 
     /// Starts to copy these records, unless a job has them already.
     pub fn request(&mut self, stream: StreamId, records: Range<Offset>) {
-        if self.jobs.get(&stream).is_some_and(|it| it.covers(&records)) {
+        let running = self.jobs.get_mut(&stream).filter(|it| !it.is_done);
+        if let Some(job) = running.filter(|it| it.covers(&records)) {
+            job.is_awaited = true;
             return;
         }
         self.end_job(stream);
@@ -121,6 +146,7 @@ impl SetAside {
             copy: None,
             damaged_at: None,
             is_done: false,
+            is_awaited: true,
         };
         self.jobs.insert(stream, job);
         self.queue.push_back(stream);
@@ -130,6 +156,7 @@ impl SetAside {
     /// Ends the job of a partition that is truncated or deleted.
     pub fn end_job(&mut self, stream: StreamId) {
         self.jobs.remove(&stream);
+        self.unreconciled.remove(&stream);
         self.read_for.take_if(|it| *it == stream);
     }
 }
@@ -213,19 +240,12 @@ impl Partitions {
         (fits && !job.is_done).then(|| next..job.damaged_at.take().unwrap_or(records.end))
     }
 
-    /// Returns a copy that has a prefix of these records. An offset and a leader epoch identify a
-    /// record and all before it.
+    /// Returns a copy that has a prefix of these records.
     fn interrupted_copy(&self, stream: StreamId, records: &Range<Offset>) -> Option<StreamId> {
         let original = self.find(stream)?;
         let mut copies = self.copies_of(stream).filter_map(|copy| self.find(copy));
         let found = copies.find(|copy| {
-            let last = Offset(copy.end.0 - 1);
-            let is_same = copy.end == copy.log_start
-                || original
-                    .epochs
-                    .at(last)
-                    .is_some_and(|it| Some(it) == copy.epochs.at(last));
-            copy.log_start == records.start && copy.end <= records.end && is_same
+            copy.log_start == records.start && copy.end <= records.end && is_part_of(copy, original)
         });
         found.map(|copy| copy.stream)
     }
@@ -319,6 +339,10 @@ impl Partitions {
     /// Protects the copies that recovery has found from writes and retention.
     pub(super) fn adopt_copies(&mut self, journal: &mut Journal) {
         for copy in self.set_aside.copies.clone() {
+            // A snapshot of the metadata repeats this call, but interrupts no job.
+            let found = CopyId::of(copy).filter(|_| self.set_of(copy) != Some(SET_ASIDE));
+            let original = found.map(|it| it.original).filter(|it| self.contains(*it));
+            self.set_aside.unreconciled.extend(original);
             if let Some(partition) = self.find_mut(copy) {
                 partition.enter(SET_ASIDE);
             }
@@ -348,14 +372,27 @@ impl Partitions {
         let later = self.set_aside.copies.range(after..);
         later.filter(move |it| **it != after).filter_map(|stream| {
             let (id, copy) = (CopyId::of(*stream)?, self.find(*stream)?);
-            let job = self.set_aside.jobs.get(&id.original);
             Some(CopyFacts {
                 id,
                 offsets: copy.log_start..copy.end,
                 bytes: journal.stream_bytes(*stream),
-                is_incomplete: job.is_some_and(|it| it.copy == Some(*stream) && !it.is_done),
+                is_incomplete: self.may_grow(copy, id.original),
             })
         })
+    }
+
+    /// Returns true if more records of the partition `stream` may be appended to its copy.
+    fn may_grow(&self, copy: &Partition, stream: StreamId) -> bool {
+        match self.set_aside.jobs.get(&stream) {
+            Some(job) if job.copy.is_some() => job.copy == Some(copy.stream) && !job.is_done,
+            Some(job) => self.interrupted_copy(stream, &job.records) == Some(copy.stream),
+            None => self.find(stream).is_some_and(|original| {
+                self.set_aside.unreconciled.contains(&stream)
+                    && original.is_led_elsewhere(&self.led)
+                    && (original.log_start..original.end).contains(&copy.end)
+                    && is_part_of(copy, original)
+            }),
+        }
     }
 
     /// Returns the number of copies.
@@ -386,4 +423,12 @@ impl Partitions {
         self.pending.push(Pending { token, ..change }, false);
         Ok(())
     }
+}
+
+/// Returns true if `original` has the records of `copy`. An offset and a leader epoch identify a
+/// record and all before it.
+fn is_part_of(copy: &Partition, original: &Partition) -> bool {
+    let last = Offset(copy.end.0 - 1);
+    copy.end == copy.log_start
+        || (original.epochs.at(last)).is_some_and(|it| Some(it) == copy.epochs.at(last))
 }

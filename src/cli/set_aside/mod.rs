@@ -218,7 +218,7 @@ fn table(found: &[Found]) -> Table {
             },
             copy.bytes.to_string(),
             match copy.is_incomplete {
-                true => "being copied, or waiting for disk space".to_owned(),
+                true => "being copied, or waiting for disk space or a leader".to_owned(),
                 false => "kept".to_owned(),
             },
         ]);

@@ -57,7 +57,8 @@ pub fn run(
 ) -> Result<u8, Failure> {
     if copy.is_incomplete {
         return Err(Failure::failed(format!(
-            "copy {name} is not complete yet; if it stays so, free disk space on its node"
+            "copy {name} is not complete yet; if it stays so, free disk space on its node, and \
+             check that its partition has a leader"
         )));
     }
     let topic = to.unwrap_or(&copy.topic);

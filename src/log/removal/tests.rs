@@ -228,6 +228,43 @@ fn deleting_an_incomplete_copy_lets_the_truncation_proceed() {
 }
 
 #[test]
+fn an_interrupted_copy_is_incomplete_until_its_replica_leads_or_is_reconciled() {
+    thalweg_base::scale::mark_test_thread();
+    for leads in [false, true] {
+        let mut world = follower(&[], 50, 50);
+        assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+        world.copy_for_one_turn();
+        world.flush();
+        world.restart();
+        assert!(world.copies()[0].is_incomplete);
+
+        if leads {
+            world.partitions.lead_set(SET, true);
+        } else {
+            world.partitions.note_reconciled(SET, LeaderEpoch(3));
+        }
+
+        world.partitions.adopt_copies(&mut world.journal);
+        assert!(!world.copies()[0].is_incomplete, "{leads}");
+    }
+}
+
+#[test]
+fn deleting_the_copy_of_records_that_stayed_after_all_permits_no_later_truncation() {
+    let mut world = follower(&[], 5, 5);
+    assert_eq!(world.truncate(0, 4), Err(LogError::RemovalUnproven));
+    world.copy_for_one_turn();
+    world.partitions.note_reconciled(SET, LeaderEpoch(3));
+    let stream = world.copies()[0].id.stream().expect("it exists");
+    let deleted = (world.partitions).delete_set_aside(&mut world.journal, stream, None);
+    assert_eq!(deleted, Ok(()));
+
+    world.truncate_when_proven(0, 4);
+
+    assert_eq!(world.copied_offsets(), vec![4..10]);
+}
+
+#[test]
 fn power_cuts_during_a_copy_lose_no_record_and_leave_one_copy() {
     let mut resumed = 0;
     for seed in 0..60 {
@@ -244,6 +281,9 @@ fn power_cuts_during_a_copy_lose_no_record_and_leave_one_copy() {
         }
         world.restart();
         resumed += usize::from(world.end(P) == 40 && !world.copies().is_empty());
+        for copy in world.copies() {
+            assert_eq!(copy.is_incomplete, copy.offsets.end.0 < 40, "seed {seed}");
+        }
 
         world.truncate_when_proven(start, end);
         world.flush();
