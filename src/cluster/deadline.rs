@@ -3,6 +3,7 @@
 //! All times are those of the monotonic clock of the node that received the request. `quorum_log`
 //! enforces the deadline on the controller, without comparing the clocks of two nodes.
 
+use thalweg_base::liveness::PAUSE_MAX;
 use thalweg_base::{Span, Ticks};
 
 /// The longest time from a request to its decision. It outlasts the election of a controller, and
@@ -66,11 +67,24 @@ struct Pause {
 }
 
 impl Pauses {
-    /// Records a turn. A gap of `gap_max` since the previous one is a pause.
+    /// Returns a single pause, before which the metadata version is not known.
+    pub fn between(began: Ticks, ended: Ticks) -> Self {
+        let pause = Pause {
+            began,
+            known_version: 0,
+            ended,
+        };
+        Self {
+            last_turn: None,
+            last_pause: Some(pause),
+        }
+    }
+
+    /// Records a turn. A gap of `PAUSE_MAX` since the previous one is a pause.
     #[inline]
-    pub fn on_turn(&mut self, now: Ticks, version: u64, gap_max: Span) {
+    pub fn on_turn(&mut self, now: Ticks, version: u64) {
         if let Some((began, known_version)) = self.last_turn.replace((now, version))
-            && now.since(began) >= gap_max
+            && now.since(began) >= PAUSE_MAX
         {
             self.last_pause = Some(Pause {
                 began,
@@ -118,12 +132,12 @@ mod tests {
     fn a_request_that_is_read_just_after_a_pause_counts_from_its_start() {
         let request = |millis, version| Deadline::new(at(millis), version, RESPONSE_WAIT_MAX);
         let mut pauses = Pauses::default();
-        pauses.on_turn(at(100), 6, Span::millis(500));
-        pauses.on_turn(at(200), 7, Span::millis(500));
+        pauses.on_turn(at(100), 6);
+        pauses.on_turn(at(200), 7);
         assert_eq!(pauses.backdated(request(200, 7)), request(200, 7));
 
-        pauses.on_turn(at(60_000), 7, Span::millis(500));
-        pauses.on_turn(at(60_010), 9, Span::millis(500));
+        pauses.on_turn(at(60_000), 7);
+        pauses.on_turn(at(60_010), 9);
 
         assert_eq!(pauses.backdated(request(60_010, 9)), request(200, 7));
         assert_eq!(pauses.backdated(request(61_000, 9)), request(61_000, 9));

@@ -64,7 +64,7 @@ impl Machine for Shard {
     type Message = Message;
 
     fn handle(&mut self, now: Now, event: Event<Message>, actions: &mut Actions<Message>) {
-        if self.cluster.is_some() && now.ticks.since(self.turn.now.ticks) >= PAUSE_MAX {
+        if now.ticks.since(self.turn.now.ticks) >= PAUSE_MAX {
             self.on_process_paused(now.ticks);
         }
         self.turn.now = now;
@@ -432,6 +432,7 @@ impl Shard {
             self.turn.timers.next(),
             self.replicas.journal.wake_at(),
             reply_memory.wake_at(self.turn.now.ticks),
+            self.next_pause_check(),
         ])
     }
 }

@@ -120,13 +120,7 @@ impl Shard {
 
 impl Turn {
     pub(super) fn set_tick(&mut self) {
-        self.note_running();
         self.timers.set(self.now.ticks + TICK_WAIT, Timer::Tick);
-    }
-
-    /// Records that the process runs, and that it was paused if it has missed a tick.
-    pub(crate) fn note_running(&mut self) {
-        (self.pauses).on_turn(self.now.ticks, 0, Span(2 * TICK_WAIT.0));
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Turn {
     pub chores: Vec<Errand<Message>>,
     /// Password and token checks for the login thread.
     pub logins: Vec<Errand<Message>>,
-    /// The pauses of the process, as `note_running` and a cluster member's events show them.
+    /// The pauses of the process, which show as gaps between events.
     pub pauses: Pauses,
     last_token: u64,
 }

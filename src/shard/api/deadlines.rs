@@ -6,7 +6,7 @@ use crate::message::RequestContext;
 use thalweg_base::liveness::PAUSE_MAX;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::Metadata;
-use thalweg_cluster::deadline::{Deadline, RESPONSE_WAIT_MAX};
+use thalweg_cluster::deadline::{Deadline, Pauses, RESPONSE_WAIT_MAX};
 use thalweg_wire::Request;
 
 /// The `RequestContext::timeout_ms` of a request without a timeout, or with a longer one.
@@ -67,18 +67,29 @@ impl Proposer {
 }
 
 impl Shard {
-    /// Records that a cluster member was paused from the previous event until `now`.
+    /// Returns when a single node must have a turn, so that idle time does not look like a pause.
+    /// A cluster member has one for each heartbeat.
+    #[inline]
+    pub(crate) fn next_pause_check(&self) -> Option<Ticks> {
+        let next = (self.turn.now.ticks.0 + 1).next_multiple_of(PAUSE_MAX.0 / 2);
+        self.cluster.is_none().then_some(Ticks(next))
+    }
+
+    /// Records that the process was paused from the previous event until `now`.
     #[cold]
     pub(crate) fn on_process_paused(&mut self, now: Ticks) {
-        self.replicas.on_process_paused(now);
-        self.turn.note_running();
-        self.turn.pauses.on_turn(now, 0, PAUSE_MAX);
+        if self.cluster.is_some() {
+            self.replicas.on_process_paused(now);
+        }
+        // The recovery of the journal is no pause, since no request has waited for it.
+        if self.lifecycle.has_started {
+            self.turn.pauses = Pauses::between(self.turn.now.ticks, now);
+        }
     }
 
     /// Returns the time from which a DeleteRecords deletes nothing more. The timeout counts from
     /// the start of a pause that has just ended.
-    pub(super) fn deletion_deadline(&mut self, received: Ticks, timeout_ms: i32) -> Ticks {
-        self.turn.note_running();
+    pub(super) fn deletion_deadline(&self, received: Ticks, timeout_ms: i32) -> Ticks {
         let arrival = self.deadline_since(received, Span(0));
         let timeout = u64::try_from(timeout_ms).ok().filter(|it| *it > 0);
         let timeout = timeout.map_or(RESPONSE_WAIT_MAX, Span::millis);

@@ -8,9 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use crate::message::{Message, Outbox, Outcome};
 use crate::timers::Token;
-use thalweg_base::limits::TICK_WAIT;
-use thalweg_base::liveness::PAUSE_MAX;
-use thalweg_base::{NodeId, ShardId, Span, Ticks};
+use thalweg_base::{NodeId, ShardId, Ticks};
 use thalweg_cluster::deadline::{Deadline, Pauses};
 use thalweg_cluster::{
     Change, Command, MetadataLog, MetadataOwner, ProposalToken, QuorumLog, Refusal, Settlement,
@@ -228,17 +226,16 @@ impl Controller {
     #[inline]
     pub fn set_time(&mut self, now: Ticks) {
         self.now = now;
-        let (version, gap_max) = match &mut self.backend {
+        let version = match &mut self.backend {
             Backend::Quorum(log) => {
                 log.set_time(now);
-                (log.metadata().version(), PAUSE_MAX)
+                log.metadata().version()
             }
-            // An idle node without peers has a turn only for each tick.
-            Backend::Standalone(_) | Backend::Unknown(_) => (0, Span(2 * TICK_WAIT.0)),
+            Backend::Standalone(_) | Backend::Unknown(_) => 0,
         };
         // There are no ticks before the start is complete, or after a failure of the journal.
         if self.all_joined() && !self.is_abandoned {
-            self.pauses.on_turn(now, version, gap_max);
+            self.pauses.on_turn(now, version);
         }
     }
 

@@ -109,15 +109,20 @@ fn a_deletion_that_times_out_during_a_pause_deletes_nothing() {
     let socket = broker.connect();
     broker.produce(socket, "t", 0, b"x");
 
-    broker.world.pause(Span::seconds(30));
-    broker.send(socket, &deletion_of("t", &[(0, -1)]), 2);
+    // The pause falls between two ticks of an idle broker.
+    broker.advance(Span::seconds(31));
+    broker.world.pause(Span::seconds(1));
+    let request = deletion_of("t", &[(0, -1)]).with_timeout_ms(500);
+    broker.send(socket, &request, 2);
     broker.advance(Span::seconds(60));
     let (_, late) = broker.reply::<DeleteRecordsRequest>(socket, 2);
 
     let timed_out = ErrorCode::RequestTimedOut.code();
     assert_eq!(late.topics[0].partitions[0].error_code, timed_out);
     assert_eq!(broker.earliest("t", 0), 0);
-    assert_eq!(broker.delete("t", 0, -1).low_watermark, 1);
+    broker.advance(Span::seconds(2));
+    let after_idle_time = broker.call(socket, &request, 2);
+    assert_eq!(after_idle_time.topics[0].partitions[0].low_watermark, 1);
 }
 
 #[test]
