@@ -50,9 +50,9 @@ impl Deadline {
     }
 }
 
-/// Detects pauses of the process. A request that is read after one may have waited in its socket
-/// since the pause began, and its client may have given up long ago.
-#[derive(Debug, Default)]
+/// Detects pauses of the process, or of one connection. A request that is read after one may have
+/// waited in its socket since the pause began, and its client may have given up long ago.
+#[derive(Clone, Debug, Default)]
 pub struct Pauses {
     /// The time of the last turn, and the version of the metadata in it.
     last_turn: Option<(Ticks, u64)>,
@@ -66,17 +66,31 @@ struct Pause {
     ended: Ticks,
 }
 
+impl Pause {
+    fn has_backlog_at(&self, time: Ticks) -> bool {
+        time.since(self.ended) < BACKLOG_READ_MAX
+    }
+}
+
 impl Pauses {
-    /// Returns a single pause, before which the metadata version is not known.
-    pub fn between(began: Ticks, ended: Ticks) -> Self {
-        let pause = Pause {
-            began,
-            known_version: 0,
-            ended,
-        };
-        Self {
-            last_turn: None,
-            last_pause: Some(pause),
+    /// Records a gap, before which the metadata version is not known. One of `PAUSE_MAX` is a
+    /// pause.
+    pub fn on_gap(&mut self, began: Ticks, ended: Ticks) {
+        if ended.since(began) >= PAUSE_MAX {
+            self.record(Pause {
+                began,
+                known_version: 0,
+                ended,
+            });
+        }
+    }
+
+    /// Extends the last pause if its requests may still be unread, and otherwise replaces it.
+    #[cold]
+    fn record(&mut self, pause: Pause) {
+        match &mut self.last_pause {
+            Some(last) if last.has_backlog_at(pause.began) => last.ended = pause.ended,
+            last => *last = Some(pause),
         }
     }
 
@@ -86,7 +100,7 @@ impl Pauses {
         if let Some((began, known_version)) = self.last_turn.replace((now, version))
             && now.since(began) >= PAUSE_MAX
         {
-            self.last_pause = Some(Pause {
+            self.record(Pause {
                 began,
                 known_version,
                 ended: now,
@@ -96,7 +110,7 @@ impl Pauses {
 
     /// Returns the deadline, counted from the start of the last pause if that has just ended.
     pub fn backdated(&self, deadline: Deadline) -> Deadline {
-        let has_just_ended = |it: &Pause| deadline.received.since(it.ended) < BACKLOG_READ_MAX;
+        let has_just_ended = |it: &Pause| it.has_backlog_at(deadline.received);
         match self.last_pause.filter(has_just_ended) {
             Some(pause) => Deadline {
                 received: deadline.received.min(pause.began),

@@ -6,7 +6,7 @@ use crate::message::RequestContext;
 use thalweg_base::liveness::PAUSE_MAX;
 use thalweg_base::{Span, Ticks};
 use thalweg_cluster::Metadata;
-use thalweg_cluster::deadline::{Deadline, Pauses, RESPONSE_WAIT_MAX};
+use thalweg_cluster::deadline::{Deadline, RESPONSE_WAIT_MAX};
 use thalweg_wire::Request;
 
 /// The `RequestContext::timeout_ms` of a request without a timeout, or with a longer one.
@@ -83,14 +83,14 @@ impl Shard {
         }
         // The recovery of the journal is no pause, since no request has waited for it.
         if self.lifecycle.has_started {
-            self.turn.pauses = Pauses::between(self.turn.now.ticks, now);
+            self.turn.pauses.on_gap(self.turn.now.ticks, now);
         }
     }
 
     /// Returns the time from which a DeleteRecords deletes nothing more. The timeout counts from
     /// the start of a pause that has just ended.
-    pub(super) fn deletion_deadline(&self, received: Ticks, timeout_ms: i32) -> Ticks {
-        let arrival = self.deadline_since(received, Span(0));
+    pub(super) fn deletion_deadline(&self, request: &RequestContext, timeout_ms: i32) -> Ticks {
+        let arrival = self.strict_deadline(request, Span(0));
         let timeout = u64::try_from(timeout_ms).ok().filter(|it| *it > 0);
         let timeout = timeout.map_or(RESPONSE_WAIT_MAX, Span::millis);
         self.turn.pauses.backdated(arrival).respond_by() + timeout
@@ -99,7 +99,20 @@ impl Shard {
     /// Returns the deadline of a call's commands, or `None` if they are not a client's.
     pub(super) fn deadline_of(&self, call: &Proposer) -> Option<Deadline> {
         let request = call.request()?;
-        Some(self.deadline_since(request.since, request.timeout()))
+        Some(match call {
+            Proposer::DeleteTopics(_) | Proposer::AlterConfigs(_) => {
+                self.strict_deadline(request, request.timeout())
+            }
+            _ => self.deadline_since(request.since, request.timeout()),
+        })
+    }
+
+    /// Returns the deadline of a request that can delete records. It includes the time for which
+    /// the connection was not read. A throttle only delays other requests, as in Kafka.
+    pub(super) fn strict_deadline(&self, request: &RequestContext, timeout: Span) -> Deadline {
+        let deadline = self.deadline_since(request.since, timeout);
+        let connection = self.clients.connections.get(request.connection);
+        connection.map_or(deadline, |it| it.backdated(deadline, request.since))
     }
 
     /// Returns the deadline of commands whose client does not wait for them, but repeats its

@@ -126,6 +126,21 @@ fn a_deletion_that_times_out_during_a_pause_deletes_nothing() {
 }
 
 #[test]
+fn a_short_pause_does_not_hide_a_long_one_just_before_it() {
+    let mut broker = Broker::start(1);
+    broker.create_topic("t", 1);
+    let socket = broker.connect();
+    broker.produce(socket, "t", 0, b"x");
+
+    broker.world.pause(Span::seconds(30));
+    broker.advance(Span::millis(30_010));
+    broker.world.pause(Span::seconds(1));
+    broker.call(socket, &deletion_of("t", &[(0, -1)]), 2);
+
+    assert_eq!(broker.earliest("t", 0), 0);
+}
+
+#[test]
 fn a_deletion_is_not_answered_before_its_flush_completes() {
     let mut broker = Broker::start(1);
     broker.create_topic("t", 1);

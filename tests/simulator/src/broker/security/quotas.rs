@@ -223,3 +223,24 @@ fn a_share_consumer_does_not_escape_its_quota_by_reconnecting() {
     assert!((19..=24).contains(&records), "{records}");
     assert!(empty > 0);
 }
+
+#[test]
+fn a_deletion_that_times_out_on_a_throttled_connection_deletes_nothing() {
+    let (mut broker, admin) = secured(1);
+    broker.set_quota(admin, "controller_mutation_rate", 1.0);
+    broker.call(admin, &create_topic_request("large", 40, &[]), 4);
+    let records = crate::broker::admin_apis::deletion_of("a", &[(0, -1)]);
+    let topic = DeleteTopicsRequest::default().with_topic_names(vec![name("a")]);
+
+    broker.send(admin, &records, 2);
+    broker.send(admin, &topic, 4);
+    broker.advance(Span::seconds(40));
+
+    let (_, late) = broker.reply::<DeleteRecordsRequest>(admin, 2);
+    let timed_out = thalweg_wire::ErrorCode::RequestTimedOut.code();
+    assert_eq!(late.topics[0].partitions[0].error_code, timed_out);
+    let (_, late) = broker.reply::<DeleteTopicsRequest>(admin, 4);
+    assert_ne!(late.responses[0].error_code, 0);
+    assert_eq!(late.throttle_time_ms, 0);
+    assert_eq!(broker.call(admin, &topic, 4).responses[0].error_code, 0);
+}
