@@ -118,9 +118,10 @@ impl SharePartitionManager {
         self.advance(caller, replicas, turn);
     }
 
-    /// Wakes a waiting fetch after new records arrived in the log.
+    /// Wakes a waiting fetch after new records arrived in the log. Its read may still wait for the
+    /// disk, so the token stays valid until the fetch responds.
     pub fn on_log_advanced(&mut self, token: Token, turn: &mut Turn) {
-        let Some(caller) = self.reads.remove(&token) else {
+        let Some(caller) = self.reads.get(&token).copied() else {
             return;
         };
         match self.fetches.get_mut(&caller) {

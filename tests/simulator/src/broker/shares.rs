@@ -384,3 +384,31 @@ fn records_of_an_added_partition_are_delivered_from_its_start() {
     b.reader.partition = 2;
     assert_eq!(b.values(&mut broker, &[]), [one("new", 1)]);
 }
+
+#[test]
+fn a_fetch_is_answered_if_a_record_is_committed_while_it_reads_from_the_disk() {
+    let mut broker = Broker::start_with(1, |config| config.journal.cache_bytes = ByteCount(0));
+    broker.create_topic("t", 2);
+    let mut member = Member::join(&mut broker, "a");
+    assert_eq!(member.values(&mut broker, &[]), []);
+    produce(&mut broker, &["old"]);
+    // The records of another partition evict it from the cache.
+    for _ in 0..20 {
+        broker.produce(member.socket, "t", 1, &[0; 300_000]);
+    }
+    broker.advance(Span::seconds(1));
+    let slow = DiskFaults {
+        latency_max: Span::seconds(5),
+        ..DiskFaults::NONE
+    };
+
+    broker.world.disk(ShardId(0)).set_faults(slow);
+    broker.send(member.socket, &member.reader.fetch(500, &[]), 1);
+    broker.advance(Span::millis(10));
+    broker.world.disk(ShardId(0)).set_faults(DiskFaults::NONE);
+    produce(&mut broker, &["new"]);
+    assert!(broker.frame_within(member.socket, Span(1)).is_none());
+
+    let (_, response) = broker.reply::<ShareFetchRequest>(member.socket, 1);
+    assert_eq!(values_of(fetched_partition(response)), [one("old", 1)]);
+}

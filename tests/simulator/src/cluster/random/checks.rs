@@ -215,7 +215,11 @@ impl Run {
     /// Names the clients that make no progress within the next five seconds.
     pub fn stalled(&mut self) -> String {
         let before = self.progress();
-        self.advance(Span::seconds(5));
+        // Without load, a healthy client may be idle, and one that the load stalls may recover.
+        for _ in 0..50 {
+            self.sim.keep_active();
+            self.advance(Span::millis(100));
+        }
         let mut after = self.progress();
         after.retain(|client, count| self.is_writing && before.get(client) == Some(count));
         let behind = self.consumers.iter().filter(|it| !it.is_at_end);
