@@ -1,6 +1,6 @@
 //! A connection to one broker that negotiates versions and words its errors for the user.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::failures::connection_failure;
 use crate::{ClientError, Connection, Connector, Failure, NEWEST, NodeNumbers, address_of};
@@ -96,6 +96,11 @@ impl Client {
         request: &R,
         max_version: i16,
     ) -> Result<(i16, R::Response), Failure> {
+        if (self.connector.deadline).is_some_and(|it| it <= Instant::now()) {
+            return Err(Failure::try_again(
+                "the operation took too long, and was stopped",
+            ));
+        }
         self.with_connection(|connection| {
             let version = connection.negotiate::<R>(max_version)?;
             Ok((version, connection.call(request, version)?))

@@ -35,6 +35,8 @@ pub struct Connector {
     pub config: ConnectionConfig,
     /// How long transient failures are retried.
     pub retry_timeout: Duration,
+    /// The time from which `Client::call` and its variants send no more requests.
+    pub deadline: Option<Instant>,
     /// The ACLs that the caller's work needs, for the message about a denial.
     pub needed_acls: Option<&'static str>,
     pub interface: Interface,
@@ -56,6 +58,7 @@ impl Connector {
             security,
             config: DEFAULT_CONFIG,
             retry_timeout: RETRY_TIMEOUT,
+            deadline: None,
             needed_acls: None,
             interface: Interface::Commands,
             notify: |_| {},

@@ -33,6 +33,13 @@ impl ApiRequest {
         self.path.iter().map(String::as_str).collect()
     }
 
+    pub(crate) fn can_delete_records(&self) -> bool {
+        matches!(
+            (self.method, &self.segments()[..]),
+            (Method::Delete, ["topics", _]) | (Method::Post, ["topics", _, "empty" | "configs"])
+        )
+    }
+
     /// Parses an optional query parameter.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -42,6 +42,8 @@ const ANONYMOUS: &str = "ANONYMOUS";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a route that can delete records may send requests, also across a pause of the process.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the TLS configuration for connections to a listener. It is the same `Arc` until the
 /// listener's certificate is reloaded.
@@ -235,6 +237,8 @@ impl Backend for KafkaBackend {
     fn respond(&self, request: &ApiRequest, caller: &Caller) -> Result<ApiResponse, ApiError> {
         let mut connector = self.connector(caller);
         connector.needed_acls = catalog::find(request)?.needed_acls;
+        connector.deadline =
+            (request.can_delete_records()).then(|| Instant::now() + DELETION_TIMEOUT);
         let admin = &Admin::new(&connector, &caller.bootstrap);
         if let ["topics", topic, "records"] = request.segments()[..] {
             return records::respond(

@@ -11,6 +11,7 @@ mod response;
 mod tls;
 mod workers;
 
+mod arrivals;
 mod guards;
 mod target;
 

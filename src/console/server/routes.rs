@@ -3,8 +3,8 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -13,11 +13,12 @@ use serde_json::{Value, json};
 
 use thalweg_access::Secret;
 
+use super::arrivals::{self, Arrivals};
 use super::gate::Gate;
 use super::listener::{Handler, Limits, Peer, accept_loop};
 use super::response::{self, Response};
 use super::workers::Workers;
-use super::{Backend, ConsoleConfig, Endpoint, Grant, guards, target};
+use super::{Backend, ConsoleConfig, Endpoint, Grant, guards, lock, target};
 use crate::api::{ApiError, ApiRequest, ApiResponse, Method};
 use crate::catalog::{self, API_PREFIX, OPENAPI};
 use crate::{Figures, web};
@@ -39,6 +40,7 @@ struct Console {
     config: ConsoleConfig,
     figures: Arc<Figures>,
     gate: Arc<Gate>,
+    arrivals: Arc<Mutex<Arrivals>>,
     broker_workers: Workers,
     records_workers: Workers,
 }
@@ -57,11 +59,13 @@ pub fn serve_console(
         config,
         figures,
         gate: Gate::new(backend),
+        arrivals: Arc::new(Mutex::new(Arrivals::new(Instant::now()))),
         broker_workers: Workers::new(BROKER_WORKERS),
         records_workers: Workers::new(RECORDS_WORKERS),
     });
     crate::spawn_server("console", async move {
         tokio::spawn(console.gate.clone().release_loop());
+        tokio::spawn(arrivals::tick_loop(console.arrivals.clone()));
         accept_loop(endpoint, LIMITS, console).await
     })
 }
@@ -76,6 +80,7 @@ impl Handler for Console {
 
 impl Console {
     async fn route(&self, head: &Parts, body: Incoming, peer: &Peer) -> Result<Response, ApiError> {
+        let arrived = lock(&self.arrivals).tick(Instant::now());
         if head.uri.authority().is_some() {
             return Err(ApiError::bad_request("the console is not a proxy"));
         }
@@ -118,7 +123,7 @@ impl Console {
         }
         let grant = self.gate.admit(&head.headers, peer.address).await?;
         catalog::find(&request)?;
-        let answer = self.answer(request, body, grant, peer).await?;
+        let answer = self.answer(request, body, grant, peer, arrived).await?;
         Ok(response::of_api(answer))
     }
 
@@ -128,6 +133,7 @@ impl Console {
         body: Incoming,
         grant: Grant,
         peer: &Peer,
+        arrived: Instant,
     ) -> Result<ApiResponse, ApiError> {
         if request.method == Method::Get
             && let Some(figures) = self.figures.get(&request, &grant.visibility)
@@ -150,6 +156,7 @@ impl Console {
         };
         let gate = self.gate.clone();
         let respond = move || {
+            arrivals::check_wait(&request, arrived.elapsed())?;
             let result = gate.backend.respond(&request, &grant.caller);
             if result.is_ok() && is_change(&request) && !is_of_records {
                 gate.note_change();

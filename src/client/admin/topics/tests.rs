@@ -79,8 +79,8 @@ fn serve(mut stream: TcpStream, deleted: &Mutex<Vec<i64>>, is_recreated: bool) -
     }
 }
 
-/// Empties the topic, and checks the offsets of the deletions and a part of the result.
-fn check(is_recreated: bool, retry_timeout: Duration, offsets: &[i64], expected: &str) {
+/// Starts the stub. Returns its address, and the offsets of the deletions that it gets.
+fn start(is_recreated: bool) -> (String, Arc<Mutex<Vec<i64>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let deleted = Arc::new(Mutex::new(Vec::new()));
@@ -91,6 +91,12 @@ fn check(is_recreated: bool, retry_timeout: Duration, offsets: &[i64], expected:
             thread::spawn(move || serve(stream, &deleted, is_recreated));
         }
     });
+    (address, deleted)
+}
+
+/// Empties the topic, and checks the offsets of the deletions and a part of the result.
+fn check(is_recreated: bool, retry_timeout: Duration, offsets: &[i64], expected: &str) {
+    let (address, deleted) = start(is_recreated);
     let mut connector = Connector::plaintext();
     connector.retry_timeout = retry_timeout;
 
@@ -108,6 +114,19 @@ fn a_repeated_deletion_keeps_the_records_written_since_the_first() {
 #[test]
 fn a_deletion_is_not_repeated_on_a_new_topic_of_the_same_name() {
     check(true, TIMEOUT, &[5], "created again");
+}
+
+#[test]
+fn no_request_is_sent_after_the_deadline() {
+    let (address, deleted) = start(false);
+    let mut connector = Connector::plaintext();
+    connector.deadline = Some(Instant::now());
+    let mut client = connector.connect(&address).unwrap();
+
+    let result = client.call(&delete_records_request("t", &[0], |_| 5));
+
+    assert!(result.unwrap_err().message.contains("took too long"));
+    assert!(deleted.lock().unwrap().is_empty());
 }
 
 #[test]
