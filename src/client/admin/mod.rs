@@ -87,7 +87,13 @@ impl Admin {
         if code_of(&reply) != Some(ErrorCode::NotController.code()) {
             return Ok(reply);
         }
-        let mut controller = client.connect_other(|metadata| metadata.controller_id.0)?;
+        let metadata = client.brokers()?;
+        let id = metadata.controller_id;
+        // A fenced node names a controller that it does not list. Its own error says more.
+        if metadata.brokers.iter().all(|it| it.node_id != id) {
+            return Ok(reply);
+        }
+        let mut controller = client.connect_other(|_| id.0)?;
         let (_, reply) = controller.call_at_most(request, max_version)?;
         Ok(reply)
     }

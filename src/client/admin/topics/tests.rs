@@ -1,4 +1,4 @@
-//! Tests of `empty_topic` against a stub leader that loses its first DeleteRecords response.
+//! Tests of deletions against a stub leader that loses its first DeleteRecords response.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,6 +10,7 @@ use super::*;
 use crate::Connector;
 use thalweg_wire::messages::api_versions_response::ApiVersion;
 use thalweg_wire::messages::delete_records_response::DeleteRecordsTopicResult;
+use thalweg_wire::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use thalweg_wire::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
@@ -37,6 +38,7 @@ fn serve(mut stream: TcpStream, deleted: &Mutex<Vec<i64>>, is_recreated: bool) -
         (ApiKey::Metadata, 12),
         (ApiKey::ListOffsets, 5),
         (ApiKey::DeleteRecords, 1),
+        (ApiKey::DeleteTopics, 4),
     ];
     let apis = apis.map(|(api, max)| {
         ApiVersion::default()
@@ -63,6 +65,11 @@ fn serve(mut stream: TcpStream, deleted: &Mutex<Vec<i64>>, is_recreated: bool) -
                 let end = ListOffsetsPartitionResponse::default().with_offset(end);
                 let topic = ListOffsetsTopicResponse::default().with_partitions(vec![end]);
                 reply::encode(to, &ListOffsetsResponse::default().with_topics(vec![topic]))
+            }
+            ApiKey::DeleteTopics => {
+                let code = thalweg_wire::ErrorCode::NotController.code();
+                let topics = vec![DeletableTopicResult::default().with_error_code(code)];
+                reply::encode(to, &DeleteTopicsResponse::default().with_responses(topics))
             }
             _ => {
                 // The request ends with the offset, and four bytes of timeout.
@@ -132,4 +139,14 @@ fn no_request_is_sent_after_the_deadline() {
 #[test]
 fn end_offsets_that_arrive_late_delete_nothing() {
     check(false, Duration::ZERO, &[], "nothing was deleted");
+}
+
+#[test]
+fn a_broker_that_lists_no_controller_has_its_refusal_reported() {
+    let (address, _) = start(false);
+
+    let result = Admin::new(&Connector::plaintext(), &address).delete_topic("t");
+
+    let message = result.unwrap_err().message;
+    assert!(message.contains("repeat the command"), "{message}");
 }
