@@ -5,7 +5,8 @@
 //! until the operator deletes it or its topic.
 //!
 //! The journal is recovered in order, so a copy needs no flush before its original is truncated. A
-//! copy that a crash has interrupted is continued when the truncation is attempted again.
+//! copy that a crash has interrupted is continued when the truncation is attempted again. It
+//! is read first, because an old copy of the same records looks alike, and nothing repairs a copy.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -75,11 +76,15 @@ pub struct CopyFacts {
 struct Job {
     records: Range<Offset>,
     copy: Option<StreamId>,
+    /// The offsets that the copy had before this job, and that are not yet known to be readable.
+    unverified: Range<Offset>,
+    /// Whether the job may continue an existing copy. It tries only one.
+    may_resume: bool,
     /// The offset at which the last read has failed on damage.
     damaged_at: Option<Offset>,
     is_done: bool,
-    /// Whether a truncation waits for the job. If the replica has kept the records after all, the
-    /// deletion of their copy gives up only a duplicate.
+    /// Whether a truncation waits for the job. If the replica has kept the records after all, their
+    /// copy is a duplicate, which may be deleted or damaged before the next truncation.
     is_awaited: bool,
 }
 
@@ -109,10 +114,7 @@ impl SetAside {
     /// Returns true if these records are copied, or the operator has given them up.
     pub fn has_copied(&self, stream: StreamId, records: &Range<Offset>) -> bool {
         let job = self.jobs.get(&stream);
-        job.is_some_and(|job| {
-            let has_copy = job.copy.is_some_and(|it| self.copies.contains(&it));
-            job.is_done && job.covers(records) && (has_copy || job.is_awaited)
-        })
+        job.is_some_and(|job| job.is_done && job.is_awaited && job.covers(records))
     }
 
     /// Returns true if `note_reconciled` would change nothing for any partition.
@@ -144,6 +146,8 @@ impl SetAside {
         let job = Job {
             records,
             copy: None,
+            unverified: Offset(0)..Offset(0),
+            may_resume: true,
             damaged_at: None,
             is_done: false,
             is_awaited: true,
@@ -164,6 +168,20 @@ impl SetAside {
 impl Job {
     fn covers(&self, records: &Range<Offset>) -> bool {
         self.records.start <= records.start && records.end <= self.records.end
+    }
+
+    /// Handles a read of the unverified offsets. After damage the job makes a new copy.
+    fn verify(&mut self, read: Result<Vec<Slice>, JournalError>) {
+        match read {
+            Ok(slices) if !slices.iter().any(|it| it.head.is_gap_marker()) => {
+                let end = slices.last().map(|it| it.head.end().into());
+                self.unverified.start = end.unwrap_or(self.unverified.start);
+            }
+            Ok(_) | Err(JournalError::Lost { .. }) => {
+                (self.copy, self.unverified.start) = (None, self.unverified.end);
+            }
+            Err(_) => {}
+        }
     }
 }
 
@@ -191,7 +209,7 @@ impl Partitions {
         let Some(stream) = state.queue.front().copied() else {
             return;
         };
-        let Some(unread) = self.prepare_copy(journal, stream) else {
+        let Some((source, unread)) = self.prepare_copy(journal, stream) else {
             // A smaller copy may fit, and each must be listed for the operator.
             return self.set_aside.queue.rotate_left(1);
         };
@@ -206,7 +224,7 @@ impl Partitions {
             }),
             None => journal.read(ReadRequest {
                 token: SET_ASIDE_READ,
-                stream,
+                stream: source,
                 from: unread.start.into(),
                 until: unread.end.into(),
                 bytes_max: ByteCount(Limit::SetAsideReads.scaled_in_tests(512 << 10, 300)),
@@ -220,11 +238,16 @@ impl Partitions {
         }
     }
 
-    /// Finds or creates the copy of a job. Returns the offsets to read next, which are empty at
-    /// damage, or `None` if there is nothing to do now.
-    fn prepare_copy(&mut self, journal: &mut Journal, stream: StreamId) -> Option<Range<Offset>> {
-        let Job { records, copy, .. } = self.set_aside.jobs.get(&stream)?.clone();
-        let copy = copy.or_else(|| self.interrupted_copy(stream, &records));
+    /// Finds or creates the copy of a job. Returns the stream and the offsets to read next, which
+    /// are empty at damage, or `None` if there is nothing to do now.
+    fn prepare_copy(
+        &mut self,
+        journal: &mut Journal,
+        stream: StreamId,
+    ) -> Option<(StreamId, Range<Offset>)> {
+        let job = self.set_aside.jobs.get(&stream)?;
+        let records = job.records.clone();
+        let copy = job.copy.or_else(|| self.interrupted_copy(stream, job));
         let copy = copy.or_else(|| self.create_copy(journal, stream, records.start))?;
         let (next, log_start) = (self.find(copy)?.end, self.find(stream)?.log_start);
         if next < log_start {
@@ -233,21 +256,27 @@ impl Partitions {
             return None;
         }
         let job = self.set_aside.jobs.get_mut(&stream)?;
-        (job.copy, job.is_done) = (Some(copy), next >= records.end);
+        if job.copy.replace(copy).is_none() {
+            (job.unverified, job.may_resume) = (records.start..next, false);
+        }
+        if !job.unverified.is_empty() {
+            return Some((copy, job.unverified.clone()));
+        }
+        job.is_done = next >= records.end;
         // The copy must not take the space that producers need.
         let usable = journal.disk_space().map_or(u64::MAX, |it| it.usable.0);
         let fits = journal.size_from(stream, next.into()).0.0 <= usable / 2;
-        (fits && !job.is_done).then(|| next..job.damaged_at.take().unwrap_or(records.end))
+        (fits && !job.is_done).then(|| (stream, next..job.damaged_at.take().unwrap_or(records.end)))
     }
 
-    /// Returns a copy that has a prefix of these records.
-    fn interrupted_copy(&self, stream: StreamId, records: &Range<Offset>) -> Option<StreamId> {
-        let original = self.find(stream)?;
-        let mut copies = self.copies_of(stream).filter_map(|copy| self.find(copy));
-        let found = copies.find(|copy| {
+    /// Returns the newest copy that has a prefix of the job's records.
+    fn interrupted_copy(&self, stream: StreamId, job: &Job) -> Option<StreamId> {
+        let (original, records) = (self.find(stream).filter(|_| job.may_resume)?, &job.records);
+        let copies = self.copies_of(stream).filter_map(|copy| self.find(copy));
+        let found = copies.filter(|copy| {
             copy.log_start == records.start && copy.end <= records.end && is_part_of(copy, original)
         });
-        found.map(|copy| copy.stream)
+        found.map(|copy| copy.stream).max()
     }
 
     fn create_copy(
@@ -282,6 +311,9 @@ impl Partitions {
         else {
             return;
         };
+        if !job.unverified.is_empty() {
+            return job.verify(done.result);
+        }
         match done.result {
             Ok(slices) => _ = self.append_to_copy(journal, copy, &slices, now),
             Err(JournalError::Lost { first, .. }) => {
@@ -385,7 +417,7 @@ impl Partitions {
     fn may_grow(&self, copy: &Partition, stream: StreamId) -> bool {
         match self.set_aside.jobs.get(&stream) {
             Some(job) if job.copy.is_some() => job.copy == Some(copy.stream) && !job.is_done,
-            Some(job) => self.interrupted_copy(stream, &job.records) == Some(copy.stream),
+            Some(job) => self.interrupted_copy(stream, job) == Some(copy.stream),
             None => self.find(stream).is_some_and(|original| {
                 self.set_aside.unreconciled.contains(&stream)
                     && original.is_led_elsewhere(&self.led)

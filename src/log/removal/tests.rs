@@ -1,8 +1,10 @@
 use super::*;
 use crate::set_aside::{CopyFacts, SET_ASIDE_READ};
 use crate::test_world::{P, World, batch};
+use thalweg_base::Position;
 use thalweg_base::random::Random;
-use thalweg_journal::Sequence;
+use thalweg_journal::{Index, JournalError, Sequence};
+use thalweg_runtime::FileId;
 
 const SET: SetId = SetId(1);
 const COMPLETE: OtherReplicas = OtherReplicas::Led {
@@ -293,4 +295,37 @@ fn power_cuts_during_a_copy_lose_no_record_and_leave_one_copy() {
         assert_eq!(world.copied_offsets(), [expected], "seed {seed}");
     }
     assert!(resumed > 5, "only {resumed} copies were interrupted");
+}
+
+#[test]
+fn an_earlier_copy_permits_a_truncation_only_if_it_is_still_readable() {
+    for (is_damaged, copies) in [(false, 1), (true, 2)] {
+        let mut world = follower(&[], 5, 5);
+        assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+        (0..50).for_each(|_| world.copy_for_one_turn());
+        world.partitions.note_reconciled(SET, LeaderEpoch(3));
+        assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+        world.restart();
+        world.flush();
+
+        assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+        world.copy_for_one_turn();
+        let read = (0..50).find_map(|_| {
+            world.step();
+            world.journal.take_finished().pop()
+        });
+        let mut read = read.expect("the copy is read from the disk");
+        if is_damaged {
+            read.result = Err(JournalError::Lost {
+                file: FileId(1),
+                at: Position(0),
+                first: Index(0),
+                end: Index(2),
+            });
+        }
+        (world.partitions).continue_set_aside(&mut world.journal, Some(read), world.now);
+        world.truncate_when_proven(0, 0);
+
+        assert_eq!(world.copied_offsets(), vec![0..10; copies]);
+    }
 }
