@@ -22,7 +22,7 @@ pub struct Elect {
     /// Only this partition of the topic.
     #[arg(long, value_name = "N", requires = "topic")]
     pub partition: Option<i32>,
-    /// Run the election. Records that exist only on other replicas are permanently lost.
+    /// Run the election. The partition loses the records that exist only on other replicas.
     #[arg(long)]
     pub execute: bool,
     #[command(flatten)]
@@ -65,7 +65,8 @@ fn report(offline: &[Offline], is_executed: bool, numbers: NodeNumbers) -> Strin
         ]);
     }
     let next = if is_executed {
-        "Other replicas truncate their logs to those of the new leaders when they return."
+        "Other replicas truncate their logs to those of the new leaders when they return. \
+         `thalweg cluster set-aside list` then shows the records that they have kept."
     } else {
         "Nothing was changed. A node under 'complete on' brings its partitions back without a \
              loss. If none will return, run this again with --execute."
