@@ -87,9 +87,9 @@ impl History {
     ///
     /// Partitions and running producers remember ids that a restored backup of the metadata does
     /// not. A new producer with such an id would have its batches taken for duplicates. The first
-    /// epoch skips none, so a new node begins a second one before it serves clients.
+    /// recorded epoch skips ids too, because it may continue the snapshot of an earlier release.
     pub fn producer_ids_from(&self, next: i64, count: u32) -> i64 {
-        let [_, .., (_, id)] = self.0[..] else {
+        let [.., (_, id)] = self.0[..] else {
             return next;
         };
         let last_range = next.saturating_add(i64::from(count) - 1) >> PRODUCER_RANGE_BITS;
@@ -203,6 +203,16 @@ mod tests {
         }
         let overlaps = |one: &i64| blocks[1].iter().any(|it| (it - one).abs() < 1_000);
         assert!(!blocks[0].iter().any(overlaps));
+    }
+
+    #[test]
+    fn two_upgrades_of_a_backup_without_epochs_allocate_different_producer_ids() {
+        let backup = after(&cluster("a"), [ChangeKind::QuorumMoved]);
+
+        let histories = [2, 900].map(|number| after(&backup, [term(number)]).history);
+        let [first, second] = histories.map(|it| it.producer_ids_from(1_000, 1_000));
+
+        assert!(first.abs_diff(second) >= 1_000);
     }
 
     #[test]
