@@ -455,7 +455,17 @@ impl Partitions {
 
     /// Returns the gap marker that stands for the damaged range at `from` on another replica.
     pub fn gap_marker(&self, stream: StreamId, from: Offset) -> Option<Slice> {
-        let (range, partition) = (self.damage.range_at(stream, from)?, self.find(stream)?);
+        self.gap_marker_in(self.damage.range_at(stream, from)?, stream, from)
+    }
+
+    /// Like `gap_marker`, for a range that need not be listed.
+    pub(super) fn gap_marker_in(
+        &self,
+        range: &DamagedRange,
+        stream: StreamId,
+        from: Offset,
+    ) -> Option<Slice> {
+        let partition = self.find(stream)?;
         let mut starts = partition.epochs.iter().map(|known| known.start);
         let epoch_end = starts.find(|start| *start > from).unwrap_or(range.end);
         let count = range.end.min(epoch_end).0 - from.0;

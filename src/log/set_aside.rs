@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use super::damage::{DamagedRange, RepairStatus};
 use super::error::LogError;
 use super::offset::{AckToken, LeaderEpoch, Offset};
 use super::partition::Partition;
@@ -82,6 +83,9 @@ struct Job {
     may_resume: bool,
     /// The offset at which the last read has failed on damage.
     damaged_at: Option<Offset>,
+    /// The damage that a read has last found. The shard's list may be full, and stay so until this
+    /// replica has rejoined its leader.
+    damage: Option<DamagedRange>,
     is_done: bool,
     /// Whether a truncation waits for the job. If the replica has kept the records after all, their
     /// copy is a duplicate, which may be deleted or damaged before the next truncation.
@@ -149,6 +153,7 @@ impl SetAside {
             unverified: Offset(0)..Offset(0),
             may_resume: true,
             damaged_at: None,
+            damage: None,
             is_done: false,
             is_awaited: true,
         };
@@ -216,7 +221,7 @@ impl Partitions {
         self.set_aside.read_for = Some(stream);
         let marker = unread
             .is_empty()
-            .then(|| self.gap_marker(stream, unread.start));
+            .then(|| self.gap_marker_to_copy(stream, unread.start));
         let done = match marker {
             Some(marker) => Some(ReadDone {
                 token: SET_ASIDE_READ,
@@ -236,6 +241,12 @@ impl Partitions {
             Some(done) => self.store_copied(journal, done, now),
             None => self.set_aside.is_reading = true,
         }
+    }
+
+    fn gap_marker_to_copy(&self, stream: StreamId, from: Offset) -> Option<Slice> {
+        let found = self.set_aside.jobs.get(&stream)?.damage;
+        let range = self.damaged_at(stream, from).or(found)?;
+        self.gap_marker_in(&range, stream, from)
     }
 
     /// Finds or creates the copy of a job. Returns the stream and the offsets to read next, which
@@ -316,8 +327,17 @@ impl Partitions {
         }
         match done.result {
             Ok(slices) => _ = self.append_to_copy(journal, copy, &slices, now),
-            Err(JournalError::Lost { first, .. }) => {
+            Err(JournalError::Lost { first, end, .. }) => {
                 job.damaged_at = Some(first.into());
+                job.damage = Some(DamagedRange {
+                    first: first.into(),
+                    end: end.into(),
+                    row: None,
+                    term: None,
+                    status: RepairStatus::Found,
+                    retry_at: now.ticks,
+                    resync: None,
+                });
                 self.collect_damage(journal);
             }
             Err(_) => {}

@@ -44,6 +44,25 @@ impl World {
         self.step();
     }
 
+    /// Completes the next read of a job. It can fail on the first batch.
+    fn read_for_copy(&mut self, is_damaged: bool) {
+        self.copy_for_one_turn();
+        let read = (0..50).find_map(|_| {
+            self.step();
+            self.journal.take_finished().pop()
+        });
+        let mut read = read.expect("it is read from the disk");
+        if is_damaged {
+            read.result = Err(JournalError::Lost {
+                file: FileId(1),
+                at: Position(0),
+                first: Index(0),
+                end: Index(2),
+            });
+        }
+        (self.partitions).continue_set_aside(&mut self.journal, Some(read), self.now);
+    }
+
     fn truncate_when_proven(&mut self, start: i64, end: i64) {
         for _ in 0..1_000 {
             match self.truncate(start, end) {
@@ -309,23 +328,24 @@ fn an_earlier_copy_permits_a_truncation_only_if_it_is_still_readable() {
         world.flush();
 
         assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
-        world.copy_for_one_turn();
-        let read = (0..50).find_map(|_| {
-            world.step();
-            world.journal.take_finished().pop()
-        });
-        let mut read = read.expect("the copy is read from the disk");
-        if is_damaged {
-            read.result = Err(JournalError::Lost {
-                file: FileId(1),
-                at: Position(0),
-                first: Index(0),
-                end: Index(2),
-            });
-        }
-        (world.partitions).continue_set_aside(&mut world.journal, Some(read), world.now);
+        world.read_for_copy(is_damaged);
         world.truncate_when_proven(0, 0);
 
         assert_eq!(world.copied_offsets(), vec![0..10; copies]);
     }
+}
+
+#[test]
+fn damage_that_the_shard_does_not_list_is_set_aside_as_a_gap() {
+    let mut world = follower(&[], 5, 5);
+    let bytes = world.journal.stream_bytes(P).0;
+    world.restart();
+    world.flush();
+    assert_eq!(world.truncate(0, 0), Err(LogError::RemovalUnproven));
+
+    world.read_for_copy(true);
+    world.truncate_when_proven(0, 0);
+
+    assert_eq!(world.copied_offsets(), vec![0..10]);
+    assert_eq!(world.copies()[0].bytes.0, bytes / 5 * 4);
 }
