@@ -135,11 +135,26 @@ impl Sim {
         for node in in_sync.copied().chain(founder).map(|it| usize::from(it.0)) {
             self.tally.hit("check: acknowledged record is flushed");
             let shard = self.shard_on(node, place);
-            if !self.suspects.contains(&node) && !self.is_stored(node, shard, record) {
+            if !self.suspects.contains(&node)
+                && !self.is_stored(node, shard, record)
+                && self.is_in_newer_isr(node, id) != Some(false)
+            {
                 let name = self.ledger.name(id);
                 let detail = format!("record {record} of {name} on node {node}, {set:?}");
                 self.violate(NOT_FLUSHED, detail);
             }
         }
+    }
+
+    /// Returns whether `node` is in the ISR of the leader's shard, if that has applied a committed
+    /// change that no shard 0 has yet. Each shard applies changes over its own number of turns.
+    fn is_in_newer_isr(&mut self, node: usize, id: PartitionId) -> Option<bool> {
+        let set = self.set(id)?;
+        let leader = set.leader?;
+        let world = self.cluster.net.world(usize::from(leader.0));
+        let metadata = world.machine(set.shard_on(leader))?.known_metadata()?;
+        let mut in_sync = metadata.set(set.id)?.in_sync.iter();
+        (metadata.version() > self.metadata.version())
+            .then(|| in_sync.any(|it| usize::from(it.0) == node))
     }
 }
