@@ -284,6 +284,8 @@ impl Startup<'_> {
             config.security = security.clone();
             config.apply(broker.clone());
             config.defaults.accepted_history = manifest.accepted_history.get(&shard.id.0).copied();
+            let directory = self.data_dir.path.join(&shard.directory);
+            config.defaults.is_copy = data_dir::copies::is_copy(&directory);
             memory.limit_shard(&mut config);
             config
         });

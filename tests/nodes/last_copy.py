@@ -2,7 +2,7 @@
 
     last_copy.py THALWEG FOLDER
 
-Only Thalweg's own commands are used, except to set a quota.
+Only Thalweg's own commands are used, except to set a quota and to get a producer id.
 """
 
 import contextlib
@@ -282,10 +282,38 @@ def older_shard_zero(cluster):
     assert "also deletes the records of 3 partitions" in dry_run.stdout, dry_run.stdout
 
 
+def init_producer(cluster):
+    """Starts a transactional producer, and returns its producer id and epoch."""
+    responses = []
+    with Connection(int(cluster.addresses[1].split(":")[1])) as connection:
+        def is_started():
+            connection.call(frame(10, 1, string("tx") + b"\1"))
+            responses.append(connection.call(frame(22, 1, string("tx") + struct.pack(">i", 9_000))))
+            return number_at(responses[-1], 4) == 0
+
+        cluster.until("the producer starts", is_started)
+    return struct.unpack_from(">qh", responses[-1], 6)
+
+
+def producer_that_outlives_a_restore(cluster):
+    cluster.begin_alone()
+    producer_id, _ = init_producer(cluster)
+    backup = f"{cluster.folder}/backup"
+    with cluster.stopped(1) as data:
+        shutil.copytree(data, backup)
+    assert init_producer(cluster) == (producer_id, 1)
+
+    with cluster.stopped(1):
+        shutil.rmtree(data)
+        os.rename(backup, data)
+
+    assert init_producer(cluster)[0] != producer_id
+
+
 def main(thalweg, folder):
     for story in (unclean_election, commands_that_share_a_quota, start_without_the_disk,
                   segment_put_back, linked_segment, incomplete_segment,
-                  backup_that_ran_alone, older_shard_zero):
+                  backup_that_ran_alone, older_shard_zero, producer_that_outlives_a_restore):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()
             story(cluster)

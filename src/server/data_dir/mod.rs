@@ -4,6 +4,7 @@
 //! Must not know: listeners, the other nodes.
 //! May use: `config_file`.
 
+pub(crate) mod copies;
 pub(crate) mod disk_space;
 mod files;
 pub(crate) mod foreign_files;
@@ -197,7 +198,8 @@ fn lock_shards(
     Ok(locks)
 }
 
-/// Records the shards' owner, and logs those that are not where `stored` or the command says.
+/// Records the shards' owner and birth time, and logs those that are not where `stored` or the
+/// command says.
 fn record_owners(
     path: &Path,
     shards: &[ShardPlace],
@@ -218,6 +220,9 @@ fn record_owners(
         // A full disk must not prevent the start that deletes records.
         if let Err(error) = named.record_owner(&directory) {
             thalweg_base::warn!("cannot record the owner of {shown}: {error}");
+        }
+        if let Err(error) = copies::record_birth_time(&directory) {
+            thalweg_base::warn!("cannot record the birth time of {shown}: {error}");
         }
     }
 }

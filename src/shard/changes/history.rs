@@ -49,13 +49,15 @@ impl Shard {
         self.metadata.history.numbers_at_stored_position = None;
     }
 
-    /// Returns true if this shard of a single node may be older than the others: it has missed a
-    /// start, or another shard has paused the cleanup because the metadata lacks changes.
+    /// Returns true if this shard's directory is a copy, or if on a single node it may be older
+    /// than the others: it has missed a start, or another shard has paused the cleanup because the
+    /// metadata lacks changes.
     pub(crate) fn may_be_restored(&self) -> bool {
         let history = &self.metadata.history;
         let opened = self.metadata.image().zip(history.position_at_open);
         let has_missed_start = opened.is_some_and(|(image, at)| image.has_epoch_since(at));
-        self.is_single() && (has_missed_start || history.cleanup_resumes_at.is_some())
+        self.config.defaults.is_copy
+            || self.is_single() && (has_missed_start || history.cleanup_resumes_at.is_some())
     }
 
     /// Tells this node's transaction coordinators which epochs are in use. A coordinator's shard

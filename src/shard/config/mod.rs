@@ -97,6 +97,8 @@ pub struct Defaults {
     /// The position that the operator has allowed the metadata to lack, if this shard has stored it
     /// (`thalweg cluster recover`). `ShardConfig::apply` keeps it.
     pub accepted_history: Option<HistoryPosition>,
+    /// Whether the shard's directory is a copy, and so may be a restored backup.
+    pub is_copy: bool,
 }
 
 /// Limits of each connection.
@@ -127,6 +129,7 @@ impl Default for Defaults {
             fetch_sessions: FETCH_SESSIONS_MAX,
             memory: MemoryLimits::MAX,
             accepted_history: None,
+            is_copy: false,
         }
     }
 }
