@@ -34,6 +34,11 @@ impl Metadata {
             return Err(Refusal::NotPossible { why: why.into() });
         }
         self.require_version(MetadataVersion::Replication)?;
+        // The change resets all sets of the topic to their leaders. One without a leader would
+        // forget its eligible replicas, and need an unclean election.
+        if topic.uses_set(|id| self.set(id).is_some_and(|set| set.leader.is_none())) {
+            return Err(Refusal::Outdated);
+        }
         for run in topic.runs.iter_mut().filter(|run| run.sets.is_empty()) {
             let sets = run.shards.iter();
             let sets = sets.map(|shard| self.set_of_founder(*shard, factor, kind));

@@ -297,3 +297,30 @@ fn scattered_moves_of_an_unreplicated_topic_leave_it_few_runs() {
         [(Some(A), vec![A, B]), (Some(A), vec![A])]
     );
 }
+
+#[test]
+fn the_rest_of_a_topic_is_not_replicated_while_a_reassigned_partition_has_no_leader() {
+    let mut world = World::new(3, 1);
+    let id = create(&mut world.metadata, "t", 2);
+    reassign_every_second(&mut world.metadata, id, Some(vec![A, B]));
+    world.fence(&[A]);
+    world.start(A);
+    let replicas = Replicas::Factor(3);
+    world.apply(&Command::PrepareSets {
+        replicas,
+        kind: KIND,
+    });
+    let replicate = Command::ReplicateTopic {
+        id,
+        factor: 3,
+        kind: KIND,
+    };
+    let set = world.set("t", 0);
+    assert_eq!((set.leader, &set.eligible[..]), (None, &[A][..]));
+
+    assert_eq!(world.metadata.apply(&replicate), Err(Refusal::Outdated));
+
+    world.report(A, &set, (0, 1));
+    world.apply(&replicate);
+    assert_eq!(world.set("t", 0).leader, Some(A));
+}
