@@ -1,6 +1,6 @@
 //! Faults of single nodes, links and disks, which come and go at random and overlap.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::chance::{FULL, HANGS};
 use super::features::Feature;
@@ -51,6 +51,8 @@ pub struct Faults {
     damaged: BTreeSet<RecordId>,
     /// For each node, an earlier state of its disks, and the number of its data directory then.
     backups: Vec<Option<(Vec<SimDisk>, u64)>>,
+    /// How many voters each node knew at its backup.
+    voters_in_backups: BTreeMap<usize, usize>,
 }
 
 impl Faults {
@@ -58,6 +60,7 @@ impl Faults {
         Self {
             damaged: BTreeSet::new(),
             backups: vec![None; nodes],
+            voters_in_backups: BTreeMap::new(),
         }
     }
 
@@ -105,6 +108,8 @@ impl Faults {
             copy
         });
         self.backups[node] = Some((disks.collect(), sim.cluster.wiped[node]));
+        self.voters_in_backups
+            .insert(node, sim.cluster.voters(node).len());
     }
 
     /// Empties the disks of a node that is down, or rolls one or all of them back.
@@ -113,6 +118,10 @@ impl Faults {
         sim.flushed.retain(|(other, _), _| *other != node);
         let backup = self.backups[node].take();
         let backup = backup.filter(|(_, wiped)| *wiped == sim.cluster.wiped[node]);
+        // Backups from before the quorum grew could be a majority of the voters that they know.
+        let is_majority =
+            |voters: &usize| sim.suspects.len() > 1 && 2 * sim.suspects.len() > *voters;
+        let backup = backup.filter(|_| !self.voters_in_backups.get(&node).is_some_and(is_majority));
         let Some((disks, _)) = backup.filter(|_| !sim.random.one_in(3)) else {
             sim.event("fault: disk emptied", format_args!("node {node}"));
             return sim.cluster.wipe(node);
