@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::config::TxnConfig;
 use super::dispatch::{
-    initial_transition, next_transition, success_response, transition_after_loss,
+    initial_transition, next_transition, success_response, transition_after_load,
+    transition_after_loss,
 };
 use super::error::TxnError;
 use super::invariants::assert_transition;
@@ -101,6 +102,8 @@ pub(super) struct Entry {
     warned: Option<WallMs>,
     /// The producer id that was loaded from the log.
     pub loaded_id: Option<i64>,
+    /// Whether a new producer has started since the entry was loaded.
+    has_new_producer: bool,
 }
 
 /// One partition of `__transaction_state`.
@@ -243,7 +246,8 @@ impl Transactions {
         let transition = match &entry.transaction {
             _ if entry.is_writing() => Ok(Transition::Wait),
             Some(txn) if needs_new_id => transition_after_loss(txn, &request, now.wall),
-            Some(txn) => next_transition(txn, &request, now.wall),
+            Some(txn) if entry.has_new_producer => next_transition(txn, &request, now.wall),
+            Some(txn) => transition_after_load(txn, &request, now.wall),
             None => initial_transition(&request, now.wall),
         };
         match transition {
@@ -350,6 +354,7 @@ impl Transactions {
         match result {
             Ok(()) => {
                 self.usage -= entry.bytes(&id);
+                entry.has_new_producer |= next.as_ref().is_some_and(Transaction::has_new_producer);
                 entry.transaction = next;
                 self.usage += entry.bytes(&id);
                 self.drive(&id, now, out);

@@ -1,6 +1,7 @@
 //! Unit tests of the transaction coordinator: its writes, markers and responses, and their order.
 
 mod epoch_bumps;
+mod rollbacks;
 mod timeouts;
 
 use super::request::InitProducerId;

@@ -173,6 +173,11 @@ impl Transaction {
         }))
     }
 
+    /// Returns true in the state after an InitProducerId that has claimed no earlier epoch.
+    pub fn has_new_producer(&self) -> bool {
+        self.state == State::Empty && self.last_epoch == -1
+    }
+
     /// Returns true if `claimed` was given to the current owner of the transactional id. A client
     /// whose epoch was exhausted may have missed the response with its new producer id.
     fn is_same_client(&self, claimed: Producer) -> bool {

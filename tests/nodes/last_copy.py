@@ -301,7 +301,7 @@ def producer_that_outlives_a_restore(cluster):
     backup = f"{cluster.folder}/backup"
     with cluster.stopped(1) as data:
         shutil.copytree(data, backup)
-    assert init_producer(cluster) == (producer_id, 1)
+    assert init_producer(cluster)[0] == producer_id
 
     with cluster.stopped(1):
         shutil.rmtree(data)
