@@ -46,6 +46,17 @@ pub fn keeping_more(defaults: Overrides) -> Overrides {
     defaults
 }
 
+/// Adds to a broker's `given` defaults those of its `former` ones that it omits and that keep more.
+pub fn add_omitted(given: &mut Overrides, former: Overrides) {
+    for (name, mut value) in keeping_more(former) {
+        if name == "cleanup.policy" {
+            // The node accepts records without keys, which compaction would delete.
+            value.clear();
+        }
+        given.entry(name).or_insert(value);
+    }
+}
+
 impl CleanupDefaults {
     const KEEP_ALL: Self = Self {
         policy: CleanupPolicy {
@@ -77,7 +88,12 @@ impl CleanupDefaults {
 
     /// Returns the registered defaults of a node, with the dynamic configs that apply to it.
     pub fn of(metadata: &Metadata, node: NodeId) -> Option<Self> {
-        let mut overrides = metadata.member(node)?.cleanup_defaults.clone()?;
+        let registered = metadata.member(node)?.cleanup_defaults.clone()?;
+        Some(Self::with_dynamic(metadata, node, registered))
+    }
+
+    /// Returns the static defaults `overrides` of a node, with its dynamic configs.
+    pub fn with_dynamic(metadata: &Metadata, node: NodeId, mut overrides: Overrides) -> Self {
         for scope in [BrokerScope::Cluster, BrokerScope::Node(node)] {
             for key in KEYS.into_iter().filter_map(ConfigKey::find) {
                 if let Some(value) = metadata.broker_overrides(scope).get(key.broker_name) {
@@ -85,7 +101,7 @@ impl CleanupDefaults {
                 }
             }
         }
-        Some(Self::parse(&overrides))
+        Self::parse(&overrides)
     }
 
     /// Returns whether these defaults keep any record that `other` would delete.
@@ -141,13 +157,7 @@ impl Metadata {
         let mut facts = facts.clone();
         let former = self.member(node).and_then(|it| it.cleanup_defaults.clone());
         if let Some((given, former)) = facts.cleanup_defaults.as_mut().zip(former) {
-            for (name, mut value) in keeping_more(former) {
-                if name == "cleanup.policy" {
-                    // The node accepts records without keys, which compaction would delete.
-                    value.clear();
-                }
-                given.entry(name).or_insert(value);
-            }
+            add_omitted(given, former);
         }
         facts
     }

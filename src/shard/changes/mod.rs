@@ -31,7 +31,6 @@ use thalweg_admin::group_config::GroupValues;
 use thalweg_base::limits::PARTITIONS_CHANGED_PER_TURN_MAX;
 use thalweg_base::scale::Limit;
 use thalweg_base::{ShardId, Span, Ticks};
-use thalweg_cluster::cleanup_defaults::CleanupDefaults;
 use thalweg_cluster::{Change, ChangeKind, Metadata, PartitionLocation, Topic, TopicChange};
 use thalweg_journal::JournalError;
 use thalweg_log::LogError;
@@ -215,12 +214,11 @@ impl Shard {
 
     /// Computes the defaults for topics, and returns the former ones.
     fn replace_topic_defaults(&mut self) -> TopicConfigs {
-        let (image, node) = (self.metadata.image(), self.config.node);
-        let mut others = image.map_or(Vec::new(), |it| CleanupDefaults::of_others(it, node));
-        // The node's own registration may have defaults that were lost with its disk.
-        let registered = image.filter(|_| self.cluster.is_some());
-        others.extend(registered.and_then(|it| Some((node, CleanupDefaults::of(it, node)?))));
-        let after = TopicConfigs::beside(self.metadata.broker_config(&self.config), &others);
+        let broker = self.metadata.broker_config(&self.config);
+        let after = match self.metadata.image() {
+            Some(image) => (self.metadata.topic_configs).updated(broker, self.config.node, image),
+            None => TopicConfigs::new(broker),
+        };
         let differing = &after.differing_brokers;
         let is_new = *differing != self.metadata.topic_configs.differing_brokers;
         if is_new && !differing.is_empty() && self.id == ShardId::ZERO {

@@ -1,12 +1,13 @@
 //! The effective configuration of topics: a topic's own values over the broker's defaults.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_admin::InForce;
 use thalweg_base::NodeId;
-use thalweg_cluster::Topic;
-use thalweg_cluster::cleanup_defaults::{CleanupDefaults, cleanup_overrides};
-use thalweg_log::{Conversion, TopicConfig};
+use thalweg_cluster::cleanup_defaults::{CleanupDefaults, add_omitted, cleanup_overrides};
+use thalweg_cluster::{Metadata, Topic};
+use thalweg_log::{Conversion, Overrides, TopicConfig};
 use thalweg_wire::batch::Codec;
 
 /// The broker's defaults for topics (`log.retention.ms` and so on).
@@ -20,6 +21,9 @@ pub struct TopicConfigs {
     is_compaction_disputed: bool,
     /// The brokers whose defaults for retention or compaction differ from this one's.
     pub differing_brokers: Vec<NodeId>,
+    /// The static defaults for cleanup that each broker has last registered. The metadata loses
+    /// them as soon as one node runs an earlier release.
+    registered: BTreeMap<NodeId, Overrides>,
 }
 
 impl TopicConfigs {
@@ -51,7 +55,36 @@ impl TopicConfigs {
             is_compaction_disputed: plain.cleanup.compact && !agreed.compacts(),
             plain: Arc::new(plain),
             differing_brokers: differing.map(|(node, _)| *node).collect(),
+            registered: BTreeMap::new(),
         }
+    }
+
+    /// Computes the defaults of the node `local` again, from its config and the registrations.
+    pub(crate) fn updated(&self, broker: InForce<'_>, local: NodeId, image: &Metadata) -> Self {
+        let mut registered = BTreeMap::from_iter(image.brokers().filter_map(|node| {
+            let current = image.member(node)?.cleanup_defaults.as_ref();
+            Some((node, current.or(self.registered.get(&node))?.clone()))
+        }));
+        // The node's own registration may have defaults that were lost with its disk. A standalone
+        // node never renews it, so its present config takes precedence.
+        if let Some(own) = registered.get_mut(&local) {
+            *own = static_cleanup(broker, Some(own));
+        }
+        let all = Vec::from_iter(registered.iter().map(|(node, defaults)| {
+            (
+                *node,
+                CleanupDefaults::with_dynamic(image, *node, defaults.clone()),
+            )
+        }));
+        Self {
+            registered,
+            ..Self::beside(broker, &all)
+        }
+    }
+
+    /// Returns the defaults for cleanup that the node `local` registers.
+    pub(crate) fn to_register(&self, broker: InForce<'_>, local: NodeId) -> Overrides {
+        static_cleanup(broker, self.registered.get(&local))
     }
 
     /// Returns whether every topic has the same config with both.
@@ -99,11 +132,19 @@ impl TopicConfigs {
     }
 }
 
+/// Returns a broker's static defaults for cleanup, with the `former` ones that stay in force.
+fn static_cleanup(broker: InForce<'_>, former: Option<&Overrides>) -> Overrides {
+    let mut given = cleanup_overrides(InForce::fixed(broker.fixed).topic_defaults());
+    add_omitted(&mut given, former.cloned().unwrap_or_default());
+    given
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use thalweg_admin::{BrokerConfig, BrokerKey};
-    use thalweg_log::Overrides;
+    use thalweg_base::ShardId;
+    use thalweg_cluster::{Command, Findings, MetadataVersion, NodeState, Registration};
 
     fn topic(overrides: &[(&str, &str)]) -> Topic {
         let pairs = overrides.iter();
@@ -169,5 +210,63 @@ mod tests {
             initial.of(&topic(&[("flush.ms", "5")])).max_message_bytes,
             7
         );
+    }
+
+    /// Returns metadata in which node 1 has registered this retention, or no defaults at all.
+    fn registered(retention: Option<&str>) -> Metadata {
+        let (mut metadata, node, shards) = (Metadata::default(), NodeId(1), vec![ShardId::ZERO]);
+        let facts = Arc::new(Registration {
+            process: 1,
+            state: NodeState::Live,
+            listeners: Vec::new(),
+            peer: String::new(),
+            journals: vec![1],
+            troubled: Vec::new(),
+            room: None,
+            level: MetadataVersion::LATEST.level(),
+            rack: None,
+            relaxes_by_default: false,
+            cleanup_defaults: retention.map(|it| topic(&[("retention.ms", it)]).overrides),
+            cleanup_resumes_at: None,
+        });
+        let found = Findings::default();
+        for command in [
+            Command::RegisterNode { node, shards },
+            Command::EnrollNode { node, facts, found },
+        ] {
+            metadata.apply(&command).expect("the node is new");
+        }
+        metadata
+    }
+
+    #[test]
+    fn a_nodes_registered_retention_applies_unless_its_config_sets_one() {
+        let retention = |config: &BrokerConfig| {
+            let (broker, image) = (InForce::fixed(config), registered(Some("-1")));
+            TopicConfigs::new(broker)
+                .updated(broker, NodeId(1), &image)
+                .plain
+                .retention_ms
+        };
+        let mut shorter = BrokerConfig::default();
+        let key = BrokerKey::find("log.retention.ms").expect("a key");
+        shorter.set(key, "5").expect("a value");
+
+        assert_eq!(retention(&BrokerConfig::default()), None);
+        assert_eq!(retention(&shorter), Some(5));
+    }
+
+    #[test]
+    fn defaults_that_the_metadata_loses_stay_in_force_and_are_registered_again() {
+        let config = BrokerConfig::default();
+        let broker = InForce::fixed(&config);
+        for (local, count) in [(NodeId(1), 1), (NodeId(2), 0)] {
+            let before = TopicConfigs::new(broker).updated(broker, local, &registered(Some("-1")));
+
+            let after = before.updated(broker, local, &registered(None));
+
+            assert_eq!(after.plain.retention_ms, None);
+            assert_eq!(after.to_register(broker, local).len(), count);
+        }
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::view::BrokerView;
 use thalweg_admin::InForce;
-use thalweg_cluster::cleanup_defaults::cleanup_overrides;
 use thalweg_cluster::{
     Command, Findings, ListenerAddress, MetadataVersion, NodeState, Registration,
 };
@@ -17,6 +16,7 @@ impl BrokerView<'_> {
         let config = cluster.peers.config();
         let peer = config.peer(self.config.node);
         let (offline_shards, free_space) = cluster.storage.report();
+        let broker = InForce::fixed(&self.config.broker);
         let facts = Arc::new(Registration {
             process: config.process,
             state: NodeState::Live,
@@ -28,8 +28,11 @@ impl BrokerView<'_> {
             level: config.metadata_version(),
             rack: self.config.rack().map(str::to_owned),
             relaxes_by_default: self.metadata.topic_configs.relax_by_default(),
-            cleanup_defaults: (self.registers_cleanup_defaults())
-                .then(|| cleanup_overrides(InForce::fixed(&self.config.broker).topic_defaults())),
+            cleanup_defaults: (self.registers_cleanup_defaults()).then(|| {
+                self.metadata
+                    .topic_configs
+                    .to_register(broker, self.config.node)
+            }),
             cleanup_resumes_at: self.metadata.history.cleanup_resumes_at,
         });
         Some(Command::EnrollNode {
