@@ -214,8 +214,10 @@ fn open_controller(
 
 /// Rejects a standalone start of a cluster member, whose metadata would diverge from the cluster's.
 fn check_standalone(belongs: MetadataOwner, log: &MetadataLog) -> Result<(), ShardError> {
+    // A cluster of one node has replica sets too, which a standalone node does not run.
+    let has_sets = log.metadata().sets_with_partitions().next().is_some();
     match belongs {
-        MetadataOwner::Standalone => Ok(()),
+        MetadataOwner::Standalone if !has_sets => Ok(()),
         // An earlier version allowed this start. The data written since exists nowhere else.
         MetadataOwner::Diverged => {
             thalweg_base::warn!(
@@ -224,7 +226,7 @@ fn check_standalone(belongs: MetadataOwner, log: &MetadataLog) -> Result<(), Sha
             );
             Ok(())
         }
-        MetadataOwner::Shared => {
+        MetadataOwner::Standalone | MetadataOwner::Shared => {
             let metadata = log.metadata();
             let address = |node| {
                 metadata
@@ -410,6 +412,15 @@ fn write_of_cluster(
     f: &mut std::fmt::Formatter<'_>,
     nodes: &[(NodeId, String)],
 ) -> std::fmt::Result {
+    if let [(_, address)] = nodes
+        && !address.is_empty()
+    {
+        return write!(
+            f,
+            "this data directory belongs to a cluster of one node, whose partitions take no writes \
+             without a peer port. Nothing was changed. Start it with --peer-address {address}"
+        );
+    }
     write!(
         f,
         "this data directory belongs to a cluster, and --peers is missing: alone this node would \

@@ -507,3 +507,23 @@ fn the_only_voter_and_founder_is_removed_after_another_node_votes() {
     cluster.create_topic(1, TOPIC, 1);
     cluster.produce("one");
 }
+
+#[test]
+fn the_last_node_of_a_cluster_does_not_start_without_its_peer_port() {
+    let mut cluster = formed(617, 2);
+    assert_eq!(cluster.unregister(1, 0).0, 0);
+    cluster.create_topic(1, TOPIC, 1);
+    // After a snapshot, the Raft log no longer names the other node.
+    for number in 0..1_000 {
+        cluster.create_topic(1, &format!("{number:0>200}"), 1);
+    }
+    cluster.kill(1);
+
+    let refused = cluster.boot_at(1, 1, false);
+
+    let message = refused.expect_err("it has replica sets").to_string();
+    assert!(message.contains("--peer-address node-1:9192"), "{message}");
+    cluster.boot(1);
+    cluster.advance(Span::seconds(2));
+    cluster.produce("one");
+}
