@@ -69,13 +69,16 @@ impl RepairTarget<'_> {
         {
             return false;
         }
-        let is_certain = !self.is_incomplete || self.range.row.is_some();
+        let is_certain = !self.is_incomplete || self.range.row.is_some() || self.range.is_intact();
         let anchor = if is_certain {
             epoch_at(self.local, Offset::from(head.first).max(self.from))
         } else {
             epoch_at(self.local, self.range.end)
         };
-        let fits = anchor.is_none_or(|it| epoch == it || !is_certain && epoch < it);
+        // After an unclean election, a deposed leader's hole can extend into the next local epoch.
+        let spans_epochs = is_certain && epoch_at(self.local, Offset(end.0 - 1)) > Some(epoch);
+        let fits =
+            !spans_epochs && anchor.is_none_or(|it| epoch == it || !is_certain && epoch < it);
         let shares_epoch = |(shared, _): &(LeaderEpoch, Offset)| {
             let ends = self
                 .local
@@ -233,6 +236,18 @@ pub mod tests {
         (hole.count, hole.length) = (8, 0);
 
         assert_eq!(taken(&local, false, &compacted), 5);
+    }
+
+    #[test]
+    fn a_committed_hole_replaces_no_record_of_a_later_epoch() {
+        let mut deposed = offer(&[(1, 0)], 20, 10..11);
+        deposed.high_watermark = Offset(20);
+        let hole = &mut deposed.batches[0].head;
+        (hole.count, hole.length) = (8, 0);
+
+        let counts = [12, 15].map(|at| taken(&history(&[(1, 0), (3, at)], 20), false, &deposed));
+
+        assert_eq!(counts, [0, 5]);
     }
 
     #[test]
