@@ -315,6 +315,8 @@ impl Scrub {
             self.requested.front_mut(),
             &mut self.portion,
         ) {
+            // The stream is not known to be readable, so it has to be requested again.
+            (Some(Purpose::Request), ..) if has_failed => drop(self.requested.pop_front()),
             (Some(Purpose::Request), Some(visit), _) => visit.from = next.unwrap_or(visit.until),
             (Some(Purpose::Portion), _, Some(portion)) => {
                 portion.done.bytes.0 += io_bytes;
@@ -331,5 +333,29 @@ impl Scrub {
                     (self.visit.zip(next)).map(|(visit, from)| ScrubRange { from, ..visit });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_base::Position;
+    use thalweg_runtime::{DiskError, FileId};
+
+    #[test]
+    fn a_requested_stream_with_a_missing_file_does_not_count_as_read() {
+        let mut scrub = Scrub::default();
+        scrub.take_requested(&Catalog::new(), &[StreamId(16)]);
+        scrub.reading = Some(Purpose::Request);
+
+        scrub.on_read(Err(JournalError::Device(DiskError {
+            call: "open",
+            file: FileId(1),
+            at: Position(0),
+            errno: 2,
+        })));
+
+        assert!(scrub.requested.is_empty());
+        assert!(scrub.finished.is_empty());
     }
 }
