@@ -416,6 +416,21 @@ fn allocate_as(file: &File, mode: i32, length: u64) -> Result<(), Errno> {
 /// The size assumed for a file system that reports none.
 const SPACE_UNCOUNTED: u64 = 1 << 60;
 
+/// Returns true if `file` is known to have no name left. Uses only the kernel's cached attributes.
+pub(super) fn is_unlinked(file: &File) -> bool {
+    let (flags, mask) = (
+        libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC,
+        libc::STATX_NLINK,
+    );
+    // SAFETY: all zero is a valid `statx`, valid for writes; the name ends with a zero byte.
+    let (result, stat) = unsafe {
+        let mut stat: libc::statx = std::mem::zeroed();
+        let result = libc::statx(file.as_raw_fd(), c"".as_ptr(), flags, mask, &mut stat);
+        (result, stat)
+    };
+    result == 0 && stat.stx_mask & mask != 0 && stat.stx_nlink == 0
+}
+
 /// Returns the total and available space of the file system of `file`.
 pub(super) fn space_of(file: &File) -> Result<DiskSpace, Errno> {
     // SAFETY: all zero is a valid `statvfs`, and it is valid for writes.

@@ -10,7 +10,7 @@ use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
 
-use super::files::ShardDirectory;
+use super::files::{ShardDirectory, failed};
 use super::helper::{Job, Work};
 use super::idle_poll::Wait;
 use super::open_files::{Helper, OpenFile, OpenFiles};
@@ -235,6 +235,10 @@ impl Disks {
     #[inline]
     fn issue(&mut self, ring: &mut Ring, request: Request, open: Result<Arc<OpenFile>, DiskError>) {
         let (local, ticket, at) = (request.local, request.ticket, request.at);
+        let open = open.and_then(|open| match open.is_unlinked(system::ticks()) {
+            true => Err(failed("use of a deleted file", request.file, libc::ENOENT)),
+            false => Ok(open),
+        });
         match open {
             Ok(open) => self.submit(
                 ring,

@@ -4,13 +4,17 @@ use std::fs::File;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 
 use super::files::ShardDirectory;
 use super::helper::{Job, Work};
 use crate::disk::FileId;
-use thalweg_base::IdMap;
+use crate::system;
+use thalweg_base::{IdMap, Span, Ticks};
+
+/// The interval at which a file in use is checked for deletion, which takes a system call.
+const LINK_CHECK_INTERVAL: Span = Span::millis(10);
 
 /// The share of a shard's descriptors that is left for the files which the helper has yet to close.
 const CLOSING_SHARE: usize = 8;
@@ -40,6 +44,25 @@ pub(super) struct OpenFile {
     file: ManuallyDrop<File>,
     /// `None` during recovery, which may block.
     helper: Option<Helper>,
+    /// The `Ticks` from which `is_unlinked` asks the kernel again.
+    check_at: AtomicU64,
+}
+
+impl OpenFile {
+    /// Returns true if the file was deleted or replaced. Its I/O would still succeed, but its
+    /// records would be lost when it is closed.
+    #[inline]
+    pub(super) fn is_unlinked(&self, now: Ticks) -> bool {
+        if now.0 < self.check_at.load(Ordering::Relaxed) {
+            return false;
+        }
+        let is_unlinked = system::is_unlinked(self);
+        if !is_unlinked {
+            let next = now + LINK_CHECK_INTERVAL;
+            self.check_at.store(next.0, Ordering::Relaxed);
+        }
+        is_unlinked
+    }
 }
 
 impl Deref for OpenFile {
@@ -106,6 +129,7 @@ impl OpenFiles {
         let open = Arc::new(OpenFile {
             file: ManuallyDrop::new(open),
             helper: self.helper.clone(),
+            check_at: AtomicU64::new(0),
         });
         let files_max = self.directory.files_max;
         if self.open.len() >= files_max - files_max / CLOSING_SHARE {
@@ -163,6 +187,20 @@ mod tests {
         drop(in_use);
 
         assert_eq!(closes(&jobs), 1);
+    }
+
+    #[test]
+    fn the_deletion_of_an_open_file_is_noticed_from_the_next_check_on() {
+        let scratch = Scratch::new();
+        let (files, _jobs) = after_opening(&scratch, 1);
+        let open = files.get(FileId(0)).expect("it is open");
+        assert!(!open.is_unlinked(Ticks(0)));
+
+        std::fs::remove_file(files.directory().path_of(FileId(0))).expect("it exists");
+
+        let due = Ticks(0) + LINK_CHECK_INTERVAL;
+        let noticed = [Ticks(0), due, due].map(|now| open.is_unlinked(now));
+        assert_eq!(noticed, [false, true, true]);
     }
 
     #[test]
