@@ -126,10 +126,12 @@ impl OpenFiles {
 
     /// Adds an open file to the cache, and evicts the oldest if that is full.
     pub(super) fn insert(&mut self, file: FileId, open: File) -> Arc<OpenFile> {
+        // The file was just opened by its name. Some FUSE and network file systems count no links.
+        let counts_links = !system::is_unlinked(&open);
         let open = Arc::new(OpenFile {
             file: ManuallyDrop::new(open),
             helper: self.helper.clone(),
-            check_at: AtomicU64::new(0),
+            check_at: AtomicU64::new(if counts_links { 0 } else { u64::MAX }),
         });
         let files_max = self.directory.files_max;
         if self.open.len() >= files_max - files_max / CLOSING_SHARE {
@@ -201,6 +203,19 @@ mod tests {
         let due = Ticks(0) + LINK_CHECK_INTERVAL;
         let noticed = [Ticks(0), due, due].map(|now| open.is_unlinked(now));
         assert_eq!(noticed, [false, true, true]);
+    }
+
+    #[test]
+    fn a_file_that_reports_no_link_from_the_start_stays_usable() {
+        let scratch = Scratch::new();
+        let (mut files, _jobs) = after_opening(&scratch, 1);
+        let path = files.directory().path_of(FileId(0));
+        let file = File::open(&path).expect("it exists");
+        std::fs::remove_file(path).expect("it exists");
+
+        let open = files.insert(FileId(0), file);
+
+        assert!(!open.is_unlinked(Ticks(0)));
     }
 
     #[test]
