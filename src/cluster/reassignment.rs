@@ -156,7 +156,8 @@ impl Metadata {
         let nodes = vec![founder];
         let mut set = ReplicaSet::new(SetId(0), location.shard, nodes, kind, self.leader_epoch);
         // The founder leads after each of its starts, although its disk may have been rolled back.
-        set.unclean_epoch = Some(self.leader_epoch);
+        // It may be down or starting, so that `leader_epoch` is still that of the missing records.
+        set.unclean_epoch = Some(self.next_epoch());
         let member = self.member(founder);
         if member.is_none_or(|member| member.state == NodeState::Gone) {
             set.leader = None;

@@ -71,6 +71,8 @@ impl Metadata {
                 set.eligible.clear();
                 set.clear_candidates();
                 set.epoch = self.highest_epoch;
+                // The founder may be running on a backup, or without its disk.
+                set.unclean_epoch = Some(set.epoch);
                 set.version += 1;
             }
         }

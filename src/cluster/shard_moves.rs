@@ -221,7 +221,11 @@ impl Metadata {
                 continue;
             }
             let before = self.effective_set(*location).ok_or(Refusal::Outdated)?;
-            let after = with_shard(before, what.node, what.to);
+            let mut after = with_shard(before, what.node, what.to);
+            if location.set.is_none() {
+                // The founder has proposed this, so its start has begun the present epoch.
+                after.unclean_epoch = Some(self.leader_epoch);
+            }
             location.shard = after.shard;
             location.set = Some(self.target_set(after, &mut sets));
         }

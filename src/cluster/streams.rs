@@ -111,6 +111,7 @@ mod tests {
     use super::*;
     use crate::test_world::{World, kind};
     use crate::{Command, Placement, Replicas};
+    use thalweg_log::LeaderEpoch;
 
     #[test]
     fn streams_are_found_in_topics_that_have_grown() {
@@ -135,8 +136,8 @@ mod tests {
         assert_eq!(found, wanted);
     }
 
-    #[test]
-    fn the_start_of_the_founder_counts_as_an_unclean_election_of_its_unreplicated_partitions() {
+    /// Returns a cluster with a topic that only the founder has, and the epoch of its records.
+    fn with_unreplicated_topic() -> (World, LeaderEpoch) {
         let mut world = World::new(3, 1);
         world.apply(&Command::CreateTopic {
             name: "t".into(),
@@ -147,16 +148,36 @@ mod tests {
         });
         let after = world.metadata.highest_epoch;
         world.apply(&Command::ElectLeaders { after });
-        let started = world.metadata.leader_epoch;
+        let epoch = world.metadata.leader_epoch;
+        (world, epoch)
+    }
 
-        world.apply(&Command::Reassign {
-            id: world.id("t"),
-            first: 0,
-            replicas: vec![Some(vec![NodeId(2)])],
-            kind: kind(1),
-        });
+    #[test]
+    fn the_first_reassignment_of_a_founders_partition_counts_as_an_unclean_election() {
+        for fenced in [&[][..], &[NodeId(1)]] {
+            let (mut world, written) = with_unreplicated_topic();
+            world.fence(fenced);
 
-        assert_eq!(world.set("t", 0).unclean_epoch, Some(started));
+            world.apply(&Command::Reassign {
+                id: world.id("t"),
+                first: 0,
+                replicas: vec![Some(vec![NodeId(2)])],
+                kind: kind(1),
+            });
+
+            assert!(world.set("t", 0).unclean_epoch > Some(written));
+        }
+    }
+
+    #[test]
+    fn the_replication_of_a_founders_topic_counts_as_an_unclean_election() {
+        let (mut world, written) = with_unreplicated_topic();
+        world.create("other", 1, Replicas::Factor(3), 2);
+        let (id, factor, kind) = (world.id("t"), 3, kind(2));
+
+        world.apply(&Command::ReplicateTopic { id, factor, kind });
+
+        assert!(world.set("t", 0).unclean_epoch > Some(written));
     }
 
     #[test]
