@@ -142,6 +142,8 @@ impl Link {
 pub struct Replicator {
     pub(super) local_node: NodeId,
     pub(super) shard: ShardId,
+    /// This process's incarnation id. Without one, any registration of the node counts as its own.
+    process: Option<u64>,
     /// The `Metadata::version` that was last applied.
     pub(super) version: u64,
     /// The last `version` in which no topic had to leave a relaxed set that this shard leads.
@@ -197,6 +199,7 @@ impl Replicator {
         Self {
             local_node,
             shard,
+            process: None,
             version: 0,
             version_without_moves: 0,
             has_new_frames: false,
@@ -254,6 +257,11 @@ impl Replicator {
     /// values in the metadata take precedence.
     pub fn set_static_rates(&mut self, rates: [Option<i64>; 2]) {
         self.throttle.static_rates = rates;
+    }
+
+    /// Sets this process's incarnation id. The shard leads nothing while another one is registered.
+    pub fn set_process(&mut self, process: u64) {
+        self.process = Some(process);
     }
 
     /// Returns the `version` field for `Frame::Begin` and `Frame::Holds`.
@@ -323,7 +331,11 @@ impl Replicator {
     ) {
         self.note_caught_up(set, storage);
         (storage.partitions).note_unclean_epoch(set.id, set.unclean_epoch);
-        self.update_role(set, storage, refused);
+        // A process with another disk may have been elected while this one was cut off.
+        let processes = self.process.zip(metadata.member(self.local_node));
+        let leads = set.leader == Some(self.local_node)
+            && processes.is_none_or(|(local, registered)| local == registered.process);
+        self.update_role(set, leads, storage, refused);
         if let Some(Role::Leads(state)) = self.roles.get_mut(&set.id) {
             state.has_partitions = metadata.set_load(set.id) > 0;
             state.update_transfer(metadata, storage);
@@ -339,10 +351,10 @@ impl Replicator {
     fn update_role(
         &mut self,
         set: &Arc<ReplicaSet>,
+        leads: bool,
         storage: &mut ShardStorage<'_>,
         refused: &mut Vec<AckToken>,
     ) {
-        let leads = set.leader == Some(self.local_node);
         match self.roles.get_mut(&set.id) {
             Some(Role::Leads(state)) if leads && state.set.epoch == set.epoch => {
                 return state.on_set_changed(set);

@@ -93,6 +93,7 @@ impl ClusterState {
         let mut replicator = Replicator::new(config.node, shard);
         let rates = [LEADER_RATE, FOLLOWER_RATE].map(|key| config.broker.number(key));
         replicator.set_static_rates(rates);
+        replicator.set_process(cluster.process);
         Some(Box::new(Self {
             early_clients: EarlyClients::new(pool.clone()),
             wait_log: StartupWaitLog::default(),

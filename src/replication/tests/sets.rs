@@ -372,3 +372,20 @@ fn a_follower_does_not_treat_different_records_at_an_offset_as_duplicates() {
     let _planted = plant_unmasked("truncated entries sent + an offset names its record");
     assert!(std::panic::catch_unwind(scenario).is_err());
 }
+
+/// A leader takes its logs for complete, and would delete them once the partitions move away.
+#[test]
+fn a_process_does_not_lead_while_another_is_registered_for_its_node() {
+    for is_replaced in [false, true] {
+        let mut cluster = Cluster::new(1);
+        let (_, set) = cluster.led_by(0, "first");
+        let (latest, node) = (cluster.versions.len() - 1, &mut cluster.nodes[0]);
+        let replicator = node.replicator.as_mut().expect("it is up");
+        replicator.set_process(node.process + u64::from(is_replaced));
+
+        node.apply_metadata(latest, &cluster.versions[latest]);
+
+        let replicator = node.replicator.as_ref().expect("it is up");
+        assert_eq!(replicator.can_commit(set), !is_replaced);
+    }
+}

@@ -36,8 +36,9 @@ impl Shard {
         };
         let located = image.locate(&streams);
         let linked = &self.metadata.quorum.linked;
+        let local_process = self.config.cluster.as_ref().map(|it| it.process);
         let is_running = |node, process| {
-            node == self.config.node
+            node == self.config.node && local_process.is_none_or(|it| it == process)
                 || linked.contains(&(node, process))
                 || is_planted("a leader runs until it is fenced")
         };
