@@ -12,7 +12,7 @@ use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetId;
 use thalweg_base::NodeId;
-use thalweg_journal::{Entry, Journal, Sequence, StreamId};
+use thalweg_journal::{Entry, Journal, Sequence, Slice, StreamId};
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 /// The time at which a leader has started a refill. It increases across the leader's restarts.
@@ -127,6 +127,16 @@ impl Partitions {
         let since = self.compacted.get(&stream);
         let since = since.and_then(|it| it.refill.resumable_since);
         since.is_some_and(|since| since <= start)
+    }
+
+    /// Returns whether the partition's cleanup policy includes compaction.
+    pub fn has_compaction(&self, stream: StreamId) -> bool {
+        self.compacted.contains_key(&stream)
+    }
+
+    /// Returns whether compaction has removed some or all of the batch's records.
+    pub fn is_compacted_batch(batch: &Slice) -> bool {
+        !batch.head.is_gap_marker() && is_compacted(&Entry::copy_of(batch))
     }
 }
 

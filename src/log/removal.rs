@@ -118,6 +118,11 @@ impl Partitions {
         };
     }
 
+    /// Returns the epoch that `note_unclean_epoch` has recorded for the partition's set.
+    pub fn unclean_epoch(&self, stream: StreamId) -> Option<LeaderEpoch> {
+        self.unclean.epochs.get(&self.set_of(stream)?).copied()
+    }
+
     /// Records the partitions in which the set's leader lacks records from before its process
     /// started. Its disk may have been rolled back unnoticed, so the next truncation sets them
     /// aside. This replica cannot tell by itself, because a crash loses its high watermarks.

@@ -27,8 +27,8 @@ pub struct Divergence {
     /// The partitions in which the follower lags, with the first missing offset.
     pub behind: BTreeMap<StreamId, Offset>,
     /// Partitions whose whole logs the follower truncates, although they may have records that the
-    /// leader has too. Either it may have keys whose tombstones the leader has dropped, or the
-    /// epochs that would show the common records are unknown.
+    /// leader has too. It may have keys whose tombstones the leader has dropped, or lack keys whose
+    /// newer values it truncates, or the epochs that would show the common records are unknown.
     pub discarded: Vec<StreamId>,
     /// The partitions that the follower copies from the leader's log start.
     pub refilled: Vec<StreamId>,
@@ -103,7 +103,8 @@ impl Reported {
             let end = match self.histories.get(&stream) {
                 Some(follower) => {
                     let (common, is_unknown) = common_end(local, follower, may_lead, storage);
-                    let is_stale = self.may_miss_tombstones(follower, common, storage);
+                    let is_stale = self.may_miss_tombstones(follower, common, storage)
+                        || !may_lead && may_miss_values(follower, common, followed_since, storage);
                     let agreed = common.filter(|_| !is_stale);
                     let is_discarded = is_stale || is_unknown;
                     found.discarded.extend(is_discarded.then_some(stream));
@@ -173,6 +174,23 @@ fn common_end(
         Overlap::NeedsOtherEpochs(_) | Overlap::NeedsLocalEpochs
     ) && !is_planted("unknown epochs count as different");
     (end, is_unknown)
+}
+
+/// Returns true if the follower truncates records that may have been committed. Its compaction may
+/// then have removed the earlier values of their keys, which are the newest in the leader's log.
+fn may_miss_values(
+    follower: &History,
+    common_end: Option<Offset>,
+    followed_since: Option<LeaderEpoch>,
+    storage: &ShardStorage<'_>,
+) -> bool {
+    let (stream, partitions) = (follower.stream, &*storage.partitions);
+    let truncated = common_end.filter(|end| follower.start < *end && *end < follower.end);
+    truncated.is_some_and(|end| {
+        let was_deposed = partitions.unclean_epoch(stream) > follower.epochs.last().map(|it| it.0);
+        partitions.has_compaction(stream)
+            && (was_deposed || may_be_rolled_back(follower, end, followed_since))
+    })
 }
 
 /// Returns true if the follower has a record at `lacked`, from an epoch that the leader's process

@@ -3,11 +3,12 @@
 //! An offset alone does not identify a record: a replica that was offline may still have a deposed
 //! leader's tail there. Two logs are identical up to any offset that both have in the same leader
 //! epoch (KIP-101), and every log that follows the leader has all records that any replica knows to
-//! be committed.
+//! be committed. The exception is an unclean election: a deposed leader has committed other
+//! records, and its compaction has removed shared ones in their favour.
 
 use super::message::Offer;
 use thalweg_journal::{EntryHead, Slice};
-use thalweg_log::{DamagedRange, History, LeaderEpoch, Offset};
+use thalweg_log::{DamagedRange, History, LeaderEpoch, Offset, Partitions};
 
 /// A damaged range to repair, with the local log's leader epochs.
 pub struct RepairTarget<'a> {
@@ -18,6 +19,8 @@ pub struct RepairTarget<'a> {
     /// Whether entry headers were lost, so that `local` may miss a leader epoch starting in the
     /// range.
     pub is_incomplete: bool,
+    /// See `ReplicaSet::had_unclean_election`.
+    pub had_unclean_election: bool,
 }
 
 /// The next action of a leader with a lost tail, given another replica's log.
@@ -31,8 +34,8 @@ pub enum TailStep {
 
 impl RepairTarget<'_> {
     /// Returns the offered batches, from `from` on, that are known to be the lost ones. Gap markers
-    /// may be among them.
-    pub fn same_batches(&self, offer: &Offer) -> Vec<Slice> {
+    /// may be among them. `may_lead` is true if the source is in the ISR or the ELR.
+    pub fn same_batches(&self, offer: &Offer, may_lead: bool) -> Vec<Slice> {
         let first = offer.batches.first();
         if first.is_none_or(|it| !(it.head.first..it.head.end()).contains(&self.from.into())) {
             return Vec::new();
@@ -47,22 +50,49 @@ impl RepairTarget<'_> {
             }
             batch
         });
-        let same = clipped.take_while(|it| self.is_same(&it.head, offer));
-        same.collect()
+        let may_be_deposed = !may_lead && self.had_unclean_election || self.contradicts(offer);
+        let same = clipped.take_while(|it| self.is_same(&it.head, offer, may_be_deposed));
+        let needs_all_records = !may_lead && self.may_lack_newer_values(offer);
+        let is_usable = |it: &Slice| {
+            !needs_all_records
+                || self.range.row == Some(it.head)
+                || !Partitions::is_compacted_batch(it)
+        };
+        same.take_while(is_usable).collect()
     }
 
     /// Returns the next offset at which a replica without a good batch at `from` may have one.
     pub fn useless_until(&self, offer: &Offer) -> Offset {
         let first = offer.batches.first().map(|batch| &batch.head);
+        let is_compacted = offer
+            .batches
+            .first()
+            .is_some_and(Partitions::is_compacted_batch);
         let until = match first {
             Some(head) if Offset::from(head.first) > self.from => head.first.into(),
             Some(head) if head.is_gap_marker() => head.end().into(),
+            Some(head) if is_compacted && !self.range.is_intact() => head.end().into(),
             Some(_) | None => self.range.end,
         };
         until.min(self.range.end)
     }
 
-    fn is_same(&self, head: &EntryHead, offer: &Offer) -> bool {
+    /// Returns true if the source has committed a record at an offset where this log has a later
+    /// epoch. Lost rows can only make a local epoch seem earlier.
+    fn contradicts(&self, offer: &Offer) -> bool {
+        let last = Offset(offer.high_watermark.min(self.local.end).0 - 1);
+        epoch_at(&offer.history, last).is_some_and(|it| Some(it) < epoch_at(self.local, last))
+    }
+
+    /// Returns true if the source's compaction may have covered records that this log lacks.
+    fn may_lack_newer_values(&self, offer: &Offer) -> bool {
+        let compacted = offer.compaction.until.max(offer.compaction.forgotten);
+        // A running round is bounded only by the high watermark.
+        let covered = compacted.max(offer.high_watermark);
+        self.local.agreed_end(&offer.history) < Some(covered)
+    }
+
+    fn is_same(&self, head: &EntryHead, offer: &Offer, may_be_deposed: bool) -> bool {
         let (epoch, end) = (LeaderEpoch::from(head.term), Offset::from(head.end()));
         if let Some(row) = self.range.row.filter(|row| !row.is_hole())
             && (row.term != head.term || !head.is_hole() && row.end() != head.end())
@@ -88,8 +118,11 @@ impl RepairTarget<'_> {
         };
         let is_early = |(it, _): &(LeaderEpoch, Offset)| Some(*it) < anchor || *it < epoch;
         let late_enough = &self.local.epochs[self.local.epochs.partition_point(is_early)..];
-        let is_committed = end <= offer.high_watermark && end <= self.local.end;
-        is_committed && fits || late_enough.iter().any(shares_epoch)
+        let is_committed = !may_be_deposed && end <= offer.high_watermark.min(self.local.end);
+        // A batch that overlaps an intact one is from another history.
+        let first = Offset::from(head.first).max(self.local.start);
+        let is_inside = head.is_hole() || self.from <= first && end <= self.range.end;
+        is_committed && fits && is_inside || late_enough.iter().any(shares_epoch)
     }
 }
 
@@ -173,6 +206,10 @@ pub mod tests {
     /// Counts the offered records that a replica accepts after losing offsets 10 to 14 with their
     /// headers.
     fn taken(local: &History, is_incomplete: bool, offer: &Offer) -> u32 {
+        taken_from(local, is_incomplete, offer, true)
+    }
+
+    fn taken_from(local: &History, is_incomplete: bool, offer: &Offer, may_lead: bool) -> u32 {
         let range = DamagedRange::from(LostRange {
             stream: STREAM,
             first: Index(10),
@@ -187,8 +224,9 @@ pub mod tests {
             range: &range,
             from: range.first,
             is_incomplete,
+            had_unclean_election: true,
         };
-        let batches = target.same_batches(offer);
+        let batches = target.same_batches(offer, may_lead);
         batches.iter().map(|batch| batch.head.count).sum()
     }
 
@@ -248,6 +286,43 @@ pub mod tests {
         let counts = [12, 15].map(|at| taken(&history(&[(1, 0), (3, at)], 20), false, &deposed));
 
         assert_eq!(counts, [0, 5]);
+    }
+
+    #[test]
+    fn the_committed_records_of_a_deposed_leader_replace_no_lost_rows() {
+        let mut deposed = offer(&[(1, 0)], 30, 10..15);
+        deposed.high_watermark = Offset(15);
+        let (early, late) = (
+            history(&[(1, 0), (3, 5)], 20),
+            history(&[(1, 0), (3, 15)], 20),
+        );
+
+        assert_eq!(taken(&early, true, &deposed), 0);
+        assert_eq!(taken_from(&late, true, &deposed, false), 0);
+        assert_eq!(taken(&late, true, &deposed), 5);
+    }
+
+    #[test]
+    fn a_batch_that_overlaps_intact_records_replaces_no_lost_rows() {
+        let mut other = offer(&[(1, 0), (2, 8)], 12, 8..9);
+        (other.batches[0].head.count, other.high_watermark) = (4, Offset(12));
+
+        assert_eq!(taken(&history(&[(1, 0), (3, 15)], 20), true, &other), 0);
+    }
+
+    #[test]
+    fn an_ineligible_replica_supplies_holes_only_if_it_has_compacted_shared_records() {
+        let local = history(&[(1, 0), (3, 18)], 20);
+        let mut other = offer(&[(1, 0)], 30, 10..11);
+        let hole = &mut other.batches[0].head;
+        (hole.count, hole.length) = (5, 0);
+
+        let counts = [18, 19].map(|until| {
+            other.compaction.until = Offset(until);
+            taken_from(&local, false, &other, false)
+        });
+
+        assert_eq!(counts, [5, 0]);
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl Repairer {
     /// Stores the first good copy received, or waits for more offers.
     pub(super) fn on_range_offers(&mut self, round: &Round, context: &mut Context<'_>) -> JobState {
         let Request { stream, from, .. } = round.request;
-        let partitions = &mut *context.partitions;
+        let (partitions, set) = (&*context.partitions, context.set_of(stream));
         let damaged = partitions.damaged_at(stream, from);
         let Some((mut range, local)) = damaged.zip(partitions.stored_history(stream)) else {
             return JobState::Finished;
@@ -65,12 +65,13 @@ impl Repairer {
             range: &range,
             from,
             is_incomplete: partitions.is_incomplete(stream),
+            had_unclean_election: set.is_some_and(|it| it.had_unclean_election),
         };
         let chosen = range.resync.map(|resync| resync.source);
         let offers = usable_offers(round, chosen, partitions);
         let mut row_only = None;
         for (source, offer) in &offers {
-            let mut copies = wanted.same_batches(offer);
+            let mut copies = wanted.same_batches(offer, set.is_some_and(|it| it.may_lead(*source)));
             let good = copies.iter().take_while(|it| !it.head.is_gap_marker());
             let good = good.count();
             if good > 0 {

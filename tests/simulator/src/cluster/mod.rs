@@ -19,6 +19,7 @@ mod consumer_group;
 mod controller;
 mod damaged_moves;
 mod deleted_topics;
+mod deposed_leader;
 mod diagnostics;
 mod disks;
 mod elastic;

@@ -18,7 +18,7 @@ use thalweg_wire::ErrorCode;
 
 /// A byte position in a write group's header, where damage also loses the group's rows. `IN_BATCH`
 /// is one in its first batch.
-const IN_HEADER: u64 = 20;
+pub const IN_HEADER: u64 = 20;
 pub const IN_BATCH: u64 = 64 + 63;
 const VALUES: [&str; 5] = ["value 0", "value 1", "value 2", "value 3", "value 4"];
 const REPAIRED: &str = "thalweg_repaired_ranges_total";

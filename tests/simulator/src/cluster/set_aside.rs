@@ -68,7 +68,7 @@ impl Cluster {
         self.call(node, &request, 2).topics[0].partitions[0].error_code
     }
 
-    fn elect_any_replica(&mut self, partition: u32) {
+    pub fn elect_any_replica(&mut self, partition: u32) {
         let partitions = TopicPartitions::default()
             .with_topic(name(TOPIC))
             .with_partitions(vec![partition as i32]);
@@ -82,7 +82,7 @@ impl Cluster {
         });
     }
 
-    fn boot_and_serve(&mut self, node: usize) {
+    pub fn boot_and_serve(&mut self, node: usize) {
         self.boot(node);
         self.until("the node serves", |cluster| cluster.serves(node));
     }
