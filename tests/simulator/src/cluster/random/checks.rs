@@ -17,6 +17,7 @@ use crate::broker::group_lag::ACCURATE_WITHIN;
 use crate::broker::{create_topic_request, name, text};
 use crate::clients::order::{self, Disorder, Placed};
 use thalweg_base::Span;
+use thalweg_base::scale::Limit;
 use thalweg_cluster::MIN_ISR_KEY;
 use thalweg_shard::testing::EXIT_REMOVED;
 use thalweg_wire::messages::*;
@@ -165,7 +166,14 @@ impl Run {
         }
         if sim.scenario.disk_loss == DiskLoss::RecordBits && !sim.suspects.is_empty() {
             // No client may have read the damaged replica, so the scrub must find and repair it.
-            sim.cluster.advance(Span(3 * SCRUB_INTERVAL.0));
+            // If the list of damaged ranges has room for one, each may need a pass of its own.
+            let flips = ["a record", "a compacted partition"]
+                .map(|place| sim.tally.count(&format!("fault: bit flipped in {place}")));
+            let passes = match Limit::DamagedRanges.has_overflowed() {
+                true => 3 + flips.iter().sum::<u64>(),
+                false => 3,
+            };
+            sim.cluster.advance(Span(passes * SCRUB_INTERVAL.0));
         }
         // A bit in the header of a write group is noticed only at the next start.
         let is_unscrubbed = matches!(sim.scenario.disk_loss, DiskLoss::AnyBits { .. });
