@@ -190,10 +190,9 @@ impl Disks {
                 let block = self.pool.take(length);
                 (ticket, file, at, Kind::Read { block, length })
             }
-            DiskOp::Prepare { .. } | DiskOp::Space { .. } => {
-                return self.helpers[local].send(Work::Op(op));
-            }
-            DiskOp::Remove { file, .. } => {
+            DiskOp::Space { .. } => return self.helpers[local].send(Work::Op(op)),
+            // The descriptor of a recycled file would follow it if it was moved elsewhere.
+            DiskOp::Prepare { file, .. } | DiskOp::Remove { file, .. } => {
                 self.shards[local].forget(file);
                 return self.helpers[local].send(Work::Op(op));
             }
