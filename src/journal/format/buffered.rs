@@ -75,6 +75,18 @@ impl CopyHeader {
     }
 }
 
+/// Returns whether `bytes` begin with a row and its payload, whichever journal has copied them.
+pub fn starts_with_copy(bytes: &[u8]) -> bool {
+    let Some((header, rest)) = bytes.split_at_checked(COPY_HEADER_BYTES) else {
+        return false;
+    };
+    let row = Row::read(&header[40..]).filter(|row| row.length > 0);
+    row.is_some_and(|row| {
+        rest.get(..row.length as usize)
+            .is_some_and(|it| row.matches(it))
+    })
+}
+
 fn checksum(incarnation: u64, header: &[u8]) -> u32 {
     crc32c_append(crc32c(&incarnation.to_le_bytes()), &header[4..])
 }

@@ -96,6 +96,8 @@ pub struct Catalog {
     /// The segments by number, oldest first.
     pub segments: BTreeMap<u32, Segment>,
     pub quarantined: Quarantined,
+    /// The highest number of a file that may still hold a freed segment, or 0 if there is none.
+    pub freed_file_max: u32,
     /// Whether a segment may have become empty since the last sweep.
     pub sweep_due: bool,
     /// The limit on parts per stream. Unlimited during recovery, whose rows refer to unfolded

@@ -8,6 +8,7 @@
 //!
 //! The table's payload has 32 bytes per segment. The first 8 bytes of its row's note are
 //! `saved_from`, without which recovery would read all footers for as long as it finds an old loss.
+//! The next 4 are `Catalog::freed_file_max` plus 1, where earlier releases write zeros.
 //! Each quarantined file has a record before those of the segments, with its segment in place of
 //! `used`. It repeats the first segment's number, so that segment's record replaces it in earlier
 //! releases.
@@ -195,7 +196,7 @@ pub fn table_of(catalog: &Catalog, saved_from: Sequence, out: &mut Vec<u8>) -> R
         out.extend_from_slice(&bytes);
     }
     Row {
-        note: note_of(saved_from.0, 0, 0),
+        note: note_of(saved_from.0, catalog.freed_file_max + 1, 0),
         length: out.len() as u32,
         body_sum: crc32c(out),
         ..Row::bare(Kind::Segments, StreamId::JOURNAL, Index(0))
@@ -205,6 +206,11 @@ pub fn table_of(catalog: &Catalog, saved_from: Sequence, out: &mut Vec<u8>) -> R
 /// Returns, from a segment table's row, the group since which every stream has been checkpointed.
 pub fn saved_from(table: &Row) -> Sequence {
     Sequence(get_u64(&table.note, 0))
+}
+
+/// Returns `Catalog::freed_file_max` from a segment table's row, unless it predates that field.
+pub fn freed_file_max(table: &Row) -> Option<u32> {
+    get_u32(&table.note, 8).checked_sub(1)
 }
 
 /// Reads the quarantined files from a table of segments.

@@ -3,7 +3,7 @@
 
 use super::torn::{Found, Verdict};
 use crate::entry::Sequence;
-use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes};
+use crate::format::buffered::{COPY_HEADER_BYTES, CopyHeader, slot_bytes, starts_with_copy};
 use crate::format::group::{Kind, Row, UNIT, rows_in};
 use crate::requests::Settings;
 use thalweg_base::limits::WRITE_BUFFER_BYTES;
@@ -39,6 +39,7 @@ pub(super) fn read_write_buffer(
     let session = copies.first().map_or(0, |(header, _)| header.session);
     let last = last_group_of(session, items, verdict);
     let is_late = !copies.is_empty() && has_run_since(session, &items[..verdict.kept]);
+    let is_foreign = copies.is_empty() && starts_with_copy(file.filled_bytes());
     // A missing newest segment can look like a power cut, so no copy is known to be expendable.
     let lost_end = verdict.losses.iter().find(|loss| loss.last >= last);
     let log_end = lost_end.map_or(Sequence(last.0 + 1), |loss| loss.first);
@@ -54,7 +55,7 @@ pub(super) fn read_write_buffer(
         copies.truncate(intact);
     }
     copies.retain(|(it, _)| it.requires <= last || is_planted("a copy outlives a lost truncation"));
-    if is_late || copies.len() < unlogged {
+    if is_late || is_foreign || copies.len() < unlogged {
         keep(directory, session, file.filled_bytes())?;
     }
     if !copies.is_empty() {
@@ -78,9 +79,15 @@ fn has_run_since(session: u32, kept: &[Found]) -> bool {
     rows.any(|(row, _)| row.kind != Kind::Entry || row.stream.is_internal())
 }
 
-/// Stores the write buffer of `session` under a name that no start reads or removes.
+/// Stores the write buffer of `session` under a name that no start replays or removes.
 fn keep(directory: &mut dyn Directory, session: u32, bytes: &[u8]) -> Result<(), DiskError> {
-    let file = FileId::kept_write_buffer(session);
+    let mut file = FileId::kept_write_buffer(session);
+    // Another journal's buffer may have the name.
+    while (directory.read(file, Position(0), WRITE_BUFFER_BYTES))
+        .is_ok_and(|kept| !kept.filled_bytes().starts_with(bytes))
+    {
+        file.0 += 1;
+    }
     let length = bytes.len().next_multiple_of(UNIT);
     let mut block = BlockPool::default().take(ByteCount(length as u64));
     block.append(bytes);

@@ -5,13 +5,15 @@
 //! wrote. Such a file is served as far as it is known, but neither it nor its name is ever reused.
 //! The segment table stores the quarantine (`index::saved`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::damage::{Damage, report_quarantined};
 use crate::error::JournalError;
 use crate::format::group::{Kind, rows_in};
 use crate::format::superblock::{SUPERBLOCK_FILE, Superblock};
 use crate::index::catalog::Catalog;
+use crate::index::saved::SavedSegment;
+use thalweg_runtime::FileId;
 
 use super::recover::{Discovery, Recovery, table_at};
 use super::scan::{Reader, ScannedGroup};
@@ -53,7 +55,7 @@ impl Recovery<'_> {
         damage: &[Damage],
     ) -> Result<bool, JournalError> {
         let stored = self.quarantined.len();
-        self.compare_scanned_table(log)?;
+        self.compare_scanned_table(log, catalog)?;
         for (index, source) in log.sources.iter().enumerate() {
             let next = log.sources.get(index + 1);
             let is_indexed = self
@@ -82,7 +84,9 @@ impl Recovery<'_> {
         self.quarantined.extend(&self.diverged);
         (self.quarantined).extend(self.displaced.iter().map(|it| (it.1.file, it.0)));
         for (number, file) in &self.unlisted {
-            if self.quarantined.values().any(|it| it == number) {
+            if self.is_suspect(catalog, *number)
+                || is_added(*file, &self.table, self.freed_file_max)
+            {
                 self.quarantined.insert(*file, *number);
             }
         }
@@ -93,39 +97,63 @@ impl Recovery<'_> {
             }
         }
         self.spare.retain(|it| !self.quarantined.contains_key(it));
+        catalog.freed_file_max = self.spare.iter().max().map_or(0, |file| file.0);
         catalog.quarantined = std::mem::take(&mut self.quarantined);
         Ok(catalog.quarantined.len() > stored)
     }
 
-    /// Takes over the quarantine of the newest scanned table, and adds the segments that it
-    /// describes differently if the log is broken: its checkpoints may be of another history.
-    fn compare_scanned_table(&mut self, log: &Discovery) -> Result<(), JournalError> {
+    /// Returns whether a table may omit `segment` although not all its entries have been deleted.
+    fn is_suspect(&self, catalog: &Catalog, segment: u32) -> bool {
+        Self::was_missed(catalog, segment) || self.quarantined.values().any(|it| *it == segment)
+    }
+
+    /// Takes over the quarantine of the newest scanned table, which a missing or outdated
+    /// superblock does not name. Adds the segments that the table describes differently if they
+    /// were put back, or if the log is broken: its checkpoints may be of another history.
+    fn compare_scanned_table(
+        &mut self,
+        log: &Discovery,
+        catalog: &Catalog,
+    ) -> Result<(), JournalError> {
         let is_broken = !log.losses.is_empty() || !self.diverged.is_empty();
-        if !is_broken && !self.table.is_empty() {
-            return Ok(());
-        }
         let items = log.items[..log.verdict.kept].iter().rev();
         let mut groups = items.filter_map(|it| it.item.group());
         let Some(header) = groups
             .find(|it| it.intact && has_table(it))
             .map(|it| it.header)
+            .filter(|it| is_broken || log.superblock.table != Some((it.segment, it.at)))
         else {
             return Ok(());
         };
         let mut reader = Reader::new(self.directory, self.segments[&header.segment]);
-        let (table, _, quarantined) = table_at(&mut reader, header.at, header.incarnation)?;
+        let (table, _, quarantined, freed_file_max) =
+            table_at(&mut reader, header.at, header.incarnation)?;
         self.quarantined.extend(quarantined);
-        if !is_broken || table.is_empty() {
+        if table.is_empty() {
             return Ok(());
         }
         for source in log.sources.iter().filter(|it| it.segment < header.segment) {
             let listed = table.get(&source.segment).map(|it| (it.first, it.used));
-            if listed != Some((source.first, source.used)) {
+            if listed != Some((source.first, source.used))
+                && (is_broken
+                    || self.is_suspect(catalog, source.segment)
+                    || is_added(source.file.file, &table, freed_file_max))
+            {
                 self.quarantined.insert(source.file.file, source.segment);
             }
         }
         Ok(())
     }
+}
+
+/// Returns whether `file`, whose segment `table` omits, is none that the journal has freed. It may
+/// hold a segment of another history, such as the one before a start on an empty directory.
+fn is_added(
+    file: FileId,
+    table: &BTreeMap<u32, SavedSegment>,
+    freed_file_max: Option<u32>,
+) -> bool {
+    freed_file_max.is_some_and(|max| file.0 > max) && table.values().all(|it| it.file != file)
 }
 
 fn has_table(group: &ScannedGroup) -> bool {

@@ -15,7 +15,7 @@ use crate::error::JournalError;
 use crate::format::group::{Kind, rows};
 use crate::format::superblock::{SUPERBLOCK_BYTES, SUPERBLOCK_FILE, Superblock};
 use crate::index::catalog::{Catalog, Quarantined, Tail};
-use crate::index::saved::{SavedSegment, read_quarantined, read_table, saved_from};
+use crate::index::saved::{SavedSegment, freed_file_max, read_quarantined, read_table, saved_from};
 use crate::requests::{Replay, Settings};
 use thalweg_runtime::disk::Found as FoundFile;
 use thalweg_runtime::{BlockPool, Directory, FileId};
@@ -68,6 +68,8 @@ pub struct Recovery<'a> {
     pub table_segment: u32,
     /// The write group since which every stream has been checkpointed, according to `table`.
     pub saved_from: Sequence,
+    /// `Catalog::freed_file_max` according to `table`.
+    pub freed_file_max: Option<u32>,
     /// Segments from this one on have never been freed.
     pub freed_below: u32,
     /// A segment number higher than any found.
@@ -175,6 +177,7 @@ impl<'a> Recovery<'a> {
             table: BTreeMap::new(),
             table_segment: 0,
             saved_from: Sequence(0),
+            freed_file_max: None,
             freed_below: u32::MAX,
             next_segment: 1,
             spare: Vec::new(),
@@ -306,8 +309,12 @@ impl<'a> Recovery<'a> {
         let files = self.segments.get(&segment).into_iter();
         for file in files.chain(others.map(|it| &it.1)) {
             let mut reader = Reader::new(self.directory, *file);
-            (self.table, self.saved_from, self.quarantined) =
-                table_at(&mut reader, at, self.settings.incarnation)?;
+            (
+                self.table,
+                self.saved_from,
+                self.quarantined,
+                self.freed_file_max,
+            ) = table_at(&mut reader, at, self.settings.incarnation)?;
             if !self.table.is_empty() {
                 break;
             }
@@ -528,8 +535,14 @@ pub(super) fn first_of(
     Ok(first)
 }
 
-/// A segment table, the group since which every stream has been checkpointed, and the quarantine.
-type Table = (BTreeMap<u32, SavedSegment>, Sequence, Quarantined);
+/// A segment table, the group since which every stream has been checkpointed, the quarantine, and
+/// `Catalog::freed_file_max`.
+type Table = (
+    BTreeMap<u32, SavedSegment>,
+    Sequence,
+    Quarantined,
+    Option<u32>,
+);
 
 /// Reads the segment table in the group at `at`. Returns an empty table if it is unreadable.
 pub(super) fn table_at(
@@ -557,6 +570,7 @@ pub(super) fn table_at(
                 read_table(payload),
                 saved_from(row),
                 read_quarantined(payload),
+                freed_file_max(row),
             )
         })
     });

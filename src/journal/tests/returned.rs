@@ -435,3 +435,70 @@ fn the_write_buffer_is_kept_if_a_start_has_missed_it_or_the_newest_segment() {
         check_kept(&mut world, &vec![(kept, bytes)]);
     }
 }
+
+#[test]
+fn a_returned_segment_is_kept_with_an_outdated_superblock_or_without_one() {
+    for (is_outdated, name) in [
+        (true, None),
+        (true, Some(50)),
+        (false, None),
+        (false, Some(50)),
+    ] {
+        let mut world = four_segments(true);
+        let outdated = contents_of(&mut world, FileId(0)).expect("it exists");
+        world.disk.remove(FileId(0)).expect("it exists");
+        let mut away = take_away(&mut world, &[2], false);
+        away[0].0 = name.map_or(away[0].0, FileId);
+        start(&mut world);
+
+        put_back(&mut world, &away);
+        world.disk.remove(FileId(0)).expect("it exists");
+        if is_outdated {
+            put_back(&mut world, &vec![(FileId(0), outdated)]);
+        }
+
+        check_kept(&mut world, &away);
+    }
+}
+
+#[test]
+fn an_added_file_is_kept_although_a_segment_with_its_number_was_freed() {
+    let mut world = four_segments(true);
+    let added = vec![(FileId(50), copy_of(&mut world, 2).1)];
+    check_kept(&mut world, &Away::new());
+
+    put_back(&mut world, &added);
+
+    check_kept(&mut world, &added);
+    assert_eq!(world.journal.writer.catalog.quarantined.len(), 1);
+}
+
+#[test]
+fn the_write_buffers_of_other_journals_are_kept() {
+    let (mut world, mut kept) = (four_segments(false), Away::new());
+    let copy = CopyHeader {
+        session: 1,
+        number: 1,
+        group: Sequence(1),
+        requires: Sequence(0),
+        previous_group: Sequence(0),
+        row: Row {
+            count: 1,
+            length: 1,
+            body_sum: thalweg_base::crc::crc32c(&[0]),
+            ..Row::bare(Kind::Entry, StreamId(STREAM), Index(0))
+        },
+    };
+
+    for number in 0..2 {
+        let incarnation = !world.settings.incarnation ^ u64::from(number);
+        let mut bytes = copy.encode(incarnation).to_vec();
+        bytes.resize(4096, 0);
+        let bytes = Bytes::from(bytes);
+        overwrite(&mut world, FileId::WRITE_BUFFER, 0, &bytes);
+        start(&mut world);
+        kept.push((FileId::kept_write_buffer(number), bytes));
+    }
+
+    check_kept(&mut world, &kept);
+}

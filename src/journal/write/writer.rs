@@ -442,6 +442,7 @@ impl Writer {
             if self.catalog.quarantined.contains_key(&segment.file) {
                 report_quarantined(segment.file);
             } else {
+                self.catalog.freed_file_max = self.catalog.freed_file_max.max(segment.file.0);
                 self.files.add_used(segment.file);
             }
         }
