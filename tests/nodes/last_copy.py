@@ -204,6 +204,21 @@ def segment_put_back(cluster):
     assert any("neither served nor deleted" in line for line in cluster.log(1))
 
 
+def segment_moved_while_running(cluster):
+    cluster.shards[1] = 1
+    cluster.begin_alone()
+    cluster.run("topic", "create", "old", "--partitions", 1)
+    cluster.run("produce", "old", stdin=f"{'x' * 100_000}\n" * 400)
+    away = f"{cluster.folder}/away"
+    os.rename(f"{cluster.data(1)}/shard-0/00000002.journal", away)
+
+    cluster.run("topic", "delete", "old")
+    cluster.run("produce", TOPIC, stdin=f"{'y' * 100_000}\n" * 600)
+
+    with open(away, "rb") as moved:
+        assert b"y" * 100 not in moved.read()
+
+
 def check_segment_is_refused(cluster, substitute, message):
     cluster.shards[1] = 1
     cluster.begin_alone()
@@ -215,12 +230,17 @@ def check_segment_is_refused(cluster, substitute, message):
         cluster.start(1)
         assert cluster.processes[1].wait(TIMEOUT_S) == 73
         assert any(message in line for line in cluster.log(1))
+        os.remove(segment)
         os.rename(away, segment)
     assert cluster.values() == ["one"]
 
 
 def linked_segment(cluster):
     check_segment_is_refused(cluster, os.symlink, "is a symbolic link")
+
+
+def hard_linked_segment(cluster):
+    check_segment_is_refused(cluster, os.link, "has another hard link")
 
 
 def incomplete_segment(cluster):
@@ -312,8 +332,9 @@ def producer_that_outlives_a_restore(cluster):
 
 def main(thalweg, folder):
     for story in (unclean_election, commands_that_share_a_quota, start_without_the_disk,
-                  segment_put_back, linked_segment, incomplete_segment,
-                  backup_that_ran_alone, older_shard_zero, producer_that_outlives_a_restore):
+                  segment_put_back, segment_moved_while_running, linked_segment,
+                  hard_linked_segment, incomplete_segment, backup_that_ran_alone, older_shard_zero,
+                  producer_that_outlives_a_restore):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()
             story(cluster)

@@ -1,6 +1,7 @@
 //! Refuses a start on journal files whose records recovery would miss, and later overwrite.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use thalweg_base::failure::Failure;
@@ -26,9 +27,18 @@ pub fn check(dir: &DataDir) -> Result<(), Failure> {
                 link.display()
             )));
         }
+        let is_shared = |file: &&PathBuf| file.metadata().is_ok_and(|it| it.nlink() > 1);
+        if let Some(file) = files.iter().find(is_shared) {
+            return Err(Failure::data_dir(format!(
+                "{} has another hard link, whose records the broker would overwrite. Replace this \
+                 directory with a copy made by 'cp -a --no-preserve=links'",
+                file.display()
+            )));
+        }
         if let Some(file) = incomplete_segment(dir, shard, files) {
             return Err(Failure::data_dir(format!(
-                "{0} is incomplete: copy it again. If the rest is lost, give up its records with \
+                "{0} is incomplete: if its copy was interrupted, copy it again. If the rest is \
+                 lost, or a file of this name was moved away while the broker ran, extend it with \
                  'truncate -s {1} {0}'",
                 file.display(),
                 dir.manifest.segment_bytes
