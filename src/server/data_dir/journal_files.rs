@@ -30,8 +30,8 @@ pub fn check(dir: &DataDir) -> Result<(), Failure> {
         let is_shared = |file: &&PathBuf| file.metadata().is_ok_and(|it| it.nlink() > 1);
         if let Some(file) = files.iter().find(is_shared) {
             return Err(Failure::data_dir(format!(
-                "{} has another hard link, whose records the broker would overwrite. Replace this \
-                 directory with a copy made by 'cp -a --no-preserve=links'",
+                "{} has another hard link, whose records the broker would overwrite. Remove that \
+                 link, or replace this directory with a copy made by 'cp -a --no-preserve=links'",
                 file.display()
             )));
         }
