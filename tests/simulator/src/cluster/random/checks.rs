@@ -166,7 +166,7 @@ impl Run {
         }
         if sim.scenario.disk_loss == DiskLoss::RecordBits && !sim.suspects.is_empty() {
             // No client may have read the damaged replica, so the scrub must find and repair it.
-            // If the list of damaged ranges has room for one, each may need a pass of its own.
+            // If the list of damaged ranges holds only one, each may need a pass of its own.
             let flips = ["a record", "a compacted partition"]
                 .map(|place| sim.tally.count(&format!("fault: bit flipped in {place}")));
             let passes = match Limit::DamagedRanges.has_overflowed() {
