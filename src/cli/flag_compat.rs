@@ -234,7 +234,7 @@ fn rewrite_flag(mut args: Vec<OsString>, flag: &str, usage: &str) -> Option<Vec<
     })?;
     let value = args[at].to_str().and_then(|arg| arg.strip_prefix(&joined));
     let value = value.map(OsString::from);
-    if POSITIONAL_FLAGS.contains(&flag) {
+    if POSITIONAL_FLAGS.contains(&flag) && !deletes_another_kind(flag, usage) {
         args.splice(at..=at, value);
     } else if SUBCOMMAND_FLAGS.contains(&flag) && usage.contains("<COMMAND>") {
         args[at] = flag.trim_start_matches('-').into();
@@ -246,6 +246,12 @@ fn rewrite_flag(mut args: Vec<OsString>, flag: &str, usage: &str) -> Option<Vec<
         return None;
     }
     Some(args)
+}
+
+/// Returns whether the command would delete a topic that `flag` names as a group, or the reverse.
+fn deletes_another_kind(flag: &str, usage: &str) -> bool {
+    let kind = if flag == "--group" { "group" } else { "topic" };
+    matches!(command_of(usage)[..], [of, "delete"] if of != kind)
 }
 
 /// Returns the subcommands in a usage line, such as `topic` and `create`.

@@ -38,6 +38,8 @@ fn a_topic_or_group_may_be_given_by_flag_as_in_the_kafka_tools() {
         ("topic describe --topic orders", "topic describe orders"),
         ("group describe --group billing", "group describe billing"),
         ("group --describe --group billing", "group describe billing"),
+        ("group --delete --group billing", "group delete billing"),
+        ("topic --delete --topic orders", "topic delete orders"),
         (
             "topic --bootstrap-server a:1 --create --topic orders --partitions 3",
             "topic create orders --partitions 3 --bootstrap-server a:1",
@@ -108,6 +110,11 @@ fn a_flag_that_no_rewrite_can_fix_is_rejected() {
         "topic list --topic a",
         // Must not create a topic named `list`.
         "topic create --list",
+        // Must not delete a topic that has the name of a group, or the reverse.
+        "topic delete orders --group billing",
+        "topic --delete --group=billing",
+        "group --delete --group billing --topic orders",
+        "group delete -t orders",
         "--bootstrap-server",
     ] {
         let refusal = typed(args).expect_err(args);

@@ -188,8 +188,15 @@ impl Removal<'_> {
         let cluster = client.describe_cluster(&[])?;
         let (node, numbers) = (self.options.node, client.node_numbers());
         let mut ids = cluster.brokers.iter().map(|it| it.broker_id.0);
-        let id = match ids.find(|id| numbers.of(*id) == i32::from(node)) {
+        let id = match ids.clone().find(|id| numbers.of(*id) == i32::from(node)) {
             Some(id) => id,
+            // An unknown node counts as removed, after which a script may delete its disk.
+            None if ids.any(|id| id == i32::from(node)) => {
+                return Err(Failure::failed(format!(
+                    "no node {node}; that is the broker id of node {}",
+                    numbers.of(node.into())
+                )));
+            }
             None if self.options.keep || self.options.cancel => {
                 return Err(Failure::failed(format!("no node {node}")));
             }
