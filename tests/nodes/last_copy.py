@@ -253,6 +253,38 @@ def incomplete_segment(cluster):
     check_segment_is_refused(cluster, copy_front, "00000001.journal is incomplete")
 
 
+def misnamed_segment(cluster):
+    cluster.begin_alone()
+    cluster.run("produce", TOPIC, stdin="one\n")
+    with cluster.stopped(1) as data:
+        for name in ("000000002.journal", "100002.journal"):
+            copy = shutil.copy(f"{data}/shard-0/00000001.journal", f"{data}/shard-0/{name}")
+            cluster.start(1)
+            assert cluster.processes[1].wait(TIMEOUT_S) == 73
+            assert any(f"{name} is misnamed" in line for line in cluster.log(1))
+            os.remove(copy)
+    assert cluster.values() == ["one"]
+
+
+def emptied_shard(cluster):
+    def reports():
+        return [line for line in cluster.log(1) if "has no journal files" in line]
+
+    cluster.shards[1] = 2
+    cluster.begin_alone()
+    with cluster.stopped(1) as data:
+        assert not reports()
+        shutil.rmtree(f"{data}/shard-1")
+        os.mkdir(f"{data}/shard-1")
+    cluster.until("the empty shard is reported", reports)
+    assert all("shard-1" in line for line in reports())
+
+
+def removal_by_broker_id(cluster):
+    refused = cluster.attempt("cluster", "remove-node", "3000")
+    assert refused.returncode == 1 and "broker id of node 3" in refused.stderr, refused
+
+
 def backup_that_ran_alone(cluster):
     cluster.begin_alone()
     backup = f"{cluster.folder}/backup"
@@ -334,6 +366,7 @@ def main(thalweg, folder):
     for story in (unclean_election, commands_that_share_a_quota, start_without_the_disk,
                   segment_put_back, segment_moved_while_running, linked_segment,
                   hard_linked_segment, incomplete_segment, backup_that_ran_alone, older_shard_zero,
+                  misnamed_segment, emptied_shard, removal_by_broker_id,
                   producer_that_outlives_a_restore):
         with OperatedCluster(thalweg, f"{folder}/{story.__name__}") as cluster:
             cluster.await_healthy()

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::ALIGN_BYTES;
@@ -15,10 +15,8 @@ use super::journals::{Nothing, open_journal};
 /// Checks the files of all shards. Errors of the disk are left to recovery, which reports them.
 pub fn check(dir: &DataDir) -> Result<(), Failure> {
     for shard in &dir.manifest.shards {
-        let entries = fs::read_dir(dir.path.join(&shard.directory));
-        let entries = entries.into_iter().flatten().flatten();
-        let mut files = Vec::from_iter(entries.map(|entry| entry.path()));
-        files.retain(|file| file.extension().is_some_and(|it| it == "journal"));
+        let files = list(&dir.path.join(&shard.directory));
+        files.iter().try_for_each(|file| check_name(file))?;
         // A link is not followed, because a copy of the directory would share its target.
         if let Some(link) = files.iter().find(|file| file.is_symlink()) {
             return Err(Failure::data_dir(format!(
@@ -46,6 +44,27 @@ pub fn check(dir: &DataDir) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Returns the journal files in a shard's directory.
+pub(super) fn list(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = entries.map(|entry| entry.path());
+    Vec::from_iter(files.filter(|file| file.extension().is_some_and(|it| it == "journal")))
+}
+
+/// Refuses a number with other leading zeros than the broker writes. With fewer, recovery would
+/// miss the file. With more, it would list the file of that number twice, and use it twice.
+fn check_name(file: &Path) -> Result<(), Failure> {
+    let number = file.file_stem().and_then(|it| it.to_str()?.parse().ok());
+    if number.is_none_or(|number| file.ends_with(FileId(number).name())) {
+        return Ok(());
+    }
+    Err(Failure::data_dir(format!(
+        "{} is misnamed: give it a number of eight digits that the shard has never used, such as \
+         100,000 above the highest, or move it out of this directory",
+        file.display()
+    )))
 }
 
 /// Returns one of `files` that holds a segment, but is shorter than one.

@@ -102,6 +102,7 @@ impl DataDir {
                 let manifest = with_shards_found(stored.clone(), &named)?;
                 check_existing(path, &manifest, new.node)?;
                 locks.extend(lock_shards(path, &manifest.shards, &named)?);
+                report_empty_shards(path, &manifest.shards);
                 manifest.with_more(&new_incarnations(count - first_new))
             }
         };
@@ -379,6 +380,24 @@ fn check_existing(path: &Path, manifest: &Manifest, node: Option<NodeId>) -> Res
         }
     }
     Ok(())
+}
+
+/// Logs an error for each of `shards` that has no journal, unless none has one, as after a failed
+/// first start. The start goes on, because the shard's disk may have been replaced.
+fn report_empty_shards(path: &Path, shards: &[ShardPlace]) {
+    let directories = shards.iter().map(|shard| path.join(&shard.directory));
+    let empty = Vec::from_iter(directories.filter(|it| journal_files::list(it).is_empty()));
+    if empty.len() == shards.len() {
+        return;
+    }
+    for directory in empty {
+        thalweg_base::error!(
+            "{} has no journal files, so the shard starts without any records that it had. If \
+             the files still exist, stop the broker, and move the new ones away before you put \
+             them back",
+            directory.display()
+        );
+    }
 }
 
 /// Returns a hint on how to write `--peers` so that a machine gets the id `node`.
