@@ -12,7 +12,7 @@ use super::replicas::{ReplicaSet, SetId};
 use super::topic::{PartitionLocation, Topic};
 use thalweg_base::NodeId;
 use thalweg_journal::StreamId;
-use thalweg_log::OtherReplicas;
+use thalweg_log::{LeaderEpoch, OtherReplicas};
 
 impl Metadata {
     /// Returns the partitions that have these streams. It visits every topic once.
@@ -99,7 +99,9 @@ impl Metadata {
     pub(super) fn note_lost_records(&self, id: SetId) -> Result<ChangeKind, Refusal> {
         self.require_version(MetadataVersion::LastCopy)?;
         let mut set = ReplicaSet::clone(self.set(id).ok_or(Refusal::Outdated)?);
-        if set.unclean_epoch.replace(set.epoch) == Some(set.epoch) {
+        // A follower can leave without a new epoch, so the present one proves nothing either.
+        let next = LeaderEpoch(set.epoch.0.saturating_add(1));
+        if set.unclean_epoch.replace(next) == Some(next) {
             return Err(Refusal::Unchanged);
         }
         Ok(next_version(set))
@@ -111,7 +113,6 @@ mod tests {
     use super::*;
     use crate::test_world::{World, kind};
     use crate::{Command, Placement, Replicas};
-    use thalweg_log::LeaderEpoch;
 
     #[test]
     fn streams_are_found_in_topics_that_have_grown() {
@@ -178,6 +179,19 @@ mod tests {
         world.apply(&Command::ReplicateTopic { id, factor, kind });
 
         assert!(world.set("t", 0).unclean_epoch > Some(written));
+    }
+
+    #[test]
+    fn a_loss_of_records_also_concerns_the_replicas_of_the_present_epoch() {
+        let mut world = World::new(3, 1);
+        world.create("t", 1, Replicas::Factor(2), 1);
+        let before = world.set("t", 0);
+        let report = Command::ReportLostRecords { set: before.id };
+
+        world.apply(&report);
+
+        assert!(world.set("t", 0).unclean_epoch > Some(before.epoch));
+        assert_eq!(world.metadata.decide(&report), Err(Refusal::Unchanged));
     }
 
     #[test]
