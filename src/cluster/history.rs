@@ -124,10 +124,14 @@ impl Metadata {
     }
 
     /// Returns true if this metadata is known never to have been in the state at `position`.
+    ///
+    /// On a single node, a position in a forgotten epoch counts too. Its shards store a position at
+    /// each successful start, while the failed starts on a backup would outlast the history.
     pub fn lacks(&self, position: HistoryPosition) -> bool {
         let version = position.0.unsigned_abs() >> ID_BITS;
         let passed = self.history.position_at(version);
-        version > self.version || passed.is_some_and(|passed| passed != position)
+        let needs_epoch = self.nodes.len() == 1 && self.history.0.len() == EPOCHS_MAX;
+        version > self.version || passed.map_or(needs_epoch, |passed| passed != position)
     }
 }
 
@@ -229,6 +233,18 @@ mod tests {
         assert!(!lacks(&by_earlier_release, &original));
         assert!(!lacks(&long_after, &original));
         assert_eq!(long_after.history.0.len(), EPOCHS_MAX);
+    }
+
+    #[test]
+    fn no_number_of_failed_starts_hides_that_a_single_node_has_a_backup_of_its_metadata() {
+        let (node, shards) = (thalweg_base::NodeId(1), Arc::default());
+        let backup = after(&cluster("a"), [ChangeKind::NodeRegistered { node, shards }]);
+        let original = after(&backup, [other()]);
+
+        let restarted = after(&backup, (0..=EPOCHS_MAX as u64).map(|it| term(900 + it)));
+
+        assert!(lacks(&restarted, &original));
+        assert!(!lacks(&after(&restarted, [term(2)]), &restarted));
     }
 
     #[test]
