@@ -269,6 +269,7 @@ impl Shard {
             self.accept_damage();
             self.broadcast_cleanup_pause();
             self.store_history_position();
+            self.compare_leftovers();
             self.empty_former_replicas();
             self.report_kept_copies();
             if self.id == ShardId::ZERO {
@@ -330,6 +331,7 @@ impl Shard {
         }
         drop(wanted);
         self.note_missed_switch(&former);
+        self.note_leftovers(&former);
         self.give_up_replicas(former);
         self.delete_copies_of_deleted_topics();
         self.broadcast_open_transactions();

@@ -42,13 +42,15 @@ impl Shard {
                 || linked.contains(&(node, process))
                 || is_planted("a leader runs until it is fenced")
         };
-        let has_missed_switch = self.shard_moves.has_missed_switch;
+        let must_set_aside = self.shard_moves.must_set_aside;
         let others_at = |location: PartitionLocation| {
             let is_local = self.metadata.holds(location);
             // A partition without a set has never left the founder, according to this metadata.
-            if has_missed_switch || location.set.is_none() && !is_local {
+            if must_set_aside || location.set.is_none() && !is_local {
                 OtherReplicas::Lost
-            } else if is_local && self.metadata.failed.contains(&location.shard) {
+            } else if is_local && self.metadata.failed.contains(&location.shard)
+                || self.shard_moves.leftovers.contains_key(&location.stream)
+            {
                 OtherReplicas::Offline
             } else {
                 image.other_replicas(location, self.config.node, is_running)
@@ -67,7 +69,7 @@ impl Shard {
         {
             self.metadata.log_reports.note_truncation(journal);
         }
-        if has_missed_switch {
+        if must_set_aside {
             // A standalone node has no peer tick.
             self.report_set_aside();
             // If the journal is busy, the next tick stores the count.

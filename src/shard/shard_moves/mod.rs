@@ -7,16 +7,18 @@
 //! One move runs at a time. Shard 0 plans it (`scheduler`), and has the target shard create future
 //! replicas (`target`). The source shard copies the records, freezes its replicas, and proposes the
 //! switch once the copies are flushed and read back (`source`). `thalweg_cluster::shard_moves`
-//! explains why that is safe, and `switch_count` checks a start. Start reading at
+//! explains why that is safe, and `switch_count` and `leftovers` check a start. Start reading at
 //! `ShardMoveMessage`.
 
 pub mod protocol;
 
+mod leftovers;
 mod scheduler;
 mod source;
 mod switch_count;
 mod target;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::machine::Shard;
@@ -25,6 +27,7 @@ use crate::timers::Timer;
 use crate::turn::Turn;
 use thalweg_base::{ShardId, Span, Ticks};
 use thalweg_cluster::Command;
+use thalweg_journal::StreamId;
 
 use protocol::{Job, MoveError, ShardMoveMessage};
 use scheduler::{Next, Scheduler};
@@ -39,9 +42,11 @@ pub struct ShardMoves {
     target: Option<Target>,
     /// Whether a read of a released target is in flight. The next one would take it for its own.
     has_stale_read: bool,
-    /// Whether the former replicas are set aside instead of deleted: see `switch_count`. The shard
-    /// takes part in no move meanwhile.
-    pub has_missed_switch: bool,
+    /// Whether the former replicas are set aside instead of deleted: see `switch_count` and
+    /// `leftovers`. The shard takes part in no move meanwhile.
+    pub must_set_aside: bool,
+    /// The former replicas that wait for a comparison, each with the shard of its partition.
+    pub leftovers: BTreeMap<StreamId, ShardId>,
 }
 
 impl ShardMoves {
@@ -90,7 +95,7 @@ impl Shard {
     pub(crate) fn on_shard_move_message(&mut self, message: ShardMoveMessage) {
         match message {
             ShardMoveMessage::Prepare(job) => self.prepare_future_replicas(job),
-            ShardMoveMessage::Start(_) if self.shard_moves.has_missed_switch => {
+            ShardMoveMessage::Start(_) if self.shard_moves.must_set_aside => {
                 let ended = ShardMoveMessage::Ended(Err(MoveError::Obsolete));
                 self.turn.send_shard_move(ShardId::ZERO, ended);
             }
@@ -117,6 +122,8 @@ impl Shard {
                 self.with_source(|it, at| it.on_stored(&job, result, at))
             }
             ShardMoveMessage::Ended(result) => self.on_shard_move_ended(result),
+            ShardMoveMessage::Compare(from, copy) => self.on_compare_request(from, &copy),
+            ShardMoveMessage::Compared { stream, has_all } => self.on_compared(stream, has_all),
             ShardMoveMessage::Release => {
                 // The switch may be among the queued changes.
                 self.apply_changes(usize::MAX);
@@ -168,7 +175,7 @@ impl Shard {
         let image = self.metadata.image();
         let is_current = image.is_some_and(|it| it.shard_switch(&job.what).is_some());
         let is_ready =
-            is_current && !self.shard_moves.has_stale_read && !self.shard_moves.has_missed_switch;
+            is_current && !self.shard_moves.has_stale_read && !self.shard_moves.must_set_aside;
         let target = is_ready.then(|| Target::prepare(job.clone(), &mut self.replicas));
         self.shard_moves.target = target.flatten();
         let (to, message) = match self.shard_moves.target {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use thalweg_base::ByteCount;
+use thalweg_base::{ByteCount, ShardId};
 use thalweg_cluster::shard_moves::ShardMove;
 use thalweg_journal::{ReadDone, Slice, StreamId};
-use thalweg_log::{LogError, Offset, ReplicaState};
+use thalweg_log::{History, LogError, Offset, ReplicaState};
 
 /// A planned move, with all that its shards need.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ pub enum ShardMoveMessage {
     /// From shard 0 to the target, which deletes the future replicas that are left. It follows the
     /// metadata that has ended the move.
     Release,
+    /// After a start, from the named shard, which has found a copy, to the shard of the partition.
+    Compare(ShardId, History),
+    /// The response to `Compare`: whether the partition has all records of the copy.
+    Compared { stream: StreamId, has_all: bool },
 }
 
 /// The reason why a move is abandoned.

@@ -23,9 +23,9 @@ impl Shard {
     pub(crate) fn store_switch_count(&mut self) -> Result<(), JournalError> {
         let count = self.metadata.image().map_or(0, Metadata::shard_switches);
         let (journal, moves) = (&mut self.replicas.journal, &mut self.shard_moves);
-        moves.has_missed_switch =
-            moves.has_missed_switch && !self.replicas.partitions.next_former_replicas(1).is_empty();
-        if stored_count(journal) < count && !moves.has_missed_switch {
+        moves.must_set_aside =
+            moves.must_set_aside && !self.replicas.partitions.next_former_replicas(1).is_empty();
+        if stored_count(journal) < count && !moves.must_set_aside {
             journal.trim(StreamId::SWITCHES, Index(count.into()))?;
         }
         Ok(())
@@ -36,7 +36,7 @@ impl Shard {
         let count = self.metadata.image().map_or(0, Metadata::shard_switches);
         let journal = &self.replicas.journal;
         let mut ranges = former.iter().filter_map(|stream| journal.range(*stream));
-        self.shard_moves.has_missed_switch |=
+        self.shard_moves.must_set_aside |=
             stored_count(journal) < count && ranges.any(|(first, end)| first < end);
     }
 

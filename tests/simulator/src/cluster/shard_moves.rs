@@ -296,6 +296,42 @@ fn a_shard_sets_aside_the_partitions_that_have_moved_from_a_backup_of_it() {
 }
 
 #[test]
+fn the_copy_of_an_interrupted_move_is_set_aside_only_if_its_partition_lacks_records() {
+    for is_restored in [false, true] {
+        let mut cluster = Cluster::down_of(451, &[2]);
+        cluster.broker_configs.push((RATE_KEY, "20".into()));
+        cluster.boot_as(0, false);
+        cluster.advance(Span::millis(100));
+        cluster.create_topic(0, TOPIC, 6);
+        cluster.kill(0);
+        let backup = cluster.net.world(0).disk(ShardId(1)).clone();
+        cluster.boot_as(0, false);
+        cluster.advance(Span::millis(100));
+        for partition in 0..6 {
+            if cluster.place(TOPIC, partition).shard == ShardId(1) {
+                let request = produce_of(TOPIC, partition as i32, -1, batch_of(b"a record"));
+                cluster.call(0, &request, 9);
+            }
+        }
+        cluster.kill(0);
+        cluster.enlarge(0, 3);
+        cluster.boot_as(0, false);
+        cluster.advance(Span::seconds(3));
+        assert!(cluster.has_shard_move());
+        cluster.kill(0);
+
+        if is_restored {
+            *cluster.net.world(0).disk(ShardId(1)) = backup;
+        }
+        cluster.boot_as(0, false);
+        cluster.advance(Span::millis(100));
+        cluster.until("the moves end", Cluster::has_even_shards);
+
+        assert_eq!(cluster.set_aside_on(0).len(), usize::from(is_restored));
+    }
+}
+
+#[test]
 fn a_partition_waits_for_space_on_its_new_shard() {
     let (mut cluster, mut clients) = enlarged_single_node(447);
     cluster.advance(Span::millis(100));
