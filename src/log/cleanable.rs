@@ -99,7 +99,7 @@ impl Partitions {
         if partition.is_some_and(|partition| partition.config.cleanup.compact) {
             self.compacted.entry(stream).or_default();
         } else {
-            self.compacted.remove(&stream);
+            self.end_compaction(stream);
         }
     }
 
@@ -297,7 +297,6 @@ impl Partitions {
         for (stream, end) in Vec::from_iter(compacted.map(|it| (it.stream, it.end))) {
             if let Some(compacted) = self.compacted.get_mut(&stream) {
                 compacted.forgotten = end;
-                compacted.refill.is_copying = false;
             }
         }
     }

@@ -72,6 +72,10 @@ pub(super) struct Damage {
     pub failed_sources: BTreeSet<(StreamId, NodeId)>,
     /// For each partition, the offset below which records may have been rewritten before startup.
     pub rewritten_at_start: BTreeMap<StreamId, Offset>,
+    /// The end of each partition's rewritten entries that recovery has replayed.
+    pub replayed_rewrites: BTreeMap<StreamId, Offset>,
+    /// The log end offset of each partition when its compaction was turned off.
+    pub formerly_compacted: BTreeMap<StreamId, Offset>,
     /// The log end offset of each partition at startup.
     pub ends_at_start: BTreeMap<StreamId, Offset>,
     /// Partitions whose producer and transaction state is being rebuilt (see `rebuild`).
@@ -254,12 +258,13 @@ impl Partitions {
         }
         for damage in journal.damage() {
             for (stream, first, end) in damage.streams.iter().copied() {
+                let next_epoch = self.find(stream).and_then(|it| it.epochs.at(end.into()));
                 self.damage.note(LostRange {
                     stream,
                     first,
                     end,
                     row: None,
-                    term: None,
+                    term: next_epoch.map(Term::from),
                     file: damage.file,
                     at: damage.at,
                 });

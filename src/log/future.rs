@@ -68,9 +68,14 @@ impl Partitions {
     }
 
     pub fn replica_state(&self, stream: StreamId) -> Option<ReplicaState> {
+        let former = self.damage.formerly_compacted.get(&stream);
+        let former = former.map(|bound| Compacted {
+            forgotten: *bound,
+            ..Compacted::default()
+        });
         Some(ReplicaState {
             partition: self.find(stream)?.clone(),
-            compacted: self.compacted.get(&stream).copied(),
+            compacted: self.compacted.get(&stream).copied().or(former),
         })
     }
 
@@ -165,8 +170,13 @@ impl Partitions {
         let partition = partition_at(&mut self.slots, slot);
         let producers = std::mem::replace(partition, complete).producers.len();
         self.producer_count.changed(producers, partition);
-        self.compacted
-            .extend(state.compacted.map(|it| (stream, it)));
+        match state.compacted {
+            Some(it) if state.partition.config.cleanup.compact => {
+                _ = self.compacted.insert(stream, it)
+            }
+            Some(it) => _ = self.damage.formerly_compacted.insert(stream, it.forgotten),
+            None => {}
+        }
         Ok(journal.try_save_state(stream, self)?)
     }
 

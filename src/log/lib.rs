@@ -57,6 +57,7 @@ mod snapshot;
 
 mod cleanable;
 pub mod compaction;
+mod compaction_bound;
 pub mod compactor;
 mod key_reads;
 mod refill;

@@ -88,6 +88,10 @@ impl Replay for Partitions {
 
     fn rewritten(&mut self, stream: StreamId, end: Index) {
         self.damage.note_rewritten(stream, end.into());
+        if self.damage.is_tracked {
+            let known = self.damage.replayed_rewrites.entry(stream).or_default();
+            *known = Offset::from(end).max(*known);
+        }
     }
 
     fn trimmed(&mut self, stream: StreamId, first: Index) {
@@ -191,6 +195,7 @@ impl Snapshots for Partitions {
         };
         let compacted = self.compacted.get(&stream);
         let forgotten = compacted.and_then(Compacted::forgotten_to_store);
+        let forgotten = forgotten.max(self.damage.formerly_compacted.get(&stream).copied());
         if let Some(state) = self.damage.rebuilds.get(&stream) {
             // Save the known-good state, with the epochs of the whole log. Its end is stored
             // bit-inverted in place of the compaction offset: older versions can read that, and

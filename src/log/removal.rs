@@ -208,7 +208,7 @@ impl Partitions {
 
     /// Returns the last epoch in which this replica's log was a prefix of its leader's: that of its
     /// newest record, or of a later reconciliation.
-    fn last_common_epoch(&self, stream: StreamId) -> LeaderEpoch {
+    pub(super) fn last_common_epoch(&self, stream: StreamId) -> LeaderEpoch {
         let written = self.find(stream).and_then(|it| it.epochs.latest());
         let reconciled = self.unclean.reconciled.get(&stream).copied();
         written.max(reconciled).unwrap_or_default()

@@ -62,6 +62,7 @@ impl Partitions {
         }
         if let Some(compacted) = self.compacted.get_mut(&stream) {
             // A checkpoint during a copy has no bound (`Compacted::forgotten_to_store`).
+            compacted.refill.is_copying |= compacted.forgotten == Offset(i64::MAX);
             compacted.forgotten = compacted.forgotten.min(end);
         }
     }

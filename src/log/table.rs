@@ -191,6 +191,8 @@ impl Partitions {
         self.free.push(slot);
         self.aborted_count.remove(stream);
         self.compacted.remove(&stream);
+        self.damage.formerly_compacted.remove(&stream);
+        self.damage.replayed_rewrites.remove(&stream);
         self.unclean.reconciled.remove(&stream);
         self.set_aside.copies.remove(&stream);
         self.set_aside.end_job(stream);

@@ -17,6 +17,10 @@ pub struct Reported {
     /// does not know any then.
     requested: BTreeSet<StreamId>,
     pub refills: BTreeMap<StreamId, RefillStart>,
+    /// See `Partitions::compaction_bound`. Empty below metadata version 13.
+    pub compaction_bounds: BTreeMap<StreamId, Offset>,
+    /// The set's `had_unclean_election` when those bounds arrived.
+    pub had_unclean_election: bool,
 }
 
 /// The differences between a leader's logs and a follower's.
@@ -104,7 +108,8 @@ impl Reported {
                 Some(follower) => {
                     let (common, is_unknown) = common_end(local, follower, may_lead, storage);
                     let is_stale = self.may_miss_tombstones(follower, common, storage)
-                        || !may_lead && may_miss_values(follower, common, followed_since, storage);
+                        || !may_lead
+                            && self.may_miss_values(follower, common, followed_since, storage);
                     let agreed = common.filter(|_| !is_stale);
                     let is_discarded = is_stale || is_unknown;
                     found.discarded.extend(is_discarded.then_some(stream));
@@ -135,6 +140,28 @@ impl Reported {
             }
         }
         found
+    }
+
+    /// Returns true if compaction may have removed values from the follower's log in favour of
+    /// committed records that the leader lacks. Those values are the newest in the leader's log.
+    fn may_miss_values(
+        &self,
+        follower: &History,
+        common_end: Option<Offset>,
+        followed_since: Option<LeaderEpoch>,
+        storage: &ShardStorage<'_>,
+    ) -> bool {
+        let (stream, partitions) = (follower.stream, &*storage.partitions);
+        let bound = match self.compaction_bounds.get(&stream) {
+            Some(bound) if self.had_unclean_election => *bound,
+            // A leader's restart alone discards no log that is a prefix of its own.
+            Some(bound) => follower.end.min(*bound),
+            None if partitions.has_compaction(stream) => follower.end,
+            None => return false,
+        };
+        let was_deposed = partitions.unclean_epoch(stream) > follower.epochs.last().map(|it| it.0);
+        let kept_end = common_end.filter(|end| follower.start < *end && *end < bound);
+        kept_end.is_some_and(|end| was_deposed || may_be_rolled_back(follower, end, followed_since))
     }
 
     /// Returns true if the follower may have keys whose tombstones the leader has dropped.
@@ -174,23 +201,6 @@ fn common_end(
         Overlap::NeedsOtherEpochs(_) | Overlap::NeedsLocalEpochs
     ) && !is_planted("unknown epochs count as different");
     (end, is_unknown)
-}
-
-/// Returns true if the follower truncates records that may have been committed. Its compaction may
-/// then have removed the earlier values of their keys, which are the newest in the leader's log.
-fn may_miss_values(
-    follower: &History,
-    common_end: Option<Offset>,
-    followed_since: Option<LeaderEpoch>,
-    storage: &ShardStorage<'_>,
-) -> bool {
-    let (stream, partitions) = (follower.stream, &*storage.partitions);
-    let truncated = common_end.filter(|end| follower.start < *end && *end < follower.end);
-    truncated.is_some_and(|end| {
-        let was_deposed = partitions.unclean_epoch(stream) > follower.epochs.last().map(|it| it.0);
-        partitions.has_compaction(stream)
-            && (was_deposed || may_be_rolled_back(follower, end, followed_since))
-    })
 }
 
 /// Returns true if the follower has a record at `lacked`, from an epoch that the leader's process

@@ -26,6 +26,7 @@ const BUFFERED: u8 = 12;
 const EARLIER: u8 = 20;
 const REFILLS: u8 = 21;
 const UNPROVEN: u8 = 22;
+const COMPACTED: u8 = 23;
 
 /// A replication message. In each direction of a link, frames arrive in order and exactly once.
 ///
@@ -47,6 +48,8 @@ pub enum Frame {
     /// From a follower, before its response to `Begin`: the compacted partitions whose records have
     /// all come from this leader, each with the `version` and `group` of the `Align` that began it.
     Refills(Round, Vec<(StreamId, RefillStart)>),
+    /// From a follower, before its response to `Begin`: each `Partitions::compaction_bound`.
+    Compacted(Round, Vec<(StreamId, Offset)>),
     /// From the leader, before `Align`: the partitions whose records the follower must set aside
     /// before it truncates them.
     Unproven(SetId, LeaderEpoch, Vec<StreamId>),
@@ -205,6 +208,7 @@ impl Frame {
             Self::Begin { .. }
             | Self::Earlier(..)
             | Self::Refills(..)
+            | Self::Compacted(..)
             | Self::Holds { .. }
             | Self::Align { .. } => self.encode_reconciliation(&mut out),
             Self::Unproven(set, epoch, streams) => {
@@ -235,8 +239,12 @@ impl Frame {
                 round,
                 version,
             } => Round::new(*set, *epoch, *round).write(out, BEGIN, *version),
-            Self::Earlier(round, ends) => {
-                round.write(out, [EARLIER; 2], None);
+            Self::Earlier(round, ends) | Self::Compacted(round, ends) => {
+                let kind = match self {
+                    Self::Earlier(..) => EARLIER,
+                    _ => COMPACTED,
+                };
+                round.write(out, [kind; 2], None);
                 write_list(ends, out, |(stream, end), out| {
                     write_offset(*stream, *end, out)
                 });
@@ -319,10 +327,8 @@ fn decode_set_frame(kind: u8, bytes: &mut In<'_>) -> Option<Frame> {
             is_last: bytes.u8()? != 0,
             histories: read_list(bytes, read_history)?,
         },
-        EARLIER => Frame::Earlier(
-            Round::new(set, epoch, bytes.u64()?),
-            read_list(bytes, |it| Some((StreamId(it.u64()?), offset(it)?)))?,
-        ),
+        EARLIER => Frame::Earlier(Round::new(set, epoch, bytes.u64()?), read_offsets(bytes)?),
+        COMPACTED => Frame::Compacted(Round::new(set, epoch, bytes.u64()?), read_offsets(bytes)?),
         REFILLS => Frame::Refills(
             Round::new(set, epoch, bytes.u64()?),
             read_list(bytes, read_refill)?,
@@ -362,6 +368,10 @@ fn write_list<T>(items: &[T], out: &mut Out, write: impl Fn(&T, &mut Out)) {
 
 fn read_list<T>(bytes: &mut In<'_>, read: impl Fn(&mut In<'_>) -> Option<T>) -> Option<Vec<T>> {
     (0..bytes.u32()?).map(|_| read(bytes)).collect()
+}
+
+fn read_offsets(bytes: &mut In<'_>) -> Option<Vec<(StreamId, Offset)>> {
+    read_list(bytes, |it| Some((StreamId(it.u64()?), offset(it)?)))
 }
 
 fn read_refill(bytes: &mut In<'_>) -> Option<(StreamId, RefillStart)> {
@@ -492,6 +502,7 @@ mod tests {
         let streams = vec![StreamId(20)];
         vec![
             Frame::Unproven(set, epoch, streams),
+            Frame::Compacted(Round::new(set, epoch, round), ends.clone()),
             Frame::Earlier(Round::new(set, epoch, round), ends),
             Frame::Refills(Round::new(set, epoch, round), starts),
         ]

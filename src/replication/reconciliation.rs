@@ -142,6 +142,11 @@ impl Replicator {
         let copied = all
             .iter()
             .filter(|it| self.has_long_histories && it.start < it.end);
+        let bound = |stream| Some((stream, storage.partitions.compaction_bound(stream)?));
+        let bounds = Vec::from_iter(copied.clone().filter_map(|it| bound(it.stream)));
+        for bounds in bounds.chunks(HISTORIES_MAX).map(<[_]>::to_vec) {
+            self.out.push(from, Frame::Compacted(round, bounds));
+        }
         let refills = Vec::from_iter(copied.filter_map(|it| refill(it.stream)));
         for starts in refills.chunks(HISTORIES_MAX).map(<[_]>::to_vec) {
             self.out.push(from, Frame::Refills(round, starts));
@@ -204,6 +209,20 @@ impl Replicator {
     ) {
         if let Some(reported) = self.reported(from, round) {
             reported.refills.extend(starts.iter().copied());
+        }
+    }
+
+    pub(super) fn on_compacted(
+        &mut self,
+        from: NodeShard,
+        round: Round,
+        bounds: &[(StreamId, Offset)],
+    ) {
+        let role = self.roles.get(&round.set);
+        let is_unclean = matches!(role, Some(Role::Leads(it)) if it.set.had_unclean_election);
+        if let Some(reported) = self.reported(from, round) {
+            reported.compaction_bounds.extend(bounds.iter().copied());
+            reported.had_unclean_election = is_unclean;
         }
     }
 

@@ -455,6 +455,7 @@ impl Replicator {
                 set, epoch, round, ..
             } => self.on_epochs_request(from, Round::new(*set, *epoch, *round), storage)?,
             Frame::Earlier(round, ends) => self.on_earlier_request(from, *round, ends, storage),
+            Frame::Compacted(round, bounds) => self.on_compacted(from, *round, bounds),
             Frame::Refills(round, starts) => self.on_refills(from, *round, starts),
             Frame::Holds {
                 set,

@@ -19,7 +19,7 @@ pub struct RepairTarget<'a> {
     /// Whether entry headers were lost, so that `local` may miss a leader epoch starting in the
     /// range.
     pub is_incomplete: bool,
-    /// See `ReplicaSet::had_unclean_election`.
+    /// Whether a leader may have lacked records that a replica outside the ISR has committed.
     pub had_unclean_election: bool,
 }
 
@@ -103,7 +103,8 @@ impl RepairTarget<'_> {
         let anchor = if is_certain {
             epoch_at(self.local, Offset::from(head.first).max(self.from))
         } else {
-            epoch_at(self.local, self.range.end)
+            // A range that was split ends among the lost rows, where `local` may miss an epoch.
+            epoch_at(self.local, self.range.end).max(self.range.term.map(LeaderEpoch::from))
         };
         // After an unclean election, a deposed leader's hole can extend into the next local epoch.
         let spans_epochs = is_certain && epoch_at(self.local, Offset(end.0 - 1)) > Some(epoch);
@@ -209,8 +210,8 @@ pub mod tests {
         taken_from(local, is_incomplete, offer, true)
     }
 
-    fn taken_from(local: &History, is_incomplete: bool, offer: &Offer, may_lead: bool) -> u32 {
-        let range = DamagedRange::from(LostRange {
+    fn lost_rows() -> DamagedRange {
+        DamagedRange::from(LostRange {
             stream: STREAM,
             first: Index(10),
             end: Index(15),
@@ -218,7 +219,11 @@ pub mod tests {
             term: None,
             file: FileId(1),
             at: Position(0),
-        });
+        })
+    }
+
+    fn taken_from(local: &History, is_incomplete: bool, offer: &Offer, may_lead: bool) -> u32 {
+        let range = lost_rows();
         let target = RepairTarget {
             local,
             range: &range,
@@ -263,6 +268,32 @@ pub mod tests {
         assert_eq!(
             taken(&local, true, &offer(&[(1, 0), (3, 12)], 14, 10..14)),
             4
+        );
+    }
+
+    #[test]
+    fn the_first_piece_of_split_lost_rows_is_compared_by_the_epoch_after_all_of_them() {
+        let range = DamagedRange {
+            end: Offset(13),
+            term: Some(LeaderEpoch(3).into()),
+            ..lost_rows()
+        };
+        let target = RepairTarget {
+            local: &history(&[(1, 0), (3, 15)], 20),
+            range: &range,
+            from: range.first,
+            is_incomplete: true,
+            had_unclean_election: false,
+        };
+
+        let offers = [
+            offer(&[(1, 0)], 30, 10..15),
+            offer(&[(1, 0), (3, 10)], 20, 10..15),
+        ];
+
+        assert_eq!(
+            offers.map(|it| target.same_batches(&it, false).len()),
+            [0, 3]
         );
     }
 

@@ -31,11 +31,17 @@ use thalweg_log::LeaderEpoch;
 impl Replicator {
     /// Notifies the log when this replica has caught up with a set and rejoined its ISR.
     pub(super) fn note_caught_up(&self, set: &ReplicaSet, storage: &mut ShardStorage<'_>) {
+        if !set.may_lead(self.local_node) {
+            return;
+        }
         let before = self.roles.get(&set.id);
-        if matches!(before, Some(Role::Follows { has_all: false, .. }))
-            && set.may_lead(self.local_node)
-        {
+        let has_joined = matches!(before, Some(Role::Follows { has_all: false, .. }));
+        if has_joined {
             storage.partitions.filled(set.id);
+        }
+        // A partition may have caught up in another set. Its arrival starts a new epoch.
+        if has_joined || self.epoch_of(set.id) != Some(set.epoch) {
+            storage.partitions.finish_copies(storage.journal, set.id);
         }
     }
 

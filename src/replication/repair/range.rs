@@ -1,5 +1,7 @@
 //! The repair of one damaged range, from the failed read to the stored copy or the reported gap.
 
+use std::cmp::Reverse;
+
 use super::choice::RepairTarget;
 use super::message::{Offer, Request};
 use super::repairer::{Context, JobState, RETRY_DELAY, Repairer, Round};
@@ -65,7 +67,7 @@ impl Repairer {
             range: &range,
             from,
             is_incomplete: partitions.is_incomplete(stream),
-            had_unclean_election: set.is_some_and(|it| it.had_unclean_election),
+            had_unclean_election: set.is_some_and(|it| doubts_commits(it, round)),
         };
         let chosen = range.resync.map(|resync| resync.source);
         let offers = usable_offers(round, chosen, partitions);
@@ -207,6 +209,13 @@ impl Repairer {
     }
 }
 
+/// Returns true if the high watermark of an ineligible replica identifies no record.
+/// A leader's restart may have hidden a rollback, so such a replica is the last resort after one.
+fn doubts_commits(set: &ReplicaSet, round: &Round) -> bool {
+    let has_all_offers = round.is_over() && round.unavailable.is_empty();
+    set.had_unclean_election || set.unclean_epoch.is_some() && !has_all_offers
+}
+
 /// Returns the offers to copy from, the best first. `chosen` is the source of a running resync.
 fn usable_offers<'a>(
     round: &'a Round,
@@ -216,7 +225,8 @@ fn usable_offers<'a>(
     let has_failed = |node| partitions.is_failed_source(round.request.stream, node);
     let is_usable = |node| chosen.map_or(round.is_over() || !has_failed(node), |it| it == node);
     let mut offers: Vec<_> = round.offers.iter().filter(|it| is_usable(it.0)).collect();
-    offers.sort_by_key(|it| has_failed(it.0));
+    let last_epoch = |offer: &Offer| offer.history.epochs.last().map(|it| it.0);
+    offers.sort_by_key(|it| (has_failed(it.0), Reverse(last_epoch(&it.1))));
     offers
 }
 
