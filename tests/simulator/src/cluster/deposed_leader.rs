@@ -5,6 +5,7 @@ use super::Cluster;
 use super::elections::{kill_and_wait, leader, with_configs};
 use super::placement::MIN_ISR;
 use super::repair::{IN_BATCH, IN_HEADER};
+use crate::broker::configs::{self, SET, edit_of};
 use crate::broker::{fetch_of, produce_of};
 use thalweg_base::Span;
 use thalweg_wire::batch::{BatchBuilder, NewRecord};
@@ -35,8 +36,9 @@ fn value_at(offset: usize) -> String {
     format!("the value at {offset}")
 }
 
+/// The topic has the cleanup policy `policy` until the election, and then `later_policy`.
 /// `damage` has an offset of the successor, and the position of a flipped bit in its write group.
-fn check(policy: &str, damage: Option<(usize, u64)>) {
+fn check(policy: &str, later_policy: &str, damage: Option<(usize, u64)>) {
     let configs = [
         (MIN_ISR, "1"),
         ("cleanup.policy", policy),
@@ -55,6 +57,9 @@ fn check(policy: &str, damage: Option<(usize, u64)>) {
     cluster.elect_any_replica(0);
     cluster.advance(Span::millis(100));
     (SHARED..RECORDS).for_each(|key| write(cluster, [key], &value_at(key)));
+    let edit = [("cleanup.policy", SET, Some(later_policy))];
+    let response = cluster.call(3, &edit_of(configs::TOPIC, TOPIC, &edit), 1);
+    assert_eq!(response.responses[0].error_code, 0);
     if let Some((offset, at)) = damage {
         cluster.kill(3);
         cluster.flip_bit(3, value_at(offset).as_bytes(), at);
@@ -81,7 +86,8 @@ fn check(policy: &str, damage: Option<(usize, u64)>) {
 
 #[test]
 fn a_deposed_leader_gets_the_values_back_that_its_truncated_records_had_superseded() {
-    check("compact", None);
+    check("compact", "compact", None);
+    check("compact", "delete", None);
 }
 
 #[test]
@@ -89,7 +95,7 @@ fn a_repair_from_a_deposed_leader_removes_no_intact_record() {
     for policy in ["delete", "compact"] {
         for offset in [0, SHARED - 1, SHARED + 1] {
             for at in [IN_BATCH, IN_HEADER] {
-                check(policy, Some((offset, at)));
+                check(policy, policy, Some((offset, at)));
             }
         }
     }
