@@ -52,6 +52,8 @@ pub struct Members {
     anchor: usize,
     /// Whether the last node voted when its removal was requested.
     had_vote: bool,
+    /// How often its id had been taken again by then.
+    generation: Option<u32>,
     removed: Option<usize>,
     /// The last node and its data directory, once it has served with that. The id of a node that is
     /// still empty can be taken again, also by that node.
@@ -80,6 +82,7 @@ impl Members {
             listed: cluster.nodes,
             anchor: random.below(anchors) as usize,
             had_vote: false,
+            generation: None,
             removed: None,
             has_served: None,
             version: 0,
@@ -108,6 +111,7 @@ impl Members {
                 let last = NodeId(nodes as u16 - 1);
                 let quorum = sim.cluster.quorum_of(node);
                 self.had_vote = quorum.is_some_and(|it| it.voters().voters.contains(&last));
+                self.generation = sim.metadata.roster().generations.get(&last).copied();
                 sim.cluster.may_exit.push(nodes - 1);
                 Some(Operation::Unregister(nodes - 1))
             }
@@ -217,7 +221,12 @@ impl Members {
                 sim.tally.hit("members: removal refused");
             }
             Operation::Unregister(node) if code == 0 && self.removed.is_none() => {
-                sim.violate("an unregistered node stays", format!("node {node}"));
+                // A node that is still empty can take its id again between two steps.
+                let generation = roster.generations.get(&NodeId(node as u16)).copied();
+                let has_data = self.has_served == Some((node, sim.cluster.wiped[node]));
+                if has_data || generation == self.generation {
+                    sim.violate("an unregistered node stays", format!("node {node}"));
+                }
             }
             Operation::RemoveVote(node) if code == 0 => sim.event("members: vote removed", node),
             Operation::AddVote(node) if code == 0 => sim.event("members: vote added", node),
