@@ -353,7 +353,8 @@ def producer_that_outlives_a_restore(cluster):
     backup = f"{cluster.folder}/backup"
     with cluster.stopped(1) as data:
         shutil.copytree(data, backup)
-    assert init_producer(cluster)[0] == producer_id
+    same_id, epoch = init_producer(cluster)
+    assert same_id == producer_id and 1 <= epoch <= 1_024, (same_id, epoch)
 
     with cluster.stopped(1):
         shutil.rmtree(data)

@@ -334,7 +334,9 @@ fn a_coordinator_on_a_damaged_or_restored_shard_repeats_no_producer_epoch() {
         cluster.kill(0);
         let backup = cluster.net.world(0).disk(shard).clone();
         assert!(starts(&mut cluster, 0, false));
-        assert_eq!(init_producer(&mut cluster, 0).0, id);
+        let (same_id, epoch) = init_producer(&mut cluster, 0);
+        assert_eq!(same_id, id);
+        assert!((1..=1_024).contains(&epoch), "{epoch}");
         write(&mut cluster, 0, TOPIC);
         cluster.kill(0);
 
