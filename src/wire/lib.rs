@@ -53,6 +53,8 @@ mod writer;
 pub mod awaited;
 pub mod client;
 #[doc(hidden)]
+pub mod mirror;
+#[doc(hidden)]
 pub mod set_aside;
 
 pub mod batch;
