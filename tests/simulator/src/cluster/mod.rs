@@ -10,9 +10,9 @@
 mod access;
 mod acks_one;
 mod balance;
-mod chance;
+pub mod chance;
 mod cleanup_defaults;
-mod clients;
+pub mod clients;
 mod command_deadlines;
 mod compaction;
 mod consumer_group;
@@ -46,7 +46,7 @@ mod placement;
 mod planted;
 mod races;
 mod racks;
-mod random;
+pub mod random;
 mod reassignment;
 mod refused_records;
 mod relaxed;
@@ -110,7 +110,7 @@ const PEER_PORT: u16 = 9192;
 const TIMEOUT: Span = Span::seconds(40);
 
 /// A client's end of a connection to a node.
-type ClientSocket = (usize, SocketId);
+pub type ClientSocket = (usize, SocketId);
 
 /// A handle to a sent request, for polling its response.
 #[derive(Clone, Copy, Debug)]

@@ -12,7 +12,7 @@ use super::consumer::Consumer;
 use super::coverage::OVERFLOWS;
 use super::deleted_offsets::DeletedOffsets;
 use super::faults::{Faults, repair_all, restart};
-use super::features::{Feature, stream};
+use super::features::Feature;
 use super::focus::Focus;
 use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::lag::Metrics;
@@ -135,25 +135,7 @@ pub fn run_until(scenario: Scenario, last_check: Option<&'static str>) -> Outcom
 impl Run {
     fn new(scenario: Scenario) -> Self {
         let transactors = scenario.focus.map_or(2, Focus::transactors);
-        let mut sim = Sim {
-            cluster: scenario.cluster(),
-            random: stream(scenario.seed, "run"),
-            scenario,
-            ledger: Default::default(),
-            flushed: Default::default(),
-            copies: Default::default(),
-            metadata: Default::default(),
-            suspects: BTreeSet::new(),
-            had_minimum_of_one: BTreeSet::new(),
-            were_relaxed: BTreeSet::new(),
-            active_until: Default::default(),
-            is_changing_members: false,
-            backup: None,
-            tally: Tally::default(),
-            events: Vec::new(),
-            violations: BTreeMap::new(),
-            last_check: None,
-        };
+        let mut sim = Sim::new(scenario);
         let members = sim.scenario.stream_of(Feature::Members);
         let members = members.map(|random| Members::new(random, &sim.cluster));
         let nodes = sim.cluster.machines();

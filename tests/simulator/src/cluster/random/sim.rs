@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::super::Cluster;
 use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::copies::Copies;
+use super::features::stream;
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
 use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use super::secured::OPERATOR;
@@ -67,6 +68,29 @@ pub fn is_logged() -> bool {
 }
 
 impl Sim {
+    /// Creates the cluster of a scenario, without booting any node.
+    pub fn new(scenario: Scenario) -> Self {
+        Self {
+            cluster: scenario.cluster(),
+            random: stream(scenario.seed, "run"),
+            scenario,
+            ledger: Default::default(),
+            flushed: Default::default(),
+            copies: Default::default(),
+            metadata: Default::default(),
+            suspects: BTreeSet::new(),
+            had_minimum_of_one: BTreeSet::new(),
+            were_relaxed: BTreeSet::new(),
+            active_until: Default::default(),
+            is_changing_members: false,
+            backup: None,
+            tally: Tally::default(),
+            events: Vec::new(),
+            violations: BTreeMap::new(),
+            last_check: None,
+        }
+    }
+
     pub fn now(&self) -> Ticks {
         self.cluster.net.now()
     }
