@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use thalweg_log::{ConfigKey, ConfigKind, Overrides, TOPIC_CONFIGS};
+use thalweg_log::{ConfigKey, ConfigKind, MIRROR_STATE, Overrides, TOPIC_CONFIGS};
 
 use super::broker_key::{BrokerKey, Update};
 use super::in_force::{InForce, UNIT_SYNONYMS};
@@ -87,7 +87,22 @@ pub fn describe_topic<'a>(
 ) -> impl Iterator<Item = Described> + 'a {
     let keys = TOPIC_CONFIGS.iter();
     let keys = keys.filter(move |key| wanted.is_none_or(|names| names.contains(&key.name)));
-    keys.map(move |key| topic_key(key, set, broker))
+    keys.filter_map(move |key| match key.name {
+        MIRROR_STATE => mirror_state(key, set, wanted.is_some()),
+        _ => Some(topic_key(key, set, broker)),
+    })
+}
+
+/// Describes `mirror.state`, unless it is `none` and not requested by name. It is read-only, because
+/// tools such as MirrorMaker 2 then do not copy it to other topics.
+fn mirror_state(key: &'static ConfigKey, set: &Overrides, is_named: bool) -> Option<Described> {
+    let state = set.get(key.name).filter(|state| *state != key.default);
+    let synonym = state.map(|state| Synonym::new(key.name, state, Source::Topic));
+    (is_named || state.is_some()).then(|| Described {
+        value: Some(state.map_or(key.default, String::as_str).to_owned()),
+        read_only: true,
+        ..Described::new(key.name, key.kind, key.doc, Vec::from_iter(synonym))
+    })
 }
 
 /// Describes the broker's configs: the keys in `wanted`, or all if it is `None`.
@@ -267,7 +282,7 @@ mod tests {
         let all = describe_topic(&none, broker, None).count();
         let few = describe_topic(&none, broker, Some(&["retention.ms", "no.such"])).count();
 
-        assert_eq!((all, few), (TOPIC_CONFIGS.len(), 1));
+        assert_eq!((all, few), (TOPIC_CONFIGS.len() - 1, 1), "no mirror.state");
         assert_eq!(
             describe_broker(broker, None).count(),
             BrokerKey::all().count()

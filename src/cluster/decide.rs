@@ -123,9 +123,12 @@ impl Metadata {
                 id,
                 configs,
                 minimum,
-            } => self.alter_config(*id, configs, *minimum),
+            } => {
+                let configs = self.require_topic(*id)?.replaced_overrides(configs)?;
+                self.alter_config(*id, &configs, *minimum)
+            }
             Command::EditConfig { id, edits, minimum } => {
-                let configs = edited(&self.require_topic(*id)?.overrides, edits)?;
+                let configs = self.require_topic(*id)?.edited_overrides(edits)?;
                 self.alter_config(*id, &configs, *minimum)
             }
             Command::AlterBrokerConfig { scope, configs } => {
@@ -304,7 +307,7 @@ impl Metadata {
         if is_reserved(id) || self.topic_by_id(id).is_some() {
             return Err(Refusal::IdTaken);
         }
-        let configs = &with_internal_policy(name, configs);
+        let configs = &self.with_mirror_state(name, None, with_internal_policy(name, configs))?;
         let config = TopicConfig::from_overrides(configs)?;
         let is_relaxed = self.is_relaxed(name, configs, &config);
         let topic = Topic {
@@ -342,7 +345,8 @@ impl Metadata {
         default_minimum: Option<u16>,
     ) -> Result<ChangeKind, Refusal> {
         let mut topic = Topic::clone(self.require_topic(id)?);
-        let configs = &with_internal_policy(&topic.name, configs);
+        let configs = with_internal_policy(&topic.name, configs);
+        let configs = &self.with_mirror_state(&topic.name, Some(&topic), configs)?;
         if topic.overrides == *configs {
             return Err(Refusal::Unchanged);
         }

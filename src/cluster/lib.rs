@@ -59,6 +59,7 @@ mod leader_transfer;
 mod lost;
 mod metadata_version;
 mod min_isr;
+mod mirror_state;
 mod mixed_shards;
 mod moves;
 mod offline_storage;

@@ -42,11 +42,13 @@ pub enum MetadataVersion {
     /// Deadlines of commands, elections that compare each partition, whole leader epoch histories,
     /// and planned leader changes that wait for the old leader.
     LastCopy = 13,
+    /// The topic config `mirror.state`, and journal entries that a mirror has copied.
+    Mirror = 14,
 }
 
 impl MetadataVersion {
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::LastCopy;
+    pub const LATEST: Self = Self::Mirror;
 
     /// Returns the number of this version, as in `Registration::level`.
     pub const fn level(self) -> u16 {

@@ -248,10 +248,7 @@ impl Journal {
     /// one.
     pub fn stage(&mut self, entry: &Entry<'_>) -> Result<Placed, JournalError> {
         let length = entry.head.len() + entry.body.len();
-        let segment = self.writer.settings.segment_bytes.as_usize();
-        let reserved = segment / REMOVALS_SHARE;
-        let min = group_bytes(length, 1) + SegmentIndex::footer_reserve_for(0, 0) + reserved;
-        if min > segment || entry.head.len() > HEAD_BYTES_MAX {
+        if !self.fits(length) || entry.head.len() > HEAD_BYTES_MAX {
             let length = length as u64;
             return Err(JournalError::TooLarge { length });
         }
@@ -285,6 +282,14 @@ impl Journal {
         let is_refused = matches!(placed, Err(JournalError::Full));
         self.lacks_space = is_refused || self.lacks_space && !has_space;
         placed
+    }
+
+    /// Returns whether a segment can hold an entry with a payload of `length` bytes.
+    #[inline]
+    pub fn fits(&self, length: usize) -> bool {
+        let segment = self.writer.settings.segment_bytes.as_usize();
+        let reserved = segment / REMOVALS_SHARE;
+        group_bytes(length, 1) + SegmentIndex::footer_reserve_for(0, 0) + reserved <= segment
     }
 
     /// Returns whether an entry was rejected for lack of disk space and there is still none for

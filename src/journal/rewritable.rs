@@ -114,6 +114,22 @@ impl Journal {
         self.writer.stage_state(snapshots, stream)
     }
 
+    /// Like `try_save_state`, but in a new write group, so that the loss of one group cannot hide
+    /// how far the stream has advanced.
+    ///
+    /// # Errors
+    /// As `try_save_state`.
+    pub fn save_state_in_next_group(
+        &mut self,
+        stream: StreamId,
+        snapshots: &dyn Snapshots,
+    ) -> Result<(), JournalError> {
+        if self.writer.is_running() {
+            self.writer.seal_open_rows();
+        }
+        self.writer.stage_state(snapshots, stream)
+    }
+
     /// Like `try_save_state`, but also for a stream whose first entry is yet to be staged.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use thalweg_wire::batch::{
 /// Batch attribute bits (KIP-32, KIP-98).
 const LOG_APPEND_TIME_BIT: i16 = 0x08;
 const TRANSACTIONAL_BIT: i16 = 0x10;
-const CONTROL_BIT: i16 = 0x20;
+pub(super) const CONTROL_BIT: i16 = 0x20;
 /// An attribute bit used only in journal notes, never in batches: the marker is a commit.
 const COMMITS_BIT: i16 = 0x4000;
 
@@ -377,7 +377,7 @@ fn append_time(attributes: i16, time_max: i64) -> i64 {
 
 /// Encodes what recovery needs of a batch, little-endian: producer id (-1 if none), epoch, base
 /// sequence (for a marker, the coordinator epoch) and attributes.
-fn encode_note(header: &BatchHeader, marker: Option<Marker>) -> Note {
+pub(super) fn encode_note(header: &BatchHeader, marker: Option<Marker>) -> Note {
     let (sequence, bits) = match marker {
         Some(marker) if marker.commits => (marker.coordinator_epoch, COMMITS_BIT),
         Some(marker) => (marker.coordinator_epoch, 0),
@@ -394,7 +394,8 @@ fn encode_note(header: &BatchHeader, marker: Option<Marker>) -> Note {
 /// The note of an entry without a producer.
 pub(super) const NO_PRODUCER: Note = (u64::MAX as u128).to_le_bytes();
 
-/// Decodes a batch's producer and transaction metadata from its journal note.
+/// Decodes a batch's producer and transaction metadata from its journal note, unless that is a
+/// `CopiedNote`.
 pub(super) fn decode_note(note: &Note, count: u32, time_max: i64) -> BatchMetadata {
     // Read as one little-endian integer and extract the fields by shifting.
     let note = u128::from_le_bytes(*note);

@@ -1,6 +1,7 @@
 //! The records of a partition that a consumer has not read, found in the journal's index alone.
 
 use super::admit::{Role, decode_note};
+use super::mirror::{CopiedNote, CopiedRole};
 use super::offset::{LeaderEpoch, Offset};
 use super::partitions::Partitions;
 use super::transactions::Transactions;
@@ -193,13 +194,17 @@ impl Lookup<'_> {
     /// consumer need not commit, and for what compaction leaves of a removed batch. Damaged records
     /// count as records, because a consumer does not get past them.
     fn has_no_records(&self, head: &EntryHead) -> bool {
+        let is_aborted = |producer| {
+            let (offset, until) = (head.first.into(), self.high_watermark);
+            (self.transactions).is_some_and(|it| it.is_aborted(producer, offset, until))
+        };
         let batch = decode_note(&head.note, head.count, head.time_max);
-        let is_hidden = match (batch.role, batch.claim, self.transactions) {
-            (Role::Marker { .. }, ..) => true,
-            (Role::Transactional, Some(claim), Some(transactions)) => {
-                transactions.is_aborted(claim.id, head.first.into(), self.high_watermark)
-            }
-            (Role::Plain | Role::Transactional, ..) => false,
+        let is_hidden = match (CopiedNote::decode(&head.note), batch.role) {
+            (Some(note), _) if note.role == CopiedRole::Transactional => is_aborted(note.producer),
+            (Some(note), _) => note.role != CopiedRole::Plain,
+            (None, Role::Marker { .. }) => true,
+            (None, Role::Transactional) => batch.claim.is_some_and(|it| is_aborted(it.id)),
+            (None, Role::Plain) => false,
         };
         !head.is_gap_marker() && (is_hidden || head.length as usize <= BATCH_HEADER_BYTES)
     }

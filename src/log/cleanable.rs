@@ -18,6 +18,7 @@ use super::partitions::Partitions;
 use super::refill::Refill;
 use super::replicated::SetId;
 use super::retention_clock::RetentionTime;
+use super::transactions::Aborted;
 use thalweg_base::WallMs;
 use thalweg_journal::{Journal, Reach, StreamId};
 
@@ -251,7 +252,7 @@ impl Partitions {
             Some(last.base_offset)
         });
         let recent_batches = partition.producers.iter().flat_map(|it| it.batches());
-        let known = partition.transactions.as_ref();
+        let aborted = partition.transactions.iter().flat_map(|it| &it.aborted);
         let task = Task {
             stream,
             from: compacted.until.max(partition.log_start),
@@ -262,7 +263,7 @@ impl Partitions {
             removal_ms: (time.at.0.saturating_add(time.held_back_ms))
                 .saturating_add(partition.config.delete_retention_ms),
             may_forget: partition.set().is_none_or(has_full_isr),
-            aborted: known.map_or_else(Vec::new, |known| known.aborted.clone()),
+            aborted: aborted.map(Aborted::with_producer_id).collect(),
             last_batches: last_batches.collect::<HashSet<Offset>>(),
             recent_batches: recent_batches.map(|it| it.base_offset).collect(),
         };

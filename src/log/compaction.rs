@@ -31,7 +31,7 @@ use thalweg_base::limits::{BATCH_BYTES_MAX, COMPACTION_KEYS_MIN};
 use thalweg_base::{ByteCount, Ticks, is_planted};
 use thalweg_journal::{EntryHead, Slice, StreamId};
 use thalweg_wire::batch::{
-    BatchError, BatchHeader, RecordView, Thinned, bare, look_at_records, thin,
+    BatchError, BatchHeader, Marker, RecordView, Thinned, bare, look_at_records, thin,
 };
 
 /// The size of an offset map slot: a key hash, an offset and the hash table's control byte.
@@ -379,6 +379,14 @@ impl Round {
         header: &BatchHeader,
         is_last: bool,
     ) -> BatchAction {
+        if Marker::read(&slice.payload).is_none() {
+            // A mirror has copied a control batch that is empty or of an unknown type. It ends no
+            // transaction.
+            return match header.count > 0 || is_last {
+                true => BatchAction::Retain,
+                false => BatchAction::Delete,
+            };
+        }
         let has_batches = self.open.remove(&header.producer_id);
         if has_batches || is_last {
             return BatchAction::Retain;

@@ -7,6 +7,7 @@ use super::config_table::{ConfigKey, RECORD_BYTES_MAX, is_true, items};
 use thalweg_base::limits::{BATCH_BYTES_MAX, CONFIG_VALUE_BYTES_MAX, UNFLUSHED_WAIT_MAX};
 use thalweg_base::{Quoted, Span};
 use thalweg_wire::batch::{Codec, TimestampType};
+use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
 /// A topic's explicitly set configs by name, validated by `TopicConfig::from_overrides`. All others
 /// have their defaults.
@@ -54,6 +55,8 @@ pub struct TopicConfig {
     pub gzip_level: i32,
     /// `compression.zstd.level`.
     pub zstd_level: i32,
+    /// `mirror.state`: who may append.
+    pub mirror: MirrorState,
 }
 
 /// The reason that a configuration is rejected (INVALID_CONFIG).
@@ -74,6 +77,8 @@ pub enum ConfigError {
     TooLong { name: String },
     /// The value is valid in Kafka but not supported by this broker.
     NotSupported { key: &'static str, value: String },
+    /// `mirror.state` cannot be changed in this way, or for this topic.
+    MirrorState { why: &'static str },
 }
 
 impl Default for TopicConfig {
@@ -102,6 +107,7 @@ impl Default for TopicConfig {
             compression: None,
             gzip_level: -1,
             zstd_level: 3,
+            mirror: MirrorState::None,
         }
     }
 }
@@ -183,6 +189,7 @@ impl TopicConfig {
             "compression.type" => self.compression = stored_codec(value),
             "compression.gzip.level" => self.gzip_level = number as i32,
             "compression.zstd.level" => self.zstd_level = number as i32,
+            MIRROR_STATE => self.mirror = MirrorState::of_name(value).ok_or_else(invalid)?,
             "max.decompressed.message.bytes" if number < RECORD_BYTES_MAX => {
                 return Err(not_supported(key, value));
             }
@@ -259,6 +266,7 @@ impl fmt::Display for ConfigError {
                 let value = Quoted(value);
                 write!(f, "{key}={value} is not supported by this broker yet")
             }
+            Self::MirrorState { why } => write!(f, "{MIRROR_STATE} {why}"),
         }
     }
 }

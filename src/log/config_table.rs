@@ -1,8 +1,10 @@
 //! Every topic config of Apache Kafka 4.4, with the names, types, defaults and ranges of its
 //! `LogConfig` and `TopicConfig`. The differences: `flush.messages` defaults to 1, and
-//! `compression.validation.enable` is specific to Thalweg.
+//! `compression.validation.enable` and `mirror.state` are specific to Thalweg.
 
 use std::fmt;
+
+use thalweg_wire::mirror::MIRROR_STATE;
 
 /// A configuration's type, as DescribeConfigs names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -348,6 +350,12 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         .doc(
             "The replicas that must have a record before it is committed; never more than there \
              are. Fixed when a topic is created.",
+        ),
+    key(MIRROR_STATE, String, "none")
+        .bounds(OneOf(&["none", "mirroring", "read-only"]))
+        .doc(
+            "Who may append: producers (none), only 'thalweg mirror' (mirroring), or no client \
+             (read-only). Only an incremental SET changes it, which needs ClusterAction.",
         ),
     key("preallocate", Boolean, "false")
         .broker_name("log.preallocate")

@@ -1,7 +1,9 @@
 //! Partition errors.
 
+use super::mirror::MirrorError;
 use super::offset::{LeaderEpoch, Offset};
 use thalweg_journal::{JournalError, StreamId};
+use thalweg_wire::mirror::MirrorState;
 
 /// One error of a partition. `shard` turns each variant into its Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,11 @@ pub enum LogError {
     /// No other replica is known to have records that are to be removed. They stay until one is,
     /// or until they are set aside. No client gets this error.
     RemovalUnproven,
+    /// The topic has this `mirror.state`, or the producer's id has a copied transaction that is
+    /// still open (NOT_ENOUGH_REPLICAS, so that the producer retries). Nothing was written.
+    Mirrored(MirrorState),
+    /// A mirror append is refused.
+    Mirror(MirrorError),
     /// A journal error. `Busy` and `Full` are retriable; the others map to KAFKA_STORAGE_ERROR.
     Journal(JournalError),
 }
@@ -96,6 +103,12 @@ pub enum LogError {
 impl From<JournalError> for LogError {
     fn from(error: JournalError) -> Self {
         Self::Journal(error)
+    }
+}
+
+impl From<MirrorError> for LogError {
+    fn from(error: MirrorError) -> Self {
+        Self::Mirror(error)
     }
 }
 

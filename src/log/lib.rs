@@ -12,7 +12,7 @@
 //! Start reading at `Partitions::append`, then `Partitions::settle`, then `read`. Follower appends
 //! are in `replicated`, and `removal` decides on every truncation of records. For compaction,
 //! `compaction` has the rules, `compactor` runs them, and `cleanable` picks the partition. `damage`
-//! tracks records that the disk has lost.
+//! tracks records that the disk has lost, and `mirror` appends the batches of another cluster.
 
 pub mod partitions;
 
@@ -32,6 +32,7 @@ mod epochs;
 mod former_replicas;
 mod future;
 mod history;
+mod mirror;
 mod pending;
 mod removal;
 pub mod replicated;
@@ -94,6 +95,7 @@ pub use error::LogError;
 pub use future::{CopyState, ReplicaState};
 pub use history::{History, Overlap};
 pub use key_reads::COMPACTION_READ;
+pub use mirror::{CheckedAppend, MirrorCheck, MirrorError, MirrorProgress};
 pub use offset::{AckToken, FetchToken, LeaderEpoch, Offset, WatchToken};
 pub use offset_search::OffsetSearch;
 pub use partitions::{Append, Appended, Deleted, PartitionFacts, Partitions, PartitionsSettings};
@@ -111,6 +113,7 @@ pub use retention_clock::{
 };
 pub use set_aside::{CopyFacts, CopyId, SET_ASIDE_READ};
 pub use settled::{Decided, Settled};
+pub use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 pub use transactions::Aborted;
 
 #[cfg(test)]

@@ -9,15 +9,17 @@ use super::decompression::Decompression;
 use super::epochs::Epochs;
 use super::error::LogError;
 use super::future::CopyState;
+use super::mirror::CopiedNote;
 use super::offset::{LeaderEpoch, Offset};
 use super::producers::{CachedBatch, FirstSequence, ProducerBatch, Producers};
 use super::replicated::SetId;
 use super::retention_arrivals::Arrivals;
 use super::settled::Decided;
-use super::transactions::Transactions;
+use super::transactions::{Transactions, copied_key};
 use thalweg_base::{Now, Span, Ticks, is_planted};
 use thalweg_journal::{Entry, EntryHead, StreamId};
 use thalweg_wire::batch::{CheckedBatch, Marker};
+use thalweg_wire::mirror::MirrorState;
 
 /// The `set` of an unreplicated partition.
 const NO_SET: u32 = u32::MAX;
@@ -60,6 +62,8 @@ pub(super) enum Verdict {
     Duplicate(CachedBatch),
     /// Record validation needs another turn.
     Unfinished,
+    /// The batch is a marker that is acknowledged without taking an offset.
+    Skip,
 }
 
 impl Partition {
@@ -134,6 +138,9 @@ impl Partition {
         {
             return Ok(Verdict::Duplicate(kept));
         }
+        if self.config.mirror != MirrorState::None {
+            return Err(LogError::Mirrored(self.config.mirror));
+        }
         let admitted = admit(&self.config, batch, check, now.wall, work)?;
         let Some(latest) = admitted else {
             return Ok(Verdict::Unfinished);
@@ -141,7 +148,12 @@ impl Partition {
         if let Some(claim) = claim {
             let checked = self.producers.check(&claim, first, now.ticks, expiration);
             checked.map_err(|error| self.unless_duplicate(error, batch, &claim))?;
-            if !batch.header.is_transactional() && self.open_transaction(claim.id).is_some() {
+            if batch.header.is_transactional() {
+                // Consumers know only the id, and would apply one marker to both transactions.
+                if self.has_copied_transaction(claim.id) {
+                    return Err(LogError::Mirrored(MirrorState::None));
+                }
+            } else if self.open_transaction(claim.id).is_some() {
                 return Err(LogError::InvalidTransactionState);
             }
         }
@@ -192,6 +204,15 @@ impl Partition {
     /// Validates a control batch. Only coordinators write them, and each is a transaction marker.
     fn validate_marker(&self, batch: &CheckedBatch, now: Now) -> Result<Verdict, LogError> {
         let marker = Marker::read(&batch.bytes).ok_or(LogError::InvalidRecord)?;
+        // The next offset belongs to the source cluster, and for consumers the marker would end a
+        // copied transaction with the same id.
+        let id = marker.producer_id;
+        let ends_local = || id >= 0 && self.open_transaction(id).is_some();
+        if self.config.mirror != MirrorState::None && !ends_local()
+            || self.has_copied_transaction(id)
+        {
+            return Ok(Verdict::Skip);
+        }
         self.producers.check_marker(&marker)?;
         let position = (self.end, self.epoch);
         let stamped = Stamped::of_marker(&self.config, batch, position, now.wall, marker);
@@ -201,6 +222,11 @@ impl Partition {
     /// Returns the first offset of the producer's open transaction.
     pub fn open_transaction(&self, producer: i64) -> Option<Offset> {
         self.transactions.as_ref()?.open_of(producer)
+    }
+
+    /// Returns whether a copied transaction with this producer id is open.
+    fn has_copied_transaction(&self, producer: i64) -> bool {
+        producer >= 0 && self.open_transaction(copied_key(producer)).is_some()
     }
 
     /// Returns the last stable offset (LSO), at which `read_committed` consumers stop.
@@ -349,14 +375,19 @@ impl Partition {
         }
     }
 
-    /// Applies a replicated or recovered entry at the log end.
+    /// Applies a replicated, recovered or mirrored entry at the log end.
     pub fn apply_entry(&mut self, head: &EntryHead, now: Ticks) {
         let (first, end) = (Offset::from(head.first), Offset::from(head.end()));
         let epoch = LeaderEpoch::from(head.term);
         self.epochs.note(epoch, first);
         self.epoch = self.epoch.max(epoch);
-        let metadata = decode_note(&head.note, head.count, head.time_max);
-        self.update_producer(&metadata, first, now);
+        match CopiedNote::decode(&head.note) {
+            Some(note) => note.apply(&mut self.transactions, first..end),
+            None => {
+                let metadata = decode_note(&head.note, head.count, head.time_max);
+                self.update_producer(&metadata, first, now);
+            }
+        }
         self.end = end;
     }
 

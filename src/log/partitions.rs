@@ -273,6 +273,7 @@ impl Partitions {
                 return self.on_duplicate(slot, kept, token).map(Append::Done);
             }
             Verdict::Unfinished => return Ok(Append::Unfinished),
+            Verdict::Skip => return self.skip_marker(journal, slot, token).map(Append::Done),
         };
         if self.producer_count.refuses(&batch.header, partition) {
             return Err(LogError::TooManyProducers);

@@ -8,11 +8,12 @@
 
 use super::cleanable::Compacted;
 use super::error::LogError;
+use super::mirror::CopiedNote;
 use super::offset::Offset;
 use super::partitions::Partitions;
 use super::replicated::SetId;
 use thalweg_base::NodeId;
-use thalweg_journal::{Entry, Journal, Sequence, Slice, StreamId};
+use thalweg_journal::{Entry, EntryHead, Journal, Sequence, Slice, StreamId};
 use thalweg_wire::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 /// The time at which a leader has started a refill. It increases across the leader's restarts.
@@ -140,13 +141,19 @@ impl Partitions {
     }
 }
 
-/// Returns whether the entry is a hole, or a batch with fewer records than offsets.
+/// Returns whether the entry is a hole, or a batch with fewer records than offsets. What was
+/// removed before a mirror copied the entry does not count, because no replica has ever had it.
 fn is_compacted(entry: &Entry<'_>) -> bool {
+    let copied = CopiedNote::decode(&entry.note).map(|note| note.records);
+    if copied == Some(0) && entry.time_max != EntryHead::GAP_TIME {
+        return false;
+    }
+    let records = copied.map_or(entry.count.into(), i64::from);
     let mut header = [0; BATCH_HEADER_BYTES];
     let payload = entry.head.iter().chain(entry.body);
     header
         .iter_mut()
         .zip(payload)
         .for_each(|(to, from)| *to = *from);
-    !BatchHeader::parse(&header).is_ok_and(|it| i64::from(it.count) == i64::from(entry.count))
+    !BatchHeader::parse(&header).is_ok_and(|it| i64::from(it.count) == records)
 }

@@ -348,7 +348,7 @@ impl Partition {
     }
 }
 
-fn head_of(entry: &Entry<'_>) -> EntryHead {
+pub(super) fn head_of(entry: &Entry<'_>) -> EntryHead {
     EntryHead {
         stream: entry.stream,
         first: entry.first,

@@ -7,7 +7,8 @@
 //! Version 2 is used for partitions that had transactions. Each producer's epoch is followed by the
 //! coordinator epoch i32. Three lists follow, each with its length u32: open transactions (producer
 //! i64, first offset i64), ended ones (the same, marker offset i64, commits u8), and aborted ones
-//! (producer i64, first and last offset i64).
+//! (producer i64, first and last offset i64). A copied transaction has a negative producer, and if
+//! it is open, a further offset i64 (`Open::until`).
 //!
 //! A compacted partition may add 8 bytes: the first dirty offset, or 0 while a resync is
 //! unfinished. Its epochs may end with the epoch `FORGOTTEN`, whose start is the offset below which
@@ -86,6 +87,9 @@ fn encode_transactions(transactions: &Transactions, out: &mut Vec<u8>) {
     out.extend_from_slice(&count(transactions.open.len()));
     for open in &transactions.open {
         put(out, [open.producer, open.first.0]);
+        if open.is_copied() {
+            put(out, [open.until.0]);
+        }
     }
     out.extend_from_slice(&count(transactions.ended.len()));
     for ended in &transactions.ended {
@@ -147,9 +151,11 @@ pub(super) fn decode(mut bytes: &[u8], now: Ticks) -> Option<State> {
 fn decode_transactions(at: &mut &[u8]) -> Option<Transactions> {
     let mut transactions = Transactions::default();
     for _ in 0..u32::from_le_bytes(take(at)?) {
+        let producer = i64::from_le_bytes(take(at)?);
         transactions.open.push(Open {
-            producer: i64::from_le_bytes(take(at)?),
+            producer,
             first: offset(at)?,
+            until: if producer < 0 { offset(at)? } else { Offset(0) },
         });
     }
     for _ in 0..u32::from_le_bytes(take(at)?) {

@@ -3,18 +3,40 @@
 //! Like producer state, this is a function of the log alone, so recovery and followers derive the
 //! same. `read_committed` consumers stop at the first open transaction, and receive the list of
 //! aborted ones.
+//!
+//! A transaction that a mirror has copied may have the producer id of a local one. So it is kept
+//! under `copied_key`, which no local marker has. Clients get the producer id.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::offset::Offset;
 use thalweg_base::is_planted;
 use thalweg_base::limits::LAG_ABORTED_SEARCH_MAX;
+
+/// Returns the negative number that stands for a producer of another cluster.
+pub(super) const fn copied_key(producer: i64) -> i64 {
+    !producer
+}
+
+/// Returns the producer id in the batches of a local or copied transaction.
+pub(super) const fn producer_id(key: i64) -> i64 {
+    if key < 0 { !key } else { key }
+}
 
 /// An ongoing transaction with records in this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Open {
     pub producer: i64,
     pub first: Offset,
+    /// For a copied transaction, an offset below which all its batches are. Otherwise 0.
+    pub until: Offset,
+}
+
+impl Open {
+    pub fn is_copied(&self) -> bool {
+        self.producer < 0
+    }
 }
 
 /// A completed transaction whose marker is not yet below the high watermark.
@@ -33,6 +55,14 @@ pub struct Aborted {
     pub first: Offset,
     /// The offset of the abort marker.
     pub last: Offset,
+}
+
+impl Aborted {
+    /// Returns the transaction with the producer id that its batches have.
+    pub(super) fn with_producer_id(&self) -> Self {
+        let producer = producer_id(self.producer);
+        Self { producer, ..*self }
+    }
 }
 
 /// The transactions of one partition. Most partitions have none, and no such struct.
@@ -59,7 +89,23 @@ impl Transactions {
     /// Records a transactional batch at `first`, opening the transaction if needed.
     pub fn note(&mut self, producer: i64, first: Offset) {
         if self.open_of(producer).is_none() {
-            self.open.push(Open { producer, first });
+            self.open.push(Open {
+                producer,
+                first,
+                until: Offset(0),
+            });
+        }
+    }
+
+    /// Like `note`, for a copied batch with these offsets. `producer` is a `copied_key`.
+    pub fn note_copied(&mut self, producer: i64, offsets: Range<Offset>) {
+        match self.open.iter_mut().find(|one| one.producer == producer) {
+            Some(open) => open.until = offsets.end,
+            None => self.open.push(Open {
+                producer,
+                first: offsets.start,
+                until: offsets.end,
+            }),
         }
     }
 
@@ -109,7 +155,7 @@ impl Transactions {
     pub fn aborted_in(&self, from: Offset, until: Offset) -> Vec<Aborted> {
         let begin = self.aborted.partition_point(|one| one.last < from);
         let overlapping = self.aborted[begin..].iter().filter(|one| one.first < until);
-        let mut found: Vec<Aborted> = overlapping.copied().collect();
+        let mut found: Vec<Aborted> = overlapping.map(Aborted::with_producer_id).collect();
         if !is_planted("aborted list unsorted") {
             found.sort_unstable_by_key(|one| one.first);
         }
@@ -131,11 +177,15 @@ impl Transactions {
         let open = self.open.iter().map(|one| (one.first, one.producer));
         let ended = self.ended.iter().filter(|one| one.marker >= high_watermark);
         let oldest = open.chain(ended.map(|one| (one.first, one.producer))).min();
-        oldest.filter(|it| it.0 <= offset).map(|it| it.1)
+        oldest
+            .filter(|it| it.0 <= offset)
+            .map(|it| producer_id(it.1))
     }
 
-    /// Drops the aborted transactions that end below the new log start offset.
+    /// Drops the aborted transactions that end below the new log start offset, and the copied open
+    /// ones that have no batch left. The source may have deleted their markers before the copy.
     pub fn trim(&mut self, start: Offset) {
+        self.open.retain(|it| !it.is_copied() || it.until > start);
         let gone = self.aborted.partition_point(|one| one.last < start);
         self.aborted.drain(..gone);
         self.aborted.shrink_to(2 * self.aborted.len());
@@ -145,18 +195,18 @@ impl Transactions {
     /// watermark only aborted ones are still known, and only they matter: their first batches must
     /// stay hidden when the marker comes again. Those of a committed one may be read either way.
     pub fn truncate(&mut self, end: Offset) {
+        let reopen = |producer, first| Open {
+            producer,
+            first,
+            until: if producer < 0 { end } else { Offset(0) },
+        };
+        (self.open.iter_mut()).for_each(|one| one.until = one.until.min(end));
         while let Some(last) = self.ended.pop_back_if(|last| last.marker >= end) {
-            let Ended {
-                producer, first, ..
-            } = last;
-            self.open.push(Open { producer, first });
+            self.open.push(reopen(last.producer, last.first));
         }
         let left = self.aborted.partition_point(|one| one.last < end);
-        let reopened = self.aborted.drain(left..).map(|one| Open {
-            producer: one.producer,
-            first: one.first,
-        });
-        self.open.extend(reopened);
+        let reopened = self.aborted.drain(left..);
+        (self.open).extend(reopened.map(|one| reopen(one.producer, one.first)));
         self.open.retain(|one| one.first < end);
         // Restore the order that a replica which was never truncated has.
         self.open.sort_unstable_by_key(|one| one.first);

@@ -30,6 +30,7 @@ pub mod machine;
 mod route;
 
 mod message;
+mod mirror_message;
 mod reservation;
 mod timers;
 mod turn;

@@ -33,6 +33,7 @@ use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{Request, StrBytes, WireError};
 
+pub use super::mirror_message::{MirrorMessage, MirrorPart};
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
@@ -82,8 +83,7 @@ pub enum Message {
     OpenTransactions { epochs: Vec<(i64, i16)> },
     /// The response to `Join`: a copy of the metadata. Later updates are pushed as `Changes`.
     Snapshot { metadata: Box<Metadata> },
-    /// Notifies shard 0 that the sender has opened its partitions, whose latest leader epoch is
-    /// `epoch`.
+    /// Notifies shard 0 that the sender has opened its partitions, with their latest leader epoch.
     Joined { epoch: LeaderEpoch },
     /// Instructs a shard to accept connections. Broadcast once every shard has joined.
     Listen,
@@ -155,6 +155,8 @@ pub enum Message {
         parts: Results<Appended>,
         took: thalweg_base::stages::AppendStages,
     },
+    /// Performs mirror appends on the owning shard, which responds with `Produced`.
+    Mirror(Box<MirrorMessage>),
 
     /// Reads partitions on the owning shard.
     Fetch { token: Token, ask: ShardFetch },

@@ -84,6 +84,7 @@ impl Shard {
                 wait,
             } => (self.replicas).produce((from, client), token, parts, wait, &mut self.turn),
             Message::Produced { token, parts, took } => self.route_produced(token, parts, took),
+            Message::Mirror(message) => self.replicas.mirror(from, *message),
             Message::Fetch { token, ask } => self.replicas.fetch(from, token, ask, &mut self.turn),
             Message::Fetched {
                 token,

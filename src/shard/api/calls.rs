@@ -34,11 +34,13 @@ use thalweg_cluster::deadline::Deadline;
 use thalweg_replication::IsrChange;
 
 use super::produce::call::ProduceCall;
+use super::produce::mirror::MirrorCall;
 
 /// A request in flight, with the part of its reply that is known.
 #[derive(Debug)]
 pub enum Call {
     Produce(Box<ProduceCall>),
+    Mirror(Box<MirrorCall>),
     Fetch(Box<FetchCall>),
     Query(Box<SentQuery>),
     Group(Box<GroupCall>),
@@ -93,6 +95,7 @@ impl Call {
             Self::Fetch(_) | Self::Share(_) => false,
             Self::Group(call) => !call.waits(),
             Self::Produce(_)
+            | Self::Mirror(_)
             | Self::Query(_)
             | Self::Transaction(_)
             | Self::Markers(_)

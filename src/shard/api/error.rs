@@ -7,7 +7,7 @@ use thalweg_base::Quoted;
 use thalweg_cluster::Refusal;
 use thalweg_groups::GroupError;
 use thalweg_journal::JournalError;
-use thalweg_log::{ConfigError, LogError};
+use thalweg_log::{ConfigError, LogError, MirrorError, MirrorState};
 use thalweg_txn::TxnError;
 use thalweg_wire::batch::BatchError;
 use thalweg_wire::{ErrorCode, StrBytes};
@@ -187,8 +187,73 @@ impl From<LogError> for ApiError {
             LogError::MetadataLost { .. } | LogError::RemovalUnproven => {
                 Self::code_only(Code::KafkaStorageError)
             }
+            LogError::Mirrored(state) => Self::new(Code::NotEnoughReplicas, why_mirrored(state)),
+            LogError::Mirror(error) => error.into(),
             LogError::Journal(error) => error.into(),
         }
+    }
+}
+
+fn why_mirrored(state: MirrorState) -> &'static str {
+    match state {
+        MirrorState::Mirroring => {
+            "the topic is a copy (mirror.state=mirroring), and takes no records from producers \
+             until 'thalweg mirror promote'; nothing was written"
+        }
+        MirrorState::ReadOnly => "the topic has mirror.state=read-only; nothing was written",
+        MirrorState::None => {
+            "a copied transaction with this producer id is still open: set mirror.state=read-only \
+             and run 'thalweg mirror promote --force'; nothing was written"
+        }
+    }
+}
+
+impl From<MirrorError> for ApiError {
+    fn from(error: MirrorError) -> Self {
+        use ErrorCode as Code;
+        let (code, message) = match error {
+            MirrorError::UnexpectedEnd(end) => {
+                (Code::OffsetOutOfRange, format!("the log ends at {}", end.0))
+            }
+            MirrorError::State { found, needed } => {
+                let (found, needed) = (found.name(), needed.name());
+                let message = format!("mirror.state is {found}, and this append needs {needed}");
+                (Code::PolicyViolation, message)
+            }
+            MirrorError::LocalTransaction(first) => (
+                Code::PolicyViolation,
+                format!("a local transaction is open since offset {}", first.0),
+            ),
+            MirrorError::TooManyTransactions => (
+                Code::PolicyViolation,
+                "the partition has too many open transactions".to_owned(),
+            ),
+            MirrorError::Batch(first, why) => (
+                Code::InvalidRecord,
+                format!("the batch at offset {} is invalid: {why}", first.0),
+            ),
+            MirrorError::Overlap { first, end } => (
+                Code::InvalidRecord,
+                format!("the batch at offset {} begins below {}", first.0, end.0),
+            ),
+            MirrorError::Gaps(next) => (
+                Code::InvalidRecord,
+                format!("the gaps up to offset {} are too many or too long", next.0),
+            ),
+            MirrorError::TooLarge { first, bytes } => (
+                Code::MessageTooLarge,
+                format!(
+                    "the batch at offset {}, of {bytes} bytes, does not fit into an append or a \
+                     journal segment",
+                    first.0
+                ),
+            ),
+            MirrorError::ClosesWithContent => (
+                Code::InvalidRequest,
+                "an append that closes has neither batches nor a log start".to_owned(),
+            ),
+        };
+        Self::new(code, message)
     }
 }
 

@@ -9,6 +9,7 @@
 
 use thalweg_wire::ApiKey;
 use thalweg_wire::messages::MetadataRequest;
+use thalweg_wire::mirror::MIRROR_SOFTWARE;
 
 /// A client library that the broker recognizes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub enum Library {
     Thalweg,
     /// Our load generator, which only produces and consumes.
     Loadgen,
+    /// The connections of `thalweg mirror` that copy records.
+    Mirror,
     /// An unrecognized software name, possibly librdkafka under an application's name.
     Unknown,
     /// Any other library. kafkajs and brod connect per host and port. Sarama connects per id, but
@@ -86,6 +89,7 @@ impl Library {
             "aiokafka" => Self::Aiokafka,
             "thalweg" => Self::Thalweg,
             "thalweg-loadgen" => Self::Loadgen,
+            MIRROR_SOFTWARE => Self::Mirror,
             // The .NET and Go clients send librdkafka's version alone.
             "librdkafka" | "confluent-kafka-dotnet" | "confluent-kafka-go" => {
                 Self::rdkafka(version)
@@ -135,7 +139,7 @@ impl Library {
             Self::Java => begins(&["consumer-", "producer-"]) || ends(&["-consumer", "-producer"]),
             Self::KafkaPython => begins(&["kafka-python-producer-"]),
             Self::Aiokafka => begins(&["aiokafka-producer-"]),
-            Self::Loadgen => true,
+            Self::Loadgen | Self::Mirror => true,
             _ => false,
         }
     }
@@ -169,7 +173,7 @@ impl Library {
             // aiokafka's admin client requests all topics first.
             (Self::Aiokafka, MetadataScope::Topics { .. }) if !has_listed => Role::Worker,
             (Self::Rdkafka { .. } | Self::Aiokafka, _) => Role::Unclear,
-            (Self::Loadgen, _) => Role::Worker,
+            (Self::Loadgen | Self::Mirror, _) => Role::Worker,
             (Self::Unknown | Self::Other, _) => Role::Unclear,
         }
     }

@@ -204,6 +204,8 @@ fn write_error(error: LogError) -> GroupError {
         | LogError::UnknownLeaderEpoch { .. }
         | LogError::MetadataLost { .. }
         | LogError::RemovalUnproven
+        | LogError::Mirrored(_)
+        | LogError::Mirror(_)
         | LogError::Journal(
             JournalError::Device(_)
             | JournalError::Stopped

@@ -79,6 +79,8 @@ pub struct ReplicaManager {
     checks_are_due: bool,
     /// Requests that wait for transaction verification by a coordinator (KIP-890).
     unverified: Unverified,
+    /// Mirror appends in order of arrival. Only the first makes progress.
+    mirror_appends: VecDeque<produce::mirror::PendingMirror>,
     /// Batches that were refused with a retriable error and have not been resent.
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
@@ -136,6 +138,7 @@ impl ReplicaManager {
             long_checks: VecDeque::new(),
             checks_are_due: false,
             unverified: Unverified::default(),
+            mirror_appends: VecDeque::new(),
             refusals: Refusals::default(),
             created_at: None,
             moved_in_at: None,
@@ -195,6 +198,9 @@ impl ReplicaManager {
         self.retry_produces(turn);
         if !checks_first {
             self.continue_checks(turn);
+        }
+        if !self.mirror_appends.is_empty() {
+            self.continue_mirror_appends(turn);
         }
         self.continue_searches(&mut turn.outbox);
         self.retry_queries(turn);
@@ -341,8 +347,9 @@ impl ReplicaManager {
 
     /// Returns true if there is work that the next turn can do without waiting for I/O.
     pub fn has_more_to_do(&self) -> bool {
-        let checks = !self.long_checks.is_empty() && !self.journal_is_busy;
-        let more = self.has_more_to_stage || self.has_more_to_answer || checks;
+        let has_long = !self.long_checks.is_empty() || !self.mirror_appends.is_empty();
+        let long = has_long && !self.journal_is_busy;
+        let more = self.has_more_to_stage || self.has_more_to_answer || long;
         let reads = self.journal.has_unchecked_reads() || self.journal.rewrites_on();
         more || !self.long_searches.is_empty() || reads
     }

@@ -1,5 +1,7 @@
 //! Appends batches to partitions.
 
+pub(super) mod mirror;
+
 use std::collections::VecDeque;
 
 use crate::message::{AckWait, Outbox, ProducePart};

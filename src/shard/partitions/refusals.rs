@@ -143,6 +143,7 @@ fn is_retriable(error: LogError) -> bool {
         LogError::NotLeader
             | LogError::NotEnoughReplicas
             | LogError::NotVerified
+            | LogError::Mirrored(_)
             | LogError::UnknownPartition
             | LogError::EarlierBatchMissing
             | LogError::Journal(JournalError::Full)

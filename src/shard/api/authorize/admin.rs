@@ -4,17 +4,23 @@ use super::check::{Check, Verdict};
 use crate::api::configs::alter_configs::{edit_result, replacement_result};
 use crate::api::error::ApiError;
 use crate::api::fields::WithError;
-use thalweg_access::acl::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs, Write};
+use thalweg_access::acl::Operation::{
+    Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs, Write,
+};
 use thalweg_access::acl::{Action, CLUSTER_NAME, Operation, ResourceType};
 use thalweg_wire::StrBytes;
 use thalweg_wire::messages::alter_partition_reassignments_response as reassigned;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResult;
 use thalweg_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use thalweg_wire::messages::*;
+use thalweg_wire::mirror::MIRROR_STATE;
 
 /// The `resource_type` of topic and group configs. All other configs belong to the cluster.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 32;
+
+/// The `config_operation` that sets a value.
+const SET: i8 = 0;
 
 /// The first version of DescribeLogDirs with a top-level error. Older ones just list nothing.
 const LOG_DIRS_ERROR_SINCE: i16 = 3;
@@ -89,7 +95,13 @@ pub fn incremental_alter_configs(
 ) -> Verdict {
     let refused = check.remove_denied(&mut request.resources, |check, it| {
         let configs = it.configs.iter().map(|it| (&it.name, &it.value));
-        let error = alteration_denial(check, it.resource_type, &it.resource_name, configs)?;
+        let mut set = it.configs.iter().filter(|it| it.config_operation == SET);
+        let sets_state =
+            it.resource_type == TOPIC && set.any(|it| it.name.as_str() == MIRROR_STATE);
+        let error = match alteration_denial(check, it.resource_type, &it.resource_name, configs) {
+            None if sets_state => check.denial(ClusterAction.on_cluster()),
+            denial => denial,
+        }?;
         let resource = (it.resource_type, it.resource_name.clone());
         Some(edit_result(resource, error))
     });

@@ -2,6 +2,7 @@
 
 use super::check::{Check, RefusedTopics, Verdict, topic_name};
 use crate::api::error::ApiError;
+use crate::api::produce::mirror::is_mirror_append;
 use crate::api::shares::fetch::error_reply;
 use thalweg_access::acl::Operation::{ClusterAction, Delete, Describe, Read, Write};
 use thalweg_wire::messages::delete_records_response as deleted;
@@ -21,11 +22,15 @@ const ATTRIBUTES_AT: usize = 22;
 const TRANSACTIONAL: u8 = 0x10;
 
 pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
+    // The mirror needs no Write, because it copies the ACLs that stop the source's producers.
+    if is_mirror_append(request) {
+        let denial = check.denial(ClusterAction.on_cluster());
+        return denial.map_or(Verdict::Allow, |error| refuse_all(request, &error));
+    }
     if has_transactional_batch(request)
         && let Some(error) = transaction_denial(check, request)
     {
-        let all = 0..request.topic_data.len();
-        return Verdict::Produce(all.map(|index| (index, error.clone())).collect());
+        return refuse_all(request, &error);
     }
     let mut refused = RefusedTopics::new();
     for (index, topic) in request.topic_data.iter().enumerate() {
@@ -34,6 +39,11 @@ pub fn produce(check: &mut Check<'_>, request: &mut ProduceRequest) -> Verdict {
         }
     }
     Verdict::Produce(refused)
+}
+
+fn refuse_all(request: &ProduceRequest, error: &ApiError) -> Verdict {
+    let all = 0..request.topic_data.len();
+    Verdict::Produce(all.map(|index| (index, error.clone())).collect())
 }
 
 fn transaction_denial(check: &mut Check<'_>, request: &ProduceRequest) -> Option<ApiError> {

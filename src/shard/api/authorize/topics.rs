@@ -4,12 +4,15 @@ use super::check::{Check, Verdict, topic_name};
 use crate::api::fields::WithError;
 use crate::api::topics::create_partitions;
 use crate::api::topics::delete_topics::topic_result as deletion_result;
-use thalweg_access::acl::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use thalweg_access::acl::Operation::{
+    Alter, ClusterAction, Create, Delete, Describe, DescribeConfigs,
+};
 use thalweg_cluster::Uuid;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_topics_response::CreatableTopicResult;
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::messages::*;
+use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
 /// The first version of CreateTopics whose response describes the new topic (KIP-525).
 const CONFIGS_SINCE: i16 = 5;
@@ -43,7 +46,16 @@ pub fn describe_topic_partitions(
 
 pub fn create_topics(check: &mut Check<'_>, request: &mut CreateTopicsRequest) -> Verdict {
     let refused = check.remove_denied(&mut request.topics, |check, topic| {
-        let error = check.denial_unless(Create.on_cluster(), Create.on_topic(&topic.name))?;
+        let states = topic
+            .configs
+            .iter()
+            .filter(|it| it.name.as_str() == MIRROR_STATE);
+        let mut states = states.filter_map(|it| it.value.as_ref());
+        let is_mirrored = states.any(|state| state.trim() != MirrorState::None.name());
+        let error = match check.denial_unless(Create.on_cluster(), Create.on_topic(&topic.name)) {
+            None if is_mirrored => check.denial(ClusterAction.on_cluster()),
+            denial => denial,
+        }?;
         Some(CreatableTopicResult::of_error(error).with_name(topic.name.clone()))
     });
     let has_configs = check.version() >= CONFIGS_SINCE;

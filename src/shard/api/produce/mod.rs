@@ -6,6 +6,7 @@
 
 pub mod call;
 pub mod conversions;
+pub mod mirror;
 
 use bytes::Bytes;
 
@@ -65,6 +66,9 @@ impl Shard {
         request: ProduceRequest,
         refused: RefusedTopics,
     ) {
+        if mirror::is_mirror_append(&request) {
+            return self.append_mirrored(context, request, refused);
+        }
         let timed_slot = context.slot;
         let disconnects = &self.requests.disconnects;
         if request.acks == 0 {
@@ -107,8 +111,10 @@ impl Shard {
         let Some(token) = self.requests.long.produces.pop_front() else {
             return;
         };
-        if let Some(Call::Produce(call)) = self.requests.calls.close(token) {
-            self.forward_slice(token, call, false);
+        match self.requests.calls.close(token) {
+            Some(Call::Produce(call)) => self.forward_slice(token, call, false),
+            Some(Call::Mirror(call)) => self.forward_mirror_slice(token, call, false),
+            _ => {}
         }
     }
 
@@ -154,6 +160,7 @@ impl Shard {
         let call = match self.requests.calls.get_mut(token) {
             Some(Call::Produce(call)) => call,
             Some(Call::Markers(_)) => return self.on_markers_written(token, parts),
+            Some(Call::Mirror(_)) => return self.on_mirrored(token, parts, stages),
             _ => return,
         };
         let mut converted_bytes = 0;

@@ -41,6 +41,15 @@ fn a_client_without_a_software_name_is_identified_by_its_default_client_id() {
 }
 
 #[test]
+fn the_mirror_is_a_worker_whatever_metadata_it_requests() {
+    let library = Library::of_software(MIRROR_SOFTWARE, "0.3.0");
+
+    assert!(library.connects_per_id() && library.is_worker_by_id("any"));
+    let role = library.role(MetadataScope::AllTopics, Activity::None, false);
+    assert_eq!(role, Role::Worker);
+}
+
+#[test]
 fn workers_are_known_by_their_default_client_ids_and_those_of_streams() {
     for client_id in [
         "consumer-group-1",

@@ -62,7 +62,8 @@ fn describe_configs_shows_every_key_with_its_source_in_every_version() {
 
         let result = &response.results[0];
         assert_eq!(result.error_code, 0);
-        assert_eq!(result.configs.len(), thalweg_log::TOPIC_CONFIGS.len());
+        // All but `mirror.state`.
+        assert_eq!(result.configs.len(), thalweg_log::TOPIC_CONFIGS.len() - 1);
         let is_set = |config: &&_| {
             let config: &describe_configs_response::DescribeConfigsResourceResult = config;
             config.config_source == 1

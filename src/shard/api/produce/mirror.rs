@@ -1,0 +1,334 @@
+//! The mirror append (`thalweg_wire::mirror`): Produce with `acks=-2`.
+//!
+//! It is validated and forwarded in slices like any Produce, but a slice may end inside a
+//! partition's batches. A log start beyond the high watermark takes a further round to the owner,
+//! once the entries below it are committed (`CheckedAppend::next_round`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::authorize::RefusedTopics;
+use crate::api::calls::Call;
+use crate::api::error::{ApiError, invalid_request};
+use crate::machine::Shard;
+use crate::message::{
+    AckWait, Message, MirrorMessage, MirrorPart, PartIndex, RequestContext, Results,
+};
+use crate::metadata::MetadataCopy;
+use crate::timers::{Token, TokenOwner};
+use crate::turn::Turn;
+use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
+use thalweg_base::stages::AppendStages;
+use thalweg_base::{ShardId, Span, Ticks};
+use thalweg_cluster::PartitionLocation;
+use thalweg_log::{Appended, LogError, MirrorCheck, MirrorError, Offset};
+use thalweg_wire::messages::ProduceRequest;
+use thalweg_wire::messages::produce_request::PartitionProduceData;
+use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
+use thalweg_wire::produce_reply::{self, TopicReply};
+
+use super::call::{Part, ProduceCall, Unread};
+use super::{PART_BYTES, check_part, partition_reply};
+
+/// Mirror appends grouped by owning shard.
+type ByOwner = BTreeMap<ShardId, Vec<MirrorPart>>;
+
+/// A mirror append that is being validated, or waits for the shards that own its partitions.
+#[derive(Debug)]
+pub struct MirrorCall {
+    produce: ProduceCall,
+    until: Ticks,
+    /// The validation of the last of `produce.parts`, if it is unfinished.
+    check: Option<(PartitionLocation, MirrorCheck)>,
+    /// The parts that their owners have yet to answer.
+    sent: BTreeMap<PartIndex, SentPart>,
+    /// The log end offset of each part that has expected another one.
+    log_ends: BTreeMap<PartIndex, Offset>,
+    owners: BTreeSet<ShardId>,
+}
+
+#[derive(Debug)]
+struct SentPart {
+    owner: ShardId,
+    part: MirrorPart,
+    is_first_round: bool,
+}
+
+/// Returns true for a mirror append. Without its tagged field, `acks=-2` is invalid, as in Kafka.
+#[inline]
+pub fn is_mirror_append(request: &ProduceRequest) -> bool {
+    let has_field =
+        |it: &PartitionProduceData| it.unknown_tagged_fields.contains_key(&MIRROR_APPEND);
+    request.acks == MIRROR_ACKS
+        && (request.topic_data.iter()).any(|topic| topic.partition_data.iter().any(has_field))
+}
+
+impl Shard {
+    #[inline(never)]
+    pub(super) fn append_mirrored(
+        &mut self,
+        context: RequestContext,
+        request: ProduceRequest,
+        refused: RefusedTopics,
+    ) {
+        let timeout = Span::millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        let until = self.turn.now.ticks + timeout;
+        let memory = &self.clients.connections.request_memory;
+        let produce = ProduceCall {
+            context,
+            timed_slot: context.slot,
+            topics: Vec::with_capacity(request.topic_data.len()),
+            parts: Vec::new(),
+            missing: 0,
+            _reserved: memory.reserve_produce(context.bytes),
+            unread: Unread {
+                acks: -1,
+                refused,
+                wait: AckWait::Replicas(until),
+                transaction: None,
+                topics: request.topic_data.into_iter(),
+                partitions: Vec::new().into_iter(),
+            },
+        };
+        let call = Box::new(MirrorCall {
+            produce,
+            until,
+            check: None,
+            sent: BTreeMap::new(),
+            log_ends: BTreeMap::new(),
+            owners: BTreeSet::new(),
+        });
+        let token = self.turn.next_token(TokenOwner::Call);
+        self.forward_mirror_slice(token, call, true);
+    }
+
+    /// Validates one slice, and forwards the partitions that it completes.
+    pub(super) fn forward_mirror_slice(
+        &mut self,
+        token: Token,
+        mut call: Box<MirrorCall>,
+        is_first: bool,
+    ) {
+        let by_owner = call.next_slice(&self.metadata);
+        call.send(token, by_owner, &mut self.turn);
+        let id = call.produce.context.connection;
+        if call.has_unread() {
+            self.requests.long.produces.push_back(token);
+            self.clients.hold_decoding(id);
+        } else {
+            self.note_routed(id, call.owners.iter().copied());
+            (call.produce).time_forwarded(&mut self.clients, self.turn.now.ticks);
+            if !is_first {
+                self.clients.resume_decoding(id);
+            }
+        }
+        if call.is_complete() {
+            return self.reply_to_mirror(&call);
+        }
+        self.requests.calls.open(token, Call::Mirror(call));
+    }
+
+    /// Handles the results of an owning shard, and starts the further rounds that they need.
+    pub(super) fn on_mirrored(
+        &mut self,
+        token: Token,
+        parts: Results<Appended>,
+        stages: AppendStages,
+    ) {
+        let Some(Call::Mirror(call)) = self.requests.calls.get_mut(token) else {
+            return;
+        };
+        let (now, last) = (self.turn.now.ticks, parts.last().map(|(place, _)| *place));
+        let mut by_owner = ByOwner::new();
+        for (place, result) in parts {
+            call.on_result(place, result, now, &mut by_owner);
+        }
+        call.produce.missing -= 1;
+        call.send(token, by_owner, &mut self.turn);
+        if call.is_complete()
+            && let Some(Call::Mirror(call)) = self.requests.calls.close(token)
+        {
+            (call.produce).time_appended(&mut self.clients, last, stages, now);
+            self.reply_to_mirror(&call);
+            self.after_brief_call();
+        }
+    }
+
+    fn reply_to_mirror(&mut self, call: &MirrorCall) {
+        let produce = &call.produce;
+        if let Some(traffic) = &mut self.requests.topic_traffic {
+            let client = self.clients.client_row(produce.context.connection);
+            produce.count_traffic(traffic, &self.metadata, client);
+        }
+        let mut next = 0;
+        let topics = produce
+            .topics
+            .iter()
+            .enumerate()
+            .map(|(topic, (name, id))| {
+                let first = next;
+                next += produce.parts[first..].partition_point(|part| part.topic == topic);
+                let partitions = (first..next).map(move |index| {
+                    let mut reply = partition_reply(&produce.parts[index]);
+                    let log_end = call.log_ends.get(&PartIndex(index as u32));
+                    reply.base_offset = log_end.map_or(reply.base_offset, |end| end.0);
+                    reply
+                });
+                TopicReply {
+                    name,
+                    id: id.into_bytes(),
+                    partitions,
+                }
+            });
+        let frame = produce_reply::encode(produce.context.to, topics);
+        self.send_frame(produce.context, frame);
+    }
+}
+
+impl MirrorCall {
+    fn has_unread(&self) -> bool {
+        self.check.is_some() || self.produce.has_unread()
+    }
+
+    fn is_complete(&self) -> bool {
+        self.produce.missing == 0 && !self.has_unread()
+    }
+
+    /// Validates up to `PRODUCE_BYTES_PER_TURN_MAX`, and returns the parts that have passed.
+    fn next_slice(&mut self, metadata: &MetadataCopy) -> ByOwner {
+        let (mut by_owner, mut budget) = (ByOwner::new(), PRODUCE_BYTES_PER_TURN_MAX.as_usize());
+        while budget > 0 {
+            if self.check.is_some() {
+                self.continue_check(&mut budget, &mut by_owner);
+                continue;
+            }
+            budget = budget.saturating_sub(PART_BYTES);
+            if let Some(partition) = self.produce.unread.partitions.next() {
+                self.add_part(metadata, partition);
+            } else if let Some(topic) = self.produce.unread.topics.next() {
+                self.produce.topics.push((topic.name, topic.topic_id));
+                self.produce.unread.partitions = topic.partition_data.into_iter();
+            } else {
+                break;
+            }
+        }
+        by_owner
+    }
+
+    /// Adds a partition of the last topic, and starts its validation or refuses it.
+    fn add_part(&mut self, metadata: &MetadataCopy, partition: PartitionProduceData) {
+        let (topic, index) = (self.produce.topics.len() - 1, partition.index);
+        let (name, id) = &self.produce.topics[topic];
+        let found = match self.produce.unread.refused.get(&topic) {
+            Some(error) => Err(error.clone()),
+            None => metadata.find_topic(name, *id),
+        };
+        let check = found.and_then(|found| {
+            let location = check_part(metadata, found, index, self.produce.unread.acks)?;
+            let field = partition.unknown_tagged_fields.get(&MIRROR_APPEND);
+            let request = field
+                .and_then(|it| MirrorAppend::decode(it))
+                .ok_or_else(|| {
+                    invalid_request("the tagged field of the mirror append is missing or unknown")
+                })?;
+            let batches = partition.records.unwrap_or_default();
+            Ok((location, MirrorCheck::new(request, batches)))
+        });
+        self.produce.parts.push(Part {
+            topic,
+            index,
+            records: 0,
+            bytes: 0,
+            converted_bytes: 0,
+            outcome: check.as_ref().err().cloned().map(Err),
+        });
+        self.check = check.ok();
+    }
+
+    fn continue_check(&mut self, budget: &mut usize, by_owner: &mut ByOwner) {
+        let Some((location, mut check)) = self.check.take() else {
+            return;
+        };
+        let index = self.produce.parts.len() - 1;
+        let last = &mut self.produce.parts[index];
+        match check.step(budget) {
+            Ok(None) => self.check = Some((location, check)),
+            Ok(Some(append)) => {
+                (last.records, last.bytes) = check.counts();
+                let part = MirrorPart {
+                    place: PartIndex(index as u32),
+                    stream: location.stream,
+                    append,
+                };
+                self.owners.insert(location.shard);
+                self.add_round(location.shard, part, true, by_owner);
+            }
+            Err(error) => last.outcome = Some(Err(error.into())),
+        }
+    }
+
+    fn add_round(
+        &mut self,
+        owner: ShardId,
+        part: MirrorPart,
+        is_first_round: bool,
+        by_owner: &mut ByOwner,
+    ) {
+        by_owner.entry(owner).or_default().push(part.clone());
+        let sent = SentPart {
+            owner,
+            part,
+            is_first_round,
+        };
+        self.sent.insert(sent.part.place, sent);
+    }
+
+    fn send(&mut self, token: Token, by_owner: ByOwner, turn: &mut Turn) {
+        let until = self.until;
+        self.produce.missing += by_owner.len();
+        for (owner, parts) in by_owner {
+            let message = MirrorMessage {
+                token,
+                parts,
+                until,
+            };
+            turn.send(owner, Message::Mirror(Box::new(message)));
+        }
+    }
+
+    /// Records the outcome of a part, or adds its next round to `by_owner`.
+    fn on_result(
+        &mut self,
+        place: PartIndex,
+        result: Result<Appended, LogError>,
+        now: Ticks,
+        by_owner: &mut ByOwner,
+    ) {
+        let sent = self.sent.remove(&place).expect("the part was sent");
+        let outcome = match result {
+            Ok(appended) => match sent.part.append.next_round(&appended) {
+                Some(append) if now < self.until => {
+                    let part = MirrorPart {
+                        append,
+                        ..sent.part
+                    };
+                    return self.add_round(sent.owner, part, false, by_owner);
+                }
+                Some(_) => Err(LogError::TimedOut),
+                None => result,
+            },
+            // These two would say that nothing was changed.
+            Err(LogError::Mirror(MirrorError::UnexpectedEnd(_))) if !sent.is_first_round => {
+                Err(LogError::TimedOut)
+            }
+            Err(LogError::NotEnoughReplicas) if !sent.is_first_round => {
+                Err(LogError::NotEnoughReplicasAfterAppend)
+            }
+            Err(LogError::Mirror(MirrorError::UnexpectedEnd(end))) => {
+                self.log_ends.insert(place, end);
+                result
+            }
+            Err(_) => result,
+        };
+        self.produce.parts[place.0 as usize].outcome = Some(outcome.map_err(ApiError::from));
+    }
+}
