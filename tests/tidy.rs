@@ -59,10 +59,11 @@ const MODULES: &[(&str, &str)] = &[
         "base wire access runtime framing journal log cluster replication peers groups txn shares \
          admin",
     ),
-    ("client", "base wire access tls"),
+    ("mirror", "base wire access"),
+    ("client", "base wire access tls mirror"),
     ("load", "base wire client"),
     ("schema", "base"),
-    ("console", "base wire access tls runtime client schema"),
+    ("console", "base wire access tls runtime mirror client schema"),
     (
         "server",
         "base wire access tls runtime glommio journal log cluster admin shard client schema \
@@ -71,7 +72,7 @@ const MODULES: &[(&str, &str)] = &[
     (
         "cli",
         "base wire access tls runtime journal log cluster groups admin shard server \
-         client load schema console",
+         mirror client load schema console",
     ),
 ];
 

@@ -12,6 +12,7 @@ use super::elect::Elect;
 use super::group::Group;
 use super::inspect::Inspect;
 use super::manual::Shell;
+use super::mirror::Mirror;
 use super::monitoring::Metrics;
 use super::paths;
 use super::recover::Recover;
@@ -104,6 +105,12 @@ pub enum Command {
     /// Operate a cluster: status, verify, balance, remove-node, elect, recover, set-aside.
     #[command(subcommand, after_help = "Example:\n  thalweg cluster status")]
     Cluster(Cluster),
+    /// Copy a Kafka or Thalweg cluster with the same offsets: to move in, as a standby or backup.
+    #[command(
+        subcommand,
+        after_help = "Example:\n  thalweg mirror run --from kafka:9092 --to localhost:9092"
+    )]
+    Mirror(Mirror),
     /// Show the contents of a stopped broker's data directory, and report corruption.
     #[command(after_help = "Example:\n  thalweg inspect ./thalweg-data --verify")]
     Inspect(Inspect),

@@ -24,6 +24,7 @@ pub mod group;
 pub mod inspect;
 pub mod logs;
 pub mod manual;
+pub mod mirror;
 pub mod monitoring;
 pub mod produce;
 pub mod recover;
@@ -54,6 +55,7 @@ use thalweg_runtime::{end_with_closed_pipe, keep_freed_memory};
 use arguments::{Broker, Cluster, Command, Consume, Output};
 use command_line::CommandLine;
 use consume::decoding::Decoding;
+use mirror::Mirror;
 
 pub use thalweg_base::failure::{EXIT_CODES, Failure};
 pub use thalweg_base::table;
@@ -129,11 +131,14 @@ impl Broker {
 pub fn main() -> ExitCode {
     keep_freed_memory();
     let arguments = flag_compat::parse();
-    // These commands must survive a broken pipe: a broker keeps serving, the demo must stop its
-    // broker, and a group member must leave its group.
+    // These commands must survive a broken pipe: a broker keeps serving, a mirror keeps copying,
+    // the demo must stop its broker, and a group member must leave its group.
     if !matches!(
         arguments.command,
-        Command::Serve(_) | Command::Demo(_) | Command::Consume(Consume { group: Some(_), .. })
+        Command::Serve(_)
+            | Command::Mirror(Mirror::Run(_))
+            | Command::Demo(_)
+            | Command::Consume(Consume { group: Some(_), .. })
     ) {
         end_with_closed_pipe();
     }
@@ -173,6 +178,7 @@ fn run(line: CommandLine) -> Result<u8, Failure> {
         Command::Cluster(Cluster::Verify(options)) => verify::run(&options, connector),
         Command::Cluster(Cluster::Recover(options)) => recover::run(&options),
         Command::Cluster(Cluster::RemoveNode(options)) => remove_node::run(&options, connector),
+        Command::Mirror(command) => mirror::run(&command),
         Command::Inspect(options) => inspect::run(&options),
         Command::Doctor(options) => doctor::run(&options, connector),
         Command::Top(options) => top::run(options, connector).map(|()| 0),

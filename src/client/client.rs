@@ -147,8 +147,12 @@ impl Client {
         self.with_connection(|it| it.send(request, it.negotiate::<R>(NEWEST)?))
     }
 
-    fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &Connection {
         self.connection.as_ref().expect("it is not dropped")
+    }
+
+    pub(crate) fn connection_mut(&mut self) -> &mut Connection {
+        self.connection.as_mut().expect("it is not dropped")
     }
 
     /// Runs `action` on the connection, and converts its error.

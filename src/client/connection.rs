@@ -1,5 +1,6 @@
 //! A blocking connection to one broker, with one request in flight at a time.
 
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +10,9 @@ use bytes::Bytes;
 use crate::login::Login;
 use crate::{ClientError, ClientSecurity, NEWEST, Stream, mismatch, text};
 use thalweg_tls::rustls::ClientConfig;
-use thalweg_wire::ErrorCode;
 use thalweg_wire::client::{self, Message};
 use thalweg_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest};
+use thalweg_wire::{ErrorCode, WireError};
 
 /// The first ApiVersions version that carries the client's software name (KIP-511).
 const HANDSHAKE_VERSION: i16 = 3;
@@ -157,7 +158,12 @@ impl Connection {
         self.common_version(key, version, version).map(drop)
     }
 
-    fn common_version(&self, key: i16, needed: i16, newest: i16) -> Result<i16, ClientError> {
+    pub(crate) fn common_version(
+        &self,
+        key: i16,
+        needed: i16,
+        newest: i16,
+    ) -> Result<i16, ClientError> {
         let api = self.versions.api_keys.iter().find(|it| it.api_key == key);
         match api.map(|it| (it.min_version, it.max_version)) {
             Some((min, max)) if min.max(needed) <= max.min(newest) => Ok(max.min(newest)),
@@ -183,7 +189,16 @@ impl Connection {
         version: i16,
     ) -> Result<Bytes, ClientError> {
         self.require(R::KEY, version)?;
-        let sent = self.send(request, version);
+        let client_id = self.config.client_id;
+        self.call_encoded(|id| client::encode(request, version, id, client_id))
+    }
+
+    /// Sends the frame that `encode` returns for a correlation id, and returns the response frame.
+    pub(crate) fn call_encoded(
+        &mut self,
+        encode: impl FnOnce(i32) -> Result<Bytes, WireError>,
+    ) -> Result<Bytes, ClientError> {
+        let sent = self.send_encoded(encode);
         let frame = sent.and_then(|()| self.stream.receive(self.correlation_id));
         let unproven = self.unproven.take();
         frame.map_err(|error| {
@@ -198,8 +213,21 @@ impl Connection {
 
     /// Sends `request` without reading a response, as Produce with acks=0 has none.
     pub fn send<R: Message>(&mut self, request: &R, version: i16) -> Result<(), ClientError> {
+        let client_id = self.config.client_id;
+        self.send_encoded(|id| client::encode(request, version, id, client_id))
+    }
+
+    fn send_encoded(
+        &mut self,
+        encode: impl FnOnce(i32) -> Result<Bytes, WireError>,
+    ) -> Result<(), ClientError> {
         self.stream.renew_login()?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        (self.stream).send(request, version, self.correlation_id, self.config.client_id)
+        let frame = encode(self.correlation_id).map_err(ClientError::Encode)?;
+        Ok(self.stream.write_all(&frame)?)
+    }
+
+    pub(crate) fn socket(&self) -> &TcpStream {
+        self.stream.socket()
     }
 }

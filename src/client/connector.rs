@@ -243,7 +243,7 @@ impl Connector {
 }
 
 /// Splits a comma-separated server list. Drops duplicates, which could time out twice.
-fn split_servers(list: &str) -> Vec<String> {
+pub(crate) fn split_servers(list: &str) -> Vec<String> {
     let mut servers: Vec<String> = Vec::new();
     for server in list.split(',').map(str::trim) {
         if !server.is_empty() && !servers.iter().any(|it| it == server) {

@@ -3,7 +3,8 @@
 //! Knows: connections, TLS and SASL with their client properties, version negotiation, partition
 //! leaders, coordinators, producing and consuming, the classic group protocol, admin requests.
 //! Must not know: the broker's modules, how flags are parsed.
-//! May use: `base`, `wire`, `access`, `tls`. Used by: `load`, `console`, `server`, `cli`.
+//! May use: `base`, `wire`, `access`, `tls`, `mirror` (which it drives). Used by: `load`,
+//! `console`, `server`, `cli`.
 //!
 //! Callers choose timeouts and which errors to retry: a command waits patiently, while a benchmark
 //! must add as little as possible to the failover time that it measures.
@@ -46,6 +47,8 @@ mod membership;
 pub mod admin;
 pub mod values;
 
+mod mirror_driver;
+
 #[doc(hidden)]
 pub mod compat;
 
@@ -69,6 +72,7 @@ pub use failures::{Interface, shown, waits};
 pub use leaders::{Leaders, metadata_request};
 pub use login::LOGIN_FAILED;
 pub use membership::Membership;
+pub use mirror_driver::MirrorDriver;
 pub use node_numbers::NodeNumbers;
 pub use pool::Pool;
 pub use producer::{Producer, ProducerConfig, ProducerRecord};

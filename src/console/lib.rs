@@ -2,8 +2,8 @@
 //!
 //! Knows: HTTP, sessions, the Prometheus text format, the readings and reports that shards publish.
 //! Must not know: the internals of other modules; how a reading is computed.
-//! May use: `base`, `wire`, `access`, `tls`, `runtime` (its published readings), `client`,
-//! `schema`. Used by: `server`.
+//! May use: `base`, `wire`, `access`, `tls`, `runtime` (its published readings), `mirror`,
+//! `client`, `schema`. Used by: `server`.
 //!
 //! `figures` holds in memory what the shards and the other nodes report, `web` has the pages, and
 //! `server` serves both. All else goes through `backend`, which sends Kafka requests with the
@@ -42,7 +42,7 @@ pub use backend::{ClientTlsSource, ConsoleListener, KafkaBackend};
 pub use figures::Figures;
 pub use server::{
     Backend, ConsoleConfig, Endpoint, Grant, TlsSource, login_required, serve_console,
-    serve_metrics, serve_metrics_as,
+    serve_metrics, serve_metrics_as, serve_mirror_metrics,
 };
 
 /// Starts the server of metrics, which runs until the process exits. Returns its address.

@@ -24,7 +24,7 @@ pub struct Verify {
     pub broker: Broker,
 }
 
-fn parse_rate(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     match parse_byte_rate(text)? {
         0 => Err("the rate must be above 0".to_owned()),
         rate => Ok(rate),

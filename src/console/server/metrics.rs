@@ -18,7 +18,7 @@ use crate::Figures;
 use crate::api::ApiError;
 
 /// The content type of the Prometheus text format.
-const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PATHS: [&str; 5] = ["/", "/metrics", "/livez", "/readyz", "/slowest"];
 
 struct Metrics {
@@ -55,12 +55,6 @@ pub fn serve_metrics_as(
 ) -> io::Result<()> {
     let address = endpoint.socket.local_addr()?.ip().to_canonical();
     let hosts = address.is_loopback().then_some(hosts);
-    let limits = Limits {
-        connections_max: CONSOLE_CONNECTIONS_MAX,
-        scarce_connections_max: CONSOLE_CONNECTIONS_MAX,
-        idle_timeout: Duration::from_nanos(CONSOLE_WAIT.0),
-        keeps_alive: false,
-    };
     let gate = login.map(Gate::new);
     crate::spawn_server("metrics", async move {
         if let Some(gate) = &gate {
@@ -68,7 +62,7 @@ pub fn serve_metrics_as(
         }
         accept_loop(
             endpoint,
-            limits,
+            limits(),
             Arc::new(Metrics {
                 figures,
                 gate,
@@ -77,6 +71,15 @@ pub fn serve_metrics_as(
         )
         .await
     })
+}
+
+pub(super) fn limits() -> Limits {
+    Limits {
+        connections_max: CONSOLE_CONNECTIONS_MAX,
+        scarce_connections_max: CONSOLE_CONNECTIONS_MAX,
+        idle_timeout: Duration::from_nanos(CONSOLE_WAIT.0),
+        keeps_alive: false,
+    }
 }
 
 impl Handler for Metrics {

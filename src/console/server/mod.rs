@@ -20,6 +20,7 @@ mod sessions;
 mod throttle;
 
 mod metrics;
+mod mirror_metrics;
 mod routes;
 
 #[cfg(test)]
@@ -35,6 +36,7 @@ use crate::api::{ApiError, ApiRequest, ApiResponse, Caller, Visibility};
 use crate::lock;
 
 pub use metrics::{serve_metrics, serve_metrics_as};
+pub use mirror_metrics::serve_mirror_metrics;
 pub use routes::serve_console;
 
 /// The broker as the console sees it: through the Kafka protocol, as a user. All methods but

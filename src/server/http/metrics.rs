@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
+use thalweg_base::address::HostPort;
 use thalweg_base::failure::Failure;
 use thalweg_base::{Metric, NodeId, Reading};
 use thalweg_runtime::real::listen_dual_stack;
@@ -24,21 +25,29 @@ pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
     let Some(at) = &settings.metrics else {
         return Ok(None);
     };
+    // With a login, `Servers` decides.
+    let may_be_remote = settings.broker.is_on("metrics.login") || settings.metrics_allow_remote;
+    bind_at(
+        at,
+        may_be_remote,
+        "--metrics-login or --metrics-allow-remote",
+    )
+    .map(Some)
+}
+
+/// Binds the address of `--metrics`. `flags` are those that would permit a remote one.
+pub fn bind_at(at: &HostPort, may_be_remote: bool, flags: &str) -> Result<TcpListener, Failure> {
     let addresses = at.resolve_own("--metrics")?;
     let reachable = addresses.iter().find(|address| !address.ip().is_loopback());
-    // With a login, `Servers` decides.
-    if let Some(address) = reachable
-        && !settings.broker.is_on("metrics.login")
-        && !settings.metrics_allow_remote
-    {
+    if let Some(address) = reachable.filter(|_| !may_be_remote) {
         return Err(Failure::config(format!(
             "--metrics {}:{}: {address} is reachable from other machines, and metrics have no \
-             authentication; use localhost, or add --metrics-login or --metrics-allow-remote",
+             authentication; use localhost, or add {flags}",
             at.host, at.port
         )));
     }
     let first = addresses[0];
-    let bound = listen_dual_stack(first).map_err(|error| {
+    listen_dual_stack(first).map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => {
                 "another process listens there; stop it, or choose another port"
@@ -48,6 +57,5 @@ pub fn bind(settings: &Settings) -> Result<Option<TcpListener>, Failure> {
         Failure::unavailable(format!(
             "cannot serve metrics on {first}: {error}; {advice} with --metrics HOST:PORT"
         ))
-    })?;
-    Ok(Some(bound))
+    })
 }

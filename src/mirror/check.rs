@@ -1,0 +1,335 @@
+//! `mirror check`: finds what would not work, and changes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::RunOptions;
+use crate::access::{self, Grant, Kind};
+use crate::batches::Reader;
+use crate::client::{Client, Route};
+use crate::configs::{Described, NewTopic, create_topics};
+use crate::copies::{Clusters, Situation};
+use crate::groups::Listing;
+use crate::network::Network;
+use crate::partitions::{Bound, all_offsets};
+use crate::state::{STATE_TOPIC, state_topic};
+use crate::tasks::{Context, check_code, is_unsupported, some_of, text};
+use crate::topics::{exists_already, uncopied_configs};
+use thalweg_access::acl::Operation;
+use thalweg_base::Quoted;
+use thalweg_base::failure::Failure;
+use thalweg_base::limits::BATCH_BYTES_MAX;
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::{
+    DescribeConfigsRequest, DescribeUserScramCredentialsRequest, MetadataRequest,
+};
+use thalweg_wire::mirror::MirrorState;
+
+const BROKER_RESOURCE: i8 = 4;
+/// The `delete.retention.ms` below which a short pause of the mirror can miss a tombstone.
+const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
+
+#[derive(Clone, Debug, Default)]
+pub struct CheckReport {
+    /// The selected topics, and their partitions and offsets.
+    pub topics: usize,
+    pub partitions: usize,
+    pub offsets: i64,
+    pub groups: usize,
+    /// What would not be copied.
+    pub problems: Vec<String>,
+    /// What the operator must know or do.
+    pub warnings: Vec<String>,
+}
+
+/// Checks both clusters for a `run` with these options.
+///
+/// # Errors
+/// A cluster cannot be read at all.
+pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckReport, Failure> {
+    let mut clusters = Clusters::new(net, &options.timing);
+    let context = clusters.context;
+    let situation = context.retry(async || clusters.read(&[]).await).await?;
+    let mut report = CheckReport::default();
+    let names = situation.source.topology.topics.keys();
+    let names = Vec::from_iter(names.filter(|it| options.topics.contains(it)).cloned());
+    let mut new = Vec::from_iter(
+        (!situation.target.topology.topics.contains_key(STATE_TOPIC)).then(state_topic),
+    );
+    for name in &names {
+        match report
+            .check_topic(context, &situation, name, options.keep)
+            .await
+        {
+            Ok(topic) => new.extend(topic),
+            Err(failure) => report.problems.push(failure.message),
+        }
+    }
+    report.topics = names.len();
+    report.problems.extend(names.is_empty().then(|| {
+        "the source has no selected topic that the mirror's user may describe".to_owned()
+    }));
+    let created = context
+        .retry(async || create_topics(&mut clusters.target, &new, true).await)
+        .await;
+    let failures = created
+        .unwrap_or_else(|failure| vec![Err(failure)])
+        .into_iter();
+    report
+        .problems
+        .extend(failures.filter_map(Result::err).map(|it| it.message));
+    if !options.skips_groups {
+        let listing = Listing::read(&context, &situation.source.topology).await;
+        report.groups = listing.groups.len();
+        report.problems.extend(listing.failure.map(|it| it.message));
+        let needs = [(Operation::Describe, "to list all groups")];
+        let checked = report.check_operations(&mut clusters.source, &needs).await;
+        report.note(checked);
+    }
+    let checked = report.check_access(&mut clusters, options).await;
+    report.note(checked);
+    let checked = report.check_users(&mut clusters).await;
+    report.warnings.extend(
+        checked
+            .err()
+            .map(|it| format!("users were not checked: {}", it.message)),
+    );
+    Ok(report)
+}
+
+impl CheckReport {
+    fn note(&mut self, result: Result<(), Failure>) {
+        self.problems.extend(result.err().map(|it| it.message));
+    }
+
+    /// Checks a topic of the source, and returns the copy that would be created.
+    async fn check_topic(
+        &mut self,
+        context: Context<'_>,
+        situation: &Situation,
+        name: &Arc<str>,
+        keep: bool,
+    ) -> Result<Option<NewTopic>, Failure> {
+        let configs = situation.source.configs_of(name)?;
+        let routes = situation.source.topology.routes(name)?;
+        self.partitions += routes.len();
+        self.check_configs(name, configs, keep);
+        let checked = self
+            .check_records(
+                context,
+                &routes,
+                configs.retention("retention.ms").filter(|_| !keep),
+            )
+            .await;
+        self.note(checked);
+        if !situation.target.topology.topics.contains_key(name) {
+            return Ok(Some(NewTopic {
+                name: name.clone(),
+                partitions: routes.len() as i32,
+                configs: configs.for_new_copy(keep),
+            }));
+        }
+        if situation.has_copy(name) {
+            situation.check_continues(&situation.copy(name)?)?;
+        } else if situation.target.configs_of(name)?.state != MirrorState::Mirroring {
+            return Err(exists_already(name));
+        }
+        Ok(None)
+    }
+
+    fn check_configs(&mut self, name: &str, configs: &Described, keep: bool) {
+        self.warnings.extend(uncopied_configs(name, configs));
+        let number = |key: &str| {
+            configs
+                .values
+                .get(key)
+                .and_then(|it| it.parse::<i64>().ok())
+        };
+        if number("max.message.bytes").is_some_and(|it| it > BATCH_BYTES_MAX.0 as i64) {
+            let warning = "max.message.bytes is above 64 MiB; a larger batch would stop the copy";
+            self.warnings.push(format!("{name}: {warning}"));
+        }
+        let short = number("delete.retention.ms").filter(|it| *it < SHORT_DELETE_RETENTION_MS);
+        if let Some(millis) = short.filter(|_| configs.is_compacted()) {
+            self.warnings.push(format!(
+                "{name}: delete.retention.ms is {millis}; a copy that is further behind can miss \
+                 a tombstone, and is then stopped"
+            ));
+        }
+        if keep && configs.is_compacted() {
+            self.warnings.push(format!(
+                "{name}: the backup is compacted too, and keeps no old values"
+            ));
+        }
+    }
+
+    /// Reads the oldest batch of each partition, where old formats and expired records are.
+    async fn check_records(
+        &mut self,
+        context: Context<'_>,
+        routes: &[Route],
+        retention_ms: Option<i64>,
+    ) -> Result<(), Failure> {
+        let starts = all_offsets(&context, routes, Bound::LogStart).await?;
+        let ends = all_offsets(&context, routes, Bound::HighWatermark).await?;
+        let mut expired = Vec::new();
+        for ((route, start), end) in routes.iter().zip(starts).zip(ends) {
+            self.offsets += end - start;
+            let mut reader = Reader::new(context, route.clone(), start..end.min(start + 1));
+            // An empty partition is fetched too, to show that it may be read.
+            reader.fetch_more().await?;
+            reader.end = end;
+            let age_ms = reader
+                .next()
+                .await?
+                .map(|it| context.net.wall_ms() - it.header.max_timestamp);
+            expired.extend(
+                age_ms
+                    .zip(retention_ms)
+                    .filter(|(age, most)| age > most)
+                    .map(|_| route.index),
+            );
+        }
+        if let Some(route) = routes.first().filter(|_| !expired.is_empty()) {
+            self.warnings.push(format!(
+                "{}: the source still has records past retention.ms, which the target will delete \
+                 (partitions {}); raise retention.ms on the source if they are needed",
+                route.topic,
+                some_of(expired)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that the user has operations on the cluster, and returns them with their purpose.
+    async fn check_operations(
+        &mut self,
+        client: &mut Client<'_>,
+        needs: &[(Operation, &str)],
+    ) -> Result<(), Failure> {
+        let request = MetadataRequest::default()
+            .with_topics(Some(Vec::new()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_cluster_authorized_operations(true);
+        let granted = client
+            .call(8..=10, request)
+            .await?
+            .cluster_authorized_operations;
+        let missing = needs
+            .iter()
+            .filter(|(operation, _)| granted & (1 << operation.code()) == 0);
+        self.problems.extend(missing.map(|(operation, purpose)| {
+            format!(
+                "the mirror's user needs {operation} on the cluster of {}, {purpose}",
+                client.side
+            )
+        }));
+        Ok(())
+    }
+
+    async fn check_access(
+        &mut self,
+        clusters: &mut Clusters<'_>,
+        options: &RunOptions,
+    ) -> Result<(), Failure> {
+        let mut needs = vec![(Operation::ClusterAction, "to append records")];
+        if !options.skips_groups {
+            needs.push((Operation::Describe, "to see which groups have members"));
+        }
+        let kinds = [
+            (Kind::Acls, options.skips_acls),
+            (Kind::Quotas, options.skips_quotas),
+        ];
+        for (kind, _) in kinds.into_iter().filter(|(_, is_skipped)| !is_skipped) {
+            let described = access::describe(&mut clusters.source, kind).await;
+            let described = described.unwrap_or_else(|failure| {
+                self.problems.push(failure.message);
+                None
+            });
+            let Some(mut grants) = described else {
+                continue;
+            };
+            let fences = grants.keys().filter(|it| it.is_write_fence());
+            self.warnings
+                .extend(fences.map(access::fence_is_not_copied));
+            grants.retain(|it: &Grant, _| it.is_copied(|name| options.topics.contains(name)));
+            if kind == Kind::Acls {
+                self.warnings.push(super_users(&mut clusters.source).await);
+            }
+            if grants.is_empty() {
+                continue;
+            }
+            match access::describe(&mut clusters.target, kind).await {
+                Ok(None) => self.problems.push(format!(
+                    "{}; enable one, or use --skip acls",
+                    access::no_authorizer()
+                )),
+                Ok(Some(_)) => self
+                    .problems
+                    .extend(access::set(&mut clusters.target, &grants, true).await?),
+                Err(failure) => self.problems.push(failure.message),
+            }
+            needs.extend((kind == Kind::Acls).then_some((Operation::Alter, "to create ACLs")));
+        }
+        self.check_operations(&mut clusters.target, &needs).await
+    }
+
+    /// Lists the users that need a password on the target, because no API returns SCRAM keys.
+    async fn check_users(&mut self, clusters: &mut Clusters<'_>) -> Result<(), Failure> {
+        let source = scram_users(&mut clusters.source).await?;
+        if source.is_empty() {
+            return Ok(());
+        }
+        let target = scram_users(&mut clusters.target).await?;
+        let missing = Vec::from_iter(source.difference(&target).map(|it| Quoted(it).to_string()));
+        self.warnings.extend((!missing.is_empty()).then(|| format!(
+            "passwords cannot be copied; add these users to the target with `thalweg user add`: {}",
+            missing.join(", ")
+        )));
+        Ok(())
+    }
+}
+
+async fn scram_users(client: &mut Client<'_>) -> Result<BTreeSet<String>, Failure> {
+    let request = DescribeUserScramCredentialsRequest::default().with_users(None);
+    let response =
+        client
+            .call(0..=0, request)
+            .await
+            .map_err(|failure| match is_unsupported(&failure) {
+                true => Failure::failed("Kafka lists its users from version 2.7 on"),
+                false => failure,
+            })?;
+    let what = format_args!("listing the users of {}", client.side);
+    check_code(response.error_code, response.error_message.as_deref(), what)?;
+    Ok(response
+        .results
+        .iter()
+        .map(|it| it.user.to_string())
+        .collect())
+}
+
+/// Returns the warning about the authorizer's settings, with their values if the source shows them.
+async fn super_users(source: &mut Client<'_>) -> String {
+    let keys = ["super.users", "allow.everyone.if.no.acl.found"];
+    let values = async {
+        let topology = source.topology_of(&[]).await.ok()?;
+        let peer = topology.peer(*topology.brokers.keys().next()?)?;
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(BROKER_RESOURCE)
+            .with_resource_name(text(&peer.broker.to_string()))
+            .with_configuration_keys(Some(keys.map(text).to_vec()));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let response = source.context.call(&peer, 1..=4, request).await.ok()?;
+        let configs = response.results.iter().flat_map(|it| &it.configs);
+        let values = configs.filter_map(|it| Some(format!(" {}={}", it.name, it.value.as_ref()?)));
+        Some(values.collect::<String>()).filter(|it| !it.is_empty())
+    };
+    let shown = values
+        .await
+        .unwrap_or_else(|| " see the source's server.properties".to_owned());
+    format!(
+        "{} are not copied; set them on the target:{shown}",
+        keys.join(" and ")
+    )
+}

@@ -1,0 +1,190 @@
+//! Turns the records that a fetch has returned for one partition into one append.
+//!
+//! Compaction may remove a transaction's marker before it is copied, once it has removed all
+//! records of that transaction. The copied records would then stay undecided, and the producer's
+//! next commit would expose them even if they were aborted. So a gap in the offsets is only crossed
+//! once each open transaction is known to have records on the source still, or has been aborted in
+//! the gap. That abort hides only records which the source no longer has either.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::batches::{Batch, InvalidBatch, Reader, with_header};
+use crate::checkpoint::Checkpoint;
+use crate::client::Route;
+use crate::tasks::Context;
+use thalweg_base::failure::Failure;
+use thalweg_wire::batch::{BatchHeader, Marker, patched_head};
+use thalweg_wire::mirror::{APPEND_BYTES_MAX, APPEND_GAPS_MAX, MirrorAppend};
+
+/// The batches of one append.
+#[derive(Clone, Debug)]
+pub struct Chunk {
+    pub append: MirrorAppend,
+    pub bytes: Bytes,
+    /// The checkpoint after the append. Its `has_gap` refers to these batches alone.
+    pub after: Checkpoint,
+    /// The offsets without records at the beginning, if an open transaction may have ended there.
+    pub doubtful: Option<std::ops::Range<i64>>,
+}
+
+/// What a fetch has returned, and what is known about the partition.
+pub struct Input<'a> {
+    /// The checkpoint after all earlier appends.
+    pub tail: &'a Checkpoint,
+    pub bytes: Bytes,
+    pub high_watermark: i64,
+    /// The source's log start offset if it is to be copied, and otherwise -1.
+    pub log_start: i64,
+}
+
+/// Returns the next append, or `None` if there is nothing to do. It ends before an invalid batch,
+/// which is an error only if it comes first.
+pub fn cut(input: Input<'_>) -> Result<Option<Chunk>, InvalidBatch> {
+    let (tail, mut rest) = (input.tail, input.bytes);
+    let mut after = tail.clone();
+    after.has_gap = false;
+    after.skip_to(input.log_start);
+    // The transactions of which these bytes have shown no record yet.
+    let mut unconfirmed = BTreeSet::from_iter(after.open.keys().copied());
+    let (mut all, mut size, mut gaps, mut doubtful) = (rest.clone(), 0, 0, None);
+    while let Some(batch) = Batch::take(&mut rest) {
+        // The first batch may contain the log start offset.
+        let floor = if size == 0 { tail.offset } else { after.offset };
+        let batch = match batch {
+            Ok(batch) if size == 0 && batch.end() <= after.offset => {
+                all = rest.clone();
+                continue;
+            }
+            Ok(batch) if batch.start() >= floor => batch,
+            _ if size > 0 => break,
+            Ok(batch) if batch.is_empty() => {
+                let batch = without_offsets_below(&batch, floor);
+                (all, rest) = (batch.bytes.clone(), Bytes::new());
+                batch
+            }
+            Ok(batch) => return Err(overlap(&batch)),
+            Err(invalid) => return Err(invalid),
+        };
+        let is_gap = batch.start() > after.offset || batch.is_empty();
+        gaps += usize::from(batch.start() > after.offset);
+        let is_full = size + batch.bytes.len() > APPEND_BYTES_MAX || gaps > APPEND_GAPS_MAX;
+        let is_doubtful = is_gap && !unconfirmed.is_empty();
+        if size > 0 && (is_full || is_doubtful) {
+            break;
+        }
+        if is_doubtful {
+            doubtful = Some(after.offset..first_record(&batch, rest.clone()));
+            unconfirmed.clear();
+        } else if !batch.is_empty() && batch.header.is_transactional() {
+            unconfirmed.remove(&batch.header.producer_id);
+        }
+        size += batch.bytes.len();
+        after.advance(&batch);
+    }
+    // A log start beyond the copy may lie within a batch, which must be appended together with it.
+    let awaits_batch = input.log_start > tail.offset && input.log_start != input.high_watermark;
+    if size == 0 && (input.log_start < 0 || awaits_batch) {
+        return Ok(None);
+    }
+    Ok(Some(Chunk {
+        append: MirrorAppend::new(tail.offset, input.log_start),
+        bytes: all.slice(..size),
+        after,
+        doubtful,
+    }))
+}
+
+fn overlap(batch: &Batch) -> InvalidBatch {
+    InvalidBatch {
+        offset: batch.start(),
+        reason: "overlaps the batch before it",
+    }
+}
+
+/// Shortens an empty batch, which Thalweg sends for a whole range of compacted offsets.
+fn without_offsets_below(batch: &Batch, offset: i64) -> Batch {
+    let header = BatchHeader {
+        base_offset: offset,
+        last_offset_delta: (batch.end() - 1 - offset) as i32,
+        ..batch.header
+    };
+    let bytes = with_header(header, &[]);
+    Batch { header, bytes }
+}
+
+/// Returns the offset of the first batch with records, or the end of the empty ones.
+fn first_record(first: &Batch, mut rest: Bytes) -> i64 {
+    let others = std::iter::from_fn(|| Batch::take(&mut rest)?.ok());
+    let mut end = first.start();
+    for batch in std::iter::once(first.clone()).chain(others) {
+        if !batch.is_empty() {
+            return batch.start();
+        }
+        end = batch.end();
+    }
+    end
+}
+
+/// The open transactions that have no records on the source any more.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Vanished {
+    pub producers: Vec<i64>,
+    /// Whether retention rather than compaction may have removed records of one of them.
+    pub is_trimmed: bool,
+}
+
+/// Reads the source from the first open transaction on, until it has seen a record of each.
+pub async fn find_vanished(
+    context: Context<'_>,
+    source: Route,
+    tail: &Checkpoint,
+) -> Result<Vanished, Failure> {
+    let mut open: BTreeMap<i64, i64> = tail.open.clone();
+    let first = open.values().copied().min().unwrap_or(tail.offset);
+    let mut reader = Reader::new(context, source, first..tail.offset);
+    while !open.is_empty()
+        && let Some(batch) = reader.next().await?
+    {
+        let producer = batch.header.producer_id;
+        let has_begun = open.get(&producer).is_some_and(|it| *it <= batch.start());
+        if has_begun && batch.header.is_transactional() {
+            open.remove(&producer);
+        }
+    }
+    Ok(Vanished {
+        is_trimmed: open.values().any(|first| *first < reader.log_start),
+        producers: open.into_keys().collect(),
+    })
+}
+
+/// Returns an append that aborts transactions at the beginning of a chunk's doubtful gap, or `None`
+/// if the gap has too few offsets for their markers.
+pub fn aborts(chunk: &Chunk, tail: &Checkpoint, producers: &[i64], now_ms: i64) -> Option<Chunk> {
+    let mut offsets = chunk.doubtful.clone()?;
+    let (mut after, mut bytes) = (tail.clone(), Vec::new());
+    for &producer_id in producers {
+        let marker = Marker {
+            producer_id,
+            producer_epoch: 0,
+            commits: false,
+            coordinator_epoch: 0,
+        };
+        let (batch, offset) = (marker.batch(now_ms).ok()?, offsets.next()?);
+        let head = patched_head(&batch.header, offset, -1);
+        bytes.extend_from_slice(&head);
+        bytes.extend_from_slice(&batch.bytes[head.len()..]);
+        after.open.remove(&producer_id);
+    }
+    (after.offset, after.batch_epoch, after.has_gap) = (offsets.start, -1, true);
+    Some(Chunk {
+        append: chunk.append,
+        bytes: bytes.into(),
+        after,
+        doubtful: None,
+    })
+}
+
+#[cfg(test)]
+mod tests;

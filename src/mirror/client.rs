@@ -1,0 +1,285 @@
+//! The brokers, topics and leaders of one cluster.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::network::{Channel, Peer, Side};
+use crate::tasks::{Context, check_code, text};
+use thalweg_base::failure::Failure;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::client::Message;
+use thalweg_wire::messages::metadata_request::MetadataRequestTopic;
+use thalweg_wire::messages::{MetadataRequest, MetadataResponse, TopicName};
+
+/// Sends requests that any broker of a cluster can answer. It keeps to one broker until that fails,
+/// so that consecutive responses come from the same metadata.
+#[derive(Clone)]
+pub struct Client<'a> {
+    pub context: Context<'a>,
+    pub side: Side,
+    channel: Channel,
+    /// The bootstrap addresses, followed by the other brokers of the last metadata.
+    addresses: Vec<String>,
+    current: usize,
+}
+
+/// A cluster as one Metadata response describes it.
+#[derive(Clone, Debug)]
+pub struct Topology {
+    pub side: Side,
+    pub cluster_id: String,
+    pub brokers: BTreeMap<i32, String>,
+    pub topics: BTreeMap<Arc<str>, Topic>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Topic {
+    /// Nil before Kafka 2.8.
+    pub id: Uuid,
+    pub error_code: i16,
+    /// The leader of each partition.
+    pub leaders: Vec<Leader>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leader {
+    /// The broker id, or -1 without a leader.
+    pub broker: i32,
+    pub epoch: i32,
+}
+
+/// A partition and its leader, which is all that a request for it needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub topic: Arc<str>,
+    pub topic_id: Uuid,
+    pub index: i32,
+    pub leader_epoch: i32,
+    /// The leader, on the channel `Admin`.
+    pub peer: Arc<Peer>,
+}
+
+impl<'a> Client<'a> {
+    pub fn new(context: Context<'a>, side: Side) -> Self {
+        Self {
+            context,
+            side,
+            channel: Channel::Admin,
+            addresses: context.net.bootstrap(side),
+            current: 0,
+        }
+    }
+
+    /// Returns a client whose metadata has one broker for each shard of a Thalweg cluster.
+    pub fn for_routing(self) -> Self {
+        let channel = Channel::Routing;
+        Self { channel, ..self }
+    }
+
+    /// Returns whether the cluster was given.
+    pub fn is_configured(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+
+    /// Makes the next request go to another broker, whose metadata may be newer.
+    pub fn switch_broker(&mut self) {
+        self.current = (self.current + 1) % self.addresses.len().max(1);
+    }
+
+    pub fn peer(&self) -> Result<Peer, Failure> {
+        let missing = || Failure::usage(format!("the address of {} is needed", self.side));
+        Ok(Peer {
+            side: self.side,
+            address: self
+                .addresses
+                .get(self.current)
+                .ok_or_else(missing)?
+                .clone(),
+            broker: -1,
+            channel: self.channel,
+        })
+    }
+
+    /// Sends a request to the current broker.
+    pub async fn call<R: Message + Send + 'static>(
+        &mut self,
+        versions: RangeInclusive<i16>,
+        request: R,
+    ) -> Result<R::Response, Failure> {
+        let response = self.context.call(&self.peer()?, versions, request).await;
+        if response.as_ref().is_err_and(Failure::is_retriable) {
+            self.switch_broker();
+        }
+        response
+    }
+
+    /// Describes all topics that the user may see.
+    pub async fn topology(&mut self) -> Result<Topology, Failure> {
+        self.describe(None).await
+    }
+
+    /// Describes the brokers and these topics, without creating any.
+    pub async fn topology_of(&mut self, topics: &[&str]) -> Result<Topology, Failure> {
+        let named =
+            |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
+        self.describe(Some(topics.iter().map(named).collect()))
+            .await
+    }
+
+    async fn describe(
+        &mut self,
+        topics: Option<Vec<MetadataRequestTopic>>,
+    ) -> Result<Topology, Failure> {
+        let request = MetadataRequest::default()
+            .with_topics(topics)
+            .with_allow_auto_topic_creation(false);
+        let context = self.context.with_timeout(self.context.timing.metadata);
+        let mut attempts_left = self.addresses.len().min(3);
+        let response = loop {
+            let response = context.call(&self.peer()?, 7..=12, request.clone()).await;
+            match response {
+                Ok(response) if !response.brokers.is_empty() => break response,
+                Err(failure) if !failure.is_retriable() => return Err(failure),
+                _ => self.switch_broker(),
+            }
+            attempts_left -= 1;
+            if attempts_left == 0 {
+                let not_ready = || Failure::try_again(format!("{} is not ready", self.side));
+                return Err(response.err().unwrap_or_else(not_ready));
+            }
+        };
+        let topology = Topology::of(self.side, &response);
+        self.remember_brokers(&topology);
+        Ok(topology)
+    }
+
+    /// Adds the brokers to the addresses, because the bootstrap servers may be removed.
+    fn remember_brokers(&mut self, topology: &Topology) {
+        let current = self.addresses[self.current].clone();
+        self.addresses = self.context.net.bootstrap(self.side);
+        for address in topology.brokers.values() {
+            if !self.addresses.contains(address) {
+                self.addresses.push(address.clone());
+            }
+        }
+        let position = self.addresses.iter().position(|it| *it == current);
+        self.current = position.unwrap_or(0);
+    }
+}
+
+impl Topology {
+    fn of(side: Side, response: &MetadataResponse) -> Self {
+        let brokers = response.brokers.iter();
+        let brokers = brokers.map(|it| (it.node_id.0, address_of(&it.host, it.port)));
+        let unknown = ErrorCode::UnknownTopicOrPartition.code();
+        let topics = response.topics.iter().filter(|it| it.error_code != unknown);
+        let topics = topics.filter_map(|topic| {
+            let mut leaders = vec![Leader::NONE; topic.partitions.len()];
+            for partition in &topic.partitions {
+                let index = usize::try_from(partition.partition_index).ok();
+                if let Some(leader) = index.and_then(|it| leaders.get_mut(it)) {
+                    (leader.broker, leader.epoch) = (partition.leader_id.0, partition.leader_epoch);
+                }
+            }
+            let described = Topic {
+                id: topic.topic_id,
+                error_code: topic.error_code,
+                leaders,
+            };
+            Some((Arc::from(topic.name.as_ref()?.as_str()), described))
+        });
+        Self {
+            side,
+            cluster_id: response.cluster_id.as_deref().unwrap_or("").to_owned(),
+            brokers: brokers.collect(),
+            topics: topics.collect(),
+        }
+    }
+
+    /// Returns a topic. Its absence is not retriable.
+    pub fn topic(&self, name: &str) -> Result<&Topic, Failure> {
+        let side = self.side;
+        let missing = || Failure::failed(format!("{side} has no topic {name}"));
+        let topic = self.topics.get(name).ok_or_else(missing)?;
+        check_code(
+            topic.error_code,
+            None,
+            format_args!("describing {name} on {side}"),
+        )?;
+        Ok(topic)
+    }
+
+    pub fn peer(&self, broker: i32) -> Option<Peer> {
+        Some(Peer {
+            side: self.side,
+            address: self.brokers.get(&broker)?.clone(),
+            broker,
+            channel: Channel::Admin,
+        })
+    }
+
+    pub fn route(&self, name: &str, index: i32) -> Result<Route, Failure> {
+        let found = self.topics.get_key_value(name).and_then(|(name, topic)| {
+            let leader = topic.leaders.get(usize::try_from(index).ok()?)?;
+            Some(Route {
+                topic: name.clone(),
+                topic_id: topic.id,
+                index,
+                leader_epoch: leader.epoch,
+                peer: Arc::new(self.peer(leader.broker)?),
+            })
+        });
+        let side = self.side;
+        found.ok_or_else(|| Failure::try_again(format!("{name}:{index} has no leader on {side}")))
+    }
+
+    /// Returns the routes of all partitions of a topic.
+    pub fn routes(&self, name: &str) -> Result<Vec<Route>, Failure> {
+        let indexes = 0..self.topic(name)?.partition_count();
+        indexes.map(|index| self.route(name, index)).collect()
+    }
+
+    /// Fails if `--from` and `--to` name one cluster. Two clusters may have been given the same id.
+    pub fn check_differs_from(&self, other: &Self) -> Result<(), Failure> {
+        let is_shared = |address| other.brokers.values().any(|it| it == address);
+        let has_same_topic = |(name, topic): (&Arc<str>, &Topic)| {
+            !topic.id.is_nil() && other.topics.get(name).is_some_and(|it| it.id == topic.id)
+        };
+        let is_same = self.cluster_id == other.cluster_id
+            && (self.brokers.values().any(is_shared) || self.topics.iter().any(has_same_topic));
+        match is_same {
+            true => Err(Failure::usage("--from and --to name the same cluster")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Topic {
+    pub fn partition_count(&self) -> i32 {
+        self.leaders.len() as i32
+    }
+}
+
+impl Leader {
+    const NONE: Self = Self {
+        broker: -1,
+        epoch: -1,
+    };
+}
+
+impl std::fmt::Display for Route {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{} on {}", self.topic, self.index, self.peer.side)
+    }
+}
+
+/// Formats `HOST:PORT`, with brackets around an IPv6 address.
+pub fn address_of(host: &str, port: i32) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}

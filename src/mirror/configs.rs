@@ -1,0 +1,394 @@
+//! The topic configs that follow the source, and the requests that create and change topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::client::Client;
+use crate::partitions::Results;
+use crate::tasks::{check_code, text};
+use thalweg_base::failure::Failure;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use thalweg_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
+use thalweg_wire::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use thalweg_wire::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, TopicName,
+};
+use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
+
+const TOPIC_RESOURCE: i8 = 2;
+/// The `config_source` of a value that is set on the topic itself.
+const TOPIC_CONFIG: i8 = 1;
+/// The most topics in one request.
+const TOPICS_PER_REQUEST: usize = 200;
+
+/// The keys whose effective values are copied, so that a broker-wide default of the source holds on
+/// the target too.
+const COPIED: [&str; 14] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+/// The key that Kafka 3.6 has split into a limit before and one after the broker's time (KIP-937).
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = [
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
+/// The keys that belong to a cluster's replication, which the target decides for itself.
+const OF_THE_CLUSTER: [&str; 5] = [
+    MIRROR_STATE,
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+    "min.insync.replicas",
+    "unclean.leader.election.enable",
+];
+
+pub type Configs = BTreeMap<String, String>;
+
+/// The configs of a topic that matter to the mirror.
+#[derive(Clone, Debug, Default)]
+pub struct Described {
+    /// The effective values of the copied keys.
+    pub values: Configs,
+    pub state: MirrorState,
+    /// The keys that are set on the topic and are not copied.
+    pub others: Vec<String>,
+}
+
+/// A topic to create in the state `mirroring`.
+#[derive(Clone, Debug)]
+pub struct NewTopic {
+    pub name: Arc<str>,
+    pub partitions: i32,
+    pub configs: Configs,
+}
+
+impl Described {
+    /// Builds the description from each key, its value, and whether the topic sets it.
+    fn of<'a>(entries: impl Iterator<Item = (&'a str, &'a str, bool)> + Clone) -> Self {
+        let mut described = Self::default();
+        for (key, value, is_set) in entries.clone() {
+            if COPIED.contains(&key) {
+                described.values.insert(key.to_owned(), value.to_owned());
+            } else if key == MIRROR_STATE {
+                // A state of a later release is neither copied to nor taken for writable.
+                described.state = MirrorState::of_name(value).unwrap_or(MirrorState::ReadOnly);
+            } else if is_set && key != TIMESTAMP_DIFFERENCE && !OF_THE_CLUSTER.contains(&key) {
+                described.others.push(key.to_owned());
+            }
+        }
+        for (_, difference, _) in entries.filter(|it| it.0 == TIMESTAMP_DIFFERENCE) {
+            for key in TIMESTAMP_LIMITS {
+                let limit = described.values.entry(key.to_owned()).or_default();
+                if limit.parse().unwrap_or(i64::MAX) == i64::MAX {
+                    difference.clone_into(limit);
+                }
+            }
+        }
+        described
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.has_policy("compact")
+    }
+
+    pub fn has_policy(&self, policy: &str) -> bool {
+        let policies = self.values.get("cleanup.policy");
+        policies.is_some_and(|it| it.contains(policy))
+    }
+
+    /// Returns a retention key's value, if the topic deletes records by it.
+    pub fn retention(&self, key: &str) -> Option<i64> {
+        let value = self.values.get(key)?.parse().ok();
+        value.filter(|it| *it >= 0 && self.has_policy("delete"))
+    }
+
+    /// Returns the configs with which a copy of this topic is created.
+    pub fn for_new_copy(&self, keep: bool) -> Configs {
+        let mut configs = self.values.clone();
+        configs.extend(unlimited_retention().filter(|_| keep));
+        configs
+    }
+
+    /// Returns the values that the `target` must change to equal this topic.
+    pub fn changes_for(&self, target: &Self, keep: bool) -> Configs {
+        let differs = |(key, value): &(&String, &String)| {
+            let is_equal = target.values.get(*key).is_some_and(|it| is_same(it, value));
+            !is_equal && (!keep || !RETENTION.contains(&key.as_str()))
+        };
+        let changed = self.values.iter().filter(differs);
+        changed.map(|(key, it)| (key.clone(), it.clone())).collect()
+    }
+}
+
+pub fn unlimited_retention() -> impl Iterator<Item = (String, String)> {
+    RETENTION
+        .into_iter()
+        .map(|key| (key.to_owned(), "-1".to_owned()))
+}
+
+/// Compares two values, which the sides may format differently.
+fn is_same(left: &str, right: &str) -> bool {
+    let items = |list: &str| {
+        let mut items = Vec::from_iter(list.split(',').map(|it| it.trim().to_owned()));
+        items.sort_unstable();
+        items
+    };
+    match (
+        left.parse::<i64>(),
+        left.parse::<f64>(),
+        right.parse::<f64>(),
+    ) {
+        (Ok(left), _, _) if right.parse::<i64>().is_ok() => right.parse() == Ok(left),
+        (_, Ok(left), Ok(right)) => left == right,
+        _ => items(left) == items(right),
+    }
+}
+
+/// Returns the results of a response in the order of the request's names.
+fn in_order<'a, T>(
+    names: impl Iterator<Item = &'a str>,
+    results: impl Iterator<Item = (String, Result<T, Failure>)>,
+) -> Results<T> {
+    let mut results = BTreeMap::from_iter(results);
+    let omitted = |name| {
+        Err(Failure::try_again(format!(
+            "the response lacks the topic {name}"
+        )))
+    };
+    let results = names.map(|name| results.remove(name).unwrap_or_else(|| omitted(name)));
+    results.collect()
+}
+
+pub async fn describe(
+    client: &mut Client<'_>,
+    topics: &[Arc<str>],
+) -> Result<Results<Described>, Failure> {
+    let mut all = Vec::new();
+    for topics in topics.chunks(TOPICS_PER_REQUEST) {
+        let resources = topics.iter().map(|name| {
+            DescribeConfigsResource::default()
+                .with_resource_type(TOPIC_RESOURCE)
+                .with_resource_name(text(name))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let response = client.call(1..=4, request).await?;
+        let results = response.results.iter().map(|result| {
+            let (name, side) = (result.resource_name.as_str(), client.side);
+            let what = format_args!("describing the configs of {name} on {side}");
+            let checked = check_code(result.error_code, result.error_message.as_deref(), what);
+            let entries = result.configs.iter().filter_map(|it| {
+                let is_set = it.config_source == TOPIC_CONFIG;
+                Some((it.name.as_str(), it.value.as_deref()?, is_set))
+            });
+            (name.to_owned(), checked.map(|()| Described::of(entries)))
+        });
+        all.extend(in_order(topics.iter().map(|it| &**it), results));
+    }
+    Ok(all)
+}
+
+/// Sets configs of topics, and leaves their other keys alone.
+pub async fn alter(
+    client: &mut Client<'_>,
+    changes: &[(Arc<str>, Configs)],
+) -> Result<Results<()>, Failure> {
+    let mut all = Vec::new();
+    for changes in changes.chunks(TOPICS_PER_REQUEST) {
+        let set = |(key, value): (&String, &String)| {
+            AlterableConfig::default()
+                .with_name(text(key))
+                .with_value(Some(text(value)))
+        };
+        let resources = changes.iter().map(|(name, configs)| {
+            AlterConfigsResource::default()
+                .with_resource_type(TOPIC_RESOURCE)
+                .with_resource_name(text(name))
+                .with_configs(configs.iter().map(set).collect())
+        });
+        let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+        let response = client.call(0..=1, request).await?;
+        let results = response.responses.iter().map(|it| {
+            let (name, side) = (it.resource_name.as_str(), client.side);
+            let what = format_args!("changing the configs of {name} on {side}");
+            (
+                name.to_owned(),
+                check_code(it.error_code, it.error_message.as_deref(), what),
+            )
+        });
+        all.extend(in_order(changes.iter().map(|it| &*it.0), results));
+    }
+    Ok(all)
+}
+
+/// Sets `mirror.state` of topics.
+pub async fn set_state(
+    client: &mut Client<'_>,
+    topics: &[Arc<str>],
+    state: MirrorState,
+) -> Result<(), Failure> {
+    let configs = Configs::from([(MIRROR_STATE.to_owned(), state.name().to_owned())]);
+    let changes = Vec::from_iter(topics.iter().map(|name| (name.clone(), configs.clone())));
+    alter(client, &changes).await?.into_iter().collect()
+}
+
+/// Creates topics in the state `mirroring`, with the target's default replication factor.
+pub async fn create_topics(
+    client: &mut Client<'_>,
+    topics: &[NewTopic],
+    validate_only: bool,
+) -> Result<Results<()>, Failure> {
+    let mut all = Vec::new();
+    for topics in topics.chunks(TOPICS_PER_REQUEST) {
+        let config = |(key, value): (&str, &str)| {
+            CreatableTopicConfig::default()
+                .with_name(text(key))
+                .with_value(Some(text(value)))
+        };
+        let creatable = topics.iter().map(|topic| {
+            let configs = topic
+                .configs
+                .iter()
+                .map(|(key, it)| (key.as_str(), it.as_str()));
+            let configs = configs.chain([(MIRROR_STATE, MirrorState::Mirroring.name())]);
+            CreatableTopic::default()
+                .with_name(TopicName(text(&topic.name)))
+                .with_num_partitions(topic.partitions)
+                .with_replication_factor(-1)
+                .with_configs(configs.map(config).collect())
+        });
+        let request = CreateTopicsRequest::default()
+            .with_topics(creatable.collect())
+            .with_timeout_ms(client.context.broker_timeout_ms())
+            .with_validate_only(validate_only);
+        let response = client.call(4..=7, request).await?;
+        let results = response.topics.iter().map(|it| {
+            let (name, message) = (it.name.as_str(), it.error_message.as_deref());
+            (
+                name.to_owned(),
+                check_creation(name, it.error_code, message),
+            )
+        });
+        all.extend(in_order(topics.iter().map(|it| &*it.name), results));
+    }
+    Ok(all)
+}
+
+fn check_creation(name: &str, code: i16, message: Option<&str>) -> Result<(), Failure> {
+    let checked = check_code(code, message, format_args!("creating {name} on the target"));
+    let names_state = message.is_some_and(|it| it.contains(MIRROR_STATE));
+    checked.map_err(|failure| match ErrorCode::from_i16(code) {
+        // An earlier request has succeeded, and the metadata will show that.
+        Some(ErrorCode::TopicAlreadyExists) => Failure::try_again(failure.message),
+        Some(ErrorCode::InvalidConfig) if names_state => Failure::failed(format!(
+            "{}; the target must be a Thalweg cluster whose nodes all have `thalweg mirror`",
+            failure.message
+        )),
+        _ => failure,
+    })
+}
+
+/// Raises the partition counts of topics.
+pub async fn add_partitions(
+    client: &mut Client<'_>,
+    counts: &[(Arc<str>, i32)],
+) -> Result<Results<()>, Failure> {
+    let mut all = Vec::new();
+    for counts in counts.chunks(TOPICS_PER_REQUEST) {
+        let topics = counts.iter().map(|(name, count)| {
+            CreatePartitionsTopic::default()
+                .with_name(TopicName(text(name)))
+                .with_count(*count)
+                .with_assignments(None)
+        });
+        let request = CreatePartitionsRequest::default()
+            .with_topics(topics.collect())
+            .with_timeout_ms(client.context.broker_timeout_ms());
+        let response = client.call(0..=3, request).await?;
+        let results = response.results.iter().map(|it| {
+            let what = format_args!("adding partitions to {} on the target", it.name.as_str());
+            (
+                it.name.to_string(),
+                check_code(it.error_code, it.error_message.as_deref(), what),
+            )
+        });
+        all.extend(in_order(counts.iter().map(|it| &*it.0), results));
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEVER: &str = "9223372036854775807";
+
+    fn described(entries: &[(&'static str, &'static str, bool)]) -> Described {
+        Described::of(entries.iter().copied())
+    }
+
+    #[test]
+    fn broker_wide_retention_is_copied_and_flush_settings_are_only_reported() {
+        let source = described(&[
+            ("retention.ms", "2592000000", false),
+            ("flush.messages", "1000", true),
+            ("flush.ms", NEVER, false),
+            ("min.insync.replicas", "3", true),
+        ]);
+
+        let changes = source.changes_for(&described(&[("retention.ms", "1", false)]), false);
+
+        assert_eq!(
+            Vec::from_iter(changes),
+            [("retention.ms".into(), "2592000000".into())]
+        );
+        assert_eq!(source.others, ["flush.messages"]);
+    }
+
+    #[test]
+    fn a_backup_is_created_without_retention_and_never_gets_the_sources() {
+        let source = described(&[("retention.ms", "5", true), ("retention.bytes", "7", true)]);
+
+        assert_eq!(
+            source.for_new_copy(true),
+            Configs::from_iter(unlimited_retention())
+        );
+        assert!(source.changes_for(&Described::default(), true).is_empty());
+    }
+
+    #[test]
+    fn the_timestamp_difference_of_old_brokers_becomes_both_limits() {
+        let [after, before] = TIMESTAMP_LIMITS;
+        let source = described(&[(TIMESTAMP_DIFFERENCE, "9", true), (after, "5", true)]);
+
+        assert_eq!(
+            (&*source.values[after], &*source.values[before]),
+            ("5", "9")
+        );
+        assert!(source.others.is_empty());
+    }
+
+    #[test]
+    fn values_are_equal_whatever_their_format() {
+        assert!(is_same("delete,compact", "compact, delete") && is_same("1.0E-4", "0.0001"));
+        assert!(is_same("1", "1.0") && !is_same(NEVER, "9223372036854775806"));
+    }
+}

@@ -1,0 +1,524 @@
+//! The state of the copy, without I/O: which partitions to validate, fetch, append and checkpoint.
+//!
+//! A partition is validated, its checkpoint is stored, and then it is copied until a request fails
+//! or a leader changes. It has at most one fetch and one append in flight, and one chunk between
+//! them. Each broker has at most one request of the copy in flight.
+//!
+//! `transfer` plans fetches and appends, and `progress` what is stored and reported.
+
+mod progress;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::checkpoint::Checkpoint;
+use crate::client::{Route, Topology};
+use crate::compare::{Outcome, Pair, Scope};
+use crate::partitions::Results;
+use crate::state::Progress;
+use crate::topics::{Copy, Round, is_replaced};
+use crate::validate::{Subject, Survey, Validated};
+use crate::{RunOptions, Timing};
+use thalweg_base::failure::Failure;
+use thalweg_base::{Span, Ticks};
+
+pub use progress::{Save, Snapshot, TopicProgress};
+pub use transfer::{AppendPlan, FetchPlan};
+use transfer::{Fetcher, Frame, Queued};
+
+/// The most partitions that one task validates.
+const VALIDATED_AT_ONCE: usize = 500;
+/// The pause before a partition that keeps failing is tried again, in units of `Timing::retry`.
+const BACKOFF_MAX: u64 = 8;
+
+/// Identifies a partition. A topic that is dropped and copied again gets a new number, so that the
+/// results of its earlier requests are ignored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PartitionKey {
+    topic: u64,
+    index: i32,
+}
+
+pub struct Copier {
+    timing: Timing,
+    rate: Option<u64>,
+    topics: BTreeMap<u64, Topic>,
+    next_topic: u64,
+    partitions: BTreeMap<PartitionKey, Partition>,
+    /// The selected topics that are not copied, and why.
+    obstacles: BTreeMap<Arc<str>, Failure>,
+    /// Whether a round over the topics has completed, so that `topics` is complete.
+    has_topics: bool,
+    /// The source's and the target's metadata.
+    topologies: Option<[Topology; 2]>,
+    /// Whether a request has failed since the metadata was last requested.
+    pub needs_routing: bool,
+    fetchers: BTreeMap<i32, Fetcher>,
+    /// The partitions that have a chunk to append, by the target's leader, oldest first.
+    appendable: BTreeMap<i32, Vec<PartitionKey>>,
+    /// The responses that chunks still refer to.
+    frames: Vec<Frame>,
+    /// The time before which `--rate` permits no fetch.
+    rate_allows_at: Ticks,
+    /// Counts the fetches, so that partitions can take turns.
+    fetches: u64,
+    bytes_copied: u64,
+    offsets_copied: u64,
+    /// What has been stored about each topic.
+    reported: BTreeMap<Arc<str>, Progress>,
+    /// Messages about stopped topics that have not been shown yet.
+    pub messages: Vec<String>,
+}
+
+struct Topic {
+    copy: Copy,
+    stop: Option<Stop>,
+    /// Why partitions of the source are not copied yet, although the others may be.
+    obstacle: Option<String>,
+}
+
+struct Stop {
+    reason: String,
+    /// Whether it still has to be stored. A stop that a later run may overcome is never stored.
+    is_unsaved: bool,
+}
+
+#[derive(Default)]
+struct Partition {
+    /// The leaders, if both sides have one.
+    pair: Option<Pair>,
+    phase: Phase,
+    /// How far the target has acknowledged the copy.
+    checkpoint: Option<Checkpoint>,
+    /// The checkpoint that is stored. While a write is in flight, it has only what both have.
+    saved: Option<Checkpoint>,
+    /// The checkpoint after the queued chunks.
+    tail: Option<Checkpoint>,
+    /// The offset to fetch next. It is beyond the tail if the source has deleted those between.
+    fetch_offset: i64,
+    /// The target's log start offset after the queued chunks.
+    log_start: i64,
+    queued: Option<Queued>,
+    in_flight: Option<Queued>,
+    is_fetching: bool,
+    /// The number of the fetch that last returned records.
+    served: u64,
+    /// When the source last reported its high watermark.
+    seen_at: Option<Ticks>,
+    /// Counts the chunks with gaps, so that a verification knows if it has covered them all.
+    gaps: u64,
+    verify_at: Ticks,
+    failures: u64,
+    /// The last failure, and since when the partition has been failing.
+    problem: Option<(String, Ticks)>,
+    /// Since when the source's leader epoch has been below the copied one.
+    outdated_since: Option<Ticks>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The partition must be validated, but not before this time.
+    Invalid(Ticks),
+    Validating,
+    Valid,
+}
+
+impl Default for Phase {
+    fn default() -> Self {
+        Self::Invalid(Ticks(0))
+    }
+}
+
+/// A partition whose keys are to be compared.
+pub struct GapCheck {
+    pub key: PartitionKey,
+    pub pair: Pair,
+    pub scope: Scope,
+    gaps: u64,
+}
+
+impl Copier {
+    pub fn new(options: &RunOptions) -> Self {
+        Self {
+            timing: options.timing,
+            rate: options.rate,
+            topics: BTreeMap::new(),
+            next_topic: 0,
+            partitions: BTreeMap::new(),
+            obstacles: BTreeMap::new(),
+            has_topics: false,
+            topologies: None,
+            needs_routing: true,
+            fetchers: BTreeMap::new(),
+            appendable: BTreeMap::new(),
+            frames: Vec::new(),
+            rate_allows_at: Ticks(0),
+            fetches: 0,
+            bytes_copied: 0,
+            offsets_copied: 0,
+            reported: BTreeMap::new(),
+            messages: Vec::new(),
+        }
+    }
+
+    /// Adopts the topics that a round has found.
+    pub fn on_topics(&mut self, round: &mut Round, now: Ticks) {
+        let by_id = self
+            .topics
+            .iter()
+            .map(|(number, it)| (it.copy.target_id, *number));
+        let numbers = BTreeMap::from_iter(by_id);
+        let mut earlier = std::mem::take(&mut self.topics);
+        for mut copy in std::mem::take(&mut round.copies) {
+            let known = numbers
+                .get(&copy.target_id)
+                .and_then(|it| earlier.remove_entry(it));
+            self.next_topic += 1;
+            let (topic, stop) = known.map_or((self.next_topic, None), |it| (it.0, it.1.stop));
+            for (index, stored) in (0..).zip(&mut copy.checkpoints) {
+                let partition = self.partitions.entry(PartitionKey { topic, index });
+                partition.or_insert_with(|| {
+                    self.needs_routing = true;
+                    Partition::from_checkpoint(stored.take())
+                });
+            }
+            let (reason, obstacle) = (copy.stop.take(), None);
+            self.topics.insert(
+                topic,
+                Topic {
+                    copy,
+                    stop,
+                    obstacle,
+                },
+            );
+            reason
+                .into_iter()
+                .for_each(|reason| self.stop(topic, reason, true));
+        }
+        self.partitions
+            .retain(|key, _| self.topics.contains_key(&key.topic));
+        self.obstacles = std::mem::take(&mut round.obstacles);
+        self.has_topics = true;
+        self.route(now);
+    }
+
+    pub fn on_routing(&mut self, topologies: [Topology; 2], now: Ticks) {
+        self.topologies = Some(topologies);
+        self.route(now);
+    }
+
+    /// Gives each partition its leaders. A new leader of the source makes it invalid.
+    fn route(&mut self, now: Ticks) {
+        let Some([source, target]) = &self.topologies else {
+            return;
+        };
+        self.fetchers
+            .values_mut()
+            .for_each(|it| it.partitions.clear());
+        self.appendable.clear();
+        for topic in self.topics.values_mut() {
+            let on_source = source.topics.get(&topic.copy.name);
+            let is_short =
+                on_source.is_some_and(|it| it.leaders.len() > topic.copy.checkpoints.len());
+            topic.obstacle = is_short.then(|| "the target lacks partitions".to_owned());
+        }
+        for (key, partition) in &mut self.partitions {
+            let topic = &self.topics[&key.topic];
+            let pair = pair_of(&topic.copy, key.index, source, target);
+            let source_of = |pair: &Pair| pair.source.clone();
+            if partition.pair.as_ref().map(source_of) != pair.as_ref().ok().map(source_of)
+                && partition.phase == Phase::Valid
+            {
+                partition.phase = Phase::Invalid(now);
+            }
+            match pair {
+                Ok(pair) => {
+                    let fetcher = self.fetchers.entry(pair.source.peer.broker).or_default();
+                    fetcher.partitions.push(*key);
+                    if partition.queued.is_some() {
+                        self.appendable
+                            .entry(pair.target.peer.broker)
+                            .or_default()
+                            .push(*key);
+                    }
+                    partition.pair = Some(pair);
+                }
+                Err(failure) => {
+                    self.needs_routing |= failure.is_retriable() && topic.stop.is_none();
+                    (partition.pair, partition.queued) = (None, None);
+                    partition.note_problem(failure.message, now);
+                }
+            }
+        }
+    }
+
+    /// Stops a topic. A stop for good is stored, and outlasts this run.
+    fn stop(&mut self, topic: u64, reason: String, is_for_good: bool) {
+        let Some(entry) = self.topics.get_mut(&topic).filter(|it| it.stop.is_none()) else {
+            return;
+        };
+        let name = &entry.copy.name;
+        let remedy = match (is_for_good, entry.copy.binding.keep) {
+            (true, true) => {
+                "The backup keeps its records; to begin a new one, delete it".to_owned()
+            }
+            (true, false) => format!("`thalweg mirror restart {name}` deletes it and copies again"),
+            (false, _) => "The next `thalweg mirror run` tries again".to_owned(),
+        };
+        self.messages
+            .push(format!("the copy of {name} is stopped: {reason}. {remedy}"));
+        entry.stop = Some(Stop {
+            reason,
+            is_unsaved: is_for_good,
+        });
+        let keys = PartitionKey { topic, index: 0 }..PartitionKey {
+            topic: topic + 1,
+            index: 0,
+        };
+        for (_, partition) in self.partitions.range_mut(keys) {
+            (partition.phase, partition.queued) = (Phase::Invalid(Ticks::MAX), None);
+        }
+    }
+
+    /// Returns a partition unless its topic is stopped or no longer copied.
+    fn live(&mut self, key: PartitionKey) -> Option<&mut Partition> {
+        self.topics.get(&key.topic).filter(|it| it.stop.is_none())?;
+        self.partitions.get_mut(&key)
+    }
+
+    /// Makes a partition invalid after a failure, and delays its validation if that repeats.
+    fn fail(&mut self, key: PartitionKey, message: String, now: Ticks) {
+        let retry = self.timing.retry;
+        let Some(partition) = self.live(key) else {
+            return;
+        };
+        partition.phase = Phase::Invalid(now + Span(retry.0 * partition.failures.min(BACKOFF_MAX)));
+        partition.failures += 1;
+        partition.note_problem(message, now);
+        self.needs_routing = true;
+    }
+
+    /// Returns the partitions to validate, by their two leaders. `may_start` is called for each
+    /// pair of leaders, until it accepts.
+    pub fn plan_validations(
+        &mut self,
+        now: Ticks,
+        mut may_start: impl FnMut((i32, i32), usize) -> bool,
+    ) -> BTreeMap<(i32, i32), (Vec<PartitionKey>, Vec<Subject>)> {
+        let mut plans = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+        for (key, partition) in &mut self.partitions {
+            let is_due = matches!(partition.phase, Phase::Invalid(time) if time <= now);
+            let Some(pair) = partition
+                .pair
+                .as_ref()
+                .filter(|_| is_due && partition.is_idle())
+            else {
+                continue;
+            };
+            let topic = &self.topics[&key.topic];
+            let leaders = (pair.source.peer.broker, pair.target.peer.broker);
+            if topic.stop.is_some()
+                || !plans.contains_key(&leaders) && !may_start(leaders, plans.len())
+            {
+                continue;
+            }
+            let (keys, subjects) = plans.entry(leaders).or_default();
+            if keys.len() < VALIDATED_AT_ONCE {
+                keys.push(*key);
+                subjects.push(Subject {
+                    pair: pair.clone(),
+                    checkpoint: partition.checkpoint.clone(),
+                    is_compacted: topic.copy.is_compacted,
+                });
+                partition.phase = Phase::Validating;
+            }
+        }
+        plans
+    }
+
+    pub fn on_validated(
+        &mut self,
+        keys: &[PartitionKey],
+        subjects: &[Subject],
+        results: Results<Validated>,
+        now: Ticks,
+    ) {
+        for ((&key, subject), result) in keys.iter().zip(subjects).zip(results) {
+            let stale = self.timing.stale;
+            let Some(partition) = self.live(key) else {
+                continue;
+            };
+            let since = subject
+                .has_older_leader()
+                .then(|| partition.outdated_since.unwrap_or(now));
+            partition.outdated_since = since;
+            let is_replaced = subject.pair.source.topic_id.is_nil()
+                && since.is_some_and(|since| now.since(since) > stale);
+            match result {
+                _ if is_replaced => self.stop(key.topic, crate::topics::created_again(), true),
+                Ok(Validated::Diverged(reason)) => self.stop(key.topic, reason, true),
+                Ok(Validated::Valid(checkpoint, survey)) => {
+                    self.resume(key, &subject.pair.source, checkpoint, &survey, now);
+                }
+                Err(failure) => self.fail(key, failure.message, now),
+            }
+        }
+    }
+
+    /// Continues the copy at a validated checkpoint.
+    fn resume(
+        &mut self,
+        key: PartitionKey,
+        source: &Route,
+        checkpoint: Checkpoint,
+        survey: &Survey,
+        now: Ticks,
+    ) {
+        let (offset, start) = (checkpoint.offset, survey.source.start);
+        if self.topics[&key.topic].copy.binding.keep && checkpoint.has_begun && start > offset {
+            let reason = format!(
+                "the source has deleted offsets {offset} to {} of partition {} before the backup \
+                 had them",
+                start - 1,
+                key.index
+            );
+            return self.stop(key.topic, reason, true);
+        }
+        let Some(partition) = self.live(key) else {
+            return;
+        };
+        let is_current = partition
+            .pair
+            .as_ref()
+            .is_some_and(|it| it.source == *source);
+        partition.phase = if is_current {
+            Phase::Valid
+        } else {
+            Phase::Invalid(now)
+        };
+        (partition.fetch_offset, partition.log_start) = (offset.max(start), survey.target.start);
+        partition.gaps +=
+            u64::from(checkpoint.has_gap && partition.checkpoint != Some(checkpoint.clone()));
+        partition.seen_at = Some(now);
+        (partition.checkpoint, partition.tail) = (Some(checkpoint.clone()), Some(checkpoint));
+    }
+
+    /// Returns a partition that has caught up, and may have missed a tombstone.
+    pub fn plan_gap_check(&self, now: Ticks) -> Option<GapCheck> {
+        self.partitions.iter().find_map(|(key, partition)| {
+            let checkpoint = partition.checkpoint.as_ref().filter(|it| it.has_gap)?;
+            // The tail must have no gap that the comparison would not reach.
+            let is_due = partition.phase == Phase::Valid
+                && partition.verify_at <= now
+                && partition.tail.as_ref()?.offset >= checkpoint.source_end
+                && !partition.chunks().any(|it| it.after.has_gap);
+            Some(GapCheck {
+                key: *key,
+                pair: partition.pair.clone().filter(|_| is_due)?,
+                scope: Scope {
+                    end: checkpoint.offset,
+                    is_compacted: true,
+                    is_growing: true,
+                    rate: self.rate,
+                },
+                gaps: partition.gaps,
+            })
+        })
+    }
+
+    pub fn on_gap_checked(
+        &mut self,
+        check: &GapCheck,
+        result: Result<Outcome, Failure>,
+        now: Ticks,
+    ) {
+        let (key, timing) = (check.key, self.timing);
+        let Some(partition) = self.live(key) else {
+            return;
+        };
+        // A partition that is compacted right behind its end is not read again and again.
+        partition.verify_at = now + timing.stale;
+        match result {
+            Ok(Outcome {
+                difference: Some(difference),
+                ..
+            }) => {
+                let reason = format!(
+                    "in partition {}, {difference}. The source has probably removed a tombstone \
+                     before it was copied (delete.retention.ms)",
+                    key.index
+                );
+                self.stop(key.topic, reason, true);
+            }
+            Ok(outcome) if outcome.is_incomplete => {
+                partition.verify_at = Ticks::MAX;
+                self.messages
+                    .push(format!("{} has too many keys to verify", check.pair.target));
+            }
+            Ok(_) if partition.gaps == check.gaps && partition.phase != Phase::Validating => {
+                let checkpoints = [&mut partition.checkpoint, &mut partition.tail];
+                checkpoints
+                    .into_iter()
+                    .flatten()
+                    .for_each(|it| it.has_gap = false);
+            }
+            Ok(_) | Err(_) => partition.verify_at = now + timing.topics,
+        }
+    }
+}
+
+/// Returns the leaders of a partition, if both sides have the topics that the copy belongs to.
+fn pair_of(copy: &Copy, index: i32, source: &Topology, target: &Topology) -> Result<Pair, Failure> {
+    let name = &copy.name;
+    if !source.topics.contains_key(name) {
+        let message = "the source no longer has the topic, or the mirror may not describe it";
+        return Err(Failure::failed(message));
+    }
+    let topic = source.topic(name)?;
+    if is_replaced(&copy.binding, topic.id) {
+        return Err(Failure::failed("the source's topic has another id"));
+    }
+    if index >= topic.partition_count() {
+        return Err(Failure::failed(
+            "the target has more partitions than the source",
+        ));
+    }
+    let mut pair = Pair {
+        source: source.route(name, index)?,
+        target: target.route(name, index)?,
+    };
+    // Requests name the ids that were bound, whatever this broker's metadata has.
+    (pair.source.topic_id, pair.target.topic_id) = (copy.binding.topic_id, copy.target_id);
+    Ok(pair)
+}
+
+impl Partition {
+    fn from_checkpoint(stored: Option<Checkpoint>) -> Self {
+        Self {
+            saved: stored.clone(),
+            checkpoint: stored,
+            ..Self::default()
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.is_fetching && self.queued.is_none() && self.in_flight.is_none()
+    }
+
+    fn chunks(&self) -> impl Iterator<Item = &crate::chunk::Chunk> {
+        [&self.in_flight, &self.queued]
+            .into_iter()
+            .flatten()
+            .map(|it| &it.chunk)
+    }
+
+    fn note_problem(&mut self, message: String, now: Ticks) {
+        let since = self.problem.as_ref().map_or(now, |(_, since)| *since);
+        self.problem = Some((message, since));
+    }
+
+    fn note_success(&mut self) {
+        (self.problem, self.failures) = (None, 0);
+    }
+}

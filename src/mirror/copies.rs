@@ -1,0 +1,182 @@
+//! Reads both clusters for a command, which relies on no running mirror.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::Timing;
+use crate::client::Client;
+use crate::compare::Pair;
+use crate::configs::Described;
+use crate::network::{Network, Side};
+use crate::options::is_internal;
+use crate::state::{Binding, Parts, Promotion, State};
+use crate::tasks::Context;
+use crate::topics::{View, check_owner, created_again, is_replaced};
+use crate::validate::Subject;
+use thalweg_base::failure::Failure;
+use thalweg_wire::mirror::MirrorState;
+
+pub struct Clusters<'a> {
+    pub context: Context<'a>,
+    pub source: Client<'a>,
+    pub target: Client<'a>,
+}
+
+/// Both clusters, and the mirror's state, at about one time.
+pub struct Situation {
+    pub source: View,
+    pub target: View,
+    pub state: State,
+}
+
+/// A topic of the target that was copied from the source, and may have been promoted since.
+pub struct KnownCopy<'a> {
+    pub name: Arc<str>,
+    pub id: Uuid,
+    pub binding: &'a Binding,
+    pub configs: &'a Described,
+    pub promotion: Option<&'a Promotion>,
+    pub stop: Option<&'a String>,
+}
+
+impl<'a> Clusters<'a> {
+    pub fn new(net: &'a dyn Network, timing: &Timing) -> Self {
+        let context = Context {
+            net,
+            timing: *timing,
+        };
+        Self {
+            context,
+            source: Client::new(context, Side::Source),
+            target: Client::new(context, Side::Target),
+        }
+    }
+
+    /// Reads the state and the topics, with the configs of `names`, or of all if there are none.
+    pub async fn read(&mut self, names: &[String]) -> Result<Situation, Failure> {
+        let is_selected = |it: &str| names.is_empty() || names.iter().any(|name| name == it);
+        let source = View::read(&mut self.source, is_selected).await?;
+        let target = View::read(&mut self.target, is_selected).await?;
+        source.topology.check_differs_from(&target.topology)?;
+        let state = State::read(&mut self.target, Parts::All).await?;
+        Ok(Situation {
+            source,
+            target,
+            state,
+        })
+    }
+
+    /// Makes the next attempt use other brokers after a failure, which outdated metadata may have
+    /// caused.
+    pub fn note<T>(&mut self, result: Result<T, Failure>) -> Result<T, Failure> {
+        if result.is_err() {
+            self.source.switch_broker();
+            self.target.switch_broker();
+        }
+        result
+    }
+}
+
+impl Situation {
+    /// Returns `names`, or if there are none, all topics that were copied from this source.
+    pub fn names_or_all(&self, names: &[String]) -> Vec<Arc<str>> {
+        if !names.is_empty() {
+            let names = std::collections::BTreeSet::from_iter(names);
+            return names.into_iter().map(|it| it.as_str().into()).collect();
+        }
+        let topics = self.target.topology.topics.iter().filter(|(_, topic)| {
+            let binding = self.state.bindings.get(&topic.id);
+            binding.is_some_and(|it| it.cluster_id == self.source.topology.cluster_id)
+        });
+        topics.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the source's topics that have no copy.
+    pub fn uncopied(&self) -> Vec<Arc<str>> {
+        let names = self.source.topology.topics.keys();
+        let names = names.filter(|name| !is_internal(name) && !self.has_copy(name));
+        names.cloned().collect()
+    }
+
+    pub fn has_copy(&self, name: &str) -> bool {
+        let topic = self.target.topology.topics.get(name);
+        topic.is_some_and(|it| self.state.bindings.contains_key(&it.id))
+    }
+
+    pub fn copy(&self, name: &str) -> Result<KnownCopy<'_>, Failure> {
+        let id = self.target.topology.topic(name)?.id;
+        let no_copy = || Failure::failed(format!("the target's topic {name} is no copy"));
+        let binding = self.state.bindings.get(&id).ok_or_else(no_copy)?;
+        check_owner(binding, &self.source.topology, name)?;
+        Ok(KnownCopy {
+            name: name.into(),
+            id,
+            binding,
+            configs: self.target.configs_of(name)?,
+            promotion: self.state.promotions.get(&id),
+            stop: self.state.stops.get(&id),
+        })
+    }
+
+    /// Returns why a copy does not continue the source's topic, if that is known without requests.
+    pub fn divergence(&self, copy: &KnownCopy<'_>) -> Option<String> {
+        let topic = self.source.topology.topics.get(&copy.name);
+        let is_replaced = topic.is_some_and(|it| is_replaced(copy.binding, it.id));
+        copy.stop
+            .cloned()
+            .or_else(|| is_replaced.then(created_again))
+    }
+
+    /// Fails if the copy is known not to continue the source's topic.
+    pub fn check_continues(&self, copy: &KnownCopy<'_>) -> Result<(), Failure> {
+        self.source.topology.topic(&copy.name)?;
+        self.divergence(copy)
+            .map_or(Ok(()), |reason| Err(stopped(&copy.name, &reason)))
+    }
+
+    pub fn pair(&self, name: &str, index: i32) -> Result<Pair, Failure> {
+        Ok(Pair {
+            source: self.source.topology.route(name, index)?,
+            target: self.target.topology.route(name, index)?,
+        })
+    }
+
+    pub fn is_compacted(&self, copy: &KnownCopy<'_>) -> bool {
+        let source = self.source.configs_of(&copy.name);
+        copy.configs.is_compacted() || source.is_ok_and(Described::is_compacted)
+    }
+
+    pub fn subject(&self, copy: &KnownCopy<'_>, index: i32) -> Result<Subject, Failure> {
+        Ok(Subject {
+            pair: self.pair(&copy.name, index)?,
+            checkpoint: self.state.checkpoints.get(&(copy.id, index)).cloned(),
+            is_compacted: self.is_compacted(copy),
+        })
+    }
+
+    /// Returns the number of partitions, and fails unless both sides have the same.
+    pub fn partition_count(&self, name: &str) -> Result<i32, Failure> {
+        let source = self.source.topology.topic(name)?.partition_count();
+        let target = self.target.topology.topic(name)?.partition_count();
+        let message =
+            format!("{name} has {source} partitions on the source, and {target} on the target");
+        match source.cmp(&target) {
+            std::cmp::Ordering::Equal => Ok(source),
+            std::cmp::Ordering::Greater => Err(Failure::try_again(message)),
+            std::cmp::Ordering::Less => Err(Failure::failed(message)),
+        }
+    }
+}
+
+impl KnownCopy<'_> {
+    /// Returns the promotion, unless the topic has been set to `mirroring` again.
+    pub fn current_promotion(&self) -> Option<&Promotion> {
+        self.promotion
+            .filter(|_| self.configs.state != MirrorState::Mirroring)
+    }
+}
+
+pub fn stopped(name: &str, reason: &str) -> Failure {
+    Failure::failed(format!("the copy of {name} is stopped: {reason}"))
+}

@@ -1,0 +1,375 @@
+//! The requests to group coordinators.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::client::{Client, Topology, address_of};
+use crate::network::{Channel, Peer};
+use crate::partitions::{Results, for_each};
+use crate::tasks::{Context, check_code, copy_of, is_unsupported, join_all, text};
+use thalweg_base::Quoted;
+use thalweg_base::failure::Failure;
+use thalweg_wire::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use thalweg_wire::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use thalweg_wire::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use thalweg_wire::messages::{
+    AlterShareGroupOffsetsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId,
+    ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+};
+use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
+use thalweg_wire::{ErrorCode, StrBytes};
+
+/// The first version of ListGroups that has the groups' states (KIP-518).
+const STATES_SINCE: i16 = 4;
+/// The first version of OffsetFetch that can wait for transactions (KIP-447).
+const STABLE_SINCE: i16 = 7;
+
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub name: String,
+    pub coordinator: Peer,
+    pub is_share_group: bool,
+    pub has_members: bool,
+    /// Whether it ever had a member. A group that was only committed to has no protocol type.
+    pub had_members: bool,
+}
+
+/// The groups of a cluster.
+#[derive(Debug, Default)]
+pub struct Listing {
+    pub groups: BTreeMap<String, Group>,
+    /// Why the list may lack groups.
+    pub failure: Option<Failure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Committed {
+    pub offset: i64,
+    pub leader_epoch: i32,
+    pub metadata: String,
+}
+
+/// A group's offsets, by topic and partition.
+pub type Offsets = BTreeMap<(Arc<str>, i32), Committed>;
+
+impl Listing {
+    /// Lists the groups of all brokers.
+    pub async fn read(context: &Context<'_>, topology: &Topology) -> Self {
+        let peers = topology.brokers.keys().filter_map(|it| topology.peer(*it));
+        let mut listing = Self::default();
+        for result in join_all(context, peers.map(|peer| list(context, peer))).await {
+            match result {
+                Ok(groups) => listing
+                    .groups
+                    .extend(groups.into_iter().map(|it| (it.name.clone(), it))),
+                Err(failure) => listing.failure = Some(failure),
+            }
+        }
+        listing
+    }
+
+    /// Returns a group, or `None` if it is known not to exist.
+    pub fn find(&self, name: &str) -> Result<Option<&Group>, Failure> {
+        match (self.groups.get(name), &self.failure) {
+            (None, Some(failure)) => Err(copy_of(failure)),
+            (group, _) => Ok(group),
+        }
+    }
+}
+
+impl Group {
+    /// Lists the groups of one coordinator.
+    pub async fn all_of(context: &Context<'_>, coordinator: Peer) -> Result<Vec<Self>, Failure> {
+        list(context, coordinator).await
+    }
+
+    fn id(&self) -> GroupId {
+        GroupId(text(&self.name))
+    }
+
+    fn check(&self, code: i16, action: &str) -> Result<(), Failure> {
+        let (name, side) = (Quoted(&self.name), self.coordinator.side);
+        check_code(
+            code,
+            None,
+            format_args!("{action} the offsets of the group {name} on {side}"),
+        )
+    }
+}
+
+async fn list(context: &Context<'_>, peer: Peer) -> Result<Vec<Group>, Failure> {
+    let reply = context
+        .call_by(&peer, 0..=5, |_| ListGroupsRequest::default())
+        .await?;
+    let what = format_args!("listing the groups of {} at {}", peer.side, peer.address);
+    check_code(reply.response.error_code, None, what)?;
+    let listed = reply.response.groups;
+    let mut states = Vec::from_iter(listed.iter().map(|it| it.group_state.clone()));
+    if reply.version < STATES_SINCE && !listed.is_empty() {
+        let ids = listed.iter().map(|it| it.group_id.clone());
+        let request = DescribeGroupsRequest::default().with_groups(ids.collect());
+        let described = context.call(&peer, 0..=4, request).await?.groups;
+        let described = BTreeMap::from_iter(described.iter().map(|it| (&it.group_id, it)));
+        let state = |id| {
+            described
+                .get(id)
+                .map(|it| it.group_state.clone())
+                .unwrap_or_default()
+        };
+        states = listed.iter().map(|it| state(&it.group_id)).collect();
+    }
+    let groups = listed.iter().zip(states).map(|(group, state)| {
+        let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+        Group {
+            name: group.group_id.to_string(),
+            coordinator: peer.clone(),
+            is_share_group,
+            has_members: !["Empty", "Dead"]
+                .iter()
+                .any(|it| state.eq_ignore_ascii_case(it)),
+            had_members: !group.protocol_type.is_empty() && !is_share_group,
+        }
+    });
+    Ok(groups.collect())
+}
+
+/// Finds a group's coordinator. This creates `__consumer_offsets` if the cluster lacks it.
+pub async fn coordinator_of(client: &mut Client<'_>, group: &str) -> Result<Peer, Failure> {
+    let request = FindCoordinatorRequest::default().with_key(text(group));
+    let (side, found) = (client.side, client.call(1..=3, request).await?);
+    let what = format_args!("finding the coordinator of {} on {side}", Quoted(group));
+    let checked = check_code(found.error_code, found.error_message.as_deref(), what);
+    checked.inspect_err(|_| client.switch_broker())?;
+    Ok(Peer {
+        side,
+        address: address_of(&found.host, found.port),
+        broker: found.node_id.0,
+        channel: Channel::Admin,
+    })
+}
+
+/// The fields of one partition in a response to OffsetFetch.
+type Row<'a> = (&'a TopicName, i32, i64, i32, &'a Option<StrBytes>, i16);
+
+fn collect<'a>(
+    group: &Group,
+    code: i16,
+    rows: impl Iterator<Item = Row<'a>>,
+) -> Result<Offsets, Failure> {
+    let mut offsets = Offsets::new();
+    if code == ErrorCode::GroupIdNotFound.code() {
+        return Ok(offsets);
+    }
+    group.check(code, "reading")?;
+    for (topic, index, offset, leader_epoch, metadata, code) in rows {
+        group.check(code, "reading")?;
+        let committed = Committed {
+            offset,
+            leader_epoch,
+            metadata: metadata.as_deref().unwrap_or_default().to_owned(),
+        };
+        offsets.extend((offset >= 0).then(|| ((topic.as_str().into(), index), committed)));
+    }
+    Ok(offsets)
+}
+
+/// Returns the committed offsets of groups that have one coordinator. With `is_settled`, a group
+/// fails while a transaction is committing offsets for it.
+pub async fn fetch_offsets(
+    context: &Context<'_>,
+    groups: &[&Group],
+    is_settled: bool,
+) -> Results<Offsets> {
+    if groups.len() > 1 && !groups.iter().any(|it| it.is_share_group) {
+        match fetch_together(context, groups, is_settled).await {
+            Err(failure) if is_unsupported(&failure) => {}
+            results => return for_each(groups.len(), results),
+        }
+    }
+    let mut results = Vec::new();
+    for group in groups {
+        results.push(match group.is_share_group {
+            true => fetch_start_offsets(context, group).await,
+            false => fetch_one(context, group, is_settled).await,
+        });
+    }
+    results
+}
+
+async fn fetch_together(
+    context: &Context<'_>,
+    groups: &[&Group],
+    is_settled: bool,
+) -> Result<Results<Offsets>, Failure> {
+    let named = |it: &&Group| {
+        OffsetFetchRequestGroup::default()
+            .with_group_id(it.id())
+            .with_topics(None)
+    };
+    let request = OffsetFetchRequest::default()
+        .with_groups(groups.iter().map(named).collect())
+        .with_require_stable(is_settled);
+    let response = context.call(&groups[0].coordinator, 8..=9, request).await?;
+    let results = groups.iter().map(|group| {
+        let found = response
+            .groups
+            .iter()
+            .find(|it| it.group_id.as_str() == group.name);
+        let found = found.ok_or_else(|| Failure::try_again("the response lacks a group"))?;
+        let rows = found.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|it| {
+                let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+                (
+                    &topic.name,
+                    it.partition_index,
+                    offset,
+                    epoch,
+                    &it.metadata,
+                    it.error_code,
+                )
+            })
+        });
+        collect(group, found.error_code, rows)
+    });
+    Ok(results.collect())
+}
+
+async fn fetch_one(
+    context: &Context<'_>,
+    group: &Group,
+    is_settled: bool,
+) -> Result<Offsets, Failure> {
+    let request = OffsetFetchRequest::default()
+        .with_group_id(group.id())
+        .with_topics(None);
+    let build = move |version| request.with_require_stable(is_settled && version >= STABLE_SINCE);
+    let response = context
+        .call_by(&group.coordinator, 5..=7, build)
+        .await?
+        .response;
+    let rows = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|it| {
+            let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+            (
+                &topic.name,
+                it.partition_index,
+                offset,
+                epoch,
+                &it.metadata,
+                it.error_code,
+            )
+        })
+    });
+    collect(group, response.error_code, rows)
+}
+
+async fn fetch_start_offsets(context: &Context<'_>, group: &Group) -> Result<Offsets, Failure> {
+    let request = DescribeShareGroupOffsetsRequest {
+        groups: vec![GroupToDescribe {
+            group_id: group.id().0,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = context.call(&group.coordinator, 0..=1, request).await?;
+    let omitted = || Failure::try_again("the response lacks a group");
+    let found = response.groups.first().ok_or_else(omitted)?;
+    let names = Vec::from_iter(
+        found
+            .topics
+            .iter()
+            .map(|it| TopicName(text(&it.topic_name))),
+    );
+    let rows = found.topics.iter().zip(&names).flat_map(|(topic, name)| {
+        let partitions = topic.partitions.iter();
+        partitions.map(move |it| {
+            (
+                name,
+                it.partition_index,
+                it.start_offset,
+                -1,
+                &None,
+                it.error_code,
+            )
+        })
+    });
+    collect(group, found.error_code, rows)
+}
+
+/// Commits offsets for a group without members. They get no leader epoch, because the epochs of two
+/// clusters are unrelated.
+pub async fn commit(
+    context: &Context<'_>,
+    group: &Group,
+    offsets: &Offsets,
+) -> Result<(), Failure> {
+    let entries = Vec::from_iter(offsets);
+    let topics = entries.chunk_by(|left, right| left.0.0 == right.0.0);
+    let topics = topics.map(|entries| (TopicName(text(&entries[0].0.0)), entries));
+    let codes = match group.is_share_group {
+        true => alter_start_offsets(context, group, topics).await?,
+        false => commit_offsets(context, group, topics).await?,
+    };
+    codes
+        .into_iter()
+        .try_for_each(|code| group.check(code, "committing"))
+}
+
+/// The offsets of one topic.
+type TopicOffsets<'a> = (TopicName, &'a [(&'a (Arc<str>, i32), &'a Committed)]);
+
+/// Sets a share group's start offsets, and returns the error codes.
+async fn alter_start_offsets(
+    context: &Context<'_>,
+    group: &Group,
+    topics: impl Iterator<Item = TopicOffsets<'_>>,
+) -> Result<Vec<i16>, Failure> {
+    let topics = topics.map(|(name, entries)| {
+        let partitions = entries.iter().map(|((_, index), committed)| {
+            AlterShareGroupOffsetsRequestPartition::default()
+                .with_partition_index(*index)
+                .with_start_offset(committed.offset)
+        });
+        AlterShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(name)
+            .with_partitions(partitions.collect())
+    });
+    let request = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(group.id())
+        .with_topics(topics.collect());
+    let response = context.call(&group.coordinator, 0..=0, request).await?;
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    let codes = partitions.map(|it| it.error_code);
+    Ok([response.error_code].into_iter().chain(codes).collect())
+}
+
+/// Commits a consumer group's offsets, and returns the error codes.
+async fn commit_offsets(
+    context: &Context<'_>,
+    group: &Group,
+    topics: impl Iterator<Item = TopicOffsets<'_>>,
+) -> Result<Vec<i16>, Failure> {
+    let topics = topics.map(|(name, entries)| {
+        let partitions = entries.iter().map(|((_, index), committed)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(*index)
+                .with_committed_offset(committed.offset)
+                .with_committed_leader_epoch(-1)
+                .with_committed_metadata(Some(text(&committed.metadata)))
+        });
+        OffsetCommitRequestTopic::default()
+            .with_name(name)
+            .with_partitions(partitions.collect())
+    });
+    let request = OffsetCommitRequest::default()
+        .with_group_id(group.id())
+        .with_generation_id_or_member_epoch(-1)
+        .with_topics(topics.collect());
+    let response = context.call(&group.coordinator, 5..=8, request).await?;
+    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    Ok(partitions.map(|it| it.error_code).collect())
+}

@@ -1,0 +1,127 @@
+//! Checks that compaction explains the values which only one side has.
+//!
+//! Compaction removes a value only if its transaction was aborted, or if a later committed record
+//! has the same key. A side keeps that marker or record for as long as it keeps the value. If it
+//! has neither, a deleted key has come back on this side, or the other has lost the key.
+
+use std::collections::BTreeMap;
+
+use sha2::{Digest, Sha256};
+
+use crate::batches::Batch;
+use thalweg_wire::batch::{Marker, Record};
+
+/// The most keys that one pass tracks for each side, about 60 MiB.
+const KEYS_MAX: usize = 1_000_000;
+
+type KeyHash = u128;
+
+/// The part of all keys that one pass over a partition tracks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyShare {
+    pub index: u32,
+    pub count: u32,
+}
+
+impl KeyShare {
+    pub const ALL: Self = Self { index: 0, count: 1 };
+}
+
+/// The values that one side has and the other lacks, and that nothing has superseded yet.
+#[derive(Debug)]
+pub struct ExtraValues {
+    share: KeyShare,
+    /// The offset of the value, by its key.
+    by_key: BTreeMap<KeyHash, i64>,
+    /// The last record of each key in transactions without a marker, by producer id and key: its
+    /// offset, and whether it is an extra value.
+    undecided: BTreeMap<(i64, KeyHash), (i64, bool)>,
+    /// The offset of the last committed record of each key, while an earlier one is undecided.
+    committed: BTreeMap<KeyHash, i64>,
+    /// Whether there were too many keys, so that the result is incomplete.
+    pub has_overflowed: bool,
+}
+
+impl ExtraValues {
+    pub fn new(share: KeyShare) -> Self {
+        Self {
+            share,
+            by_key: BTreeMap::new(),
+            undecided: BTreeMap::new(),
+            committed: BTreeMap::new(),
+            has_overflowed: false,
+        }
+    }
+
+    /// Returns whether records that both sides have can be skipped.
+    pub fn is_empty(&self) -> bool {
+        self.has_overflowed || (self.by_key.is_empty() && self.undecided.is_empty())
+    }
+
+    /// Processes the side's next record. `is_extra` is true if the other side lacks it.
+    pub fn on_record(&mut self, batch: &Batch, record: &Record, is_extra: bool) {
+        let key = record.key.as_ref().filter(|_| !batch.header.is_control());
+        let Some(key) = key.filter(|_| is_extra || !self.is_empty()) else {
+            return;
+        };
+        let digest = Sha256::digest(key);
+        let key = digest[..16]
+            .iter()
+            .fold(0, |sum, it| sum << 8 | KeyHash::from(*it));
+        if self.has_overflowed || key as u32 % self.share.count != self.share.index {
+            return;
+        }
+        let entry = (record.offset, is_extra && record.value.is_some());
+        if batch.header.is_transactional() {
+            self.undecided
+                .insert((batch.header.producer_id, key), entry);
+        } else {
+            self.commit(key, entry);
+        }
+        self.has_overflowed =
+            self.by_key.len() + self.undecided.len() + self.committed.len() > KEYS_MAX;
+    }
+
+    /// Processes the side's next batch, which may end a transaction.
+    pub fn on_batch(&mut self, batch: &Batch) {
+        let Some(marker) = Marker::read(&batch.bytes) else {
+            return;
+        };
+        let keys = (marker.producer_id, 0)..=(marker.producer_id, KeyHash::MAX);
+        let ended = Vec::from_iter(self.undecided.range(keys).map(|(key, it)| (*key, *it)));
+        for (key, entry) in ended {
+            self.undecided.remove(&key);
+            if marker.commits {
+                self.commit(key.1, entry);
+            }
+        }
+        // Only a record before these can be superseded by them.
+        match self.undecided.values().map(|(offset, _)| *offset).min() {
+            Some(first) => self.committed.retain(|_, offset| *offset > first),
+            None => self.committed.clear(),
+        }
+    }
+
+    fn commit(&mut self, key: KeyHash, (offset, is_extra): (i64, bool)) {
+        let newest = self.committed.get(&key).max(self.by_key.get(&key));
+        if newest.is_some_and(|it| *it > offset) {
+            return;
+        }
+        if !self.undecided.is_empty() {
+            self.committed.insert(key, offset);
+        }
+        match is_extra {
+            true => self.by_key.insert(key, offset),
+            false => self.by_key.remove(&key),
+        };
+    }
+
+    /// Returns the offsets of the unexplained values below `end`, in order.
+    pub fn offsets_below(&self, end: i64) -> Vec<i64> {
+        let undecided = self.undecided.values().filter(|(_, is_extra)| *is_extra);
+        let offsets = self.by_key.values().chain(undecided.map(|it| &it.0));
+        let mut offsets = Vec::from_iter(offsets.copied().filter(|it| *it < end));
+        offsets.sort_unstable();
+        offsets
+    }
+}

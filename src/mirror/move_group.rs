@@ -1,0 +1,358 @@
+//! `mirror move-group`: gives groups their exact offsets on the other side.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::Timing;
+use crate::client::Client;
+use crate::copies::{Clusters, KnownCopy, Situation, stopped};
+use crate::groups::{
+    Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, is_used_on_target,
+};
+use crate::network::{Network, time_left};
+use crate::partitions::{Bound, offset_of};
+use crate::state::{self, Change, CopiedGroup, Key, MovedGroup};
+use crate::tasks::{Context, about, some_of};
+use crate::validate::{Validated, validate};
+use thalweg_base::failure::Failure;
+use thalweg_base::{Quoted, Span, Ticks};
+
+#[derive(Clone, Debug, Default)]
+pub struct MoveOptions {
+    pub groups: Vec<String>,
+    /// Whether the groups return from the target to the source.
+    pub back: bool,
+    /// Whether to leave out offsets in topics that have no copy, instead of refusing.
+    pub only_mirrored: bool,
+    pub timing: Timing,
+}
+
+/// A group that can be started on the other side.
+#[derive(Clone, Debug)]
+pub struct Moved {
+    pub group: String,
+    /// The committed offset of each topic and partition. It is empty if the group had moved before.
+    pub offsets: Vec<(Arc<str>, i32, i64)>,
+}
+
+/// What the attempts remember.
+#[derive(Default)]
+struct Watch {
+    /// Each group's offsets, and since when it has had them without a member.
+    offsets: BTreeMap<String, (Offsets, Ticks)>,
+    moved: Vec<Moved>,
+}
+
+/// Moves groups that have no members. The groups before one that is refused stay moved.
+///
+/// # Errors
+/// Why a record could be skipped. What time can change is waited for until `Timing::command`.
+pub async fn move_group(net: &dyn Network, options: &MoveOptions) -> Result<Vec<Moved>, Failure> {
+    let mut clusters = Clusters::new(net, &options.timing);
+    let (context, mut watch) = (clusters.context, Watch::default());
+    // A consumer without membership shows itself only by its commits, by default every 5 s. Within
+    // this time, a running mirror has also committed any older offsets that it had read.
+    let quiet = Span(options.timing.groups.0 / 5 * 6);
+    let deadline = context.now() + quiet + options.timing.command;
+    let attempts = context.retry_until(deadline, async || {
+        loop {
+            let result = attempt(&mut clusters, options, &mut watch, quiet).await;
+            match clusters.note(result)? {
+                Some(until) => context.sleep(time_left(context.now(), until)).await,
+                None => return Ok(()),
+            }
+        }
+    });
+    let result = attempts.await;
+    let names = Vec::from_iter(watch.moved.iter().map(|it| Quoted(&it.group)));
+    if result.is_err() && !names.is_empty() {
+        context.info(format!("these groups have moved: {}", some_of(names)));
+    }
+    result.map(|()| watch.moved)
+}
+
+/// Moves the groups that are left, or returns until when their offsets must stay unchanged.
+async fn attempt(
+    clusters: &mut Clusters<'_>,
+    options: &MoveOptions,
+    watch: &mut Watch,
+    quiet: Span,
+) -> Result<Option<Ticks>, Failure> {
+    let (context, situation) = (clusters.context, clusters.read(&[]).await?);
+    let from = if options.back {
+        &situation.target
+    } else {
+        &situation.source
+    };
+    let listing = Listing::read(&context, &from.topology).await;
+    let mut until = None;
+    for name in BTreeSet::from_iter(&options.groups) {
+        if watch.moved.iter().any(|it| it.group == *name) {
+            continue;
+        }
+        let (subject, group) = (format!("the group {}", Quoted(name)), name.clone());
+        if has_moved(&situation, name, options.back) {
+            let offsets = Vec::new();
+            watch.moved.push(Moved { group, offsets });
+            continue;
+        }
+        let earlier = watch.offsets.remove(name);
+        let read = read_stopped_group(&context, &listing, name, from.topology.side).await;
+        let (stopped, offsets) = read.map_err(|it| about(&subject, it))?;
+        let has_changed = earlier.as_ref().is_some_and(|it| it.0 != offsets);
+        let since = earlier
+            .filter(|_| !has_changed)
+            .map_or(context.now(), |it| it.1);
+        watch.offsets.insert(name.clone(), (offsets.clone(), since));
+        if has_changed {
+            return Err(Failure::try_again(format!(
+                "{subject} still commits offsets; stop it"
+            )));
+        }
+        let offsets = check(context, &situation, offsets, options).await;
+        let offsets = offsets.map_err(|it| about(&subject, it))?;
+        if context.now() < since + quiet {
+            until = until.max(Some(since + quiet));
+            continue;
+        }
+        let moved = switch(clusters, &situation, stopped, &offsets, options.back).await;
+        moved.map_err(|it| about(&subject, it))?;
+        let offsets = offsets
+            .into_iter()
+            .map(|((topic, index), it)| (topic, index, it.offset));
+        let offsets = offsets.collect();
+        watch.moved.push(Moved { group, offsets });
+    }
+    Ok(until)
+}
+
+/// Returns whether an earlier command has moved the group in this direction.
+fn has_moved(situation: &Situation, name: &str, back: bool) -> bool {
+    let moved = situation.state.moved_groups.get(name);
+    let copied = situation.state.copied_groups.get(name);
+    match back {
+        true => moved.is_none() && copied.is_some_and(|it| it.has_returned),
+        false => moved.is_some_and(|it| it.is_exact),
+    }
+}
+
+async fn read_stopped_group<'a>(
+    context: &Context<'_>,
+    listing: &'a Listing,
+    name: &str,
+    side: crate::Side,
+) -> Result<(&'a Group, Offsets), Failure> {
+    let group = listing.find(name)?;
+    let group = group.ok_or_else(|| Failure::failed(format!("{side} has no such group")))?;
+    check_no_members(group)?;
+    Ok((
+        group,
+        fetch_offsets(context, &[group], true).await.remove(0)?,
+    ))
+}
+
+fn check_no_members(group: &Group) -> Result<(), Failure> {
+    let side = group.coordinator.side;
+    match group.has_members {
+        true => Err(Failure::try_again(format!(
+            "it has members on {side}; stop them"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Returns the offsets to commit, if the other side has the same records from each of them on.
+async fn check(
+    context: Context<'_>,
+    situation: &Situation,
+    mut offsets: Offsets,
+    options: &MoveOptions,
+) -> Result<Offsets, Failure> {
+    // Kafka before 2.5 keeps the offsets of deleted topics, and a standby those of lost ones.
+    let from = if options.back {
+        &situation.target
+    } else {
+        &situation.source
+    };
+    offsets.retain(|(topic, _), _| from.topology.topics.contains_key(topic));
+    let topics = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone()));
+    let others = Vec::from_iter(topics.iter().filter(|it| !situation.has_copy(it)));
+    if !others.is_empty() && !options.only_mirrored {
+        return Err(Failure::failed(format!(
+            "it has offsets in topics that are not mirrored, and would lose its position there: \
+             {}. Mirror them too, or use --only-mirrored",
+            some_of(others)
+        )));
+    }
+    offsets.retain(|(topic, _), _| situation.has_copy(topic));
+    if offsets.is_empty() {
+        return Err(Failure::failed("it has no offsets in mirrored topics"));
+    }
+    for topic in topics.iter().filter(|it| situation.has_copy(it)) {
+        let copy = situation.copy(topic)?;
+        let partitions = offsets.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
+        let positions = Vec::from_iter(partitions.map(|((_, index), it)| (*index, it.offset)));
+        check_topic(context, situation, &copy, &positions, options.back).await?;
+    }
+    Ok(offsets)
+}
+
+async fn check_topic(
+    context: Context<'_>,
+    situation: &Situation,
+    copy: &KnownCopy<'_>,
+    positions: &[(i32, i64)],
+    back: bool,
+) -> Result<(), Failure> {
+    situation.check_continues(copy)?;
+    let subjects = positions
+        .iter()
+        .map(|(index, _)| situation.subject(copy, *index));
+    let subjects: Vec<_> = subjects.collect::<Result<_, _>>()?;
+    let mut validated = match copy.current_promotion() {
+        Some(_) => Vec::new().into_iter(),
+        None => validate(context, &subjects).await.into_iter(),
+    };
+    for (subject, &(index, offset)) in subjects.iter().zip(positions) {
+        let (place, pair) = (format!("{}:{index}", copy.name), &subject.pair);
+        let starts = match validated.next().transpose()? {
+            Some(Validated::Diverged(reason)) => return Err(stopped(&copy.name, &reason)),
+            Some(Validated::Valid(checkpoint, _)) if checkpoint.offset < offset => {
+                return Err(Failure::try_again(format!(
+                    "it is at offset {offset} of {place}, which is copied up to {}; \
+                     `thalweg mirror run` must copy the rest",
+                    checkpoint.offset
+                )));
+            }
+            Some(Validated::Valid(_, survey)) => [survey.source.start, survey.target.start],
+            None => {
+                check_promoted(situation, copy, index, offset, back)?;
+                let source = offset_of(&context, &pair.source, Bound::LogStart).await?;
+                [
+                    source,
+                    offset_of(&context, &pair.target, Bound::LogStart).await?,
+                ]
+            }
+        };
+        let [from, to] = if back { [starts[1], starts[0]] } else { starts };
+        if to > offset.max(from) {
+            let side = if back {
+                pair.source.peer.side
+            } else {
+                pair.target.peer.side
+            };
+            return Err(Failure::failed(format!(
+                "it would skip offsets {} to {} of {place}, which {side} has deleted; let it \
+                 read them first",
+                offset.max(from),
+                to - 1
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that an offset of a promoted topic means the same on both sides.
+fn check_promoted(
+    situation: &Situation,
+    copy: &KnownCopy<'_>,
+    index: i32,
+    offset: i64,
+    back: bool,
+) -> Result<(), Failure> {
+    let promotion = copy.promotion.filter(|it| !(back && it.is_forced));
+    let Some(promotion) = promotion else {
+        let name = &copy.name;
+        return Err(Failure::failed(format!(
+            "{name} was promoted by force, so the sides differ"
+        )));
+    };
+    let way_back = situation.state.ways_back.get(&(copy.id, index));
+    let common_end = way_back.map_or(promotion.end_of(index), |it| it.offset);
+    let place = format!("it is at offset {offset} of {}:{index}", copy.name);
+    match (offset <= common_end, back) {
+        (true, _) => Ok(()),
+        (false, true) => Err(Failure::try_again(format!(
+            "{place}, which the source has up to {common_end}; `thalweg mirror run --back` must \
+             copy the rest"
+        ))),
+        (false, false) => Err(Failure::failed(format!(
+            "{place}, but from {common_end} on the promoted topic has other records, which it \
+             would skip. Set its offsets on the target with `thalweg group reset-offsets`"
+        ))),
+    }
+}
+
+/// Commits the offsets on the other side, and notes where the group is.
+async fn switch(
+    clusters: &mut Clusters<'_>,
+    situation: &Situation,
+    stopped: &Group,
+    offsets: &Offsets,
+    back: bool,
+) -> Result<(), Failure> {
+    let (context, name) = (clusters.context, &stopped.name);
+    let (moved, copied) = (
+        Key::MovedGroup(name.clone()),
+        Key::CopiedGroup(name.clone()),
+    );
+    let to = if back {
+        &mut clusters.source
+    } else {
+        &mut clusters.target
+    };
+    let (group, mut present) = read_destination(to, stopped).await?;
+    present.retain(|key, _| offsets.contains_key(key));
+    let mark = situation.state.copied_groups.get(name);
+    let changes = if back {
+        let is_marked = situation.state.moved_groups.contains_key(name);
+        if !is_marked && !is_used_on_target(stopped, offsets, mark) {
+            return Err(Failure::failed(
+                "it has not moved, so the source has its offsets",
+            ));
+        }
+        vec![
+            Change::set(copied, &CopiedGroup { has_returned: true }),
+            Change::remove(moved),
+        ]
+    } else {
+        let ahead = present
+            .iter()
+            .find(|(key, it)| it.offset > offsets[*key].offset);
+        let is_used = is_used_on_target(&group, &present, mark);
+        if let Some(((topic, index), it)) = ahead.filter(|_| is_used) {
+            return Err(Failure::failed(format!(
+                "it has been used on the target, and is further there: at offset {} of \
+                 {topic}:{index}. To continue at the source's offsets, first delete it on the \
+                 target with `thalweg group delete`",
+                it.offset
+            )));
+        }
+        vec![Change::set(moved, &MovedGroup { is_exact: true })]
+    };
+    commit(&context, &group, offsets).await?;
+    state::write(&mut clusters.target, &changes).await
+}
+
+/// Returns the group on the side that it moves to, which must have no members, and its offsets.
+async fn read_destination(
+    to: &mut Client<'_>,
+    stopped: &Group,
+) -> Result<(Group, Offsets), Failure> {
+    let coordinator = coordinator_of(to, &stopped.name).await?;
+    let groups = Group::all_of(&to.context, coordinator.clone()).await?;
+    let Some(group) = groups.into_iter().find(|it| it.name == stopped.name) else {
+        return Ok((stopped.unused_at(coordinator), Offsets::new()));
+    };
+    check_no_members(&group)?;
+    if group.is_share_group != stopped.is_share_group {
+        let side = to.side;
+        return Err(Failure::failed(format!(
+            "{side} has a group of another kind with this name"
+        )));
+    }
+    let offsets = fetch_offsets(&to.context, &[&group], true)
+        .await
+        .remove(0)?;
+    Ok((group, offsets))
+}

@@ -1,0 +1,132 @@
+//! The settings of the mirror's commands.
+
+use regex::Regex;
+
+use crate::STATE_TOPIC;
+use thalweg_base::Span;
+use thalweg_base::failure::Failure;
+
+/// The topics of Kafka's coordinators, whose contents are copied through their APIs or not at all.
+const INTERNAL_TOPICS: [&str; 4] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "__remote_log_metadata",
+];
+
+/// The intervals and timeouts of the mirror. The simulator shortens them.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// How long a command other than `run` waits for the clusters and for its conditions.
+    pub command: Span,
+    /// The timeout of a request.
+    pub request: Span,
+    /// The timeout of a Metadata request, which another broker can answer instead.
+    pub metadata: Span,
+    /// The pause before something that has failed is tried again.
+    pub retry: Span,
+    /// How long a fetch waits for new records.
+    pub fetch_wait: Span,
+    /// How often checkpoints and progress are stored.
+    pub checkpoint: Span,
+    /// How often leaders, new topics, configs, ACLs and quotas are looked up.
+    pub topics: Span,
+    /// How often the offsets of groups are copied.
+    pub groups: Span,
+    /// How long a source must stay unchanged before its topic is promoted.
+    pub quiet: Span,
+    /// The age at which a measured lag counts as unknown.
+    pub stale: Span,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self {
+            command: Span::seconds(60),
+            request: Span::seconds(30),
+            metadata: Span::seconds(5),
+            retry: Span::millis(250),
+            fetch_wait: Span::millis(250),
+            checkpoint: Span::seconds(1),
+            topics: Span::seconds(5),
+            groups: Span::seconds(5),
+            quiet: Span::seconds(10),
+            stale: Span::seconds(30),
+        }
+    }
+}
+
+/// The topics to copy. The default selects all but the internal ones.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    include: Option<Regex>,
+    exclude: Option<Regex>,
+}
+
+impl Selection {
+    /// Creates a selection from regular expressions, each of which must match a whole name.
+    ///
+    /// # Errors
+    /// An expression is invalid.
+    pub fn new(include: Option<&str>, exclude: Option<&str>) -> Result<Self, Failure> {
+        let compile = |flag: &str, pattern: &str| {
+            // A topic name cannot contain a comma, so a list of names is accepted too.
+            let pattern = match pattern.contains('{') {
+                true => pattern.to_owned(),
+                false => Vec::from_iter(pattern.split(',').map(str::trim)).join("|"),
+            };
+            let whole = Regex::new(&pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
+            whole.map_err(|error| {
+                Failure::usage(format!("{flag} is not a regular expression: {error}"))
+            })
+        };
+        Ok(Self {
+            include: include.map(|it| compile("--topics", it)).transpose()?,
+            exclude: exclude.map(|it| compile("--exclude", it)).transpose()?,
+        })
+    }
+
+    pub fn contains(&self, topic: &str) -> bool {
+        !is_internal(topic)
+            && self.include.as_ref().is_none_or(|it| it.is_match(topic))
+            && !self.exclude.as_ref().is_some_and(|it| it.is_match(topic))
+    }
+}
+
+/// Returns whether a topic is never copied.
+pub(crate) fn is_internal(topic: &str) -> bool {
+    topic == STATE_TOPIC || INTERNAL_TOPICS.contains(&topic)
+}
+
+/// The settings of `run`, `run_back` and `check`.
+#[derive(Clone, Debug, Default)]
+pub struct RunOptions {
+    pub topics: Selection,
+    /// The most bytes to fetch per second.
+    pub rate: Option<u64>,
+    /// Whether the target is a backup, which gets neither log starts nor retention.
+    pub keep: bool,
+    pub skips_groups: bool,
+    pub skips_acls: bool,
+    pub skips_quotas: bool,
+    /// Whether to return once everything has been copied, or cannot be.
+    pub until_caught_up: bool,
+    pub timing: Timing,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selection_matches_whole_names_and_never_an_internal_topic() {
+        let some = Selection::new(Some("orders, pay.*"), Some(".*-test")).unwrap();
+        let all = Selection::default();
+
+        assert!(some.contains("orders") && some.contains("payments"));
+        assert!(!some.contains("orders2") && !some.contains("pay-test"));
+        assert!(all.contains("_schemas"));
+        assert!(!all.contains("__consumer_offsets") && !all.contains(STATE_TOPIC));
+        assert!(Selection::new(Some("a)|(b"), None).is_err());
+    }
+}

@@ -1,0 +1,416 @@
+//! The requests to partition leaders. Each returns one result per partition, in the order given.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use crate::client::Route;
+use crate::network::{Channel, Peer};
+use crate::tasks::{Context, check_code, copy_of, join_all, millis, text};
+use thalweg_base::Span;
+use thalweg_base::failure::Failure;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_wire::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use thalweg_wire::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
+    TopicName,
+};
+use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
+
+/// The first version of Fetch that names topics by id (KIP-516).
+const FETCH_BY_ID_SINCE: i16 = 13;
+
+pub type Results<T> = Vec<Result<T, Failure>>;
+
+/// An offset that ListOffsets returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bound {
+    LogStart,
+    HighWatermark,
+    LastStable,
+}
+
+/// Where a leader epoch ends in the leader's log (KIP-320).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochEnd {
+    /// The newest epoch that is not above the requested one.
+    pub epoch: i32,
+    /// The first offset of a later epoch, or the log end. It is -1 if the leader does not know it.
+    pub offset: i64,
+}
+
+/// The limits of a Fetch request.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchLimits {
+    pub bytes: usize,
+    pub partition_bytes: usize,
+    pub wait: Span,
+}
+
+#[derive(Clone, Debug)]
+pub enum Fetched {
+    Records {
+        bytes: Bytes,
+        /// It is -1 while a new Thalweg leader does not know it.
+        high_watermark: i64,
+        log_start: i64,
+    },
+    OutOfRange,
+    /// The response lacks the partition, as a throttled one does.
+    Omitted,
+}
+
+#[derive(Debug)]
+pub struct FetchResults {
+    pub results: Results<Fetched>,
+    /// Whether the broker has checked the topic ids.
+    pub is_by_id: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Appended {
+    /// Everything is committed, and the log ends here.
+    To(i64),
+    /// Nothing was appended, because the log ends here.
+    Mismatch(i64),
+    /// The target cannot store a batch, for this reason.
+    Refused(String),
+}
+
+/// Groups consecutive partitions of the same topic, which keeps their order.
+fn by_topic<T>(items: &[(Route, T)]) -> impl Iterator<Item = (&Route, &[(Route, T)])> {
+    let chunks = items.chunk_by(|left, right| left.0.topic == right.0.topic);
+    chunks.map(|chunk| (&chunk[0].0, chunk))
+}
+
+fn name_of(route: &Route) -> TopicName {
+    TopicName(text(&route.topic))
+}
+
+fn omitted(route: &Route) -> Failure {
+    Failure::try_again(format!("the response lacks {route}"))
+}
+
+/// Sends one request to each leader, all at once.
+async fn to_leaders<P: Clone, T>(
+    context: &Context<'_>,
+    items: &[(Route, P)],
+    send: impl AsyncFn(&Peer, &[(Route, P)]) -> Result<Results<T>, Failure>,
+) -> Results<T> {
+    let mut by_leader = BTreeMap::<&Arc<Peer>, Vec<usize>>::new();
+    for (position, (route, _)) in items.iter().enumerate() {
+        by_leader.entry(&route.peer).or_default().push(position);
+    }
+    let send = &send;
+    let requests = by_leader
+        .into_iter()
+        .map(|(peer, mut positions)| async move {
+            // ListOffsets must not name a topic twice.
+            positions.sort_by_key(|it| &items[*it].0.topic);
+            let items = Vec::from_iter(positions.iter().map(|it| items[*it].clone()));
+            let results = for_each(items.len(), send(peer, &items).await);
+            positions.into_iter().zip(results)
+        });
+    let mut results = Vec::from_iter(join_all(context, requests).await.into_iter().flatten());
+    results.sort_by_key(|(position, _)| *position);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Repeats the failure of a whole request for each of its partitions.
+pub fn for_each<T>(count: usize, results: Result<Results<T>, Failure>) -> Results<T> {
+    results.unwrap_or_else(|failure| (0..count).map(|_| Err(copy_of(&failure))).collect())
+}
+
+pub async fn list_offsets(context: &Context<'_>, routes: &[Route], bound: Bound) -> Results<i64> {
+    let items = Vec::from_iter(routes.iter().map(|route| (route.clone(), ())));
+    let send = async |peer: &Peer, items: &[(Route, ())]| {
+        let partition = |(route, ()): &(Route, ())| {
+            ListOffsetsPartition::default()
+                .with_partition_index(route.index)
+                .with_current_leader_epoch(route.leader_epoch)
+                .with_timestamp(if bound == Bound::LogStart { -2 } else { -1 })
+        };
+        let topics = by_topic(items).map(|(route, items)| {
+            ListOffsetsTopic::default()
+                .with_name(name_of(route))
+                .with_partitions(items.iter().map(partition).collect())
+        });
+        let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_isolation_level(i8::from(bound == Bound::LastStable))
+            .with_topics(topics.collect());
+        // From version 5 on, a new leader reports no offset rather than an outdated one (KIP-207).
+        let response = context.call(peer, 5..=7, request).await?;
+        let mut found = HashMap::new();
+        for topic in &response.topics {
+            let partitions = topic.partitions.iter();
+            found.extend(partitions.map(|it| ((topic.name.as_str(), it.partition_index), it)));
+        }
+        let results = items.iter().map(|(route, ())| {
+            let found = found.get(&(&*route.topic, route.index));
+            let found = found.ok_or_else(|| omitted(route))?;
+            check_code(
+                found.error_code,
+                None,
+                format_args!("listing the offsets of {route}"),
+            )?;
+            Some(found.offset)
+                .filter(|it| *it >= 0)
+                .ok_or_else(|| omitted(route))
+        });
+        Ok(results.collect())
+    };
+    to_leaders(context, &items, send).await
+}
+
+/// Lists an offset of each partition, and fails if any is unknown.
+pub async fn all_offsets(
+    context: &Context<'_>,
+    routes: &[Route],
+    bound: Bound,
+) -> Result<Vec<i64>, Failure> {
+    list_offsets(context, routes, bound)
+        .await
+        .into_iter()
+        .collect()
+}
+
+pub async fn offset_of(context: &Context<'_>, route: &Route, bound: Bound) -> Result<i64, Failure> {
+    let routes = std::slice::from_ref(route);
+    list_offsets(context, routes, bound).await.remove(0)
+}
+
+/// Returns where the given leader epoch ends in each partition.
+pub async fn epoch_ends(context: &Context<'_>, items: &[(Route, i32)]) -> Results<EpochEnd> {
+    let send = async |peer: &Peer, items: &[(Route, i32)]| {
+        let partition = |(route, epoch): &(Route, i32)| {
+            OffsetForLeaderPartition::default()
+                .with_partition(route.index)
+                .with_current_leader_epoch(route.leader_epoch)
+                .with_leader_epoch(*epoch)
+        };
+        let topics = by_topic(items).map(|(route, items)| {
+            OffsetForLeaderTopic::default()
+                .with_topic(name_of(route))
+                .with_partitions(items.iter().map(partition).collect())
+        });
+        let request = OffsetForLeaderEpochRequest::default()
+            .with_replica_id((-1).into())
+            .with_topics(topics.collect());
+        let response = context.call(peer, 3..=4, request).await?;
+        let mut found = HashMap::new();
+        for topic in &response.topics {
+            let partitions = topic.partitions.iter();
+            found.extend(partitions.map(|it| ((topic.topic.as_str(), it.partition), it)));
+        }
+        let results = items.iter().map(|(route, _)| {
+            let found = found.get(&(&*route.topic, route.index));
+            let found = found.ok_or_else(|| omitted(route))?;
+            check_code(
+                found.error_code,
+                None,
+                format_args!("checking the epoch of {route}"),
+            )?;
+            Ok(EpochEnd {
+                epoch: found.leader_epoch,
+                offset: found.end_offset,
+            })
+        });
+        Ok(results.collect())
+    };
+    to_leaders(context, items, send).await
+}
+
+/// Fetches uncommitted records, up to the high watermark, from partitions that have one leader.
+pub async fn fetch(
+    context: &Context<'_>,
+    channel: Channel,
+    items: &[(Route, i64)],
+    limits: FetchLimits,
+) -> Result<FetchResults, Failure> {
+    let partition = |(route, offset): &(Route, i64)| {
+        FetchPartition::default()
+            .with_partition(route.index)
+            .with_current_leader_epoch(route.leader_epoch)
+            .with_fetch_offset(*offset)
+            .with_partition_max_bytes(limits.partition_bytes as i32)
+    };
+    let topics = by_topic(items).map(|(route, items)| {
+        FetchTopic::default()
+            .with_topic(name_of(route))
+            .with_topic_id(route.topic_id)
+            .with_partitions(items.iter().map(partition).collect())
+    });
+    let request = FetchRequest::default()
+        .with_max_wait_ms(millis(limits.wait) as i32)
+        .with_min_bytes(1)
+        .with_max_bytes(limits.bytes as i32)
+        .with_topics(topics.collect());
+    let has_ids = items.iter().all(|(route, _)| !route.topic_id.is_nil());
+    // Version 10 has zstd. From version 11 on, a leader may name a follower to read from instead,
+    // but only to a client with a rack.
+    let versions = 10..=FETCH_BY_ID_SINCE - i16::from(!has_ids);
+    let peer = on_channel(&items[0].0, channel);
+    let reply = context.call_by(&peer, versions, |_| request).await?;
+    let what = format_args!("fetching from {}", peer.side);
+    check_code(reply.response.error_code, None, what)?;
+    let is_by_id = reply.version >= FETCH_BY_ID_SINCE;
+    let results = fetch_results(items, &reply.response, is_by_id);
+    Ok(FetchResults { results, is_by_id })
+}
+
+fn fetch_results(
+    items: &[(Route, i64)],
+    response: &FetchResponse,
+    is_by_id: bool,
+) -> Results<Fetched> {
+    let mut found = HashMap::new();
+    for topic in &response.responses {
+        let key = |index| (topic.topic.as_str(), topic.topic_id, index);
+        found.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|it| (key(it.partition_index), it)),
+        );
+    }
+    let results = items.iter().map(|(route, offset)| {
+        let key = match is_by_id {
+            true => ("", route.topic_id, route.index),
+            false => (&*route.topic, Uuid::nil(), route.index),
+        };
+        let Some(found) = found.get(&key) else {
+            return Ok(Fetched::Omitted);
+        };
+        if found.error_code == ErrorCode::OffsetOutOfRange.code() {
+            return Ok(Fetched::OutOfRange);
+        }
+        check_code(
+            found.error_code,
+            None,
+            format_args!("reading offset {offset} of {route}"),
+        )?;
+        Ok(Fetched::Records {
+            bytes: found.records.clone().unwrap_or_default(),
+            high_watermark: found.high_watermark,
+            log_start: found.log_start_offset,
+        })
+    });
+    results.collect()
+}
+
+/// Sends mirror appends to partitions that have one leader.
+pub async fn append(
+    context: &Context<'_>,
+    channel: Channel,
+    items: &[(Route, (MirrorAppend, Bytes))],
+) -> Result<Results<Appended>, Failure> {
+    let partition = |(route, (append, batches)): &(Route, (MirrorAppend, Bytes))| {
+        PartitionProduceData::default()
+            .with_index(route.index)
+            .with_records(Some(batches.clone()))
+            .with_unknown_tagged_field(MIRROR_APPEND, append.encode())
+    };
+    let topics = by_topic(items).map(|(route, items)| {
+        TopicProduceData::default()
+            .with_topic_id(route.topic_id)
+            .with_partition_data(items.iter().map(partition).collect())
+    });
+    let request = ProduceRequest::default()
+        .with_acks(MIRROR_ACKS)
+        .with_timeout_ms(context.broker_timeout_ms())
+        .with_topic_data(topics.collect());
+    let peer = on_channel(&items[0].0, channel);
+    let response = context.call(&peer, 13..=13, request).await?;
+    let mut found = HashMap::new();
+    for topic in &response.responses {
+        let partitions = topic.partition_responses.iter();
+        found.extend(partitions.map(|it| ((topic.topic_id, it.index), it)));
+    }
+    let results = items.iter().map(|(route, _)| {
+        let found = found.get(&(route.topic_id, route.index));
+        let found = found.ok_or_else(|| omitted(route))?;
+        let what = format_args!("appending to {route}");
+        let checked = check_code(found.error_code, found.error_message.as_deref(), what);
+        match (ErrorCode::from_i16(found.error_code), checked) {
+            (_, Ok(())) => Ok(Appended::To(found.base_offset)),
+            (Some(ErrorCode::OffsetOutOfRange), _) => Ok(Appended::Mismatch(found.base_offset)),
+            (Some(ErrorCode::InvalidRecord | ErrorCode::MessageTooLarge), Err(failure)) => {
+                Ok(Appended::Refused(failure.message))
+            }
+            // The leader may not have applied a change of `mirror.state` yet.
+            (Some(ErrorCode::PolicyViolation), Err(it)) => Err(Failure::try_again(it.message)),
+            (_, Err(failure)) => Err(failure),
+        }
+    });
+    Ok(results.collect())
+}
+
+/// Sends mirror appends to the leaders of any partitions.
+pub async fn append_to_leaders(
+    context: &Context<'_>,
+    items: &[(Route, (MirrorAppend, Bytes))],
+) -> Results<Appended> {
+    let send = async |_: &Peer, items: &[(Route, (MirrorAppend, Bytes))]| {
+        append(context, Channel::Admin, items).await
+    };
+    to_leaders(context, items, send).await
+}
+
+/// Produces one batch to each partition with `acks=all`, and returns the offsets that they get.
+/// There is none if the leader no longer knows the batch's producer.
+pub async fn produce(context: &Context<'_>, items: &[(Route, Bytes)]) -> Results<Option<i64>> {
+    let send = async |peer: &Peer, items: &[(Route, Bytes)]| {
+        let partition = |(route, batch): &(Route, Bytes)| {
+            PartitionProduceData::default()
+                .with_index(route.index)
+                .with_records(Some(batch.clone()))
+        };
+        let topics = by_topic(items).map(|(route, items)| {
+            TopicProduceData::default()
+                .with_name(name_of(route))
+                .with_partition_data(items.iter().map(partition).collect())
+        });
+        let request = ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(context.broker_timeout_ms())
+            .with_topic_data(topics.collect());
+        let response = context.call(peer, 7..=11, request).await?;
+        let results = items.iter().map(|(route, _)| {
+            let topics = response
+                .responses
+                .iter()
+                .filter(|it| it.name.as_str() == &*route.topic);
+            let mut partitions = topics.flat_map(|it| &it.partition_responses);
+            let found = partitions
+                .find(|it| it.index == route.index)
+                .ok_or_else(|| omitted(route))?;
+            let forgotten = [
+                ErrorCode::UnknownProducerId,
+                ErrorCode::OutOfOrderSequenceNumber,
+            ];
+            if forgotten.iter().any(|it| it.code() == found.error_code) {
+                return Ok(None);
+            }
+            let what = format_args!("producing to {route}");
+            check_code(found.error_code, found.error_message.as_deref(), what)?;
+            Ok(Some(found.base_offset))
+        });
+        Ok(results.collect())
+    };
+    to_leaders(context, items, send).await
+}
+
+fn on_channel(route: &Route, channel: Channel) -> Peer {
+    Peer {
+        channel,
+        ..Peer::clone(&route.peer)
+    }
+}

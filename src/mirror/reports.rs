@@ -1,0 +1,150 @@
+//! What `run` shows its operator: errors without repetition, the rate and the time left.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::tasks::Context;
+use crate::topics::Round;
+use crate::{Notice, Snapshot, TopicState};
+use thalweg_base::failure::Failure;
+use thalweg_base::{Span, Ticks};
+
+/// How long the same error is not shown again.
+const REPEAT_AFTER: Span = Span::seconds(60);
+/// The most different errors that are shown within that time.
+const ERRORS_MAX: usize = 200;
+/// The time over which the rate and the time left are measured.
+const RATE_WINDOW: Span = Span::seconds(10);
+
+pub struct Reports<'a> {
+    context: Context<'a>,
+    /// When each recent error was shown.
+    shown: BTreeMap<String, Ticks>,
+    /// The remarks of the last round, which are not shown again.
+    remarks: BTreeSet<String>,
+    errors: u64,
+    groups_copied_ms: Option<i64>,
+    /// The time, the bytes copied and the lag of recent snapshots.
+    samples: VecDeque<(Ticks, u64, Option<i64>)>,
+}
+
+impl<'a> Reports<'a> {
+    pub fn new(context: Context<'a>) -> Self {
+        Self {
+            context,
+            shown: BTreeMap::new(),
+            remarks: BTreeSet::new(),
+            errors: 0,
+            groups_copied_ms: None,
+            samples: VecDeque::new(),
+        }
+    }
+
+    /// Shows an error that occurs only once.
+    pub fn error(&mut self, message: String) {
+        self.errors += 1;
+        self.context.net.notify(Notice::Error(message));
+    }
+
+    /// Shows an error unless it was shown recently.
+    pub fn repeating_error(&mut self, message: String) {
+        let now = self.context.now();
+        if self.shown.len() >= ERRORS_MAX {
+            self.shown.retain(|_, time| now.since(*time) < REPEAT_AFTER);
+        }
+        let is_recent = self
+            .shown
+            .get(&message)
+            .is_some_and(|it| now.since(*it) < REPEAT_AFTER);
+        if !is_recent && self.shown.len() < ERRORS_MAX {
+            self.shown.insert(message.clone(), now);
+            self.error(message);
+        }
+    }
+
+    pub fn failure(&mut self, activity: &str, failure: Option<&Failure>) {
+        if let Some(failure) = failure {
+            self.repeating_error(format!("{activity}: {}", failure.message));
+        }
+    }
+
+    pub fn on_round(&mut self, round: Round) {
+        for message in round.errors {
+            self.repeating_error(message);
+        }
+        let earlier = std::mem::replace(&mut self.remarks, BTreeSet::from_iter(round.remarks));
+        for remark in self.remarks.difference(&earlier) {
+            self.context.info(remark);
+        }
+    }
+
+    pub fn on_groups(&mut self, result: Result<Vec<Failure>, Failure>) {
+        let failures = result.unwrap_or_else(|failure| vec![failure]);
+        if failures.is_empty() {
+            self.groups_copied_ms = Some(self.context.net.wall_ms());
+        }
+        for failure in &failures {
+            self.failure("copying groups", Some(failure));
+        }
+    }
+
+    /// Completes a snapshot, and sends it to the driver.
+    pub fn progress(&mut self, mut snapshot: Snapshot) -> Snapshot {
+        let now = self.context.now();
+        for topic in &snapshot.topics {
+            let is_pending = topic.reason.as_deref() == Some(crate::topics::JUST_CREATED);
+            if let Some(reason) = topic.reason.as_ref().filter(|_| !is_pending) {
+                let is_stopped = topic.state == TopicState::Stopped;
+                let state = if is_stopped {
+                    "is not copied"
+                } else {
+                    "is waiting"
+                };
+                self.repeating_error(format!("{} {state}: {reason}", topic.name));
+            }
+        }
+        self.samples
+            .push_back((now, snapshot.bytes_copied, snapshot.lag));
+        while self.samples.len() > 2 && now.since(self.samples[0].0) > RATE_WINDOW {
+            self.samples.pop_front();
+        }
+        let (first_at, first_bytes, _) = self.samples[0];
+        let seconds = (now.since(first_at).0 as f64 / 1e9).max(f64::MIN_POSITIVE);
+        snapshot.bytes_per_second = (snapshot.bytes_copied - first_bytes) as f64 / seconds;
+        let earlier = self
+            .samples
+            .iter()
+            .find_map(|(time, _, lag)| Some((*time, (*lag)?)));
+        snapshot.time_left = earlier
+            .zip(snapshot.lag)
+            .and_then(|((time, earlier), lag)| time_left(earlier, lag, now.since(time)));
+        (snapshot.errors, snapshot.groups_copied_ms) = (self.errors, self.groups_copied_ms);
+        self.context.net.notify(Notice::Progress(snapshot.clone()));
+        snapshot
+    }
+}
+
+/// Extrapolates a lag that has gone from `earlier` to `lag` in the time `elapsed`.
+fn time_left(earlier: i64, lag: i64, elapsed: Span) -> Option<Span> {
+    match lag {
+        0 => Some(Span(0)),
+        _ if earlier <= lag => None,
+        _ => Some(Span(
+            (elapsed.0 as f64 * lag as f64 / (earlier - lag) as f64) as u64,
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_left_is_known_only_while_the_lag_falls() {
+        let elapsed = Span::seconds(10);
+
+        assert_eq!(time_left(400, 300, elapsed), Some(Span::seconds(30)));
+        assert_eq!(time_left(300, 300, elapsed), None);
+        assert_eq!(time_left(300, 400, elapsed), None);
+        assert_eq!(time_left(0, 0, elapsed), Some(Span(0)));
+    }
+}

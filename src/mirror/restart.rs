@@ -1,0 +1,143 @@
+//! `mirror restart`: deletes a stopped copy, so that `run` copies the topic again.
+
+use crate::Timing;
+use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::groups::{Listing, fetch_offsets};
+use crate::network::Network;
+use crate::partitions::{Bound, all_offsets};
+use crate::state::{self, Change, Key, TopicState};
+use crate::tasks::{check_code, some_of};
+use thalweg_base::Quoted;
+use thalweg_base::failure::Failure;
+use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::DeleteTopicsRequest;
+use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
+use thalweg_wire::mirror::MirrorState;
+
+/// Deletes stopped copies, and returns what was deleted. Without `is_confirmed` it deletes nothing,
+/// and returns what would be.
+///
+/// # Errors
+/// A topic is no stopped copy, is a backup, or cannot be copied again.
+pub async fn restart(
+    net: &dyn Network,
+    timing: &Timing,
+    topics: &[String],
+    is_confirmed: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut clusters = Clusters::new(net, timing);
+    let context = clusters.context;
+    let (deletions, lines) = context
+        .retry(async || {
+            let result = plan(&mut clusters, topics).await;
+            clusters.note(result)
+        })
+        .await?;
+    for (name, id, partitions) in deletions.into_iter().filter(|_| is_confirmed) {
+        // The id keeps a repeated or delayed request from deleting the next copy.
+        let delete = async || {
+            let topic = DeleteTopicState::default()
+                .with_name(None)
+                .with_topic_id(id);
+            let request = DeleteTopicsRequest::default()
+                .with_topics(vec![topic])
+                .with_timeout_ms(context.broker_timeout_ms());
+            let response = clusters.target.call(6..=6, request).await?;
+            let results = response.responses.iter();
+            results
+                .filter(|it| it.error_code != ErrorCode::UnknownTopicId.code())
+                .try_for_each(|it| {
+                    check_code(
+                        it.error_code,
+                        it.error_message.as_deref(),
+                        format_args!("deleting {name}"),
+                    )
+                })
+        };
+        context.retry(delete).await?;
+        let checkpoints = (0..partitions).map(|index| Key::Checkpoint(id, index));
+        let keys = checkpoints.chain([Key::Binding(id), Key::Stop(id), Key::Progress(id)]);
+        let changes = Vec::from_iter(keys.map(Change::remove));
+        context
+            .retry(async || state::write(&mut clusters.target, &changes).await)
+            .await?;
+    }
+    Ok(lines)
+}
+
+/// The name, id and partition count of each topic to delete.
+type Deletions = Vec<(String, uuid::Uuid, i32)>;
+
+async fn plan(
+    clusters: &mut Clusters<'_>,
+    topics: &[String],
+) -> Result<(Deletions, Vec<String>), Failure> {
+    let situation = clusters.read(topics).await?;
+    let (mut deletions, mut lines) = (Vec::new(), Vec::new());
+    for name in topics {
+        let copy = situation.copy(name)?;
+        let reason = check_stopped(clusters, &situation, &copy).await?;
+        lines.push(format!(
+            "{name}: the target's copy, which is stopped because {reason}"
+        ));
+        deletions.push((
+            name.clone(),
+            copy.id,
+            situation.target.topology.topic(name)?.partition_count(),
+        ));
+    }
+    let listing = Listing::read(&clusters.context, &situation.target.topology).await;
+    for group in listing.groups.values() {
+        if !group.has_members && !situation.state.moved_groups.contains_key(&group.name) {
+            continue;
+        }
+        let offsets = fetch_offsets(&clusters.context, &[group], false)
+            .await
+            .remove(0)?;
+        let read = topics
+            .iter()
+            .filter(|name| offsets.keys().any(|it| &*it.0 == *name));
+        let (name, read) = (Quoted(&group.name), Vec::from_iter(read));
+        if !read.is_empty() && group.has_members {
+            let topics = some_of(read);
+            return Err(Failure::failed(format!(
+                "the group {name} reads {topics} on the target; stop it"
+            )));
+        }
+        lines.extend(
+            read.iter()
+                .map(|topic| format!("{topic}: the offsets of the moved group {name}")),
+        );
+    }
+    listing.failure.map_or(Ok((deletions, lines)), Err)
+}
+
+/// Returns why a copy is stopped, if it may be deleted.
+async fn check_stopped(
+    clusters: &Clusters<'_>,
+    situation: &Situation,
+    copy: &KnownCopy<'_>,
+) -> Result<String, Failure> {
+    let name = &copy.name;
+    let refuse = |why: &str| Err(Failure::failed(format!("{name} is not deleted: {why}")));
+    if copy.configs.state != MirrorState::Mirroring || copy.promotion.is_some() {
+        return refuse("it is promoted, or its promotion has begun");
+    }
+    if copy.binding.keep {
+        return refuse("it is a backup. If its records may go, use `thalweg topic delete`");
+    }
+    if !situation.source.topology.topics.contains_key(name) {
+        return refuse("the source no longer has it, so it is the last copy");
+    }
+    // The source must be able to serve every partition.
+    let routes = situation.source.topology.routes(name)?;
+    all_offsets(&clusters.context, &routes, Bound::HighWatermark).await?;
+    let progress = situation.state.progress.get(&copy.id);
+    let reported = progress
+        .filter(|it| it.state == TopicState::Stopped)
+        .and_then(|it| it.reason.clone());
+    match situation.divergence(copy).or(reported) {
+        Some(reason) => Ok(reason),
+        None => refuse("its copy is not stopped. `thalweg mirror run` stops one that has diverged"),
+    }
+}

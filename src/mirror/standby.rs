@@ -1,0 +1,176 @@
+//! `mirror promote --force`: makes the copies of a standby writable without their source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::Timing;
+use crate::client::{Client, Topic};
+use crate::configs::set_state;
+use crate::network::{Network, Side};
+use crate::promote::{Decided, Promoted, close, complete, unlimited_retention};
+use crate::state::{self, Change, Key, Parts, Promotion, State};
+use crate::tasks::{Context, some_of};
+use crate::topics::View;
+use thalweg_base::failure::Failure;
+use thalweg_wire::mirror::MirrorState;
+
+/// Promotes topics without their source, or all copies if none is named. The result says what may
+/// be missing.
+///
+/// # Errors
+/// A topic is no copy, or the target is not available.
+pub async fn promote_forced(
+    net: &dyn Network,
+    timing: &Timing,
+    topics: &[String],
+) -> Result<Vec<Promoted>, Failure> {
+    let context = Context {
+        net,
+        timing: *timing,
+    };
+    let mut target = Client::new(context, Side::Target);
+    let attempt = async || {
+        let result = force(&mut target, topics).await;
+        result.inspect_err(|_| target.switch_broker())
+    };
+    context.retry(attempt).await
+}
+
+async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promoted>, Failure> {
+    let is_selected = |name: &str| {
+        name != state::STATE_TOPIC && (topics.is_empty() || topics.iter().any(|it| it == name))
+    };
+    let view = View::read(target, is_selected).await?;
+    let state = State::read(target, Parts::All).await?;
+    let (mut decided, pending) = select(&view, &state, topics)?;
+    set_state(target, &pending, MirrorState::ReadOnly).await?;
+    let (mut changes, mut aborted) = (Vec::new(), BTreeMap::new());
+    for name in pending {
+        let closed = close(&target.context, &view.topology.routes(&name)?).await?;
+        let promotion = Promotion {
+            ends: closed.iter().map(|(before, _)| *before).collect(),
+            is_forced: true,
+            is_complete: false,
+        };
+        let id = view.topology.topics[&name].id;
+        changes.push(Change::set(Key::Promotion(id), &promotion));
+        aborted.insert(
+            id,
+            closed.iter().map(|(before, after)| after - before).sum(),
+        );
+        decided.push((name, id, promotion));
+    }
+    state::write(target, &changes).await?;
+    let mut promoted = complete(target, &view, decided.clone()).await?;
+    let now_ms = target.context.net.wall_ms();
+    for (topic, (_, id, promotion)) in promoted.iter_mut().zip(decided) {
+        if promotion.is_forced {
+            let aborted = aborted.get(&id).copied();
+            topic.notes = possible_losses(&state, id, &topic.ends, aborted, now_ms);
+        }
+    }
+    Ok(promoted)
+}
+
+/// Returns the topics whose promotions are stored, and the names of the other copies.
+fn select(
+    view: &View,
+    state: &State,
+    topics: &[String],
+) -> Result<(Vec<Decided>, Vec<Arc<str>>), Failure> {
+    let mut names = BTreeSet::from_iter(topics.iter().map(|it| Arc::from(it.as_str())));
+    if topics.is_empty() {
+        let is_copy = |(name, topic): &(&Arc<str>, &Topic)| {
+            let configs = view.configs_of(name);
+            state.bindings.contains_key(&topic.id)
+                || configs.is_ok_and(|it| it.state == MirrorState::Mirroring)
+        };
+        names.extend(
+            view.topology
+                .topics
+                .iter()
+                .filter(is_copy)
+                .map(|it| it.0.clone()),
+        );
+    }
+    let (mut decided, mut pending) = (Vec::new(), Vec::new());
+    for name in names {
+        let id = view.topology.topic(&name)?.id;
+        let no_copy = Failure::failed(format!("{name} is no copy that could be promoted"));
+        if &*name == state::STATE_TOPIC {
+            return Err(no_copy);
+        }
+        match (view.configs_of(&name)?.state, state.promotions.get(&id)) {
+            (MirrorState::Mirroring, _) => pending.push(name),
+            (_, Some(promotion)) => decided.push((name, id, promotion.clone())),
+            (MirrorState::ReadOnly, None) if state.bindings.contains_key(&id) => pending.push(name),
+            _ if topics.is_empty() => {}
+            _ => return Err(no_copy),
+        }
+    }
+    match decided.is_empty() && pending.is_empty() {
+        true => Err(Failure::failed("the target has no copies")),
+        false => Ok((decided, pending)),
+    }
+}
+
+/// Describes what a topic that was promoted without its source may lack.
+fn possible_losses(
+    state: &State,
+    id: Uuid,
+    ends: &[i64],
+    aborted: Option<i64>,
+    now_ms: i64,
+) -> Vec<String> {
+    let checkpoints = (0..)
+        .zip(ends)
+        .filter_map(|(index, end)| Some((index, *end, state.checkpoints.get(&(id, index))?)));
+    let behind = checkpoints
+        .clone()
+        .filter(|(_, end, it)| it.source_end > *end);
+    let mut notes = Vec::from_iter(behind.map(|(index, end, it)| {
+        format!(
+            "partition {index} is missing at least offsets {end} to {}",
+            it.source_end - 1
+        )
+    }));
+    notes.push(match state.progress.get(&id).and_then(|it| it.contact_ms) {
+        Some(contact_ms) => format!(
+            "records may be missing that the source has received since the mirror last saw it, \
+             {} s ago",
+            (now_ms - contact_ms).max(0) / 1000
+        ),
+        None => "any records may be missing: no mirror has reported on the source".to_owned(),
+    });
+    // An interrupted command may have aborted transactions before this one counted them.
+    let count = aborted
+        .filter(|it| *it > 0)
+        .map_or("any".to_owned(), |it| it.to_string());
+    notes.push(format!(
+        "{count} open transactions were aborted, which the source may have committed; a \
+         transaction may be complete in one partition and missing in another"
+    ));
+    let gaps = Vec::from_iter(checkpoints.filter(|it| it.2.has_gap).map(|it| it.0));
+    notes.extend((!gaps.is_empty()).then(|| {
+        format!(
+            "deleted keys may be back in these unverified partitions: {}",
+            some_of(gaps)
+        )
+    }));
+    notes.extend(
+        state
+            .stops
+            .get(&id)
+            .map(|reason| format!("the copy was stopped: {reason}")),
+    );
+    notes.extend(
+        state
+            .bindings
+            .get(&id)
+            .filter(|it| it.keep)
+            .map(|_| unlimited_retention()),
+    );
+    notes
+}

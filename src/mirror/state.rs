@@ -1,0 +1,397 @@
+//! The mirror's own state, in a compacted topic of the target.
+//!
+//! Keys and values are JSON. The topic is in the state `mirroring`, and is written with mirror
+//! appends. So no producer can write to it, and a delayed write cannot overtake a later one.
+//! Checkpoints have a partition of their own, so that a reader of the status need not read them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::access::Grant;
+use crate::batches::Reader;
+use crate::checkpoint::Checkpoint;
+use crate::client::{Client, Route};
+use crate::configs::{Configs, NewTopic, create_topics};
+use crate::partitions::{Appended, Bound, append_to_leaders, offset_of};
+use crate::tasks::{Context, about};
+use thalweg_base::failure::Failure;
+use thalweg_base::{Span, Ticks};
+use thalweg_wire::batch::{BatchBuilder, NewRecord};
+use thalweg_wire::mirror::MirrorAppend;
+
+/// The topic of the target that holds the mirror's state.
+pub const STATE_TOPIC: &str = "_thalweg_mirror";
+const CHECKPOINT_PARTITION: i32 = 1;
+/// The size at which a batch of state records is closed.
+const BATCH_BYTES: usize = 512 << 10;
+/// How often a write follows the appends of other writers before it fails.
+const WRITE_ATTEMPTS: usize = 20;
+/// The pause after which a reader starts over, because it may have missed a tombstone.
+const RELOAD_AFTER: Span = Span::seconds(3600);
+
+/// The key of a record. A topic id is that of the target, so a topic that is created again there
+/// inherits nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Key {
+    Binding(Uuid),
+    Stop(Uuid),
+    Promotion(Uuid),
+    Progress(Uuid),
+    /// The progress of a selected topic that has no copy.
+    Obstacle(String),
+    Checkpoint(Uuid, i32),
+    WayBack(Uuid, i32),
+    CopiedGroup(String),
+    MovedGroup(String),
+    /// An ACL or quota that the mirror has created, and the id of the cluster that it is from.
+    Grant(String, Grant),
+}
+
+/// Which topic a copy belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Binding {
+    pub cluster_id: String,
+    pub topic_id: Uuid,
+    /// Whether the copy is a backup. It stays one if a later run omits `--keep`.
+    pub keep: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promotion {
+    /// The offset of each partition below which it equals the source.
+    pub ends: Vec<i64>,
+    pub is_forced: bool,
+    /// Whether the topic has been made writable. It may be `read-only` again, as a source.
+    pub is_complete: bool,
+}
+
+/// What a topic is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TopicState {
+    Copying,
+    /// Some partition cannot be copied now. The mirror keeps trying.
+    Waiting,
+    /// The copy cannot continue.
+    Stopped,
+    /// No mirror has reported on the topic recently.
+    NotRunning,
+    /// A promotion has begun.
+    ReadOnly,
+    Promoted,
+}
+
+/// What `run` last reported about a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The topic's id on the target, or nil if it could not be created.
+    pub topic_id: Uuid,
+    pub state: TopicState,
+    /// The offsets that are not copied yet, if that is known for all partitions.
+    pub lag: Option<i64>,
+    pub reason: Option<String>,
+    /// The partitions whose gaps have not been verified.
+    pub unverified: u32,
+    /// When all partitions were last seen on the source.
+    pub contact_ms: Option<i64>,
+    pub time_ms: i64,
+}
+
+/// How far `run_back` has copied a partition, and the producer with which it does so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WayBack {
+    pub offset: i64,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// The offset that has the sequence number 0.
+    pub first_offset: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedGroup {
+    /// Whether the group has returned from the target, so that its earlier members do not count.
+    pub has_returned: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedGroup {
+    /// Whether `move_group` has committed its offsets. Otherwise it was found in use on the target.
+    pub is_exact: bool,
+}
+
+/// A change of the state.
+#[derive(Clone, Debug)]
+pub struct Change {
+    key: Key,
+    value: Option<Vec<u8>>,
+}
+
+/// The state, as far as it has been read.
+#[derive(Debug, Default)]
+pub struct State {
+    pub bindings: BTreeMap<Uuid, Binding>,
+    /// Why a copy is stopped for good.
+    pub stops: BTreeMap<Uuid, String>,
+    pub promotions: BTreeMap<Uuid, Promotion>,
+    pub progress: BTreeMap<Uuid, Progress>,
+    pub obstacles: BTreeMap<String, Progress>,
+    pub checkpoints: BTreeMap<(Uuid, i32), Checkpoint>,
+    pub ways_back: BTreeMap<(Uuid, i32), WayBack>,
+    pub copied_groups: BTreeMap<String, CopiedGroup>,
+    pub moved_groups: BTreeMap<String, MovedGroup>,
+    pub grants: BTreeSet<(String, Grant)>,
+    topic_id: Uuid,
+    /// The next offset to read in each partition.
+    offsets: [i64; 2],
+    loaded_at: Ticks,
+}
+
+/// The part of the state to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parts {
+    All,
+    WithoutCheckpoints,
+}
+
+impl Promotion {
+    /// Returns the end of a partition. One that was added later has nothing in common.
+    pub fn end_of(&self, index: i32) -> i64 {
+        self.ends.get(index as usize).copied().unwrap_or(0)
+    }
+}
+
+impl Change {
+    pub fn set(key: Key, value: &impl Serialize) -> Self {
+        let value = Some(json(value));
+        Self { key, value }
+    }
+
+    pub fn remove(key: Key) -> Self {
+        Self { key, value: None }
+    }
+
+    fn partition(&self) -> i32 {
+        match self.key {
+            Key::Checkpoint(..) | Key::WayBack(..) => CHECKPOINT_PARTITION,
+            _ => 0,
+        }
+    }
+}
+
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the state has only numbers and text")
+}
+
+impl State {
+    /// Reads the whole state of a cluster. It is empty if no mirror has ever run.
+    pub async fn read(client: &mut Client<'_>, parts: Parts) -> Result<Self, Failure> {
+        let mut state = Self::default();
+        state.update(client, parts).await?;
+        Ok(state)
+    }
+
+    /// Reads the changes since the last call.
+    pub async fn update(&mut self, client: &mut Client<'_>, parts: Parts) -> Result<(), Failure> {
+        let (context, topology) = (client.context, client.topology_of(&[STATE_TOPIC]).await?);
+        if !topology.topics.contains_key(STATE_TOPIC) {
+            *self = Self::default();
+            return Ok(());
+        }
+        let id = topology.topic(STATE_TOPIC)?.id;
+        if self.topic_id != id || context.now().since(self.loaded_at) > RELOAD_AFTER {
+            *self = Self::default();
+        }
+        (self.topic_id, self.loaded_at) = (id, context.now());
+        for index in 0..=i32::from(parts == Parts::All) {
+            let read = self.read_partition(context, topology.route(STATE_TOPIC, index)?);
+            read.await.inspect_err(|_| client.switch_broker())?;
+        }
+        Ok(())
+    }
+
+    async fn read_partition(&mut self, context: Context<'_>, route: Route) -> Result<(), Failure> {
+        let index = route.index as usize;
+        let mut end = offset_of(&context, &route, Bound::HighWatermark).await?;
+        loop {
+            let mut reader = Reader::new(context, route.clone(), self.offsets[index]..end);
+            while let Some(batch) = reader.next().await? {
+                for record in batch.records().ok_or_else(|| unreadable(batch.start()))? {
+                    // A key of a later release is skipped.
+                    let key = record.key.and_then(|it| serde_json::from_slice(&it).ok());
+                    let applied = key.map_or(Ok(()), |it| self.apply(it, record.value.as_deref()));
+                    applied.map_err(|_| unreadable(record.offset))?;
+                }
+                self.offsets[index] = batch.end();
+            }
+            // Compaction may have removed a value in favour of one that was written meanwhile.
+            let has_skipped = reader.has_skipped;
+            self.offsets[index] = self.offsets[index].max(end);
+            if !has_skipped {
+                return Ok(());
+            }
+            end = offset_of(&context, &route, Bound::HighWatermark).await?;
+        }
+    }
+
+    fn apply(&mut self, key: Key, value: Option<&[u8]>) -> serde_json::Result<()> {
+        fn put<K: Ord, V: DeserializeOwned>(
+            map: &mut BTreeMap<K, V>,
+            key: K,
+            value: Option<&[u8]>,
+        ) -> serde_json::Result<()> {
+            match value {
+                Some(value) => map.insert(key, serde_json::from_slice(value)?),
+                None => map.remove(&key),
+            };
+            Ok(())
+        }
+        match key {
+            Key::Binding(id) => put(&mut self.bindings, id, value),
+            Key::Stop(id) => put(&mut self.stops, id, value),
+            Key::Promotion(id) => put(&mut self.promotions, id, value),
+            Key::Progress(id) => put(&mut self.progress, id, value),
+            Key::Obstacle(name) => put(&mut self.obstacles, name, value),
+            Key::Checkpoint(id, index) => put(&mut self.checkpoints, (id, index), value),
+            Key::WayBack(id, index) => put(&mut self.ways_back, (id, index), value),
+            Key::CopiedGroup(name) => put(&mut self.copied_groups, name, value),
+            Key::MovedGroup(name) => put(&mut self.moved_groups, name, value),
+            Key::Grant(cluster, grant) => {
+                match value {
+                    Some(_) => self.grants.insert((cluster, grant)),
+                    None => self.grants.remove(&(cluster, grant)),
+                };
+                Ok(())
+            }
+        }
+    }
+
+    /// Stores changes, and applies them here.
+    pub async fn write(
+        &mut self,
+        client: &mut Client<'_>,
+        changes: Vec<Change>,
+    ) -> Result<(), Failure> {
+        write(client, &changes).await?;
+        for Change { key, value } in changes {
+            let applied = self.apply(key, value.as_deref());
+            applied.expect("a value has the type of its key");
+        }
+        Ok(())
+    }
+}
+
+fn unreadable(offset: i64) -> Failure {
+    Failure::failed(format!(
+        "offset {offset} of {STATE_TOPIC} is not readable; use the release of Thalweg that wrote it"
+    ))
+}
+
+/// Returns the state topic, as it is created.
+pub fn state_topic() -> NewTopic {
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("flush.messages", "1"),
+        ("message.timestamp.type", "CreateTime"),
+        ("min.compaction.lag.ms", "0"),
+        ("delete.retention.ms", "86400000"),
+        // Every start reads the topic, so its recent records must be compacted soon.
+        ("segment.ms", "60000"),
+        ("segment.bytes", "16777216"),
+    ];
+    NewTopic {
+        name: STATE_TOPIC.into(),
+        partitions: CHECKPOINT_PARTITION + 1,
+        configs: Configs::from_iter(configs.map(|(key, value)| (key.into(), value.into()))),
+    }
+}
+
+/// Creates the state topic unless it exists.
+pub async fn create(client: &mut Client<'_>) -> Result<(), Failure> {
+    let topology = client.topology_of(&[STATE_TOPIC]).await?;
+    if topology.topics.contains_key(STATE_TOPIC) {
+        return topology.topic(STATE_TOPIC).map(drop);
+    }
+    create_topics(client, &[state_topic()], false)
+        .await?
+        .remove(0)
+}
+
+/// Stores changes, in their order within each partition.
+pub async fn write(client: &mut Client<'_>, changes: &[Change]) -> Result<(), Failure> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let topology = client.topology_of(&[STATE_TOPIC]).await?;
+    for index in [CHECKPOINT_PARTITION, 0] {
+        let mut rest = changes
+            .iter()
+            .filter(|it| it.partition() == index)
+            .peekable();
+        let mut end = 0;
+        while rest.peek().is_some() {
+            let mut batch = BatchBuilder::new();
+            while let Some(change) = rest.next_if(|_| batch.size() < BATCH_BYTES) {
+                batch.push(NewRecord {
+                    timestamp: client.context.net.wall_ms(),
+                    key: Some(&json(&change.key)),
+                    value: change.value.as_deref(),
+                    headers: &[],
+                });
+            }
+            let (context, route) = (client.context, topology.route(STATE_TOPIC, index));
+            let appended = async { append_at_end(&context, &route?, end, &batch.build()).await };
+            let appended = appended.await.inspect_err(|_| client.switch_broker());
+            end = appended.map_err(|it| about("storing the mirror's state", it))?;
+        }
+    }
+    Ok(())
+}
+
+/// Appends a batch wherever the log ends, and returns the new end. `end` is the first guess.
+async fn append_at_end(
+    context: &Context<'_>,
+    route: &Route,
+    mut end: i64,
+    batch: &Bytes,
+) -> Result<i64, Failure> {
+    if end == 0 {
+        end = offset_of(context, route, Bound::HighWatermark).await?;
+    }
+    for _ in 0..WRITE_ATTEMPTS {
+        let bytes = [&end.to_be_bytes()[..], &batch[8..]].concat().into();
+        let append = [(route.clone(), (MirrorAppend::new(end, -1), bytes))];
+        match append_to_leaders(context, &append).await.remove(0)? {
+            Appended::To(end) => return Ok(end),
+            Appended::Mismatch(actual) => end = actual,
+            Appended::Refused(why) => return Err(Failure::failed(why)),
+        }
+    }
+    Err(Failure::try_again("other writers were faster"))
+}
+
+impl TopicState {
+    pub const ALL: [Self; 6] = [
+        Self::Copying,
+        Self::Waiting,
+        Self::Stopped,
+        Self::NotRunning,
+        Self::ReadOnly,
+        Self::Promoted,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Waiting => "waiting",
+            Self::Stopped => "stopped",
+            Self::NotRunning => "not-running",
+            Self::ReadOnly => "read-only",
+            Self::Promoted => "promoted",
+        }
+    }
+}

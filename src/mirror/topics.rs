@@ -1,0 +1,354 @@
+//! Keeps the target's topics, partitions and configs in step with the source's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::RunOptions;
+use crate::access;
+use crate::checkpoint::Checkpoint;
+use crate::client::{Client, Topology};
+use crate::configs::{self, Configs, Described, NewTopic, unlimited_retention};
+use crate::later_writes::later_writes;
+use crate::network::Side;
+use crate::state::{self, Binding, Change, Key, Parts, State};
+use crate::tasks::{Context, some_of};
+use thalweg_base::failure::Failure;
+use thalweg_wire::mirror::MirrorState;
+
+/// Why a topic is not copied in the round that has created it.
+pub const JUST_CREATED: &str = "it has just been created";
+
+/// A topic of the target that is in the state `mirroring`, and belongs to this source.
+#[derive(Clone, Debug)]
+pub struct Copy {
+    pub name: Arc<str>,
+    pub target_id: Uuid,
+    pub binding: Binding,
+    pub is_compacted: bool,
+    /// The stored checkpoint of each partition that the target has.
+    pub checkpoints: Vec<Option<Checkpoint>>,
+    /// Why the copy is stopped for good.
+    pub stop: Option<String>,
+}
+
+/// The result of one round.
+#[derive(Debug, Default)]
+pub struct Round {
+    pub copies: Vec<Copy>,
+    /// The selected topics that are not copied, and why.
+    pub obstacles: BTreeMap<Arc<str>, Failure>,
+    /// The promoted topics that the source can still be written to, by name and the target's id.
+    promoted: Vec<(Arc<str>, Uuid)>,
+    /// Whether topics or partitions were created, so that the next round should follow at once.
+    pub has_created: bool,
+    pub errors: Vec<String>,
+    /// What the operator should know once.
+    pub remarks: Vec<String>,
+}
+
+/// A cluster's topics, and the configs of the selected ones.
+pub struct View {
+    pub topology: Topology,
+    pub configs: BTreeMap<Arc<str>, Result<Described, Failure>>,
+}
+
+/// The changes that a round makes on the target.
+#[derive(Default)]
+struct Plan {
+    state: Vec<Change>,
+    /// The configs that make a topic a backup, which must precede the binding that says so.
+    backups: Vec<(Arc<str>, Configs)>,
+    topics: Vec<NewTopic>,
+    partitions: Vec<(Arc<str>, i32)>,
+    configs: Vec<(Arc<str>, Configs)>,
+}
+
+/// Runs the rounds, and keeps what they need to remember.
+pub struct TopicSync<'a> {
+    source: Client<'a>,
+    target: Client<'a>,
+    options: &'a RunOptions,
+    state: State,
+    /// The copies whose source had another topic id in the last round. A broker's metadata may be
+    /// outdated, so a copy is stopped only if that is seen twice.
+    suspects: BTreeSet<Uuid>,
+}
+
+impl View {
+    /// Describes the topics that `is_selected` accepts.
+    pub async fn read(
+        client: &mut Client<'_>,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<Self, Failure> {
+        let before = client.topology().await?;
+        let names = Vec::from_iter(before.topics.keys().filter(|it| is_selected(it)).cloned());
+        let described = configs::describe(client, &names).await?;
+        // Configs are requested by name, so they may be those of a topic that was created again.
+        let topology = client.topology().await?;
+        let id_in = |topology: &Topology, name: &str| topology.topics.get(name).map(|it| it.id);
+        let configs = names.into_iter().zip(described);
+        let configs = configs.filter(|(name, _)| id_in(&before, name) == id_in(&topology, name));
+        Ok(Self {
+            configs: configs.collect(),
+            topology,
+        })
+    }
+
+    /// Returns the configs of a topic that exists.
+    pub fn configs_of(&self, name: &str) -> Result<&Described, Failure> {
+        self.topology.topic(name)?;
+        match self.configs.get(name) {
+            Some(described) => described.as_ref().map_err(crate::tasks::copy_of),
+            None => Err(Failure::try_again(JUST_CREATED)),
+        }
+    }
+}
+
+/// Describes a source topic that has another id than the one that was copied.
+pub fn created_again() -> String {
+    "the source's topic was deleted and created again".to_owned()
+}
+
+/// Returns why a topic of the target cannot be a copy of the source's, if so.
+pub fn check_owner(binding: &Binding, source: &Topology, name: &str) -> Result<(), Failure> {
+    if binding.cluster_id == source.cluster_id {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "{name} is a copy from the cluster {}, and --from names the cluster {}",
+        binding.cluster_id, source.cluster_id
+    )))
+}
+
+/// Returns whether the source's topic is another than the one that was copied. A topic gets an id
+/// when its cluster is upgraded to Kafka 2.8.
+pub fn is_replaced(binding: &Binding, source_id: Uuid) -> bool {
+    !binding.topic_id.is_nil() && !source_id.is_nil() && binding.topic_id != source_id
+}
+
+pub fn exists_already(name: &str) -> Failure {
+    Failure::failed(format!(
+        "the target has a topic {name} that is no copy; delete it there, or use --exclude. A \
+         client that names a missing topic creates it, unless auto.create.topics.enable is false"
+    ))
+}
+
+impl<'a> TopicSync<'a> {
+    pub fn new(context: Context<'a>, options: &'a RunOptions) -> Self {
+        Self {
+            source: Client::new(context, Side::Source),
+            target: Client::new(context, Side::Target),
+            options,
+            state: State::default(),
+            suspects: BTreeSet::new(),
+        }
+    }
+
+    pub async fn round(&mut self) -> Result<Round, Failure> {
+        let is_selected = |name: &str| self.options.topics.contains(name);
+        let source = View::read(&mut self.source, is_selected).await?;
+        let target = View::read(&mut self.target, is_selected).await?;
+        source.topology.check_differs_from(&target.topology)?;
+        if !target.topology.topics.contains_key(state::STATE_TOPIC) {
+            state::create(&mut self.target).await?;
+        }
+        // The state is read last. `reverse` writes it before it sets `mirroring`.
+        self.state.update(&mut self.target, Parts::All).await?;
+        let (mut round, mut plan) = (Round::default(), Plan::default());
+        let suspects = std::mem::take(&mut self.suspects);
+        let names = source
+            .topology
+            .topics
+            .keys()
+            .chain(target.topology.topics.keys());
+        for name in BTreeSet::from_iter(names.filter(|it| is_selected(it))) {
+            let planned = match target.topology.topics.contains_key(name) {
+                true => self.plan_copy(name, [&source, &target], &suspects, &mut round, &mut plan),
+                false => self.plan_creation(name, &source, &mut plan),
+            };
+            if let Err(failure) = planned {
+                round.obstacles.insert(name.clone(), failure);
+            }
+        }
+        self.perform(plan, &mut round).await?;
+        let written = later_writes(
+            self.source.context,
+            &source.topology,
+            &self.state,
+            &round.promoted,
+        );
+        let written = written.await;
+        round.errors.extend(written);
+        if !self.suspects.is_empty() {
+            self.source.switch_broker();
+        }
+        // Once all topics are promoted, the source may be dismantled, and its ACLs with it.
+        if !round.copies.is_empty() {
+            let clients = [&mut self.source, &mut self.target];
+            let views = [&source.topology, &target.topology];
+            access::follow(clients, views, &mut self.state, self.options, &mut round).await;
+        }
+        Ok(round)
+    }
+
+    fn plan_creation(
+        &self,
+        name: &Arc<str>,
+        source: &View,
+        plan: &mut Plan,
+    ) -> Result<(), Failure> {
+        plan.topics.push(NewTopic {
+            name: name.clone(),
+            partitions: source.topology.topic(name)?.partition_count(),
+            configs: source.configs_of(name)?.for_new_copy(self.options.keep),
+        });
+        Ok(())
+    }
+
+    fn plan_copy(
+        &mut self,
+        name: &Arc<str>,
+        [source, target]: [&View; 2],
+        suspects: &BTreeSet<Uuid>,
+        round: &mut Round,
+        plan: &mut Plan,
+    ) -> Result<(), Failure> {
+        let on_source = source.topology.topics.get(name);
+        let topic = &target.topology.topics[name];
+        let stored = self.state.bindings.get(&topic.id);
+        if on_source.is_none()
+            && stored.is_none_or(|it| it.cluster_id != source.topology.cluster_id)
+        {
+            return Ok(());
+        }
+        stored.map_or(Ok(()), |it| check_owner(it, &source.topology, name))?;
+        let configs = target.configs_of(name)?;
+        let source_id = on_source.map_or(Uuid::nil(), |it| it.id);
+        let is_replaced = stored.is_some_and(|it| is_replaced(it, source_id));
+        if configs.state != MirrorState::Mirroring {
+            let is_writable = source
+                .configs_of(name)
+                .is_ok_and(|it| it.state == MirrorState::None);
+            let is_watched = configs.state == MirrorState::None && is_writable && !is_replaced;
+            round
+                .promoted
+                .extend(is_watched.then(|| (name.clone(), topic.id)));
+            return stored.map(drop).ok_or_else(|| exists_already(name));
+        }
+        let binding = plan_binding(
+            name,
+            topic.id,
+            stored,
+            &source.topology,
+            self.options.keep,
+            plan,
+        );
+        let mut stop = self.state.stops.get(&topic.id).cloned();
+        if is_replaced && stop.is_none() {
+            self.suspects.insert(topic.id);
+            stop = suspects.contains(&topic.id).then(created_again);
+        }
+        let checkpoint = |index| self.state.checkpoints.get(&(topic.id, index)).cloned();
+        let copy = Copy {
+            name: name.clone(),
+            target_id: topic.id,
+            binding,
+            is_compacted: configs.is_compacted()
+                || source.configs_of(name).is_ok_and(Described::is_compacted),
+            checkpoints: (0..topic.partition_count()).map(checkpoint).collect(),
+            stop,
+        };
+        if copy.stop.is_none() && !is_replaced && on_source.is_some() {
+            let planned = plan_changes(&copy, source, configs, round, plan);
+            round.errors.extend(planned.err().map(|it| it.message));
+        }
+        round.copies.push(copy);
+        Ok(())
+    }
+
+    async fn perform(&mut self, plan: Plan, round: &mut Round) -> Result<(), Failure> {
+        let target = &mut self.target;
+        for result in configs::alter(target, &plan.backups).await? {
+            result?;
+        }
+        self.state.write(target, plan.state).await?;
+        let created = configs::create_topics(target, &plan.topics, false).await?;
+        for (topic, result) in plan.topics.into_iter().zip(created) {
+            round.has_created |= result.is_ok();
+            let pending = || Failure::try_again(JUST_CREATED);
+            round
+                .obstacles
+                .insert(topic.name, result.err().unwrap_or_else(pending));
+        }
+        let added = configs::add_partitions(target, &plan.partitions).await?;
+        round.has_created |= added.iter().any(Result::is_ok);
+        let altered = configs::alter(target, &plan.configs).await?;
+        let failures = added.into_iter().chain(altered).filter_map(Result::err);
+        round.errors.extend(failures.map(|it| it.message));
+        Ok(())
+    }
+}
+
+/// Plans the partitions and configs that a copy lacks.
+fn plan_changes(
+    copy: &Copy,
+    source: &View,
+    target: &Described,
+    round: &mut Round,
+    plan: &mut Plan,
+) -> Result<(), Failure> {
+    let name = &copy.name;
+    let count = source.topology.topic(name)?.partition_count();
+    if count as usize > copy.checkpoints.len() {
+        plan.partitions.push((name.clone(), count));
+    }
+    let configs = source.configs_of(name)?;
+    round.remarks.extend(uncopied_configs(name, configs));
+    // A topic that an operator has set to `mirroring` may have other records, which the source's
+    // retention must not delete. A checkpoint shows that a partition was validated.
+    let changes = configs.changes_for(target, copy.binding.keep);
+    if !changes.is_empty()
+        && copy
+            .checkpoints
+            .iter()
+            .take(count as usize)
+            .all(Option::is_some)
+    {
+        plan.configs.push((name.clone(), changes));
+    }
+    Ok(())
+}
+
+pub fn uncopied_configs(name: &str, configs: &Described) -> Option<String> {
+    let keys = (!configs.others.is_empty()).then(|| some_of(&configs.others))?;
+    Some(format!("{name}: these configs are not copied: {keys}"))
+}
+
+/// Returns the binding of the target's topic `id`, and plans to store it if it has changed.
+fn plan_binding(
+    name: &Arc<str>,
+    id: Uuid,
+    stored: Option<&Binding>,
+    source: &Topology,
+    keep: bool,
+    plan: &mut Plan,
+) -> Binding {
+    let was_kept = stored.is_some_and(|it| it.keep);
+    let bound_id = stored.map(|it| it.topic_id).filter(|it| !it.is_nil());
+    let source_id = source.topics.get(name).map(|it| it.id);
+    let binding = Binding {
+        cluster_id: source.cluster_id.clone(),
+        topic_id: bound_id.or(source_id).unwrap_or_default(),
+        keep: keep || was_kept,
+    };
+    if keep && !was_kept {
+        plan.backups
+            .push((name.clone(), unlimited_retention().collect()));
+    }
+    if stored != Some(&binding) {
+        plan.state.push(Change::set(Key::Binding(id), &binding));
+    }
+    binding
+}
