@@ -36,7 +36,11 @@ pub fn run(flags: &Run) -> Result<u8, Failure> {
     stopper.on_signals(false);
     // With its own thread for the log, a stalled pipe does not stop the copy. Without one, lines
     // are written directly.
-    let _ = log_queue::start(|count| log(Severity::Error, &format!("{count} lines were dropped")));
+    let _ = log_queue::start(|count| {
+        if count > 0 {
+            log(Severity::Error, &format!("{count} lines were dropped"));
+        }
+    });
     let (printed, shared) = (Cell::new((Instant::now(), false)), latest.clone());
     let driver = driver
         .with_stop(move || stopper.is_requested())
