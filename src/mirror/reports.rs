@@ -21,6 +21,8 @@ pub struct Reports<'a> {
     shown: BTreeMap<String, Ticks>,
     /// The remarks of the last round, which are not shown again.
     remarks: BTreeSet<String>,
+    /// Since when each activity has been failing.
+    failing_since: BTreeMap<&'static str, Ticks>,
     errors: u64,
     groups_copied_ms: Option<i64>,
     /// The time, the bytes copied and the lag of recent snapshots.
@@ -33,6 +35,7 @@ impl<'a> Reports<'a> {
             context,
             shown: BTreeMap::new(),
             remarks: BTreeSet::new(),
+            failing_since: BTreeMap::new(),
             errors: 0,
             groups_copied_ms: None,
             samples: VecDeque::new(),
@@ -61,8 +64,15 @@ impl<'a> Reports<'a> {
         }
     }
 
-    pub fn failure(&mut self, activity: &str, failure: Option<&Failure>) {
-        if let Some(failure) = failure {
+    /// Shows a failure. A retriable one, such as a leader change causes, is shown if it recurs.
+    pub fn failure(&mut self, activity: &'static str, failure: Option<&Failure>) {
+        let Some(failure) = failure else {
+            self.failing_since.remove(activity);
+            return;
+        };
+        let now = self.context.now();
+        let since = *self.failing_since.entry(activity).or_insert(now);
+        if !failure.is_retriable() || now.since(since) >= self.context.timing.checkpoint {
             self.repeating_error(format!("{activity}: {}", failure.message));
         }
     }
@@ -80,6 +90,7 @@ impl<'a> Reports<'a> {
     pub fn on_groups(&mut self, result: Result<Vec<Failure>, Failure>) {
         let failures = result.unwrap_or_else(|failure| vec![failure]);
         if failures.is_empty() {
+            self.failure("copying groups", None);
             self.groups_copied_ms = Some(self.context.net.wall_ms());
         }
         for failure in &failures {

@@ -385,9 +385,18 @@ impl<'a> Run<'a> {
     async fn finish(mut self, caught_up: Option<Snapshot>) -> Result<(), Failure> {
         let context = self.context;
         drop(self.tasks);
+        let mut copied_groups = Ok(());
         if caught_up.is_some() && !self.options.skips_groups {
-            let result = GroupSync::new(context).round(&self.copier.limits()).await;
-            self.reports.on_groups(result);
+            let (mut groups, limits) = (GroupSync::new(context), self.copier.limits());
+            let round = async || {
+                groups
+                    .round(&limits)
+                    .await?
+                    .into_iter()
+                    .next()
+                    .map_or(Ok(()), Err)
+            };
+            copied_groups = context.retry(round).await;
         }
         let save = self
             .copier
@@ -401,7 +410,7 @@ impl<'a> Run<'a> {
         let stopped = topics.filter(|it| it.state == TopicState::Stopped);
         let stopped: Vec<Arc<str>> = stopped.map(|it| it.name.clone()).collect();
         match stopped.is_empty() {
-            true => Ok(()),
+            true => copied_groups,
             false => Err(Failure::failed(format!("not copied: {}", some_of(stopped)))),
         }
     }
