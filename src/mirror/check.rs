@@ -113,7 +113,7 @@ impl CheckReport {
         let configs = situation.source.configs_of(name)?;
         let routes = situation.source.topology.routes(name)?;
         self.partitions += routes.len();
-        self.check_configs(name, configs, keep);
+        self.check_configs(name, configs);
         let checked = self
             .check_records(
                 context,
@@ -137,7 +137,7 @@ impl CheckReport {
         Ok(None)
     }
 
-    fn check_configs(&mut self, name: &str, configs: &Described, keep: bool) {
+    fn check_configs(&mut self, name: &str, configs: &Described) {
         self.warnings.extend(uncopied_configs(name, configs));
         let number = |key: &str| {
             configs
@@ -154,11 +154,6 @@ impl CheckReport {
             self.warnings.push(format!(
                 "{name}: delete.retention.ms is {millis}; a copy that is further behind can miss \
                  a tombstone, and is then stopped"
-            ));
-        }
-        if keep && configs.is_compacted() {
-            self.warnings.push(format!(
-                "{name}: the backup is compacted too, and keeps no old values"
             ));
         }
     }

@@ -44,7 +44,12 @@ const COPIED: [&str; 14] = [
     "segment.bytes",
     "segment.ms",
 ];
-const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+/// The configs with which a backup deletes no record, whatever the source does.
+const BACKUP: [(&str, &str); 3] = [
+    ("cleanup.policy", "delete"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+];
 /// The key that Kafka 3.6 has split into a limit before and one after the broker's time (KIP-937).
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_LIMITS: [&str; 2] = [
@@ -123,7 +128,7 @@ impl Described {
     /// Returns the configs with which a copy of this topic is created.
     pub fn for_new_copy(&self, keep: bool) -> Configs {
         let mut configs = self.values.clone();
-        configs.extend(unlimited_retention().filter(|_| keep));
+        configs.extend(backup_configs().filter(|_| keep));
         configs
     }
 
@@ -131,17 +136,17 @@ impl Described {
     pub fn changes_for(&self, target: &Self, keep: bool) -> Configs {
         let differs = |(key, value): &(&String, &String)| {
             let is_equal = target.values.get(*key).is_some_and(|it| is_same(it, value));
-            !is_equal && (!keep || !RETENTION.contains(&key.as_str()))
+            !is_equal && (!keep || BACKUP.iter().all(|it| it.0 != *key))
         };
         let changed = self.values.iter().filter(differs);
         changed.map(|(key, it)| (key.clone(), it.clone())).collect()
     }
 }
 
-pub fn unlimited_retention() -> impl Iterator<Item = (String, String)> {
-    RETENTION
+pub fn backup_configs() -> impl Iterator<Item = (String, String)> {
+    BACKUP
         .into_iter()
-        .map(|key| (key.to_owned(), "-1".to_owned()))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
 }
 
 /// Compares two values, which the sides may format differently.
@@ -364,12 +369,15 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_created_without_retention_and_never_gets_the_sources() {
-        let source = described(&[("retention.ms", "5", true), ("retention.bytes", "7", true)]);
+    fn a_backup_gets_neither_the_retention_nor_the_compaction_of_its_source() {
+        let source = described(&[
+            ("retention.ms", "5", true),
+            ("cleanup.policy", "compact", true),
+        ]);
 
         assert_eq!(
             source.for_new_copy(true),
-            Configs::from_iter(unlimited_retention())
+            Configs::from_iter(backup_configs())
         );
         assert!(source.changes_for(&Described::default(), true).is_empty());
     }

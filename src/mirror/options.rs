@@ -109,7 +109,7 @@ pub struct RunOptions {
     pub skips_groups: bool,
     pub skips_acls: bool,
     pub skips_quotas: bool,
-    /// Whether to return once everything has been copied, or cannot be.
+    /// Whether to return once the target has all that the source had at the start, or cannot.
     pub until_caught_up: bool,
     pub timing: Timing,
 }

@@ -132,13 +132,13 @@ async fn attempt(
         .iter_mut()
         .filter(|it| backups.clone().any(|copy| copy.name == it.name))
     {
-        topic.notes.push(unlimited_retention());
+        topic.notes.push(backup_note());
     }
     Ok(Some(promoted))
 }
 
-pub fn unlimited_retention() -> String {
-    "it was a backup, so it has no retention until you set one".to_owned()
+pub fn backup_note() -> String {
+    "it was a backup, so it has neither retention nor compaction until you set them".to_owned()
 }
 
 /// Checks that the copies have everything, and returns their final checkpoints.

@@ -23,6 +23,8 @@ pub struct Reports<'a> {
     remarks: BTreeSet<String>,
     /// Since when each activity has been failing.
     failing_since: BTreeMap<&'static str, Ticks>,
+    /// When an offset was last copied, and how many had been by then.
+    progressed: (Ticks, u64),
     errors: u64,
     groups_copied_ms: Option<i64>,
     /// The time, the bytes copied and the lag of recent snapshots.
@@ -36,6 +38,7 @@ impl<'a> Reports<'a> {
             shown: BTreeMap::new(),
             remarks: BTreeSet::new(),
             failing_since: BTreeMap::new(),
+            progressed: (context.now(), 0),
             errors: 0,
             groups_copied_ms: None,
             samples: VecDeque::new(),
@@ -77,6 +80,17 @@ impl<'a> Reports<'a> {
         }
     }
 
+    /// Describes an activity that has been failing for `Timing::command`, while nothing was copied.
+    pub fn lasting_failure(&self) -> Option<String> {
+        let is_long = |since: Ticks| self.context.now().since(since) > self.context.timing.command;
+        let mut failing = self
+            .failing_since
+            .iter()
+            .filter(|_| is_long(self.progressed.0));
+        let (activity, _) = failing.find(|(_, since)| is_long(**since))?;
+        Some(format!("{activity} keeps failing"))
+    }
+
     pub fn on_round(&mut self, round: Round) {
         for message in round.errors {
             self.repeating_error(message);
@@ -112,6 +126,17 @@ impl<'a> Reports<'a> {
                 };
                 self.repeating_error(format!("{} {state}: {reason}", topic.name));
             }
+        }
+        if snapshot.offsets_copied != self.progressed.1 {
+            self.progressed = (now, snapshot.offsets_copied);
+        }
+        match snapshot
+            .topics
+            .iter()
+            .any(|it| it.state == TopicState::Waiting)
+        {
+            true => drop(self.failing_since.entry("copying a topic").or_insert(now)),
+            false => drop(self.failing_since.remove("copying a topic")),
         }
         self.samples
             .push_back((now, snapshot.bytes_copied, snapshot.lag));

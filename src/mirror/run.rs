@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{Vanished, find_vanished};
@@ -80,7 +79,8 @@ struct Run<'a> {
 /// Copies the selected topics until the driver is stopping.
 ///
 /// # Errors
-/// A cluster cannot be used at the start. With `until_caught_up`, a topic is stopped.
+/// A cluster cannot be used at the start. With `until_caught_up`, a topic is stopped, or nothing
+/// has been copied for `Timing::command` because of a failure.
 pub async fn run(net: &dyn Network, options: &RunOptions) -> Result<(), Failure> {
     let timing = options.timing;
     let context = Context { net, timing };
@@ -92,23 +92,16 @@ pub async fn run(net: &dyn Network, options: &RunOptions) -> Result<(), Failure>
     let first_round = first_round.await?;
     let mut run = Run::new(context, options);
     run.on_event(Event::Topics(topics, Ok(first_round)));
-    let mut last = None;
-    while !net.is_stopping() && last.is_none() {
+    let mut outcome = None;
+    while !net.is_stopping() && outcome.is_none() {
         let wake = run.start_tasks();
         if let Some(event) = run.tasks.next(&context, wake).await {
             run.on_event(event);
         }
-        last = run
-            .report()
-            .filter(|it| options.until_caught_up && is_caught_up(it));
+        let snapshot = run.report().filter(|_| options.until_caught_up);
+        outcome = snapshot.and_then(|it| run.outcome(&it));
     }
-    run.finish(last).await
-}
-
-fn is_caught_up(snapshot: &Snapshot) -> bool {
-    let mut topics = snapshot.topics.iter();
-    snapshot.lag == Some(0)
-        && topics.all(|it| it.state == TopicState::Stopped || it.unverified == 0)
+    run.finish(outcome).await
 }
 
 impl<T> Repeating<T> {
@@ -381,12 +374,36 @@ impl<'a> Run<'a> {
         Some(self.reports.progress(self.copier.snapshot(now)))
     }
 
-    /// Stores the last checkpoints. `caught_up` is the progress with which the copy has ended.
-    async fn finish(mut self, caught_up: Option<Snapshot>) -> Result<(), Failure> {
+    /// Returns the result of `until_caught_up`, once there is one.
+    fn outcome(&self, snapshot: &Snapshot) -> Option<Result<(), Failure>> {
+        if !self.copier.has_caught_up() {
+            let gave_up = |why| {
+                Err(Failure::try_again(format!(
+                    "the copy has not caught up: {why}"
+                )))
+            };
+            return self.reports.lasting_failure().map(gave_up);
+        }
+        let stopped = snapshot
+            .topics
+            .iter()
+            .filter(|it| it.state == TopicState::Stopped);
+        let mut stopped = stopped.map(|it| &it.name).peekable();
+        Some(match stopped.peek() {
+            _ if snapshot.topics.is_empty() => {
+                Err(Failure::failed("no topic is selected that could be copied"))
+            }
+            None => Ok(()),
+            Some(_) => Err(Failure::failed(format!("not copied: {}", some_of(stopped)))),
+        })
+    }
+
+    /// Stores the last checkpoints. `outcome` is that of `until_caught_up`.
+    async fn finish(mut self, outcome: Option<Result<(), Failure>>) -> Result<(), Failure> {
         let context = self.context;
         drop(self.tasks);
         let mut copied_groups = Ok(());
-        if caught_up.is_some() && !self.options.skips_groups {
+        if outcome.is_some() && self.copier.has_caught_up() && !self.options.skips_groups {
             let (mut groups, limits) = (GroupSync::new(context), self.copier.limits());
             let round = async || {
                 groups
@@ -406,12 +423,6 @@ impl<'a> Run<'a> {
             let message = format!("{}; the next run continues all the same", failure.message);
             context.net.notify(Notice::Error(message));
         }
-        let topics = caught_up.iter().flat_map(|it| &it.topics);
-        let stopped = topics.filter(|it| it.state == TopicState::Stopped);
-        let stopped: Vec<Arc<str>> = stopped.map(|it| it.name.clone()).collect();
-        match stopped.is_empty() {
-            true => copied_groups,
-            false => Err(Failure::failed(format!("not copied: {}", some_of(stopped)))),
-        }
+        outcome.unwrap_or(Ok(())).and(copied_groups)
     }
 }

@@ -9,7 +9,7 @@ use crate::Timing;
 use crate::client::{Client, Topic};
 use crate::configs::set_state;
 use crate::network::{Network, Side};
-use crate::promote::{Decided, Promoted, close, complete, unlimited_retention};
+use crate::promote::{Decided, Promoted, backup_note, close, complete};
 use crate::state::{self, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, some_of};
 use crate::topics::View;
@@ -170,7 +170,7 @@ fn possible_losses(
             .bindings
             .get(&id)
             .filter(|it| it.keep)
-            .map(|_| unlimited_retention()),
+            .map(|_| backup_note()),
     );
     notes
 }

@@ -9,7 +9,7 @@ use crate::RunOptions;
 use crate::access;
 use crate::checkpoint::Checkpoint;
 use crate::client::{Client, Topology};
-use crate::configs::{self, Configs, Described, NewTopic, unlimited_retention};
+use crate::configs::{self, Configs, Described, NewTopic, backup_configs};
 use crate::later_writes::later_writes;
 use crate::network::Side;
 use crate::state::{self, Binding, Change, Key, Parts, State};
@@ -345,7 +345,7 @@ fn plan_binding(
     };
     if keep && !was_kept {
         plan.backups
-            .push((name.clone(), unlimited_retention().collect()));
+            .push((name.clone(), backup_configs().collect()));
     }
     if stored != Some(&binding) {
         plan.state.push(Change::set(Key::Binding(id), &binding));

@@ -162,7 +162,7 @@ pub struct What {
     /// The topics to leave out, in the same form.
     #[arg(long, value_name = "REGEX")]
     pub exclude: Option<String>,
-    /// Make a backup, which keeps the records that the source deletes.
+    /// Make a backup, which keeps the records that the source deletes or compacts.
     #[arg(long)]
     pub keep: bool,
     /// What not to copy, separated by commas.
@@ -179,7 +179,7 @@ pub struct Run {
     /// Maximum bytes to copy per second, such as 50MiB [default: no limit].
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     pub rate: Option<u64>,
-    /// End when the lag is 0, and exit with 1 if a topic is stopped.
+    /// End once the target has what the source had at the start; with 1 if a topic is stopped.
     #[arg(long)]
     pub until_caught_up: bool,
     /// Produce the new records of promoted topics to the source, as a way back.

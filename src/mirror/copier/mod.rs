@@ -106,6 +106,9 @@ struct Partition {
     served: u64,
     /// When the source last reported its high watermark.
     seen_at: Option<Ticks>,
+    /// The first high watermark that a fetch has returned, and whether the copy has reached it.
+    first_end: Option<i64>,
+    has_first_end: bool,
     /// Counts the chunks with gaps, so that a verification knows if it has covered them all.
     gaps: u64,
     verify_at: Ticks,
@@ -520,5 +523,7 @@ impl Partition {
 
     fn note_success(&mut self) {
         (self.problem, self.failures) = (None, 0);
+        let ends = self.checkpoint.as_ref().zip(self.first_end);
+        self.has_first_end |= ends.is_some_and(|(it, end)| it.offset >= end);
     }
 }

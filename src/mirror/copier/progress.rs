@@ -9,6 +9,7 @@ use crate::checkpoint::Checkpoint;
 use crate::groups::{Limit, Limits};
 use crate::state::{Change, Key, Progress, TopicState};
 use crate::tasks::millis;
+use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 
 /// The state of `run` at one moment.
@@ -157,6 +158,20 @@ impl Copier {
             offsets_copied: self.offsets_copied,
             ..Snapshot::default()
         }
+    }
+
+    /// Returns whether every topic is stopped, or has and has verified all that its source had when
+    /// it was first fetched.
+    pub fn has_caught_up(&self) -> bool {
+        let is_complete = |partition: &Partition| {
+            let has_gap = partition.checkpoint.as_ref().is_some_and(|it| it.has_gap);
+            partition.has_first_end && (!has_gap || partition.verify_at == Ticks::MAX)
+        };
+        let is_done = |(number, topic): (&u64, &Topic)| {
+            topic.stop.is_some()
+                || topic.obstacle.is_none() && self.partitions_of(*number).all(is_complete)
+        };
+        self.topics.iter().all(is_done) && !self.obstacles.values().any(Failure::is_retriable)
     }
 
     /// Returns how far the offsets of groups may be copied.

@@ -28,6 +28,9 @@ const BEHIND_AT_ONCE: usize = 256;
 const POLL_PAUSE: Span = Span::millis(2);
 const POLL_PAUSE_PER_PARTITION: Span = Span::micros(50);
 
+/// The least time between two fetches if the first has returned nothing. A broker need not wait.
+const EMPTY_FETCH_INTERVAL: Span = Span::millis(10);
+
 /// One leader of the source.
 #[derive(Default)]
 pub(super) struct Fetcher {
@@ -36,6 +39,8 @@ pub(super) struct Fetcher {
     reserved: usize,
     /// When the next fetch of all partitions is due.
     poll_at: Ticks,
+    /// The time before which no fetch is sent.
+    idle_until: Ticks,
     /// When the last fetch was sent.
     sent_at: Option<Ticks>,
 }
@@ -129,6 +134,10 @@ impl Copier {
         wake: &mut Ticks,
     ) -> Option<FetchPlan> {
         let fetcher = self.fetchers.get_mut(&broker)?;
+        if now < fetcher.idle_until {
+            *wake = fetcher.idle_until.min(*wake);
+            return None;
+        }
         let is_poll = now >= fetcher.poll_at;
         let (mut chosen, mut is_any_busy, mut behind) = (Vec::new(), false, 0);
         for key in &fetcher.partitions {
@@ -178,12 +187,6 @@ impl Copier {
         fetched: Result<FetchResults, Failure>,
         now: Ticks,
     ) {
-        let fetcher = self.fetchers.entry(plan.broker).or_default();
-        fetcher.reserved = 0;
-        if plan.is_poll {
-            let pause = POLL_PAUSE.0 + POLL_PAUSE_PER_PARTITION.0 * plan.keys.len() as u64;
-            fetcher.poll_at = now + Span(pause);
-        }
         // Without topic ids, a topic that was created again during a pause causes no error.
         let pause = now.since(plan.previous_at.unwrap_or(now));
         let is_unsure = fetched.as_ref().is_ok_and(|it| !it.is_by_id) && pause > self.timing.topics;
@@ -195,10 +198,7 @@ impl Copier {
         let (bytes, frame) = (results.iter().flatten().map(size).sum(), Rc::new(()));
         let users = Rc::downgrade(&frame);
         self.frames.push(Frame { users, bytes });
-        if let Some(rate) = self.rate {
-            let sent_at = self.fetchers[&plan.broker].sent_at.unwrap_or(now);
-            self.rate_allows_at = self.rate_allows_at.max(sent_at) + time_for(bytes, rate);
-        }
+        self.pace(plan, bytes, now);
         self.fetches += 1;
         for (&key, result) in plan.keys.iter().zip(results) {
             let Some(partition) = self.partitions.get_mut(&key) else {
@@ -225,6 +225,23 @@ impl Copier {
                 }
                 Err(failure) => self.fail(key, failure.message, now),
             }
+        }
+    }
+
+    /// Sets when the next fetches may follow one that has returned `bytes`.
+    fn pace(&mut self, plan: &FetchPlan, bytes: usize, now: Ticks) {
+        let fetcher = self.fetchers.entry(plan.broker).or_default();
+        let sent_at = fetcher.sent_at.unwrap_or(now);
+        fetcher.reserved = 0;
+        if plan.is_poll {
+            let pause = POLL_PAUSE.0 + POLL_PAUSE_PER_PARTITION.0 * plan.keys.len() as u64;
+            fetcher.poll_at = now + Span(pause);
+        }
+        if bytes == 0 {
+            fetcher.idle_until = sent_at + EMPTY_FETCH_INTERVAL;
+        }
+        if let Some(rate) = self.rate {
+            self.rate_allows_at = self.rate_allows_at.max(sent_at) + time_for(bytes, rate);
         }
     }
 
@@ -258,6 +275,7 @@ impl Copier {
         }
         if log.end >= tail.offset {
             (checkpoint.source_end, partition.seen_at) = (log.end, Some(now));
+            partition.first_end.get_or_insert(log.end);
         }
         tail.has_begun |= log.end == tail.offset;
         checkpoint.has_begun |= log.end == checkpoint.offset;
