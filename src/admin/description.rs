@@ -93,8 +93,8 @@ pub fn describe_topic<'a>(
     })
 }
 
-/// Describes `mirror.state`, unless it is `none` and not requested by name. It is read-only, because
-/// tools such as MirrorMaker 2 then do not copy it to other topics.
+/// Describes `mirror.state`, unless it is `none` and not requested by name. It is read-only,
+/// because tools such as MirrorMaker 2 then do not copy it to other topics.
 fn mirror_state(key: &'static ConfigKey, set: &Overrides, is_named: bool) -> Option<Described> {
     let state = set.get(key.name).filter(|state| *state != key.default);
     let synonym = state.map(|state| Synonym::new(key.name, state, Source::Topic));

@@ -2,7 +2,7 @@
 //!
 //! Only an explicit SET changes it, so a tool that replaces or resets configs cannot let producers
 //! into a copy. A topic that has had another state keeps the override `none` for good. Older
-//! releases refuse metadata with an unknown config, and so never misread the topic's copied entries.
+//! releases refuse metadata with an unknown config, and so never misread its copied entries.
 
 use super::decide::Refusal;
 use super::edit::{ConfigEdit, Edit, edited};

@@ -30,7 +30,6 @@ pub mod machine;
 mod route;
 
 mod message;
-mod mirror_message;
 mod reservation;
 mod timers;
 mod turn;

@@ -11,8 +11,7 @@ use bytes::Bytes;
 
 use crate::config::address::Listener;
 pub use crate::connection::client_identity::{ClientIdentity, ClientUpdate, Observation};
-pub use crate::connection::context::RequestContext;
-use crate::connection::slots::Slot;
+pub use crate::connection::context::{LoginReply, RequestContext};
 use crate::connection::{Connection, QuotaError, QuotaKey};
 use crate::metadata::quorum_status::QuorumStatus;
 pub use crate::peer_protocol::request::RelayMessage;
@@ -24,8 +23,8 @@ use thalweg_cluster::{Change, Command, Metadata, Refusal, Uuid, deadline::Deadli
 use thalweg_groups::{GroupRequest, GroupResponse};
 use thalweg_journal::{Slice, StreamId};
 use thalweg_log::{
-    Aborted, Appended, Conversion, FetchParams, Isolation, LeaderEpoch, LogError, Offset,
-    OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts, ReadPlan, Worked,
+    Aborted, Appended, CheckedAppend, Conversion, FetchParams, Isolation, LeaderEpoch, LogError,
+    Offset, OffsetFound, OffsetSpec, PartitionFacts, ProducerFacts, ReadPlan, Worked,
 };
 use thalweg_peers::{LinkMessage, MigratingPeer};
 use thalweg_runtime::{ConnectionId, DetachedSocket, DiskSpace};
@@ -33,7 +32,6 @@ use thalweg_shares::{self as shares, Ack, Acquired, Cause, ShareError};
 use thalweg_wire::batch::CheckedBatch;
 use thalweg_wire::{Request, StrBytes, WireError};
 
-pub use super::mirror_message::{MirrorMessage, MirrorPart};
 use super::timers::Token;
 pub use super::txn_message::{TransactionOf, TxnMessage, Verification};
 
@@ -377,6 +375,23 @@ pub struct ProducePart {
     pub unverified: Option<Box<TransactionOf>>,
 }
 
+/// The mirror appends of a request that one shard owns.
+#[derive(Debug)]
+pub struct MirrorMessage {
+    pub token: Token,
+    pub parts: Vec<MirrorPart>,
+    /// The request deadline.
+    pub until: Ticks,
+}
+
+/// A mirror append to one partition.
+#[derive(Clone, Debug)]
+pub struct MirrorPart {
+    pub place: PartIndex,
+    pub stream: StreamId,
+    pub append: CheckedAppend,
+}
+
 /// Batches grouped by owning shard. There is usually only one shard.
 pub type PartsByShard = Vec<(ShardId, Vec<ProducePart>)>;
 
@@ -569,31 +584,6 @@ pub enum AccessMessage {
     QuotaUsage(Arc<[QuotaUsage]>),
     /// The result of a password or token check on the login thread.
     LoginChecked(Box<(LoginReply, SlowResult)>),
-}
-
-/// How the broker's next SASL message is sent.
-#[derive(Clone, Copy, Debug)]
-pub enum LoginReply {
-    /// In a SaslAuthenticate response.
-    Response(RequestContext),
-    /// As a bare frame, after SaslHandshake version 0.
-    Raw(ConnectionId, Slot),
-}
-
-impl LoginReply {
-    pub fn connection(self) -> ConnectionId {
-        match self {
-            Self::Response(context) => context.connection,
-            Self::Raw(connection, _) => connection,
-        }
-    }
-
-    pub fn slot(self) -> Option<Slot> {
-        match self {
-            Self::Response(context) => context.slot,
-            Self::Raw(_, slot) => Some(slot),
-        }
-    }
 }
 
 /// Messages to be sent, each with the shard that it goes to.

@@ -33,8 +33,7 @@ use thalweg_cluster::Command;
 use thalweg_cluster::deadline::Deadline;
 use thalweg_replication::IsrChange;
 
-use super::produce::call::ProduceCall;
-use super::produce::mirror::MirrorCall;
+use super::produce::call::{MirrorCall, ProduceCall};
 
 /// A request in flight, with the part of its reply that is known.
 #[derive(Debug)]

@@ -22,3 +22,28 @@ pub struct RequestContext {
     /// The timeout of an admin request: see `api::deadlines`.
     pub timeout_ms: u16,
 }
+
+/// How the broker's next SASL message is sent.
+#[derive(Clone, Copy, Debug)]
+pub enum LoginReply {
+    /// In a SaslAuthenticate response.
+    Response(RequestContext),
+    /// As a bare frame, after SaslHandshake version 0.
+    Raw(ConnectionId, Slot),
+}
+
+impl LoginReply {
+    pub fn connection(self) -> ConnectionId {
+        match self {
+            Self::Response(context) => context.connection,
+            Self::Raw(connection, _) => connection,
+        }
+    }
+
+    pub fn slot(self) -> Option<Slot> {
+        match self {
+            Self::Response(context) => context.slot,
+            Self::Raw(_, slot) => Some(slot),
+        }
+    }
+}

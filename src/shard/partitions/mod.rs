@@ -81,6 +81,9 @@ pub struct ReplicaManager {
     unverified: Unverified,
     /// Mirror appends in order of arrival. Only the first makes progress.
     mirror_appends: VecDeque<produce::mirror::PendingMirror>,
+    /// Whether they go before `pending_produces`. This alternates whenever the journal has
+    /// capacity, so that neither starves.
+    mirror_goes_first: bool,
     /// Batches that were refused with a retriable error and have not been resent.
     refusals: Refusals,
     /// When this shard last created a partition for a new or grown topic.
@@ -139,6 +142,7 @@ impl ReplicaManager {
             checks_are_due: false,
             unverified: Unverified::default(),
             mirror_appends: VecDeque::new(),
+            mirror_goes_first: false,
             refusals: Refusals::default(),
             created_at: None,
             moved_in_at: None,
@@ -191,6 +195,13 @@ impl ReplicaManager {
             self.send_settled(out);
         }
         self.fail_if_journal_failed(out);
+        let has_mirror_appends = !self.mirror_appends.is_empty();
+        if has_mirror_appends {
+            self.mirror_goes_first ^= !self.journal_is_busy;
+            if self.mirror_goes_first {
+                self.continue_mirror_appends(turn);
+            }
+        }
         let checks_first = !self.journal_is_busy && std::mem::take(&mut self.checks_are_due);
         if checks_first {
             self.continue_checks(turn);
@@ -199,7 +210,7 @@ impl ReplicaManager {
         if !checks_first {
             self.continue_checks(turn);
         }
-        if !self.mirror_appends.is_empty() {
+        if has_mirror_appends && !self.mirror_goes_first {
             self.continue_mirror_appends(turn);
         }
         self.continue_searches(&mut turn.outbox);

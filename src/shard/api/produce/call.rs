@@ -1,5 +1,6 @@
 //! The state of an in-flight Produce request.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::vec;
 
@@ -8,15 +9,15 @@ use crate::api::error::ApiError;
 use crate::clients::Clients;
 use crate::connection::client_row::ClientRow;
 use crate::connection::slots::Slot;
-use crate::message::{AckWait, PartIndex, RequestContext};
+use crate::message::{AckWait, MirrorPart, PartIndex, RequestContext};
 use crate::metadata::MetadataCopy;
 use crate::metrics::topic_traffic::TopicTraffic;
 use crate::reservation::Reservation;
-use thalweg_base::Ticks;
 use thalweg_base::activity::TopicCounts;
 use thalweg_base::stages::{AppendStages, Stage};
-use thalweg_cluster::Uuid;
-use thalweg_log::Appended;
+use thalweg_base::{ShardId, Ticks};
+use thalweg_cluster::{PartitionLocation, Uuid};
+use thalweg_log::{Appended, MirrorCheck, Offset};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::TopicName;
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -140,4 +141,26 @@ pub struct Part {
     /// The size of the recompressed batch until it is appended; otherwise 0.
     pub converted_bytes: usize,
     pub outcome: Option<Result<Appended, ApiError>>,
+}
+
+/// A mirror append that is being validated, or waits for the shards that own its partitions.
+#[derive(Debug)]
+pub struct MirrorCall {
+    pub produce: ProduceCall,
+    pub until: Ticks,
+    /// The validation of the last of `produce.parts`, if it is unfinished.
+    pub check: Option<(PartitionLocation, MirrorCheck)>,
+    /// The parts that their owners have yet to answer.
+    pub sent: BTreeMap<PartIndex, SentPart>,
+    /// The log end offset of each part that has expected another one.
+    pub log_ends: BTreeMap<PartIndex, Offset>,
+    pub owners: BTreeSet<ShardId>,
+}
+
+/// One round of a partition's mirror append.
+#[derive(Debug)]
+pub struct SentPart {
+    pub owner: ShardId,
+    pub part: MirrorPart,
+    pub is_first_round: bool,
 }

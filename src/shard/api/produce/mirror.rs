@@ -19,39 +19,17 @@ use crate::turn::Turn;
 use thalweg_base::limits::PRODUCE_BYTES_PER_TURN_MAX;
 use thalweg_base::stages::AppendStages;
 use thalweg_base::{ShardId, Span, Ticks};
-use thalweg_cluster::PartitionLocation;
-use thalweg_log::{Appended, LogError, MirrorCheck, MirrorError, Offset};
+use thalweg_log::{Appended, LogError, MirrorCheck, MirrorError};
 use thalweg_wire::messages::ProduceRequest;
 use thalweg_wire::messages::produce_request::PartitionProduceData;
 use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
 use thalweg_wire::produce_reply::{self, TopicReply};
 
-use super::call::{Part, ProduceCall, Unread};
+use super::call::{MirrorCall, Part, ProduceCall, SentPart, Unread};
 use super::{PART_BYTES, check_part, partition_reply};
 
 /// Mirror appends grouped by owning shard.
 type ByOwner = BTreeMap<ShardId, Vec<MirrorPart>>;
-
-/// A mirror append that is being validated, or waits for the shards that own its partitions.
-#[derive(Debug)]
-pub struct MirrorCall {
-    produce: ProduceCall,
-    until: Ticks,
-    /// The validation of the last of `produce.parts`, if it is unfinished.
-    check: Option<(PartitionLocation, MirrorCheck)>,
-    /// The parts that their owners have yet to answer.
-    sent: BTreeMap<PartIndex, SentPart>,
-    /// The log end offset of each part that has expected another one.
-    log_ends: BTreeMap<PartIndex, Offset>,
-    owners: BTreeSet<ShardId>,
-}
-
-#[derive(Debug)]
-struct SentPart {
-    owner: ShardId,
-    part: MirrorPart,
-    is_first_round: bool,
-}
 
 /// Returns true for a mirror append. Without its tagged field, `acks=-2` is invalid, as in Kafka.
 #[inline]
