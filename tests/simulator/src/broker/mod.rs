@@ -26,6 +26,8 @@ mod listener_updates;
 mod loggers;
 mod memory;
 mod metadata;
+mod mirror_append;
+mod mirror_state;
 pub mod observer;
 mod operators;
 mod produce;

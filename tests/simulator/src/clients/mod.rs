@@ -1,11 +1,13 @@
 //! What the simulated clients send and check, whether they use one broker or a cluster.
 //!
 //! `requests` builds the requests of transactions and offsets. `take_frame` splits the responses,
-//! `fetched` validates one to a Fetch, and `order` checks all records of a partition.
+//! `fetched` validates one to a Fetch, and `order` checks all records of a partition. `copied`
+//! builds mirror appends.
 //!
 //! When a client acts, and which faults excuse a violation, is left to `broker::random` and
 //! `cluster::random`.
 
+pub mod copied;
 pub mod fetched;
 pub mod order;
 pub mod requests;

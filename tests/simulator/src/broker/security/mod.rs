@@ -3,6 +3,7 @@
 mod acls;
 mod login;
 mod memory;
+mod mirror;
 mod quotas;
 mod reports;
 

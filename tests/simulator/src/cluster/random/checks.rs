@@ -44,6 +44,9 @@ impl Run {
             let mut senders = run.producers.iter().flat_map(|it| &it.senders);
             senders.all(|it| it.queued() == 0) && run.transactors.iter().all(|it| it.is_idle())
         })?;
+        self.until("a mirrored topic is not promoted, or not read", |run| {
+            run.mirrored.iter().all(|it| it.is_done(&run.sim))
+        })?;
         self.check_minimums();
         let ids: BTreeSet<_> = self.producers.iter().map(|it| it.id()).collect();
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The faults and events that any long range of seeds must reach.
 
 use super::{balance, copies, members, mixed_shards, moves, operator, racks, restored_metadata};
-use super::{secured, separate, shard_moves, upgrade};
+use super::{mirrored, secured, separate, shard_moves, upgrade};
 use thalweg_base::scale::Limit;
 use thalweg_runtime::sim::Tally;
 
@@ -110,6 +110,7 @@ pub fn missed_events(tally: &Tally) -> Vec<&'static str> {
         &OVERFLOWS.map(|(_, event)| event),
         balance::EVENTS,
         members::EVENTS,
+        mirrored::EVENTS,
         &[mixed_shards::MIXED, copies::CHECKED, upgrade::UPGRADED],
         moves::EVENTS,
         &racks::EVENTS,

@@ -89,6 +89,8 @@ pub enum Feature {
     Recovery,
     /// The only voter starts on a backup. `Scenario` drops this from runs with more voters.
     RestoredVoter,
+    /// An extra partition gets mirror appends, and is then promoted: see `mirrored`.
+    MirrorAppends,
 }
 
 /// The features, each with the percentage of the runs that draw it, among those that allow it.
@@ -133,6 +135,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Feature::ShrinkToTwo, 15),
     (Feature::Recovery, 30),
     (Feature::RestoredVoter, 40),
+    (Feature::MirrorAppends, 33),
 ];
 
 /// Returns the random stream of a seed for one purpose.
@@ -167,6 +170,7 @@ impl Feature {
             Self::LastRelease | Self::Encryption | Self::Tombstones | Self::Racks | Self::Moves => {
                 nodes > 1
             }
+            Self::MirrorAppends => nodes > 1 || keeps_data,
             Self::AddedShards | Self::LittleMemory => is_unfocused,
             Self::Commands | Self::StrandedBatches | Self::LeaderChanges => {
                 nodes > 1 && is_unfocused

@@ -36,6 +36,8 @@ mod lag;
 mod ledger;
 mod little_memory;
 mod members;
+mod mirrored;
+mod mirrored_source;
 mod mixed_shards;
 pub mod moves;
 mod operator;

@@ -18,6 +18,7 @@ use super::groups::{ClassicMember, ShareMember, StreamsMember};
 use super::lag::Metrics;
 use super::ledger::PartitionId;
 use super::members::Members;
+use super::mirrored::Mirrored;
 use super::moves::Mover;
 use super::operator::{AcksOneWriter, Commands};
 use super::outline::DiskLoss;
@@ -72,6 +73,7 @@ pub struct Run {
     pub groups: Option<Groups>,
     pub unclean: Option<UncleanPartition>,
     pub tombstones: Option<Tombstones>,
+    pub mirrored: Option<Mirrored>,
     pub security: Option<Security>,
     pub metrics: Option<Metrics>,
     pub members: Option<Members>,
@@ -156,6 +158,7 @@ impl Run {
             groups: None,
             unclean: None,
             tombstones: None,
+            mirrored: (sim.scenario.stream_of(Feature::MirrorAppends)).map(Mirrored::new),
             security: None,
             metrics: (sim.scenario.has(Feature::Metrics)).then(|| Metrics::new(nodes)),
             assigned: BTreeSet::new(),
@@ -470,6 +473,7 @@ impl Run {
             security.step(sim, self.is_admin_active, is_writing);
         }
         (self.unclean.iter_mut()).for_each(|it| it.step(sim, is_writing));
+        (self.mirrored.iter_mut()).for_each(|it| it.step(sim, is_writing));
         self.transactors
             .iter_mut()
             .for_each(|it| it.step(sim, is_writing));

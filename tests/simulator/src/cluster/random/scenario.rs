@@ -24,6 +24,8 @@ pub const HUGE_BATCH_BYTES: usize = 17 << 20;
 pub const UNCLEAN_TOPIC: &str = "unclean";
 /// The topic that gets tombstones. It is not in the ledger, whose records all have a value.
 pub const TOMBSTONES_TOPIC: &str = "tombstones";
+/// The topic that gets mirror appends. It is not in the ledger.
+pub const MIRRORED_TOPIC: &str = "mirrored";
 /// The topic whose ACLs change in a secured run. It is not in the ledger.
 pub const GUARDED_TOPIC: &str = "guarded";
 

@@ -8,7 +8,7 @@ use super::super::clients::{ClientChannel, RequestState, node_of};
 use super::copies::Copies;
 use super::features::stream;
 use super::ledger::{Ledger, Partition, PartitionId, RecordId};
-use super::scenario::{GUARDED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
+use super::scenario::{GUARDED_TOPIC, MIRRORED_TOPIC, Scenario, TOMBSTONES_TOPIC, UNCLEAN_TOPIC};
 use super::secured::OPERATOR;
 use crate::broker::name;
 use thalweg_base::random::Random;
@@ -196,7 +196,12 @@ impl Sim {
             }
         }
         let topics = self.metadata.topics();
-        let extra = [UNCLEAN_TOPIC, TOMBSTONES_TOPIC, GUARDED_TOPIC];
+        let extra = [
+            UNCLEAN_TOPIC,
+            TOMBSTONES_TOPIC,
+            GUARDED_TOPIC,
+            MIRRORED_TOPIC,
+        ];
         let is_in_ledger = |name: &str| !extra.contains(&name);
         for topic in topics.filter(|it| !it.is_internal() && is_in_ledger(&it.name)) {
             let id = |index| PartitionId {

@@ -12,7 +12,7 @@ use super::outline::{DiskLoss, Outline};
 use super::run::{Outcome, run_until};
 use super::scenario::Scenario;
 use super::{
-    balance, consumer, copies, flushed, lag, members, mixed_shards, moves, racks,
+    balance, consumer, copies, flushed, lag, members, mirrored, mixed_shards, moves, racks,
     restored_metadata, secured, separate, shard_moves, tombstones,
 };
 use thalweg_base::plant::plant;
@@ -302,4 +302,18 @@ fn runs_notice_a_failed_start_that_keeps_the_present_shard_0_from_returning() {
     let has_exited = |it: Outcome| it.violations.values().any(|it| it.contains("ended: 74"));
 
     assert!(outcomes(&outline, None).any(|(_, it)| has_exited(it)));
+}
+
+#[test]
+fn a_mirrored_partition_equals_its_source_through_all_faults() {
+    let outline = three_nodes(&[Feature::MirrorAppends]);
+    check_reached(&outline, mirrored::EVENTS);
+}
+
+#[test]
+fn runs_with_mirror_appends_notice_copied_producer_state_epochs_and_a_missing_check_of_the_end() {
+    let outline = three_nodes(&[Feature::MirrorAppends]);
+    check_noticed(&outline, "copied producer state", mirrored::TAKEN_FOR_COPY);
+    check_noticed(&outline, "copied leader epoch", mirrored::FOREIGN_EPOCH);
+    check_noticed(&outline, "no expected end", mirrored::DIFFERS);
 }
