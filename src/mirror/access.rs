@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -72,14 +73,17 @@ impl Grant {
         }
     }
 
-    /// Returns whether this is the ACL with which the operator stops the source's producers during
-    /// a cutover. On the target it would lock them out for good.
-    pub fn is_write_fence(&self) -> bool {
-        self.acl().is_some_and(|acl| {
-            (acl.resource, acl.pattern) == (ResourceType::Topic, PatternType::Literal)
-                && (acl.permission, acl.operation) == (Permission::Deny, Operation::Write)
-                && (&*acl.principal, &*acl.host) == ("User:*", "*")
-        })
+    /// Returns the topic, if this ACL has that permission for everyone on one topic.
+    fn topic_for_everyone(
+        &self,
+        permission: Permission,
+        operation: Operation,
+    ) -> Option<&Arc<str>> {
+        let acl = self.acl()?;
+        let matches = (acl.resource, acl.pattern) == (ResourceType::Topic, PatternType::Literal)
+            && (acl.permission, acl.operation) == (permission, operation)
+            && (&*acl.principal, &*acl.host) == ("User:*", "*");
+        matches.then_some(&acl.name)
     }
 
     /// Returns whether the grant is copied, given which topics are.
@@ -89,7 +93,7 @@ impl Grant {
                 && &*acl.name != "*"
                 && !is_selected(&acl.name)
         });
-        !is_of_other_topic && !self.is_write_fence()
+        !is_of_other_topic
     }
 
     /// Returns whether this is an ACL that applies to any of the named resources.
@@ -147,11 +151,10 @@ async fn follow_kind(
     options: &RunOptions,
     round: &mut Round,
 ) -> Result<(), Failure> {
-    let Some(all) = describe(source, kind).await? else {
+    let Some(mut all) = describe(source, kind).await? else {
         return Ok(());
     };
-    let fences = all.keys().filter(|it| it.is_write_fence());
-    round.remarks.extend(fences.map(fence_is_not_copied));
+    round.remarks.extend(remove_fences(&mut all));
     let mut wanted = all.clone();
     wanted.retain(|it, _| it.is_copied(|topic| options.topics.contains(topic)));
     let Some(present) = describe(target, kind).await? else {
@@ -199,8 +202,22 @@ fn leave_moved_alone(plan: &mut Plan, created: &BTreeSet<Grant>, state: &State, 
         .retain(|it, _| !created.contains(it) || !has_moved(it));
 }
 
-pub fn fence_is_not_copied(fence: &Grant) -> String {
-    format!("{fence} is not copied, because it would stop the producers on the target too")
+/// Removes the ACLs with which the operator stops the source's producers during a cutover, and
+/// returns a remark for each. On the target, the denial would lock the producers out. The
+/// permission that keeps such a topic readable would open it to everyone.
+pub fn remove_fences(grants: &mut Grants) -> Vec<String> {
+    let fenced = |it: &Grant| {
+        it.topic_for_everyone(Permission::Deny, Operation::Write)
+            .cloned()
+    };
+    let topics = BTreeSet::from_iter(grants.keys().filter_map(fenced));
+    let removed = grants.extract_if(.., |grant, _| {
+        let opened = grant.topic_for_everyone(Permission::Allow, Operation::All);
+        fenced(grant).is_some() || opened.is_some_and(|it| topics.contains(it))
+    });
+    let remark =
+        |(it, _)| format!("{it} is not copied, because it serves to stop the source's producers");
+    removed.map(remark).collect()
 }
 
 pub fn no_authorizer() -> String {
@@ -418,6 +435,30 @@ mod tests {
             entity: vec![("user".to_owned(), Some(user.to_owned()))],
             key: "producer_byte_rate".to_owned(),
         }
+    }
+
+    fn for_everyone(topic: &str, permission: Permission, operation: Operation) -> (Grant, f64) {
+        let acl = Acl {
+            resource: ResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: topic.into(),
+            principal: "User:*".into(),
+            host: "*".into(),
+            operation,
+            permission,
+        };
+        (Grant::Acl(acl), 0.0)
+    }
+
+    #[test]
+    fn a_permission_for_everyone_is_copied_unless_its_topic_is_fenced() {
+        let open = |topic| for_everyone(topic, Permission::Allow, Operation::All);
+        let fence = for_everyone("fenced", Permission::Deny, Operation::Write);
+        let mut grants = Grants::from([open("public"), open("fenced"), fence]);
+
+        let remarks = remove_fences(&mut grants);
+
+        assert_eq!((grants, remarks.len()), (Grants::from([open("public")]), 2));
     }
 
     fn grants(values: &[(&str, f64)]) -> Grants {

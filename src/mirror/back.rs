@@ -18,6 +18,7 @@ use crate::network::Network;
 use crate::partitions::{Bound, all_offsets, produce};
 use crate::reports::Reports;
 use crate::reverse::check_prefix;
+use crate::run::interrupted;
 use crate::state::{self, Change, Key, Promotion, WayBack};
 use crate::tasks::{Context, check_code, some_of};
 use crate::{RunOptions, Snapshot, TopicProgress, TopicState};
@@ -71,10 +72,17 @@ pub async fn run_back(net: &dyn Network, options: &RunOptions) -> Result<(), Fai
     while !net.is_stopping() {
         back.round(&situation).await;
         let snapshot = reports.progress(back.snapshot.clone());
-        if snapshot.lag == Some(0)
-            && (options.until_caught_up || back.stopped.len() == snapshot.topics.len())
+        let has_ended = options.until_caught_up || back.stopped.len() == snapshot.topics.len();
+        if has_ended && snapshot.lag == Some(0) {
+            let failed =
+                || Failure::failed(format!("not copied back: {}", some_of(back.stopped.keys())));
+            return back.stopped.is_empty().then_some(()).ok_or_else(failed);
+        }
+        if let Some(failure) = reports
+            .lasting_failure()
+            .filter(|_| options.until_caught_up)
         {
-            break;
+            return Err(failure);
         }
         if snapshot.lag.is_none_or(|it| it == 0) {
             context.sleep(options.timing.retry).await;
@@ -88,13 +96,7 @@ pub async fn run_back(net: &dyn Network, options: &RunOptions) -> Result<(), Fai
             );
         }
     }
-    match back.stopped.is_empty() || net.is_stopping() {
-        true => Ok(()),
-        false => Err(Failure::failed(format!(
-            "not copied back: {}",
-            some_of(back.stopped.keys())
-        ))),
-    }
+    interrupted(options)
 }
 
 /// Returns the promotion of a topic whose source can take its new records.

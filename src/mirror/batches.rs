@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
         };
         let items = [(self.route.clone(), self.next)];
         let mut fetched = fetch(&self.context, Channel::Admin, &items, limits).await?;
-        let (mut bytes, log_start) = match fetched.results.remove(0)? {
+        let (mut bytes, log_start) = match fetched.remove(0)? {
             Fetched::Records {
                 bytes, log_start, ..
             } => (bytes, log_start),

@@ -13,8 +13,8 @@ use crate::groups::Listing;
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::state::{STATE_TOPIC, state_topic};
-use crate::tasks::{Context, check_code, is_unsupported, some_of, text};
-use crate::topics::{exists_already, uncopied_configs};
+use crate::tasks::{Context, about, check_code, is_unsupported, some_of, text};
+use crate::topics::{check_state, exists_already, uncopied_configs};
 use thalweg_access::acl::Operation;
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
@@ -130,9 +130,11 @@ impl CheckReport {
             }));
         }
         if situation.has_copy(name) {
-            situation.check_continues(&situation.copy(name)?)?;
+            let copy = situation.copy(name)?;
+            situation.check_continues(&copy)?;
+            check_state(copy.configs.state, copy.promotion).map_err(|it| about(name, it))?;
         } else if situation.target.configs_of(name)?.state != MirrorState::Mirroring {
-            return Err(exists_already(name));
+            return Err(exists_already(name, Some(configs)));
         }
         Ok(None)
     }
@@ -244,9 +246,7 @@ impl CheckReport {
             let Some(mut grants) = described else {
                 continue;
             };
-            let fences = grants.keys().filter(|it| it.is_write_fence());
-            self.warnings
-                .extend(fences.map(access::fence_is_not_copied));
+            self.warnings.extend(access::remove_fences(&mut grants));
             grants.retain(|it: &Grant, _| it.is_copied(|name| options.topics.contains(name)));
             if kind == Kind::Acls {
                 self.warnings.push(super_users(&mut clusters.source).await);

@@ -10,8 +10,8 @@ use crate::batches::Batch;
 pub struct Checkpoint {
     /// The copy equals the source below this offset.
     pub offset: i64,
-    /// The source's leader epoch of the batch that ends at `offset`, or -1 if there is none.
-    pub batch_epoch: i32,
+    /// The source's batch that ends at `offset`, if there is one.
+    pub last_batch: Option<Fingerprint>,
     /// The epoch of the source's leader that the copy was last validated against. Later batches
     /// come from that leader too, so its log proves them without their being compared.
     pub leader_epoch: i32,
@@ -28,12 +28,31 @@ pub struct Checkpoint {
     pub source_end: i64,
 }
 
+/// Identifies a batch of the source. A source that was restored from a snapshot can reach the same
+/// offsets in the same leader epochs again, but not with the same batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    pub leader_epoch: i32,
+    pub crc: u32,
+    pub bytes: usize,
+}
+
+impl Fingerprint {
+    pub fn of(batch: &Batch) -> Self {
+        Self {
+            leader_epoch: batch.header.leader_epoch,
+            crc: batch.header.crc,
+            bytes: batch.bytes.len(),
+        }
+    }
+}
+
 impl Checkpoint {
     /// Creates the checkpoint of a copy that equals the log of a leader below `offset`.
     pub fn at(offset: i64, leader_epoch: i32) -> Self {
         Self {
             offset,
-            batch_epoch: -1,
+            last_batch: None,
             leader_epoch,
             open: BTreeMap::new(),
             has_gap: false,
@@ -46,7 +65,7 @@ impl Checkpoint {
     pub fn advance(&mut self, batch: &Batch) {
         self.has_begun = true;
         self.has_gap |= batch.start() > self.offset || batch.lacks_records();
-        (self.offset, self.batch_epoch) = (batch.end(), batch.header.leader_epoch);
+        (self.offset, self.last_batch) = (batch.end(), Some(Fingerprint::of(batch)));
         if !batch.header.is_transactional() || batch.is_empty() {
             return;
         }
@@ -61,7 +80,7 @@ impl Checkpoint {
     /// Moves to a log start offset that lies beyond the copy, which empties the target's log.
     pub fn skip_to(&mut self, log_start: i64) {
         if log_start > self.offset {
-            (self.offset, self.batch_epoch) = (log_start, -1);
+            (self.offset, self.last_batch) = (log_start, None);
             self.open.clear();
         }
     }

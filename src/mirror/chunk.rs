@@ -177,7 +177,7 @@ pub fn aborts(chunk: &Chunk, tail: &Checkpoint, producers: &[i64], now_ms: i64) 
         bytes.extend_from_slice(&batch.bytes[head.len()..]);
         after.open.remove(&producer_id);
     }
-    (after.offset, after.batch_epoch, after.has_gap) = (offsets.start, -1, true);
+    (after.offset, after.last_batch, after.has_gap) = (offsets.start, None, true);
     Some(Chunk {
         append: chunk.append,
         bytes: bytes.into(),

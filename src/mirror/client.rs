@@ -129,6 +129,16 @@ impl<'a> Client<'a> {
             .await
     }
 
+    /// Returns those of `topics` that do not exist. A list of all topics also lacks those that the
+    /// user may not describe.
+    pub async fn deleted<'n>(&mut self, mut topics: Vec<&'n str>) -> Result<Vec<&'n str>, Failure> {
+        if !topics.is_empty() {
+            let topology = self.topology_of(&topics).await?;
+            topics.retain(|name| !topology.topics.contains_key(*name));
+        }
+        Ok(topics)
+    }
+
     async fn describe(
         &mut self,
         topics: Option<Vec<MetadataRequestTopic>>,

@@ -121,7 +121,8 @@ impl Comparison {
             if source.end() != target.end() || !is_same_transaction {
                 return self.differ(Difference::Records(source.start()));
             }
-            if source.equals(target) && (!needs_keys || source.records().is_none()) {
+            let is_retained = step.log_starts.iter().all(|it| *it <= source.start());
+            if source.equals(target) && (is_retained && !needs_keys || source.records().is_none()) {
                 self.outcome.equal += source.header.count as u64;
                 self.outcome.ends_unmatched = false;
                 return;
@@ -137,7 +138,10 @@ impl Comparison {
             let Some(records) = batch.records() else {
                 return self.differ(Difference::Records(batch.start()));
             };
-            for record in records {
+            for record in records
+                .into_iter()
+                .filter(|it| it.offset >= step.log_starts[side])
+            {
                 let offset = record.offset;
                 by_offset.entry(offset).or_default()[side] = Some(record);
             }

@@ -114,6 +114,11 @@ impl Described {
         self.has_policy("compact")
     }
 
+    /// Returns whether the topic has the configs of a backup.
+    pub fn is_backup(&self) -> bool {
+        backup_configs().all(|(key, value)| self.values.get(&key) == Some(&value))
+    }
+
     pub fn has_policy(&self, policy: &str) -> bool {
         let policies = self.values.get("cleanup.policy");
         policies.is_some_and(|it| it.contains(policy))

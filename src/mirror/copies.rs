@@ -79,6 +79,13 @@ impl<'a> Clusters<'a> {
 }
 
 impl Situation {
+    pub fn side(&self, side: Side) -> &View {
+        match side {
+            Side::Source => &self.source,
+            Side::Target => &self.target,
+        }
+    }
+
     /// Returns `names`, or if there are none, all topics that were copied from this source.
     pub fn names_or_all(&self, names: &[String]) -> Vec<Arc<str>> {
         if !names.is_empty() {

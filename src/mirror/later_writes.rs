@@ -2,50 +2,75 @@
 
 use std::sync::Arc;
 
-use uuid::Uuid;
-
 use crate::batches::Reader;
-use crate::client::{Route, Topology};
-use crate::partitions::{Bound, list_offsets};
+use crate::client::Route;
+use crate::partitions::{Bound, list_offsets, offset_of};
 use crate::state::State;
-use crate::tasks::Context;
+use crate::tasks::{Context, about};
+use crate::topics::{View, is_replaced};
 use thalweg_base::failure::Failure;
+use thalweg_wire::mirror::MirrorState;
 
-/// Reports the promoted topics of which the source has records that the target lacks.
+/// Returns a failure for each partition of these promoted topics of which the source has records
+/// that the target lacks. It is retriable if that could not be found out.
 pub async fn later_writes(
     context: Context<'_>,
-    source: &Topology,
+    [source, target]: [&View; 2],
     state: &State,
-    topics: &[(Arc<str>, Uuid)],
-) -> Vec<String> {
-    let (mut routes, mut ends) = (Vec::new(), Vec::new());
-    for (name, id) in topics {
-        let Some((promotion, topic)) = state.promotions.get(id).zip(source.topics.get(name)) else {
+    topics: &[Arc<str>],
+) -> Vec<(Arc<str>, Failure)> {
+    let (mut routes, mut ends, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    for name in topics {
+        let (Some(old), Some(new)) = (
+            source.topology.topics.get(name),
+            target.topology.topics.get(name),
+        ) else {
             continue;
         };
-        // `run_back` writes to the source, and checks it by itself.
-        let watched =
-            (0..topic.partition_count()).filter(|it| !state.ways_back.contains_key(&(*id, *it)));
-        for route in watched.filter_map(|index| source.route(name, index).ok()) {
-            ends.push(promotion.end_of(route.index));
-            routes.push(route);
+        // After `reverse`, the source is a copy of the promoted topic.
+        let is_reversed = source
+            .configs_of(name)
+            .is_ok_and(|it| it.state == MirrorState::Mirroring);
+        let is_same = state.bindings.get(&new.id).is_some_and(|it| {
+            it.cluster_id == source.topology.cluster_id && !is_replaced(it, old.id)
+        });
+        let Some(promotion) = state
+            .promotions
+            .get(&new.id)
+            .filter(|_| is_same && !is_reversed)
+        else {
+            continue;
+        };
+        match source.topology.routes(name) {
+            Ok(found) => routes.extend(found),
+            Err(failure) => failures.push((name.clone(), failure)),
+        }
+        for route in &routes[ends.len()..] {
+            let way_back = state.ways_back.get(&(new.id, route.index));
+            ends.push((promotion.end_of(route.index), way_back.is_some()));
         }
     }
-    let (current, mut errors) = (
-        list_offsets(&context, &routes, Bound::HighWatermark).await,
-        Vec::new(),
-    );
-    for ((route, end), current) in routes.into_iter().zip(ends).zip(current) {
-        let message = format!(
-            "{route} has records from offset {end} on, which the promoted topic lacks; stop its \
-             producers, and send those records to the target again"
-        );
-        match async { has_records(context, route, end..current?).await }.await {
-            Ok(has_records) => errors.extend(has_records.then_some(message)),
-            Err(failure) => errors.push(format!("watching for later writes: {}", failure.message)),
-        }
+    let current = list_offsets(&context, &routes, Bound::HighWatermark).await;
+    for ((route, (mut end, has_way_back)), current) in routes.into_iter().zip(ends).zip(current) {
+        let written = async {
+            if has_way_back {
+                // `run_back` writes the target's records to the source, and checks them by itself.
+                let route = target.topology.route(&route.topic, route.index)?;
+                end = offset_of(&context, &route, Bound::HighWatermark).await?;
+            }
+            has_records(context, route.clone(), end..current?).await
+        };
+        let failure = match written.await {
+            Ok(false) => continue,
+            Ok(true) => Failure::failed(format!(
+                "{route} has records from offset {end} on, which the promoted topic lacks; stop \
+                 its producers, and send those records to the target again"
+            )),
+            Err(failure) => about("watching for later writes", failure),
+        };
+        failures.push((route.topic, failure));
     }
-    errors
+    failures
 }
 
 /// Returns whether a range has, or had, anything but the markers of empty transactions.

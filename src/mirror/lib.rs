@@ -45,6 +45,7 @@ mod check;
 mod copies;
 mod move_group;
 mod promote;
+mod readiness;
 mod restart;
 mod reverse;
 mod standby;

@@ -9,9 +9,9 @@ use crate::copies::{Clusters, KnownCopy, Situation, stopped};
 use crate::groups::{
     Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, is_used_on_target,
 };
-use crate::network::{Network, time_left};
+use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
-use crate::state::{self, Change, CopiedGroup, Key, MovedGroup};
+use crate::state::{self, Change, CopiedGroup, Key};
 use crate::tasks::{Context, about, some_of};
 use crate::validate::{Validated, validate};
 use thalweg_base::failure::Failure;
@@ -25,6 +25,17 @@ pub struct MoveOptions {
     /// Whether to leave out offsets in topics that have no copy, instead of refusing.
     pub only_mirrored: bool,
     pub timing: Timing,
+}
+
+impl MoveOptions {
+    /// Returns the side that the groups leave.
+    fn origin(&self) -> Side {
+        if self.back {
+            Side::Target
+        } else {
+            Side::Source
+        }
+    }
 }
 
 /// A group that can be started on the other side.
@@ -79,11 +90,7 @@ async fn attempt(
     quiet: Span,
 ) -> Result<Option<Ticks>, Failure> {
     let (context, situation) = (clusters.context, clusters.read(&[]).await?);
-    let from = if options.back {
-        &situation.target
-    } else {
-        &situation.source
-    };
+    let from = situation.side(options.origin());
     let listing = Listing::read(&context, &from.topology).await;
     let mut until = None;
     for name in BTreeSet::from_iter(&options.groups) {
@@ -91,14 +98,13 @@ async fn attempt(
             continue;
         }
         let (subject, group) = (format!("the group {}", Quoted(name)), name.clone());
-        if has_moved(&situation, name, options.back) {
+        let read = read_unmoved(clusters, &situation, &listing, name, options).await;
+        let earlier = watch.offsets.remove(name);
+        let Some((stopped, offsets)) = read.map_err(|it| about(&subject, it))? else {
             let offsets = Vec::new();
             watch.moved.push(Moved { group, offsets });
             continue;
-        }
-        let earlier = watch.offsets.remove(name);
-        let read = read_stopped_group(&context, &listing, name, from.topology.side).await;
-        let (stopped, offsets) = read.map_err(|it| about(&subject, it))?;
+        };
         let has_changed = earlier.as_ref().is_some_and(|it| it.0 != offsets);
         let since = earlier
             .filter(|_| !has_changed)
@@ -110,6 +116,8 @@ async fn attempt(
             )));
         }
         let offsets = check(context, &situation, offsets, options).await;
+        // A running mirror may commit lower offsets for as long as the copy lacks these.
+        let offsets = offsets.inspect_err(|_| drop(watch.offsets.remove(name)));
         let offsets = offsets.map_err(|it| about(&subject, it))?;
         if context.now() < since + quiet {
             until = until.max(Some(since + quiet));
@@ -126,29 +134,59 @@ async fn attempt(
     Ok(until)
 }
 
-/// Returns whether an earlier command has moved the group in this direction.
-fn has_moved(situation: &Situation, name: &str, back: bool) -> bool {
-    let moved = situation.state.moved_groups.get(name);
-    let copied = situation.state.copied_groups.get(name);
-    match back {
-        true => moved.is_none() && copied.is_some_and(|it| it.has_returned),
-        false => moved.is_some_and(|it| it.is_exact),
-    }
-}
-
-async fn read_stopped_group<'a>(
-    context: &Context<'_>,
+/// Returns a stopped group with the offsets that are left to move, or `None` if an earlier command
+/// has moved them all.
+async fn read_unmoved<'a>(
+    clusters: &mut Clusters<'_>,
+    situation: &Situation,
     listing: &'a Listing,
     name: &str,
-    side: crate::Side,
-) -> Result<(&'a Group, Offsets), Failure> {
-    let group = listing.find(name)?;
-    let group = group.ok_or_else(|| Failure::failed(format!("{side} has no such group")))?;
+    options: &MoveOptions,
+) -> Result<Option<(&'a Group, Offsets)>, Failure> {
+    let (state, topics) = (&situation.state, &situation.target.topology.topics);
+    let has_returned = state
+        .copied_groups
+        .get(name)
+        .is_some_and(|it| it.has_returned);
+    let has_moved = |topic: &str| {
+        let moved = topics
+            .get(topic)
+            .and_then(|it| state.has_moved(name, it.id));
+        if options.back {
+            has_returned && moved.is_none()
+        } else {
+            moved == Some(true)
+        }
+    };
+    let (from, to) = match options.back {
+        true => (Side::Target, &mut clusters.source),
+        false => (Side::Source, &mut clusters.target),
+    };
+    let Some(group) = listing.find(name)? else {
+        let has_moved = !options.back && topics.keys().any(|it| has_moved(it));
+        let missing = || Failure::failed(format!("{from} has no such group"));
+        return has_moved.then_some(None).ok_or_else(missing);
+    };
     check_no_members(group)?;
-    Ok((
-        group,
-        fetch_offsets(context, &[group], true).await.remove(0)?,
-    ))
+    let mut offsets = fetch_offsets(&to.context, &[group], true).await.remove(0)?;
+    if offsets.keys().any(|(topic, _)| has_moved(topic)) {
+        // The group may have gone on here since it was moved.
+        let (_, present) = read_destination(to, group).await?;
+        offsets.retain(|key, it| {
+            !has_moved(&key.0)
+                || present
+                    .get(key)
+                    .is_none_or(|there| there.offset < it.offset)
+        });
+        let is_left = |topic: &str| match options.only_mirrored {
+            true => situation.has_copy(topic),
+            false => situation.side(from).topology.topics.contains_key(topic),
+        };
+        if !offsets.keys().any(|(topic, _)| is_left(topic)) {
+            return Ok(None);
+        }
+    }
+    Ok(Some((group, offsets)))
 }
 
 fn check_no_members(group: &Group) -> Result<(), Failure> {
@@ -169,11 +207,7 @@ async fn check(
     options: &MoveOptions,
 ) -> Result<Offsets, Failure> {
     // Kafka before 2.5 keeps the offsets of deleted topics, and a standby those of lost ones.
-    let from = if options.back {
-        &situation.target
-    } else {
-        &situation.source
-    };
+    let from = situation.side(options.origin());
     offsets.retain(|(topic, _), _| from.topology.topics.contains_key(topic));
     let topics = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic.clone()));
     let others = Vec::from_iter(topics.iter().filter(|it| !situation.has_copy(it)));
@@ -292,28 +326,34 @@ async fn switch(
     back: bool,
 ) -> Result<(), Failure> {
     let (context, name) = (clusters.context, &stopped.name);
-    let (moved, copied) = (
-        Key::MovedGroup(name.clone()),
-        Key::CopiedGroup(name.clone()),
-    );
     let to = if back {
         &mut clusters.source
     } else {
         &mut clusters.target
     };
     let (group, mut present) = read_destination(to, stopped).await?;
+    check_no_members(&group)?;
+    if !back {
+        check_no_leftovers(situation, name, &present, offsets)?;
+    }
     present.retain(|key, _| offsets.contains_key(key));
     let mark = situation.state.copied_groups.get(name);
     let changes = if back {
         let is_marked = situation.state.moved_groups.contains_key(name);
-        if !is_marked && !is_used_on_target(stopped, offsets, mark) {
+        if !is_marked
+            && !mark.is_some_and(|it| it.has_returned)
+            && !is_used_on_target(stopped, offsets, mark)
+        {
             return Err(Failure::failed(
                 "it has not moved, so the source has its offsets",
             ));
         }
         vec![
-            Change::set(copied, &CopiedGroup { has_returned: true }),
-            Change::remove(moved),
+            Change::set(
+                Key::CopiedGroup(name.clone()),
+                &CopiedGroup { has_returned: true },
+            ),
+            Change::remove(Key::MovedGroup(name.clone())),
         ]
     } else {
         let ahead = present
@@ -328,13 +368,39 @@ async fn switch(
                 it.offset
             )));
         }
-        vec![Change::set(moved, &MovedGroup { is_exact: true })]
+        let topics = &situation.target.topology.topics;
+        let ids = offsets.keys().map(|(topic, _)| topics[topic].id);
+        vec![situation.state.move_group(name, ids, true)]
     };
     commit(&context, &group, offsets).await?;
     state::write(&mut clusters.target, &changes).await
 }
 
-/// Returns the group on the side that it moves to, which must have no members, and its offsets.
+/// Fails if the target has a copied offset that the source has deleted since.
+fn check_no_leftovers(
+    situation: &Situation,
+    group: &str,
+    present: &Offsets,
+    offsets: &Offsets,
+) -> Result<(), Failure> {
+    let is_followed = |topic: &str| {
+        let copy = situation.copy(topic);
+        copy.is_ok_and(|it| situation.state.has_moved(group, it.id).is_none())
+            && situation.source.topology.topics.contains_key(topic)
+    };
+    let mut copied = present
+        .iter()
+        .filter(|(key, it)| it.leader_epoch < 0 && is_followed(&key.0));
+    match copied.find(|(key, _)| !offsets.contains_key(key)) {
+        Some(((topic, index), _)) => Err(Failure::failed(format!(
+            "only the target has an offset for it in {topic}:{index}, so it could skip records \
+             there; first delete it on the target with `thalweg group delete`"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the group on the side that it moves to, and its offsets.
 async fn read_destination(
     to: &mut Client<'_>,
     stopped: &Group,
@@ -344,7 +410,6 @@ async fn read_destination(
     let Some(group) = groups.into_iter().find(|it| it.name == stopped.name) else {
         return Ok((stopped.unused_at(coordinator), Offsets::new()));
     };
-    check_no_members(&group)?;
     if group.is_share_group != stopped.is_share_group {
         let side = to.side;
         return Err(Failure::failed(format!(

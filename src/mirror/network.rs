@@ -100,6 +100,10 @@ pub trait Network {
     fn is_stopping(&self) -> bool;
     /// Passes on a message for the operator.
     fn notify(&self, notice: Notice);
+    /// Returns the client id of all requests, by which brokers apply quotas and count traffic.
+    fn client_id(&self) -> &'static str {
+        "thalweg-mirror"
+    }
 }
 
 /// Returns how long it is from `now` until `deadline`, or zero if that has passed.

@@ -67,13 +67,6 @@ pub enum Fetched {
     Omitted,
 }
 
-#[derive(Debug)]
-pub struct FetchResults {
-    pub results: Results<Fetched>,
-    /// Whether the broker has checked the topic ids.
-    pub is_by_id: bool,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Appended {
     /// Everything is committed, and the log ends here.
@@ -234,7 +227,7 @@ pub async fn fetch(
     channel: Channel,
     items: &[(Route, i64)],
     limits: FetchLimits,
-) -> Result<FetchResults, Failure> {
+) -> Result<Results<Fetched>, Failure> {
     let partition = |(route, offset): &(Route, i64)| {
         FetchPartition::default()
             .with_partition(route.index)
@@ -262,8 +255,7 @@ pub async fn fetch(
     let what = format_args!("fetching from {}", peer.side);
     check_code(reply.response.error_code, None, what)?;
     let is_by_id = reply.version >= FETCH_BY_ID_SINCE;
-    let results = fetch_results(items, &reply.response, is_by_id);
-    Ok(FetchResults { results, is_by_id })
+    Ok(fetch_results(items, &reply.response, is_by_id))
 }
 
 fn fetch_results(

@@ -4,7 +4,6 @@
 //! becomes `none`. Once the promotion is stored it is only ever completed, so the command can be
 //! repeated after a kill at any step.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,18 +11,18 @@ use uuid::Uuid;
 
 use crate::Timing;
 use crate::client::{Client, Route};
-use crate::compare::{Scope, compare_all};
 use crate::configs::{self, set_state};
-use crate::copies::{Clusters, KnownCopy, Situation, stopped};
+use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::{Listing, fetch_offsets};
+use crate::later_writes::later_writes;
 use crate::network::{Network, time_left};
 use crate::partitions::{Appended, Bound, all_offsets, append_to_leaders};
+use crate::readiness::{Watch, check_complete, still_written};
 use crate::state::{self, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, some_of};
-use crate::topics::View;
-use crate::validate::{Subject, Validated, validate};
+use crate::topics::{SOURCE_DELETED, View};
+use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
-use thalweg_base::{Quoted, Ticks};
 use thalweg_wire::mirror::{MirrorAppend, MirrorState};
 
 /// A topic that is writable now.
@@ -34,22 +33,14 @@ pub struct Promoted {
     pub ends: Vec<i64>,
     /// Whether an earlier command had promoted it.
     pub was_promoted: bool,
+    /// Whether the source is known to have records from after the promotion.
+    pub has_later_writes: bool,
     /// What may be missing, and what is left to do.
     pub notes: Vec<String>,
 }
 
 /// A topic whose promotion is stored, with its id on the target.
 pub type Decided = (Arc<str>, Uuid, Promotion);
-
-/// What the attempts of a planned promotion remember.
-#[derive(Default)]
-struct Watch {
-    /// The source's ends, and since when it has had them.
-    ends: Vec<i64>,
-    since: Ticks,
-    /// The partitions whose keys have been compared, with their ends.
-    verified: BTreeSet<(Uuid, i32, i64)>,
-}
 
 /// Promotes topics whose copies are complete, or all copies of this source if none is named.
 ///
@@ -63,24 +54,30 @@ pub async fn promote(
     let mut clusters = Clusters::new(net, timing);
     let (context, mut watch) = (clusters.context, Watch::default());
     let deadline = context.now() + timing.quiet + timing.command;
-    let mut promoted = context
-        .retry_until(deadline, async || {
-            loop {
-                let result = attempt(&mut clusters, topics, &mut watch).await;
-                match clusters.note(result)? {
-                    Some(promoted) => return Ok(promoted),
-                    None => {
-                        context
-                            .sleep(time_left(context.now(), watch.since + timing.quiet))
-                            .await
-                    }
-                }
+    let attempts = async || {
+        loop {
+            let result = attempt(&mut clusters, topics, &mut watch).await;
+            let quiet_left = time_left(context.now(), watch.since + timing.quiet);
+            match clusters.note(result)? {
+                Some(promoted) => return Ok(promoted),
+                None => context.sleep(quiet_left).await,
             }
-        })
-        .await?;
-    if let Err(failure) = note_groups(&mut clusters, &mut promoted).await {
+        }
+    };
+    let mut promoted = context.retry_until(deadline, attempts).await?;
+    for topic in &mut promoted {
+        topic
+            .notes
+            .extend(watch.expired.get(&topic.name).map(|partitions| {
+                format!(
+                    "only the source still has expired records of the partitions {}",
+                    some_of(partitions)
+                )
+            }));
+    }
+    if let Err(failure) = add_notes(&mut clusters, topics, &mut promoted).await {
         context.info(format!(
-            "the source's groups are not known: {}",
+            "the source was not checked again: {}",
             failure.message
         ));
     }
@@ -102,9 +99,16 @@ async fn attempt(
     if copies.is_empty() {
         return Err(Failure::failed("the target has no copies from this source"));
     }
-    let (begun, pending): (Vec<_>, Vec<_>) = copies
+    let (begun, mut pending): (Vec<_>, Vec<_>) = copies
         .iter()
         .partition(|it| it.current_promotion().is_some());
+    let deleted = deleted_on_source(&mut clusters.source, &situation, &pending).await?;
+    match deleted.first() {
+        Some(name) if !topics.is_empty() || deleted.len() == copies.len() => {
+            return Err(Failure::failed(format!("{name}: {SOURCE_DELETED}")));
+        }
+        _ => pending.retain(|it| !deleted.contains(&it.name)),
+    }
     let begun = begun
         .iter()
         .filter_map(|it| Some((it.name.clone(), it.id, it.promotion?.clone())));
@@ -119,7 +123,14 @@ async fn attempt(
     if checked.is_err() {
         // An interrupted promotion must not keep the copy from catching up.
         let names = Vec::from_iter(read_only.map(|it| it.name.clone()));
-        set_state(&mut clusters.target, &names, MirrorState::Mirroring).await?;
+        switch_copies(
+            &mut clusters.target,
+            &situation.target,
+            &situation.state,
+            &names,
+            MirrorState::Mirroring,
+        )
+        .await?;
     }
     let changes = checked?;
     if context.now() < watch.since + context.timing.quiet {
@@ -127,150 +138,22 @@ async fn attempt(
     }
     let decided = decide(clusters, &situation, &pending, &watch.ends, changes).await?;
     promoted.extend(complete(&mut clusters.target, &situation.target, decided).await?);
-    let backups = pending.iter().filter(|it| it.binding.keep);
-    for topic in promoted
-        .iter_mut()
-        .filter(|it| backups.clone().any(|copy| copy.name == it.name))
-    {
-        topic.notes.push(backup_note());
-    }
     Ok(Some(promoted))
+}
+
+async fn deleted_on_source(
+    source: &mut Client<'_>,
+    situation: &Situation,
+    copies: &[&KnownCopy<'_>],
+) -> Result<Vec<Arc<str>>, Failure> {
+    let names = copies.iter().map(|it| &*it.name);
+    let absent = names.filter(|it| !situation.source.topology.topics.contains_key(*it));
+    let deleted = source.deleted(absent.collect()).await?;
+    Ok(deleted.into_iter().map(Arc::from).collect())
 }
 
 pub fn backup_note() -> String {
     "it was a backup, so it has neither retention nor compaction until you set them".to_owned()
-}
-
-/// Checks that the copies have everything, and returns their final checkpoints.
-async fn check_complete(
-    context: Context<'_>,
-    situation: &Situation,
-    copies: &[&KnownCopy<'_>],
-    watch: &mut Watch,
-) -> Result<Vec<Change>, Failure> {
-    let mut subjects = Vec::new();
-    for copy in copies {
-        if copy.configs.state == MirrorState::None {
-            let name = &copy.name;
-            return Err(Failure::failed(format!(
-                "{name} was made writable without a promotion"
-            )));
-        }
-        situation.check_continues(copy)?;
-        for index in 0..situation.partition_count(&copy.name)? {
-            subjects.push(situation.subject(copy, index)?);
-        }
-    }
-    let sources = Vec::from_iter(subjects.iter().map(|it| it.pair.source.clone()));
-    let ends = all_offsets(&context, &sources, Bound::HighWatermark).await?;
-    let earlier = std::mem::replace(&mut watch.ends, ends);
-    if earlier != watch.ends {
-        watch.since = context.now();
-    }
-    let mut moved = sources
-        .iter()
-        .zip(&earlier)
-        .zip(&watch.ends)
-        .filter(|((_, old), new)| old != new);
-    if let Some(((route, _), _)) = moved.next() {
-        return Err(still_written(route));
-    }
-    let mut changes = Vec::new();
-    let validated = validate(context, &subjects).await;
-    check_no_transaction(&context, &subjects, &watch.ends).await?;
-    for ((subject, validated), &end) in subjects.iter().zip(validated).zip(&watch.ends) {
-        let target = &subject.pair.target;
-        let mut checkpoint = match validated? {
-            Validated::Valid(checkpoint, _) => checkpoint,
-            Validated::Diverged(reason) => return Err(stopped(&target.topic, &reason)),
-        };
-        check_caught_up(subject, checkpoint.offset, end)?;
-        let key = (target.topic_id, target.index, end);
-        if checkpoint.has_gap && !watch.verified.contains(&key) {
-            check_keys(context, subject, end).await?;
-            watch.verified.insert(key);
-        }
-        checkpoint.has_gap = false;
-        changes.push(Change::set(
-            Key::Checkpoint(target.topic_id, target.index),
-            &checkpoint,
-        ));
-    }
-    let targets = Vec::from_iter(subjects.iter().map(|it| it.pair.target.clone()));
-    let stable = all_offsets(&context, &targets, Bound::LastStable).await?;
-    first_open(&targets, &stable, &watch.ends).map_or(Ok(changes), Err)
-}
-
-fn still_written(route: &Route) -> Failure {
-    let name = &route.topic;
-    Failure::try_again(format!(
-        "{route} is still written to; stop or move its producers.\n\
-         On Kafka, this ACL stops them (with allow.everyone.if.no.acl.found=true, first allow All \
-         to User:* on the topic):\n  \
-         kafka-acls.sh --bootstrap-server {address} --add --deny-principal 'User:*' \
-         --operation Write --topic {name}\n\
-         On Thalweg:\n  \
-         thalweg config set --bootstrap-server {address} --topic {name} mirror.state=read-only",
-        address = route.peer.address
-    ))
-}
-
-fn check_caught_up(subject: &Subject, copied: i64, end: i64) -> Result<(), Failure> {
-    let target = &subject.pair.target;
-    match copied.cmp(&end) {
-        std::cmp::Ordering::Equal => Ok(()),
-        std::cmp::Ordering::Greater => Err(still_written(&subject.pair.source)),
-        std::cmp::Ordering::Less => Err(Failure::try_again(format!(
-            "{target} ends at offset {copied}, and the source at {end}; `thalweg mirror run` must \
-             copy the rest"
-        ))),
-    }
-}
-
-async fn check_no_transaction(
-    context: &Context<'_>,
-    subjects: &[Subject],
-    ends: &[i64],
-) -> Result<(), Failure> {
-    let sources = Vec::from_iter(subjects.iter().map(|it| it.pair.source.clone()));
-    let stable = all_offsets(context, &sources, Bound::LastStable).await?;
-    first_open(&sources, &stable, ends).map_or(Ok(()), Err)
-}
-
-/// Returns the first partition whose last stable offset is below its end.
-pub fn first_open(routes: &[Route], stable: &[i64], ends: &[i64]) -> Option<Failure> {
-    let mut all = routes.iter().zip(stable).zip(ends);
-    let ((route, offset), _) = all.find(|((_, stable), end)| stable < end)?;
-    Some(Failure::try_again(format!(
-        "{route} has an open transaction, from offset {offset} on; let its producer end it, or \
-         wait for its timeout"
-    )))
-}
-
-async fn check_keys(context: Context<'_>, subject: &Subject, end: i64) -> Result<(), Failure> {
-    let target = &subject.pair.target;
-    context.info(format!(
-        "comparing the keys of {}:{}",
-        target.topic, target.index
-    ));
-    let scope = Scope {
-        end,
-        is_compacted: true,
-        is_growing: true,
-        rate: None,
-    };
-    let outcome = compare_all(context, &subject.pair, scope).await?;
-    match outcome.difference {
-        Some(difference) => Err(Failure::failed(format!(
-            "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
-             copied; copy the topic again with `thalweg mirror restart`",
-            target.topic, target.index
-        ))),
-        None if outcome.is_incomplete => Err(Failure::failed(format!(
-            "{target} has too many keys to verify"
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Makes the copies read-only, and stores their promotions if the source has not changed.
@@ -296,10 +179,25 @@ async fn decide(
         .into_iter()
         .collect::<Result<(), _>>()?;
     let names = Vec::from_iter(copies.iter().map(|it| it.name.clone()));
-    set_state(&mut clusters.target, &names, MirrorState::ReadOnly).await?;
+    let (view, state) = (&situation.target, &situation.state);
+    switch_copies(
+        &mut clusters.target,
+        view,
+        state,
+        &names,
+        MirrorState::ReadOnly,
+    )
+    .await?;
     let current = all_offsets(&clusters.context, &routes, Bound::HighWatermark).await?;
     if let Some(position) = current.iter().zip(ends).position(|(now, then)| now != then) {
-        set_state(&mut clusters.target, &names, MirrorState::Mirroring).await?;
+        switch_copies(
+            &mut clusters.target,
+            view,
+            state,
+            &names,
+            MirrorState::Mirroring,
+        )
+        .await?;
         return Err(still_written(&routes[position]));
     }
     let (mut decided, mut ends) = (Vec::new(), ends.iter().copied());
@@ -315,6 +213,43 @@ async fn decide(
     }
     state::write(&mut clusters.target, &changes).await?;
     Ok(decided)
+}
+
+/// Sets the state of copies that are not promoted. `seen` is the state on which that was decided.
+pub async fn switch_copies(
+    target: &mut Client<'_>,
+    view: &View,
+    seen: &State,
+    names: &[Arc<str>],
+    state: MirrorState,
+) -> Result<(), Failure> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let (current, mut changes) = (
+        State::read(target, Parts::WithoutCheckpoints).await?,
+        Vec::new(),
+    );
+    for name in names {
+        let topic = view.topology.topic(name)?;
+        let Some(promotion) = current.promotions.get(&topic.id) else {
+            continue;
+        };
+        if seen.promotions.get(&topic.id) != Some(promotion) {
+            return Err(Failure::try_again(format!(
+                "another command has promoted {name}"
+            )));
+        }
+        // The operator has undone this promotion by setting `mirroring` again.
+        let ways_back = (0..topic.partition_count()).map(|index| Key::WayBack(topic.id, index));
+        changes.extend(
+            ways_back
+                .chain([Key::Promotion(topic.id)])
+                .map(Change::remove),
+        );
+    }
+    state::write(target, &changes).await?;
+    set_state(target, names, state).await
 }
 
 /// Makes topics writable whose promotions are stored.
@@ -343,6 +278,7 @@ pub async fn complete(
         name,
         ends: promotion.ends,
         was_promoted: promotion.is_complete,
+        has_later_writes: false,
         notes: Vec::new(),
     });
     Ok(promoted.collect())
@@ -371,42 +307,67 @@ pub async fn close(context: &Context<'_>, routes: &[Route]) -> Result<Vec<(i64, 
     context.retry_until(deadline, attempt).await
 }
 
-/// Adds the groups that read the promoted topics, and have not moved.
-async fn note_groups(
+/// Adds what is left to do for each topic, and reports the topics that `--all` has not promoted.
+async fn add_notes(
     clusters: &mut Clusters<'_>,
+    topics: &[String],
     promoted: &mut [Promoted],
 ) -> Result<(), Failure> {
-    let state = State::read(&mut clusters.target, Parts::WithoutCheckpoints).await?;
-    let listing = Listing::read(&clusters.context, &clusters.source.topology().await?).await;
-    let mut readers = vec![Vec::new(); promoted.len()];
-    for group in listing
-        .groups
-        .values()
-        .filter(|it| !state.moved_groups.contains_key(&it.name))
-    {
-        let offsets = fetch_offsets(&clusters.context, &[group], false)
-            .await
-            .remove(0)?;
-        for (topic, readers) in promoted.iter().zip(&mut readers) {
-            let partitions = (topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX);
-            readers.extend(
-                offsets
-                    .range(partitions)
-                    .next()
-                    .map(|_| Quoted(&group.name)),
-            );
-        }
+    let (context, situation) = (clusters.context, clusters.read(topics).await?);
+    let names = Vec::from_iter(promoted.iter().map(|it| it.name.clone()));
+    if topics.is_empty() {
+        let mut copies = situation.names_or_all(&[]);
+        copies.retain(|it| !names.contains(it));
+        report_left_out(&context, "the source has deleted them", copies);
+        report_left_out(&context, "they are not mirrored", situation.uncopied());
     }
-    for (topic, readers) in promoted
-        .iter_mut()
-        .zip(readers)
-        .filter(|it| !it.1.is_empty())
-    {
-        topic.notes.push(format!(
-            "these groups have not moved, and see no new records until \
-             `thalweg mirror move-group`: {}",
-            some_of(readers)
+    let views = [&situation.source, &situation.target];
+    let written = later_writes(context, views, &situation.state, &names).await;
+    let listing = Listing::read(&context, &situation.source.topology).await;
+    let mut groups = Vec::new();
+    for group in listing.groups.values() {
+        groups.push((
+            &group.name,
+            fetch_offsets(&context, &[group], false).await.remove(0),
         ));
     }
-    listing.failure.map_or(Ok(()), Err)
+    for topic in promoted {
+        for (_, failure) in written.iter().filter(|it| it.0 == topic.name) {
+            topic.has_later_writes |= !failure.is_retriable();
+            topic.notes.push(failure.message.clone());
+        }
+        let copy = situation.copy(&topic.name)?;
+        topic.notes.extend(copy.binding.keep.then(backup_note));
+        if topic.was_promoted && copy.configs.state == MirrorState::ReadOnly {
+            topic
+                .notes
+                .push("it has been set to read-only since".to_owned());
+        }
+        let partitions = (topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX);
+        let unmoved = groups.iter().filter(|(name, offsets)| {
+            let reads = offsets
+                .as_ref()
+                .is_ok_and(|it| it.range(partitions.clone()).next().is_some());
+            reads && situation.state.has_moved(name, copy.id).is_none()
+        });
+        let unmoved = Vec::from_iter(unmoved.map(|(name, _)| Quoted(name)));
+        topic.notes.extend((!unmoved.is_empty()).then(|| {
+            format!(
+                "these groups have not moved, and see no new records until \
+             `thalweg mirror move-group`: {}",
+                some_of(unmoved)
+            )
+        }));
+    }
+    let failure = groups.into_iter().find_map(|(_, offsets)| offsets.err());
+    failure.or(listing.failure).map_or(Ok(()), Err)
+}
+
+pub fn report_left_out(context: &Context<'_>, reason: &str, topics: Vec<Arc<str>>) {
+    if !topics.is_empty() {
+        context.info(format!(
+            "these topics are not promoted, because {reason}: {}",
+            some_of(topics)
+        ));
+    }
 }

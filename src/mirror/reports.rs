@@ -1,9 +1,10 @@
 //! What `run` shows its operator: errors without repetition, the rate and the time left.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use crate::tasks::Context;
-use crate::topics::Round;
+use crate::topics::{JUST_CREATED, Round};
 use crate::{Notice, Snapshot, TopicState};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
@@ -25,6 +26,8 @@ pub struct Reports<'a> {
     failing_since: BTreeMap<&'static str, Ticks>,
     /// When an offset was last copied, and how many had been by then.
     progressed: (Ticks, u64),
+    /// The topics whose deletion on the source has been reported.
+    deleted: BTreeSet<Arc<str>>,
     errors: u64,
     groups_copied_ms: Option<i64>,
     /// The time, the bytes copied and the lag of recent snapshots.
@@ -39,6 +42,7 @@ impl<'a> Reports<'a> {
             remarks: BTreeSet::new(),
             failing_since: BTreeMap::new(),
             progressed: (context.now(), 0),
+            deleted: BTreeSet::new(),
             errors: 0,
             groups_copied_ms: None,
             samples: VecDeque::new(),
@@ -46,7 +50,7 @@ impl<'a> Reports<'a> {
     }
 
     /// Shows an error that occurs only once.
-    pub fn error(&mut self, message: String) {
+    fn error(&mut self, message: String) {
         self.errors += 1;
         self.context.net.notify(Notice::Error(message));
     }
@@ -81,14 +85,16 @@ impl<'a> Reports<'a> {
     }
 
     /// Describes an activity that has been failing for `Timing::command`, while nothing was copied.
-    pub fn lasting_failure(&self) -> Option<String> {
+    pub fn lasting_failure(&self) -> Option<Failure> {
         let is_long = |since: Ticks| self.context.now().since(since) > self.context.timing.command;
         let mut failing = self
             .failing_since
             .iter()
             .filter(|_| is_long(self.progressed.0));
         let (activity, _) = failing.find(|(_, since)| is_long(**since))?;
-        Some(format!("{activity} keeps failing"))
+        Some(Failure::try_again(format!(
+            "the copy has not caught up: {activity} keeps failing"
+        )))
     }
 
     pub fn on_round(&mut self, round: Round) {
@@ -116,15 +122,19 @@ impl<'a> Reports<'a> {
     pub fn progress(&mut self, mut snapshot: Snapshot) -> Snapshot {
         let now = self.context.now();
         for topic in &snapshot.topics {
-            let is_pending = topic.reason.as_deref() == Some(crate::topics::JUST_CREATED);
-            if let Some(reason) = topic.reason.as_ref().filter(|_| !is_pending) {
-                let is_stopped = topic.state == TopicState::Stopped;
-                let state = if is_stopped {
-                    "is not copied"
-                } else {
-                    "is waiting"
-                };
-                self.repeating_error(format!("{} {state}: {reason}", topic.name));
+            let reason = topic.reason.as_deref().filter(|it| *it != JUST_CREATED);
+            let name = &topic.name;
+            match (topic.state, reason) {
+                (_, None) => {}
+                (TopicState::SourceDeleted, Some(reason)) => {
+                    if self.deleted.insert(name.clone()) {
+                        self.error(format!("{name}: {reason}"));
+                    }
+                }
+                (TopicState::Stopped, Some(reason)) => {
+                    self.repeating_error(format!("{name} is not copied: {reason}"))
+                }
+                (_, Some(reason)) => self.repeating_error(format!("{name} is waiting: {reason}")),
             }
         }
         if snapshot.offsets_copied != self.progressed.1 {

@@ -1,12 +1,16 @@
 //! `mirror restart`: deletes a stopped copy, so that `run` copies the topic again.
 
 use crate::Timing;
+use crate::client::Topic;
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
+use crate::readiness::check_log_start;
 use crate::state::{self, Change, Key, TopicState};
 use crate::tasks::{check_code, some_of};
+use crate::topics::View;
+use crate::validate::{Validated, validate};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
@@ -129,6 +133,10 @@ async fn check_stopped(
     if !situation.source.topology.topics.contains_key(name) {
         return refuse("the source no longer has it, so it is the last copy");
     }
+    let count = |view: &View| view.topology.topic(name).map(Topic::partition_count);
+    let indexes = 0..count(&situation.source)?.min(count(&situation.target)?);
+    let subjects = indexes.map(|index| situation.subject(copy, index));
+    let subjects: Vec<_> = subjects.collect::<Result<_, _>>()?;
     // The source must be able to serve every partition.
     let routes = situation.source.topology.routes(name)?;
     all_offsets(&clusters.context, &routes, Bound::HighWatermark).await?;
@@ -136,8 +144,20 @@ async fn check_stopped(
     let reported = progress
         .filter(|it| it.state == TopicState::Stopped)
         .and_then(|it| it.reason.clone());
-    match situation.divergence(copy).or(reported) {
-        Some(reason) => Ok(reason),
-        None => refuse("its copy is not stopped. `thalweg mirror run` stops one that has diverged"),
+    if let Some(reason) = situation.divergence(copy).or(reported) {
+        return Ok(reason);
     }
+    let (context, configs) = (clusters.context, situation.source.configs_of(name)?);
+    for (subject, validated) in subjects.iter().zip(validate(context, &subjects).await) {
+        let survey = match validated? {
+            Validated::Diverged(reason) => return Ok(reason),
+            Validated::Valid(_, survey) => survey,
+        };
+        match check_log_start(context, &subject.pair.source, &survey, configs).await {
+            Err(failure) if failure.is_retriable() => return Err(failure),
+            Err(_) => return Ok("it has deleted records that the source retains".to_owned()),
+            Ok(_) => {}
+        }
+    }
+    refuse("its copy is not stopped. To copy it again all the same, use `thalweg topic delete`")
 }

@@ -7,9 +7,11 @@ use crate::checkpoint::Checkpoint;
 use crate::compare::{Comparison, Pair, Readers};
 use crate::configs::set_state;
 use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::groups::Listing;
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets, epoch_ends};
-use crate::promote::{close, first_open};
+use crate::promote::close;
+use crate::readiness::first_open;
 use crate::state::{self, Binding, Change, CopiedGroup, Key, Parts, State};
 use crate::tasks::{Context, about};
 use thalweg_base::failure::Failure;
@@ -82,18 +84,30 @@ async fn attempt(clusters: &mut Clusters<'_>, topics: &[String]) -> Result<Vec<A
         }
         changes.extend(bind(&situation, copy, pairs));
     }
-    // The groups that have moved are followed from now on, although they once had members here.
-    let (moved, returned) = (
-        &situation.state.moved_groups,
-        CopiedGroup { has_returned: true },
-    );
-    for name in moved.keys().filter(|_| !pending.is_empty()) {
-        changes.push(Change::set(Key::CopiedGroup(name.clone()), &returned));
-        changes.push(Change::remove(Key::MovedGroup(name.clone())));
+    if !pending.is_empty() {
+        changes.extend(follow_groups(&context, &situation).await?);
     }
     state::write(&mut clusters.source, &changes).await?;
     set_state(&mut clusters.source, &names, MirrorState::Mirroring).await?;
     Ok(reversed)
+}
+
+/// Returns the state with which the stopped groups of the source follow the promoted side, although
+/// they once had members.
+async fn follow_groups(
+    context: &Context<'_>,
+    situation: &Situation,
+) -> Result<Vec<Change>, Failure> {
+    let listing = Listing::read(context, &situation.source.topology).await;
+    let stopped = listing.groups.into_values().filter(|it| !it.has_members);
+    let changes = stopped.flat_map(|group| {
+        let returned = CopiedGroup { has_returned: true };
+        [
+            Change::set(Key::CopiedGroup(group.name.clone()), &returned),
+            Change::remove(Key::MovedGroup(group.name)),
+        ]
+    });
+    listing.failure.map_or(Ok(changes.collect()), Err)
 }
 
 /// Returns the state with which the source's topic becomes a copy of the promoted one.

@@ -10,7 +10,7 @@ use crate::compare::{Outcome, compare_all};
 use crate::copier::{AppendPlan, Copier, FetchPlan, GapCheck, PartitionKey, Save, Snapshot};
 use crate::groups::GroupSync;
 use crate::network::{Channel, Network, Side};
-use crate::partitions::{self, Appended, FetchResults, Results, for_each};
+use crate::partitions::{self, Appended, Fetched, Results, for_each};
 use crate::reports::Reports;
 use crate::state::{self, TopicState};
 use crate::tasks::{Context, Tasks, some_of};
@@ -39,7 +39,7 @@ enum Task {
 /// The result of a task, with the state that the task had taken.
 enum Event<'a> {
     Appended(i32, Results<Appended>),
-    Fetched(i32, Result<FetchResults, Failure>),
+    Fetched(i32, Result<Results<Fetched>, Failure>),
     Validated(Vec<PartitionKey>, Vec<Subject>, Results<Validated>),
     DoubtResolved(PartitionKey, Checkpoint, Result<Vanished, Failure>),
     GapChecked(GapCheck, Result<Outcome, Failure>),
@@ -102,6 +102,16 @@ pub async fn run(net: &dyn Network, options: &RunOptions) -> Result<(), Failure>
         outcome = snapshot.and_then(|it| run.outcome(&it));
     }
     run.finish(outcome).await
+}
+
+/// Returns the result of a run that the driver has stopped.
+pub fn interrupted(options: &RunOptions) -> Result<(), Failure> {
+    match options.until_caught_up {
+        true => Err(Failure::try_again(
+            "the mirror was stopped before it had caught up",
+        )),
+        false => Ok(()),
+    }
 }
 
 impl<T> Repeating<T> {
@@ -364,7 +374,7 @@ impl<'a> Run<'a> {
     /// Passes on new messages, and returns the progress if it was due.
     fn report(&mut self) -> Option<Snapshot> {
         for message in self.copier.messages.drain(..) {
-            self.reports.error(message);
+            self.reports.repeating_error(message);
         }
         let now = self.context.now();
         if now < self.report_at {
@@ -377,12 +387,7 @@ impl<'a> Run<'a> {
     /// Returns the result of `until_caught_up`, once there is one.
     fn outcome(&self, snapshot: &Snapshot) -> Option<Result<(), Failure>> {
         if !self.copier.has_caught_up() {
-            let gave_up = |why| {
-                Err(Failure::try_again(format!(
-                    "the copy has not caught up: {why}"
-                )))
-            };
-            return self.reports.lasting_failure().map(gave_up);
+            return self.reports.lasting_failure().map(Err);
         }
         let stopped = snapshot
             .topics
@@ -423,6 +428,8 @@ impl<'a> Run<'a> {
             let message = format!("{}; the next run continues all the same", failure.message);
             context.net.notify(Notice::Error(message));
         }
-        outcome.unwrap_or(Ok(())).and(copied_groups)
+        outcome
+            .unwrap_or_else(|| interrupted(self.options))
+            .and(copied_groups)
     }
 }

@@ -7,9 +7,11 @@ use uuid::Uuid;
 
 use crate::Timing;
 use crate::client::{Client, Topic};
-use crate::configs::set_state;
+
 use crate::network::{Network, Side};
-use crate::promote::{Decided, Promoted, backup_note, close, complete};
+use crate::promote::{
+    Decided, Promoted, backup_note, close, complete, report_left_out, switch_copies,
+};
 use crate::state::{self, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, some_of};
 use crate::topics::View;
@@ -45,7 +47,7 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
     let view = View::read(target, is_selected).await?;
     let state = State::read(target, Parts::All).await?;
     let (mut decided, pending) = select(&view, &state, topics)?;
-    set_state(target, &pending, MirrorState::ReadOnly).await?;
+    switch_copies(target, &view, &state, &pending, MirrorState::ReadOnly).await?;
     let (mut changes, mut aborted) = (Vec::new(), BTreeMap::new());
     for name in pending {
         let closed = close(&target.context, &view.topology.routes(&name)?).await?;
@@ -64,6 +66,15 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
     }
     state::write(target, &changes).await?;
     let mut promoted = complete(target, &view, decided.clone()).await?;
+    if topics.is_empty() {
+        let others = state.obstacles.keys().map(|it| Arc::from(it.as_str()));
+        let others = others.filter(|name| promoted.iter().all(|it| it.name != *name));
+        report_left_out(
+            &target.context,
+            "they were not being copied",
+            others.collect(),
+        );
+    }
     let now_ms = target.context.net.wall_ms();
     for (topic, (_, id, promotion)) in promoted.iter_mut().zip(decided) {
         if promotion.is_forced {
@@ -147,10 +158,11 @@ fn possible_losses(
     // An interrupted command may have aborted transactions before this one counted them.
     let count = aborted
         .filter(|it| *it > 0)
-        .map_or("any".to_owned(), |it| it.to_string());
+        .map(|it| format!(" ({it} in all partitions)"));
     notes.push(format!(
-        "{count} open transactions were aborted, which the source may have committed; a \
-         transaction may be complete in one partition and missing in another"
+        "transactions that were open are aborted{}, although the source may have committed them; \
+         a transaction may be complete in one partition and missing in another",
+        count.unwrap_or_default()
     ));
     let gaps = Vec::from_iter(checkpoints.filter(|it| it.2.has_gap).map(|it| it.0));
     notes.extend((!gaps.is_empty()).then(|| {

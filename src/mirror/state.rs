@@ -79,6 +79,8 @@ pub enum TopicState {
     Waiting,
     /// The copy cannot continue.
     Stopped,
+    /// The source no longer has the topic. The copy is kept.
+    SourceDeleted,
     /// No mirror has reported on the topic recently.
     NotRunning,
     /// A promotion has begun.
@@ -114,14 +116,15 @@ pub struct WayBack {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedGroup {
-    /// Whether the group has returned from the target, so that its earlier members do not count.
+    /// Whether the group was used on the target before, so that its earlier members do not count.
     pub has_returned: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedGroup {
-    /// Whether `move_group` has committed its offsets. Otherwise it was found in use on the target.
-    pub is_exact: bool,
+    /// The copies in which the group's offsets no longer follow the source. The value is true if
+    /// `move_group` has committed them, and false if the group was found in use on the target.
+    pub topics: BTreeMap<Uuid, bool>,
 }
 
 /// A change of the state.
@@ -270,6 +273,23 @@ impl State {
         }
     }
 
+    /// Returns whether a group has moved in the copy with this id, and if so, whether exactly.
+    pub fn has_moved(&self, group: &str, id: Uuid) -> Option<bool> {
+        self.moved_groups.get(group)?.topics.get(&id).copied()
+    }
+
+    /// Returns the change which notes that a group has moved in these copies too.
+    pub fn move_group(
+        &self,
+        group: &str,
+        ids: impl Iterator<Item = Uuid>,
+        is_exact: bool,
+    ) -> Change {
+        let mut moved = self.moved_groups.get(group).cloned().unwrap_or_default();
+        moved.topics.extend(ids.map(|id| (id, is_exact)));
+        Change::set(Key::MovedGroup(group.to_owned()), &moved)
+    }
+
     /// Stores changes, and applies them here.
     pub async fn write(
         &mut self,
@@ -375,20 +395,27 @@ async fn append_at_end(
 }
 
 impl TopicState {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Copying,
         Self::Waiting,
         Self::Stopped,
+        Self::SourceDeleted,
         Self::NotRunning,
         Self::ReadOnly,
         Self::Promoted,
     ];
+
+    /// Returns whether nothing more can be copied, so that the topic has no lag.
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Stopped | Self::SourceDeleted)
+    }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Copying => "copying",
             Self::Waiting => "waiting",
             Self::Stopped => "stopped",
+            Self::SourceDeleted => "source-deleted",
             Self::NotRunning => "not-running",
             Self::ReadOnly => "read-only",
             Self::Promoted => "promoted",

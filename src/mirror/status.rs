@@ -1,5 +1,6 @@
 //! `mirror status`: the state and lag of each copy, as reported by `run` or as measured now.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -7,10 +8,11 @@ use uuid::Uuid;
 use crate::Timing;
 use crate::client::Client;
 use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::later_writes::later_writes;
 use crate::network::Network;
 use crate::state::{Parts, Progress, State, TopicState};
 use crate::tasks::{Context, millis};
-use crate::topics::View;
+use crate::topics::{View, check_state};
 use crate::validate::{Proof, Subject, Survey, Validated, survey, truncated, validate};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
@@ -44,10 +46,11 @@ pub struct TopicStatus {
 }
 
 impl Status {
-    /// Returns whether there are copies, and each is promoted or is known to have everything.
+    /// Returns whether there are copies, and each is known to have everything of its source.
     pub fn is_caught_up(&self) -> bool {
         let is_caught_up = |it: &TopicStatus| match it.state {
-            TopicState::Promoted => true,
+            TopicState::Promoted => it.reason.is_none(),
+            TopicState::SourceDeleted => it.is_backup,
             TopicState::Stopped => false,
             _ => it.lag == Some(0),
         };
@@ -123,31 +126,29 @@ async fn reported(target: &mut Client<'_>) -> Result<Status, Failure> {
         status.apply_mirror_state(&state, topic.id, view.configs_of(name).map(|it| it.state));
         topics.push(status);
     }
-    let obstacles = state
-        .obstacles
-        .iter()
-        .filter(|(name, it)| is_fresh(it) && !is_copy(name));
-    topics.extend(
-        obstacles.map(|(name, it)| TopicStatus::of(name.as_str().into(), Some(it), Some(it))),
-    );
+    let obstacles = state.obstacles.iter().filter(|(name, _)| !is_copy(name));
+    topics.extend(obstacles.map(|(name, it)| {
+        TopicStatus::of(name.as_str().into(), Some(it), Some(it).filter(is_fresh))
+    }));
     topics.sort_by(|left, right| left.name.cmp(&right.name));
-    let copied = state
-        .copied_groups
-        .keys()
-        .filter(|it| !state.moved_groups.contains_key(*it));
+    let ids = BTreeSet::from_iter(view.topology.topics.values().map(|it| it.id));
+    let moved = state
+        .moved_groups
+        .iter()
+        .filter(|it| it.1.topics.keys().any(|id| ids.contains(id)));
+    let moved = BTreeSet::from_iter(moved.map(|(name, _)| name));
+    let copied = state.copied_groups.keys().filter(|it| !moved.contains(it));
     Ok(Status {
         topics,
         copied_groups: copied.cloned().collect(),
-        moved_groups: state.moved_groups.keys().cloned().collect(),
+        moved_groups: moved.iter().copied().cloned().collect(),
         ..Status::default()
     })
 }
 
-const UNFINISHED: &str = "its promotion is not finished; repeat `thalweg mirror promote`";
-
 impl TopicStatus {
     fn of(name: Arc<str>, last: Option<&Progress>, fresh: Option<&Progress>) -> Self {
-        let stopped = last.filter(|it| it.state == TopicState::Stopped);
+        let stopped = last.filter(|it| it.state.has_ended());
         Self {
             name,
             state: fresh
@@ -168,23 +169,17 @@ impl TopicStatus {
         id: Uuid,
         current: Result<MirrorState, Failure>,
     ) {
-        match (current, state.promotions.get(&id)) {
-            (Err(failure), _) => self.set(TopicState::Waiting, &failure.message),
-            (Ok(MirrorState::Mirroring), _) => {
+        let checked = current.map(|it| (it, check_state(it, state.promotions.get(&id))));
+        match checked {
+            Err(failure) => self.set(TopicState::Waiting, &failure.message),
+            Ok((_, Err(it))) if it.is_retriable() => self.set(TopicState::ReadOnly, &it.message),
+            Ok((_, Err(failure))) => self.set(TopicState::Stopped, &failure.message),
+            Ok((MirrorState::Mirroring, Ok(()))) => {
                 if let Some(reason) = state.stops.get(&id) {
                     self.set(TopicState::Stopped, reason);
                 }
             }
-            (Ok(_), Some(promotion)) if promotion.is_complete => {
-                (self.state, self.lag, self.reason) = (TopicState::Promoted, None, None);
-            }
-            (Ok(MirrorState::None), None) => {
-                self.set(
-                    TopicState::Stopped,
-                    "it was made writable without a promotion",
-                );
-            }
-            (Ok(_), _) => self.set(TopicState::ReadOnly, UNFINISHED),
+            Ok(_) => (self.state, self.lag, self.reason) = (TopicState::Promoted, None, None),
         }
     }
 
@@ -195,10 +190,17 @@ impl TopicStatus {
 
 /// Sets the lag of the topics whose partitions are all known to continue the source.
 async fn measure(context: Context<'_>, situation: &Situation, topics: &mut [TopicStatus]) {
+    let promoted = topics.iter().filter(|it| it.state == TopicState::Promoted);
+    let promoted = Vec::from_iter(promoted.map(|it| it.name.clone()));
+    let views = [&situation.source, &situation.target];
+    for (name, failure) in later_writes(context, views, &situation.state, &promoted).await {
+        let topic = topics.iter_mut().find(|it| it.name == name);
+        topic.expect("it was passed").reason = Some(failure.message);
+    }
     let (mut measured, mut subjects) = (Vec::new(), Vec::new());
     for topic in topics
         .iter_mut()
-        .filter(|it| ![TopicState::Promoted, TopicState::Stopped].contains(&it.state))
+        .filter(|it| it.state != TopicState::Promoted && !it.state.has_ended())
     {
         let copy = situation.copy(&topic.name);
         if let Some(reason) = copy.as_ref().ok().and_then(|it| situation.divergence(it)) {

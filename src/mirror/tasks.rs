@@ -13,8 +13,6 @@ use thalweg_base::{Span, Ticks};
 use thalweg_wire::client::{self, Message};
 use thalweg_wire::{ApiKey, ErrorCode, StrBytes};
 
-const CLIENT_ID: &str = "thalweg-mirror";
-
 /// The driver and the timeouts, which every procedure needs.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
@@ -92,12 +90,15 @@ impl Context<'_> {
         versions: RangeInclusive<i16>,
         build: impl FnOnce(i16) -> R + Send + 'static,
     ) -> Result<Versioned<R::Response>, Failure> {
+        let client_id = self.net.client_id();
         let call = Call {
             peer: peer.clone(),
             api_key: R::KEY,
             min_version: *versions.start(),
             max_version: *versions.end(),
-            encode: Box::new(|version, id| client::encode(&build(version), version, id, CLIENT_ID)),
+            encode: Box::new(move |version, id| {
+                client::encode(&build(version), version, id, client_id)
+            }),
             deadline: self.now() + self.timing.request,
         };
         let Reply { version, frame } = self.perform(call).await?;

@@ -12,13 +12,17 @@ use crate::client::{Client, Topology};
 use crate::configs::{self, Configs, Described, NewTopic, backup_configs};
 use crate::later_writes::later_writes;
 use crate::network::Side;
-use crate::state::{self, Binding, Change, Key, Parts, State};
-use crate::tasks::{Context, some_of};
+use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
+use crate::tasks::{Context, millis, some_of};
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
 
 /// Why a topic is not copied in the round that has created it.
 pub const JUST_CREATED: &str = "it has just been created";
+
+/// The reason of the state `SourceDeleted`.
+pub const SOURCE_DELETED: &str = "the source has deleted it; keep the copy, delete it, or make it \
+    writable with `thalweg mirror promote --force`";
 
 /// A topic of the target that is in the state `mirroring`, and belongs to this source.
 #[derive(Clone, Debug)]
@@ -27,6 +31,8 @@ pub struct Copy {
     pub target_id: Uuid,
     pub binding: Binding,
     pub is_compacted: bool,
+    /// Whether the source has deleted its topic.
+    pub is_deleted: bool,
     /// The stored checkpoint of each partition that the target has.
     pub checkpoints: Vec<Option<Checkpoint>>,
     /// Why the copy is stopped for good.
@@ -39,8 +45,8 @@ pub struct Round {
     pub copies: Vec<Copy>,
     /// The selected topics that are not copied, and why.
     pub obstacles: BTreeMap<Arc<str>, Failure>,
-    /// The promoted topics that the source can still be written to, by name and the target's id.
-    promoted: Vec<(Arc<str>, Uuid)>,
+    /// The copies that are no longer `mirroring`.
+    promoted: Vec<Arc<str>>,
     /// Whether topics or partitions were created, so that the next round should follow at once.
     pub has_created: bool,
     pub errors: Vec<String>,
@@ -128,11 +134,33 @@ pub fn is_replaced(binding: &Binding, source_id: Uuid) -> bool {
     !binding.topic_id.is_nil() && !source_id.is_nil() && binding.topic_id != source_id
 }
 
-pub fn exists_already(name: &str) -> Failure {
+/// Describes a topic of the target that is no copy. `source` has the configs of the source's.
+pub fn exists_already(name: &str, source: Option<&Described>) -> Failure {
+    if source.is_some_and(|it| it.state == MirrorState::Mirroring) {
+        return Failure::usage(format!(
+            "{name} is a copy on the source, and an ordinary topic on the target; are --from and \
+             --to exchanged?"
+        ));
+    }
     Failure::failed(format!(
-        "the target has a topic {name} that is no copy; delete it there, or use --exclude. A \
-         client that names a missing topic creates it, unless auto.create.topics.enable is false"
+        "the target has a topic {name} that is no copy; use --exclude, or delete it there if it \
+         has no records that you need. A client that names a missing topic creates it, unless \
+         auto.create.topics.enable is false"
     ))
+}
+
+/// Fails for a copy that is neither `mirroring` nor promoted.
+pub fn check_state(state: MirrorState, promotion: Option<&Promotion>) -> Result<(), Failure> {
+    match (state, promotion) {
+        (MirrorState::Mirroring, _) => Ok(()),
+        (_, Some(promotion)) if promotion.is_complete => Ok(()),
+        (MirrorState::None, None) => {
+            Err(Failure::failed("it was made writable without a promotion"))
+        }
+        _ => Err(Failure::try_again(
+            "it is read-only, or its promotion is not finished; repeat `thalweg mirror promote`",
+        )),
+    }
 }
 
 impl<'a> TopicSync<'a> {
@@ -152,6 +180,7 @@ impl<'a> TopicSync<'a> {
         let target = View::read(&mut self.target, is_selected).await?;
         source.topology.check_differs_from(&target.topology)?;
         if !target.topology.topics.contains_key(state::STATE_TOPIC) {
+            check_direction(&source, &target)?;
             state::create(&mut self.target).await?;
         }
         // The state is read last. `reverse` writes it before it sets `mirroring`.
@@ -173,14 +202,8 @@ impl<'a> TopicSync<'a> {
             }
         }
         self.perform(plan, &mut round).await?;
-        let written = later_writes(
-            self.source.context,
-            &source.topology,
-            &self.state,
-            &round.promoted,
-        );
-        let written = written.await;
-        round.errors.extend(written);
+        self.look_at_source([&source, &target], &mut round).await?;
+        self.forget_obstacles(&round).await?;
         if !self.suspects.is_empty() {
             self.source.switch_broker();
         }
@@ -191,6 +214,50 @@ impl<'a> TopicSync<'a> {
             access::follow(clients, views, &mut self.state, self.options, &mut round).await;
         }
         Ok(round)
+    }
+
+    /// Notes the topics that the source has deleted, and the promoted ones that it has written to.
+    async fn look_at_source(
+        &mut self,
+        [source, target]: [&View; 2],
+        round: &mut Round,
+    ) -> Result<(), Failure> {
+        let names = round.copies.iter().map(|it| it.name.clone());
+        let absent = Vec::from_iter(names.filter(|it| !source.topology.topics.contains_key(it)));
+        let deleted = self
+            .source
+            .deleted(absent.iter().map(|it| &**it).collect())
+            .await?;
+        for copy in &mut round.copies {
+            copy.is_deleted = deleted.contains(&&*copy.name);
+        }
+        let written = later_writes(
+            self.source.context,
+            [source, target],
+            &self.state,
+            &round.promoted,
+        )
+        .await;
+        round
+            .errors
+            .extend(written.into_iter().map(|(_, failure)| failure.message));
+        Ok(())
+    }
+
+    /// Removes the stored obstacles that are overcome, or that no mirror has reported for a while.
+    async fn forget_obstacles(&mut self, round: &Round) -> Result<(), Failure> {
+        let (now_ms, stale_ms) = (
+            self.target.context.net.wall_ms(),
+            millis(self.options.timing.stale),
+        );
+        let outdated = self.state.obstacles.iter().filter(|(name, reported)| {
+            match self.options.topics.contains(name) {
+                true => !round.obstacles.contains_key(name.as_str()),
+                false => now_ms.abs_diff(reported.time_ms) > stale_ms,
+            }
+        });
+        let changes = outdated.map(|(name, _)| Change::remove(Key::Obstacle(name.clone())));
+        self.state.write(&mut self.target, changes.collect()).await
     }
 
     fn plan_creation(
@@ -228,23 +295,17 @@ impl<'a> TopicSync<'a> {
         let source_id = on_source.map_or(Uuid::nil(), |it| it.id);
         let is_replaced = stored.is_some_and(|it| is_replaced(it, source_id));
         if configs.state != MirrorState::Mirroring {
-            let is_writable = source
-                .configs_of(name)
-                .is_ok_and(|it| it.state == MirrorState::None);
-            let is_watched = configs.state == MirrorState::None && is_writable && !is_replaced;
-            round
-                .promoted
-                .extend(is_watched.then(|| (name.clone(), topic.id)));
-            return stored.map(drop).ok_or_else(|| exists_already(name));
+            stored.ok_or_else(|| exists_already(name, source.configs_of(name).ok()))?;
+            round.promoted.push(name.clone());
+            return check_state(configs.state, self.state.promotions.get(&topic.id));
         }
-        let binding = plan_binding(
-            name,
-            topic.id,
-            stored,
-            &source.topology,
-            self.options.keep,
-            plan,
-        );
+        // A backup whose binding was lost with the state topic still has its configs.
+        let is_backup = stored.is_none()
+            && on_source.is_some()
+            && configs.is_backup()
+            && !source.configs_of(name)?.is_backup();
+        let keep = self.options.keep || is_backup;
+        let binding = plan_binding(name, topic.id, stored, &source.topology, keep, plan);
         let mut stop = self.state.stops.get(&topic.id).cloned();
         if is_replaced && stop.is_none() {
             self.suspects.insert(topic.id);
@@ -257,6 +318,7 @@ impl<'a> TopicSync<'a> {
             binding,
             is_compacted: configs.is_compacted()
                 || source.configs_of(name).is_ok_and(Described::is_compacted),
+            is_deleted: false,
             checkpoints: (0..topic.partition_count()).map(checkpoint).collect(),
             stop,
         };
@@ -351,4 +413,17 @@ fn plan_binding(
         plan.state.push(Change::set(Key::Binding(id), &binding));
     }
     binding
+}
+
+/// Fails if the sides of a first run are exchanged, before anything is written to the wrong one.
+fn check_direction(source: &View, target: &View) -> Result<(), Failure> {
+    let is_copy = |it: &Described| it.state == MirrorState::Mirroring;
+    let is_exchanged = |name: &&Arc<str>| {
+        source.configs_of(name).is_ok_and(is_copy)
+            && target.configs_of(name).is_ok_and(|it| !is_copy(it))
+    };
+    match source.configs.keys().find(is_exchanged) {
+        Some(name) => Err(exists_already(name, source.configs_of(name).ok())),
+        None => Ok(()),
+    }
 }

@@ -1,14 +1,24 @@
 //! Proves that the copy of a partition is still a prefix of the source's log.
 //!
-//! This precedes the first fetch from each source leader, and follows each failed append. The
-//! leader epochs (KIP-320) prove the copy up to its checkpoint. The batches between the checkpoint
-//! and the target's end are compared.
+//! This precedes the first fetch from each source leader, and follows each failure. The leader
+//! epochs (KIP-320) and the last copied batch prove the copy up to its checkpoint. The batches
+//! between the checkpoint and the target's end are compared.
 
-use crate::checkpoint::Checkpoint;
+use std::collections::BTreeMap;
+
+use crate::batches::Batch;
+use crate::checkpoint::{Checkpoint, Fingerprint};
 use crate::compare::{Comparison, Pair, Readers};
-use crate::partitions::{Bound, EpochEnd, Results, epoch_ends, list_offsets};
+use crate::network::Channel;
+use crate::partitions::{
+    Bound, EpochEnd, FetchLimits, Fetched, Results, epoch_ends, fetch, for_each, list_offsets,
+};
 use crate::tasks::Context;
+use thalweg_base::Span;
 use thalweg_base::failure::Failure;
+
+/// The most bytes of last batches that one request fetches.
+const PROBE_BYTES: usize = 4 << 20;
 
 /// A partition to validate.
 #[derive(Clone, Debug)]
@@ -32,6 +42,8 @@ pub struct Survey {
     pub target: Extent,
     /// Where the checkpoint's leader epoch ends on the source.
     pub epoch_end: EpochEnd,
+    /// Whether the copy ends at its checkpoint, and the source has the batch that it ends with.
+    pub has_last_batch: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -54,10 +66,13 @@ pub enum Proof {
 }
 
 impl Subject {
-    /// Returns whether the source's leader is older than the one that was copied from. Its metadata
-    /// is then outdated, or the topic was created again.
-    pub fn has_older_leader(&self) -> bool {
-        self.leader_epoch() > self.pair.source.leader_epoch
+    /// Returns the failure for a source's leader that is older than the one that was copied from.
+    pub fn older_leader(&self) -> Failure {
+        Failure::try_again(format!(
+            "{} has an older leader epoch than was copied: its metadata is outdated, or it was \
+             restored from a backup or created again",
+            self.pair.source
+        ))
     }
 
     fn leader_epoch(&self) -> i32 {
@@ -78,15 +93,10 @@ impl Subject {
         if (0..known).contains(&found.offset) {
             return Proof::Truncated(found.offset);
         }
-        // Any other epoch may belong to a replica that was elected without the copied records. A
-        // topic without an id may have been created again, and have reached the same epoch.
-        let is_same_log = found.offset >= 0
-            && [checkpoint.leader_epoch, checkpoint.batch_epoch].contains(&found.epoch)
-            && !self.pair.source.topic_id.is_nil();
-        match is_same_log {
-            true if checkpoint.offset == end => Proof::Complete,
-            true if checkpoint.offset < end => Proof::CompareFrom(known),
-            _ => Proof::CompareFrom((known - 1).max(0)),
+        let is_deleted = checkpoint.offset == end && survey.source.start >= end;
+        match survey.has_last_batch || is_deleted {
+            true => Proof::Complete,
+            false => Proof::CompareFrom((known - 1).max(0)),
         }
     }
 
@@ -97,7 +107,7 @@ impl Subject {
         let mut checkpoint = stored.unwrap_or_else(|| Checkpoint::at(0, leader_epoch));
         // The target has lost records, in an unclean election or with a relaxed topic.
         if checkpoint.offset > end {
-            (checkpoint.offset, checkpoint.batch_epoch) = (end, -1);
+            (checkpoint.offset, checkpoint.last_batch) = (end, None);
             checkpoint.open.retain(|_, first| *first < end);
         }
         (checkpoint.leader_epoch, checkpoint.source_end) = (leader_epoch, survey.source.end);
@@ -130,18 +140,64 @@ pub async fn survey(context: &Context<'_>, subjects: &[Subject]) -> Results<Surv
     let extents = extents.remove(0).into_iter().zip(extents.remove(0));
     let all = subjects.iter().zip(extents).zip(epochs);
     let surveys = all.map(|((subject, (target, source)), epoch_end)| {
-        if subject.has_older_leader() {
-            let route = &subject.pair.source;
-            let message = format!("{route} has an older leader epoch than was copied");
-            return Err(Failure::try_again(message));
+        let (source, target) = (source?, target?);
+        if subject.leader_epoch() > subject.pair.source.leader_epoch {
+            return Err(subject.older_leader());
         }
         Ok(Survey {
-            source: source?,
-            target: target?,
+            source,
+            target,
             epoch_end: epoch_end?,
+            has_last_batch: false,
         })
     });
-    surveys.collect()
+    let mut surveys: Results<Survey> = surveys.collect();
+    probe_last_batches(context, subjects, &mut surveys).await;
+    surveys
+}
+
+/// Sets `has_last_batch`, with few requests also for many partitions.
+async fn probe_last_batches(
+    context: &Context<'_>,
+    subjects: &[Subject],
+    surveys: &mut Results<Survey>,
+) {
+    // A request has one limit for its partitions, so those of a similar size are fetched together.
+    let mut alike = BTreeMap::<_, Vec<_>>::new();
+    for (position, (subject, survey)) in subjects.iter().zip(&*surveys).enumerate() {
+        let end = survey.as_ref().map_or(-1, |it| it.target.end);
+        let checkpoint = subject.checkpoint.as_ref().filter(|it| it.offset == end);
+        if let Some(last) = checkpoint.and_then(|it| it.last_batch) {
+            let key = (&subject.pair.source.peer, last.bytes.next_power_of_two());
+            alike.entry(key).or_default().push((position, end, last));
+        }
+    }
+    for ((_, partition_bytes), probes) in alike {
+        for probes in probes.chunks((PROBE_BYTES / partition_bytes).max(1)) {
+            let items = probes
+                .iter()
+                .map(|(position, end, _)| (subjects[*position].pair.source.clone(), end - 1));
+            let limits = FetchLimits {
+                bytes: partition_bytes * probes.len(),
+                partition_bytes,
+                wait: Span(0),
+            };
+            let fetched = fetch(context, Channel::Admin, &Vec::from_iter(items), limits).await;
+            for (&(position, end, last), result) in
+                probes.iter().zip(for_each(probes.len(), fetched))
+            {
+                match (result, &mut surveys[position]) {
+                    (Ok(Fetched::Records { mut bytes, .. }), Ok(survey)) => {
+                        let batch = Batch::take(&mut bytes).and_then(Result::ok);
+                        survey.has_last_batch =
+                            batch.is_some_and(|it| it.end() == end && Fingerprint::of(&it) == last);
+                    }
+                    (Err(failure), survey) => *survey = Err(failure),
+                    _ => {}
+                }
+            }
+        }
+    }
 }
 
 pub async fn validate(context: Context<'_>, subjects: &[Subject]) -> Results<Validated> {
@@ -213,19 +269,21 @@ async fn compare_tail(
         let [source, Some(target)] = &step.batches else {
             continue;
         };
-        let epoch = source.as_ref().map(|it| it.header.leader_epoch);
+        let found = source.as_ref().map(Fingerprint::of);
         if target.end() <= checkpoint.offset {
-            let copied = Some(checkpoint.batch_epoch).filter(|it| *it >= 0);
-            has_other_epoch |= epoch.zip(copied).is_some_and(|(now, then)| now != then);
+            let epochs = found.zip(checkpoint.last_batch);
+            has_other_epoch |=
+                epochs.is_some_and(|(now, then)| now.leader_epoch != then.leader_epoch);
+            checkpoint.last_batch = found.filter(|_| target.end() == checkpoint.offset);
             continue;
         }
         checkpoint.skip_to(step.log_starts[1].min(target.start()));
         checkpoint.advance(target);
-        checkpoint.batch_epoch = epoch.unwrap_or(-1);
+        checkpoint.last_batch = found;
     }
     checkpoint.skip_to(survey.target.start);
     if checkpoint.offset < end {
-        (checkpoint.offset, checkpoint.batch_epoch) = (end, -1);
+        (checkpoint.offset, checkpoint.last_batch) = (end, None);
         checkpoint.has_gap = true;
     }
     let (outcome, index) = (comparison.outcome, pair.source.index);

@@ -359,6 +359,7 @@ async fn compare_access(
         .retry(async || access::describe(&mut clusters.source, kind).await)
         .await?;
     let mut source = source.unwrap_or_default();
+    verdict.notes.extend(access::remove_fences(&mut source));
     source.retain(|grant, _| grant.is_copied(|name| topics.iter().any(|it| &**it == name)));
     if source.is_empty() {
         return Ok(());

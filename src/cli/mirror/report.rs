@@ -195,6 +195,7 @@ pub fn promoted(topics: &[Promoted]) -> Result<u8, Failure> {
         ends,
         was_promoted,
         notes,
+        ..
     } in topics
     {
         let verb = if *was_promoted {
@@ -206,7 +207,7 @@ pub fn promoted(topics: &[Promoted]) -> Result<u8, Failure> {
         lines.extend(labelled("  ", notes));
         print_line(lines.join("\n"))?;
     }
-    Ok(0)
+    Ok(u8::from(topics.iter().any(|it| it.has_later_writes)))
 }
 
 pub fn restart(deleted: &[String], is_confirmed: bool) -> Result<u8, Failure> {

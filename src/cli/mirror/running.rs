@@ -29,9 +29,6 @@ pub fn run(flags: &Run) -> Result<u8, Failure> {
     options.timing.request = Timing::default().request;
     let driver = flags.clusters.connect(&[])?;
     let latest = Arc::new(Mutex::new(Snapshot::default()));
-    if let Some(address) = &flags.metrics {
-        serve_metrics(address, flags.metrics_allow_remote, latest.clone())?;
-    }
     let stopper = Stopper::new().map_err(|error| Failure::unavailable(error.to_string()))?;
     stopper.on_signals(false);
     // With its own thread for the log, a stalled pipe does not stop the copy. Without one, lines
@@ -41,6 +38,9 @@ pub fn run(flags: &Run) -> Result<u8, Failure> {
             log(Severity::Error, &format!("{count} lines were dropped"));
         }
     });
+    if let Some(address) = &flags.metrics {
+        serve_metrics(address, flags.metrics_allow_remote, latest.clone())?;
+    }
     let (printed, shared) = (Cell::new((Instant::now(), false)), latest.clone());
     let driver = driver
         .with_stop(move || stopper.is_requested())
@@ -123,11 +123,7 @@ fn progress(snapshot: &Snapshot) -> String {
     let counts = Vec::from_iter(counts).join(", ");
     let lag = match (snapshot.lag, snapshot.time_left) {
         _ if snapshot.topics.is_empty() => return "no topic to copy".to_owned(),
-        _ if snapshot
-            .topics
-            .iter()
-            .all(|it| it.state == TopicState::Stopped) =>
-        {
+        _ if snapshot.topics.iter().all(|it| it.state.has_ended()) => {
             return format!("topics: {counts}");
         }
         (None, _) => "lag unknown".to_owned(),

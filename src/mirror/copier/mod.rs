@@ -352,14 +352,15 @@ impl Copier {
             let Some(partition) = self.live(key) else {
                 continue;
             };
-            let since = subject
-                .has_older_leader()
-                .then(|| partition.outdated_since.unwrap_or(now));
+            let is_older = result
+                .as_ref()
+                .is_err_and(|it| *it == subject.older_leader());
+            let since = is_older.then(|| partition.outdated_since.unwrap_or(now));
             partition.outdated_since = since;
-            let is_replaced = subject.pair.source.topic_id.is_nil()
-                && since.is_some_and(|since| now.since(since) > stale);
             match result {
-                _ if is_replaced => self.stop(key.topic, crate::topics::created_again(), true),
+                Err(failure) if since.is_some_and(|it| now.since(it) > stale) => {
+                    self.stop(key.topic, failure.message, false);
+                }
                 Ok(Validated::Diverged(reason)) => self.stop(key.topic, reason, true),
                 Ok(Validated::Valid(checkpoint, survey)) => {
                     self.resume(key, &subject.pair.source, checkpoint, &survey, now);
@@ -379,14 +380,18 @@ impl Copier {
         now: Ticks,
     ) {
         let (offset, start) = (checkpoint.offset, survey.source.start);
-        if self.topics[&key.topic].copy.binding.keep && checkpoint.has_begun && start > offset {
-            let reason = format!(
-                "the source has deleted offsets {offset} to {} of partition {} before the backup \
-                 had them",
+        if checkpoint.has_begun && start > offset {
+            let copy = &self.topics[&key.topic].copy;
+            let loss = format!(
+                "the source has deleted offsets {offset} to {} of partition {} before they were \
+                 copied",
                 start - 1,
                 key.index
             );
-            return self.stop(key.topic, reason, true);
+            if copy.binding.keep {
+                return self.stop(key.topic, loss, true);
+            }
+            self.messages.push(format!("{}: {loss}", copy.name));
         }
         let Some(partition) = self.live(key) else {
             return;

@@ -9,6 +9,7 @@ use crate::checkpoint::Checkpoint;
 use crate::groups::{Limit, Limits};
 use crate::state::{Change, Key, Progress, TopicState};
 use crate::tasks::millis;
+use crate::topics::SOURCE_DELETED;
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 
@@ -16,7 +17,7 @@ use thalweg_base::{Span, Ticks};
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     pub topics: Vec<TopicProgress>,
-    /// The sum of the lags of all topics that are not stopped, if all are known.
+    /// The sum of the lags of all topics that can be copied, if all are known.
     pub lag: Option<i64>,
     /// What this process has copied since its start.
     pub bytes_copied: u64,
@@ -83,8 +84,10 @@ impl Copier {
         let problems = partitions.clone().filter_map(|it| it.problem.as_ref());
         let mut problems = problems.filter(|(_, since)| now.since(*since) >= self.timing.topics);
         let problem = problems.next().map(|it| &it.0).or(topic.obstacle.as_ref());
+        let deleted = SOURCE_DELETED.to_owned();
         let (state, reason) = match (&topic.stop, problem) {
             (Some(stop), _) => (TopicState::Stopped, Some(&stop.reason)),
+            (None, _) if topic.copy.is_deleted => (TopicState::SourceDeleted, Some(&deleted)),
             (None, Some(problem)) => (TopicState::Waiting, Some(problem)),
             (None, None) => (TopicState::Copying, None),
         };
@@ -147,7 +150,7 @@ impl Copier {
             reason: it.reason,
             unverified: it.unverified,
         }));
-        let running = topics.iter().filter(|it| it.state != TopicState::Stopped);
+        let running = topics.iter().filter(|it| !it.state.has_ended());
         Snapshot {
             lag: running
                 .map(|it| it.lag)
@@ -169,6 +172,7 @@ impl Copier {
         };
         let is_done = |(number, topic): (&u64, &Topic)| {
             topic.stop.is_some()
+                || topic.copy.is_deleted
                 || topic.obstacle.is_none() && self.partitions_of(*number).all(is_complete)
         };
         self.topics.iter().all(is_done) && !self.obstacles.values().any(Failure::is_retriable)
@@ -184,10 +188,8 @@ impl Copier {
             })
         };
         let topics = self.topics.iter().map(|(number, topic)| {
-            (
-                topic.copy.name.clone(),
-                self.partitions_of(*number).map(limit).collect(),
-            )
+            let limits = self.partitions_of(*number).map(limit).collect();
+            (topic.copy.name.clone(), (topic.copy.target_id, limits))
         });
         topics.collect()
     }
@@ -234,7 +236,7 @@ impl Copier {
         let names = std::collections::BTreeSet::from_iter(all.iter().map(|(name, _)| name));
         self.reported.retain(|name, _| names.contains(name));
         for (name, mut progress) in all {
-            if is_last && progress.state != TopicState::Stopped {
+            if is_last && !progress.state.has_ended() {
                 (progress.state, progress.lag) = (TopicState::NotRunning, None);
             }
             let is_current = self.reported.get(&name).is_some_and(|it| {

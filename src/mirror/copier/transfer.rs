@@ -9,7 +9,7 @@ use crate::batches::time_for;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{self, Chunk, Input, Vanished};
 use crate::client::Route;
-use crate::partitions::{Appended, FetchLimits, FetchResults, Fetched, Results, for_each};
+use crate::partitions::{Appended, FetchLimits, Fetched, Results, for_each};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 use thalweg_wire::mirror::MirrorAppend;
@@ -63,8 +63,6 @@ pub struct FetchPlan {
     pub items: Vec<(Route, i64)>,
     pub limits: FetchLimits,
     is_poll: bool,
-    /// When the fetch before this one was sent.
-    previous_at: Option<Ticks>,
 }
 
 #[derive(Debug)]
@@ -118,12 +116,30 @@ impl Copier {
         let mut plans = Vec::new();
         for (_, broker) in active {
             if self.fetchers[&broker].reserved == 0 && used + bytes <= BUFFER_BYTES_MAX {
+                self.invalidate_after_pause(broker, now);
                 let plan = self.plan_fetch(broker, bytes, now, wake);
                 used += plan.as_ref().map_or(0, |_| bytes);
                 plans.extend(plan);
             }
         }
         plans
+    }
+
+    /// Makes a leader's partitions invalid if the mirror has paused. The source may have been
+    /// restored meanwhile, or a topic without an id created again, and no request would fail.
+    fn invalidate_after_pause(&mut self, broker: i32, now: Ticks) {
+        let pause = self.timing.topics.max(Span(4 * self.timing.fetch_wait.0));
+        let (fetcher, is_old) = (&self.fetchers[&broker], |it: Ticks| now.since(it) > pause);
+        for key in fetcher
+            .partitions
+            .iter()
+            .take_while(|_| fetcher.sent_at.is_some_and(is_old))
+        {
+            let partition = self.partitions.get_mut(key).expect("it was routed");
+            if partition.phase == Phase::Valid && partition.seen_at.is_some_and(is_old) {
+                partition.phase = Phase::Invalid(now);
+            }
+        }
     }
 
     fn plan_fetch(
@@ -170,27 +186,23 @@ impl Copier {
             // A fetch that waits for idle partitions must not keep a busy one waiting for long.
             wait: Span(self.timing.fetch_wait.0 / if is_any_busy { 25 } else { 1 }),
         };
-        fetcher.reserved = bytes;
+        (fetcher.reserved, fetcher.sent_at) = (bytes, Some(now));
         Some(FetchPlan {
             broker,
             items: items.collect(),
             keys,
             limits,
             is_poll,
-            previous_at: fetcher.sent_at.replace(now),
         })
     }
 
     pub fn on_fetched(
         &mut self,
         plan: &FetchPlan,
-        fetched: Result<FetchResults, Failure>,
+        fetched: Result<Results<Fetched>, Failure>,
         now: Ticks,
     ) {
-        // Without topic ids, a topic that was created again during a pause causes no error.
-        let pause = now.since(plan.previous_at.unwrap_or(now));
-        let is_unsure = fetched.as_ref().is_ok_and(|it| !it.is_by_id) && pause > self.timing.topics;
-        let results = for_each(plan.keys.len(), fetched.map(|it| it.results));
+        let results = for_each(plan.keys.len(), fetched);
         let size = |it: &Fetched| match it {
             Fetched::Records { bytes, .. } => bytes.len(),
             Fetched::OutOfRange | Fetched::Omitted => 0,
@@ -198,6 +210,7 @@ impl Copier {
         let (bytes, frame) = (results.iter().flatten().map(size).sum(), Rc::new(()));
         let users = Rc::downgrade(&frame);
         self.frames.push(Frame { users, bytes });
+        let sent_at = self.fetchers[&plan.broker].sent_at.unwrap_or(now);
         self.pace(plan, bytes, now);
         self.fetches += 1;
         for (&key, result) in plan.keys.iter().zip(results) {
@@ -205,18 +218,15 @@ impl Copier {
                 continue;
             };
             partition.is_fetching = false;
-            let has_paused = partition
-                .seen_at
-                .is_none_or(|it| now.since(it) > self.timing.topics);
             match result {
                 _ if partition.phase != Phase::Valid => {}
-                Ok(_) if is_unsure && has_paused => partition.phase = Phase::Invalid(now),
+
                 Ok(Fetched::Records {
                     bytes,
                     high_watermark,
                     log_start,
                 }) => {
-                    self.on_records(key, (bytes, &frame), log_start..high_watermark, now);
+                    self.on_records(key, (bytes, &frame), log_start..high_watermark, sent_at);
                 }
                 Ok(Fetched::Omitted) => {}
                 Ok(Fetched::OutOfRange) => {
@@ -251,7 +261,7 @@ impl Copier {
         key: PartitionKey,
         (bytes, frame): (Bytes, &Rc<()>),
         log: std::ops::Range<i64>,
-        now: Ticks,
+        sent_at: Ticks,
     ) {
         let keep = self.topics[&key.topic].copy.binding.keep;
         let partition = self
@@ -270,11 +280,11 @@ impl Copier {
             return self.fail(
                 key,
                 "the source's log start offset has changed".to_owned(),
-                now,
+                sent_at,
             );
         }
         if log.end >= tail.offset {
-            (checkpoint.source_end, partition.seen_at) = (log.end, Some(now));
+            (checkpoint.source_end, partition.seen_at) = (log.end, Some(sent_at));
             partition.first_end.get_or_insert(log.end);
         }
         tail.has_begun |= log.end == tail.offset;

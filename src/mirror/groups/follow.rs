@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use uuid::Uuid;
+
 use super::requests::{Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets};
 use crate::client::Client;
 use crate::network::{Peer, Side, time_left};
-use crate::state::{Change, CopiedGroup, Key, MovedGroup, Parts, State};
+use crate::state::{Change, CopiedGroup, Key, Parts, State};
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Ticks};
@@ -25,8 +27,8 @@ pub struct Limit {
     pub leader_epoch: i32,
 }
 
-/// The limit of each partition of each copied topic, if it has one at present.
-pub type Limits = BTreeMap<Arc<str>, Vec<Option<Limit>>>;
+/// Each copy's id on the target, and the limit of each partition that has one at present.
+pub type Limits = BTreeMap<Arc<str>, (Uuid, Vec<Option<Limit>>)>;
 
 /// Runs the rounds, and keeps what they need to remember.
 pub struct GroupSync<'a> {
@@ -48,7 +50,7 @@ fn capped(offsets: Offsets, limits: &Limits) -> Offsets {
     let offsets = offsets
         .into_iter()
         .filter_map(|((topic, index), committed)| {
-            let limit = (*limits.get(&topic)?.get(usize::try_from(index).ok()?)?)?;
+            let limit = (*limits.get(&topic)?.1.get(usize::try_from(index).ok()?)?)?;
             let capped = Committed {
                 offset: committed.offset.min(limit.end),
                 leader_epoch: -1,
@@ -65,11 +67,11 @@ fn capped(offsets: Offsets, limits: &Limits) -> Offsets {
 pub fn is_used_on_target(group: &Group, offsets: &Offsets, copied: Option<&CopiedGroup>) -> bool {
     // A consumer without membership shows itself by the leader epoch of its commits.
     let has_own_commits = offsets.values().any(|it| it.leader_epoch >= 0);
-    group.has_members
-        || match copied {
-            None => group.had_members || !offsets.is_empty(),
-            Some(copied) => !copied.has_returned && (group.had_members || has_own_commits),
-        }
+    let has_traces = match copied {
+        None => true,
+        Some(copied) => !copied.has_returned && (group.had_members || has_own_commits),
+    };
+    group.has_members || (has_traces && !offsets.is_empty())
 }
 
 impl<'a> GroupSync<'a> {
@@ -92,13 +94,12 @@ impl<'a> GroupSync<'a> {
             .update(&mut self.target, Parts::WithoutCheckpoints)
             .await?;
         self.rounds += 1;
-        let moved = &self.state.moved_groups;
-        let is_followed =
-            |name: &String| listing.groups.contains_key(name) && !moved.contains_key(name);
+        let is_recheck = self.rounds.is_multiple_of(RECHECK_ROUNDS);
         self.copied
-            .retain(|name, _| is_followed(name) && !self.rounds.is_multiple_of(RECHECK_ROUNDS));
-        self.coordinators.retain(|name, _| is_followed(name));
-        let mut groups = Vec::from_iter(listing.groups.values().filter(|it| is_followed(&it.name)));
+            .retain(|name, _| listing.groups.contains_key(name) && !is_recheck);
+        self.coordinators
+            .retain(|name, _| listing.groups.contains_key(name));
+        let mut groups = Vec::from_iter(listing.groups.values());
         groups.sort_by_key(|it| (it.coordinator.broker, it.is_share_group));
         let (mut listed, mut failures) = (Listed::new(), Vec::new());
         let alike = groups.chunk_by(|left, right| {
@@ -111,9 +112,11 @@ impl<'a> GroupSync<'a> {
                 .iter()
                 .zip(fetch_offsets(&context, groups, false).await)
             {
-                let offsets = offsets.map(|it| capped(it, limits));
                 let result = match offsets {
-                    Ok(offsets) => self.follow(group, offsets, &mut listed, deadline).await,
+                    Ok(offsets) => {
+                        self.follow(group, (offsets, limits), &mut listed, deadline)
+                            .await
+                    }
                     Err(failure) => Err(failure),
                 };
                 if let Err(failure) = result {
@@ -129,11 +132,13 @@ impl<'a> GroupSync<'a> {
     async fn follow(
         &mut self,
         source: &Group,
-        wanted: Offsets,
+        (offsets, limits): (Offsets, &Limits),
         listed: &mut Listed,
         deadline: Ticks,
     ) -> Result<(), Failure> {
         let (context, name) = (self.target.context, &source.name);
+        let mut wanted = capped(offsets.clone(), limits);
+        wanted.retain(|(topic, _), _| self.state.has_moved(name, limits[topic].0).is_none());
         if self.copied.get(name) == Some(&wanted) {
             return Ok(());
         }
@@ -149,25 +154,18 @@ impl<'a> GroupSync<'a> {
             Err(coordinator) => (source.unused_at(coordinator), Offsets::new()),
         };
         present.retain(|key, _| wanted.contains_key(key));
-        let copied = self.state.copied_groups.get(name);
-        if is_used_on_target(&group, &present, copied) {
-            let moved = Change::set(
-                Key::MovedGroup(name.clone()),
-                &MovedGroup { is_exact: false },
-            );
-            self.state.write(&mut self.target, vec![moved]).await?;
-            let name = Quoted(name);
-            context.info(format!(
-                "the group {name} is used on the target, and no longer copied"
-            ));
+        let ids = wanted.keys().map(|(topic, _)| limits[topic].0);
+        if !self.claim(&group, &present, ids).await? {
             return Ok(());
         }
-        if copied.is_none() {
-            let copied = Change::set(Key::CopiedGroup(name.clone()), &CopiedGroup::default());
-            self.state.write(&mut self.target, vec![copied]).await?;
-        }
         let mut changed = wanted.clone();
-        changed.retain(|key, it| present.get(key) != Some(it));
+        // The limits may be older than an offset that `move_group` has committed.
+        changed.retain(|key, capped| {
+            let between = capped.offset + 1..=offsets[key].offset;
+            present
+                .get(key)
+                .is_none_or(|it| it != capped && !between.contains(&it.offset))
+        });
         if !changed.is_empty() {
             let time_left = time_left(context.now(), deadline);
             if time_left.0 == 0 {
@@ -181,6 +179,32 @@ impl<'a> GroupSync<'a> {
         }
         self.copied.insert(name.clone(), wanted);
         Ok(())
+    }
+
+    /// Notes that a group of the target follows the source, and returns true. If consumers use it
+    /// there, notes instead that it has moved in the copies `ids`.
+    async fn claim(
+        &mut self,
+        group: &Group,
+        present: &Offsets,
+        ids: impl Iterator<Item = Uuid>,
+    ) -> Result<bool, Failure> {
+        let (name, has_returned) = (&group.name, group.had_members);
+        let copied = self.state.copied_groups.get(name);
+        if is_used_on_target(group, present, copied) {
+            let moved = self.state.move_group(name, ids, false);
+            self.state.write(&mut self.target, vec![moved]).await?;
+            let name = Quoted(name);
+            let message = format!("the group {name} is used on the target, and no longer copied");
+            self.target.context.info(message);
+            return Ok(false);
+        }
+        if copied.is_none_or(|it| has_returned && !it.has_returned) {
+            let copied = CopiedGroup { has_returned };
+            let change = Change::set(Key::CopiedGroup(name.clone()), &copied);
+            self.state.write(&mut self.target, vec![change]).await?;
+        }
+        Ok(true)
     }
 
     /// Returns a group of the target, or else the coordinator that it would have.
@@ -239,7 +263,7 @@ mod tests {
             end: 10,
             leader_epoch: 3,
         });
-        let limits = Limits::from([("t".into(), vec![limit, limit, limit, None])]);
+        let limits = Limits::from([("t".into(), (Uuid::nil(), vec![limit, limit, limit, None]))]);
         let source = offsets(&[(0, 7, 3), (1, 12, -1), (2, 7, 4), (3, 7, 3), (4, 7, 3)]);
 
         assert_eq!(capped(source, &limits), offsets(&[(0, 7, -1), (1, 10, -1)]));

@@ -1,0 +1,228 @@
+//! The conditions under which a copy may be promoted without losing a record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::batches::Reader;
+use crate::client::Route;
+use crate::compare::{Scope, compare_all};
+use crate::configs::Described;
+use crate::copies::{KnownCopy, Situation, stopped};
+use crate::partitions::{Bound, all_offsets};
+use crate::state::{Change, Key};
+use crate::tasks::Context;
+use crate::validate::{Subject, Survey, Validated, validate};
+use thalweg_base::Ticks;
+use thalweg_base::failure::Failure;
+use thalweg_wire::mirror::MirrorState;
+
+/// What the attempts of a planned promotion remember.
+#[derive(Default)]
+pub struct Watch {
+    /// The source's ends, and since when it has had them.
+    pub ends: Vec<i64>,
+    pub since: Ticks,
+    /// The partitions of each topic of which only the source has expired records.
+    pub expired: BTreeMap<Arc<str>, BTreeSet<i32>>,
+    /// The partitions whose keys have been compared, with their ends.
+    verified: BTreeSet<(Uuid, i32, i64)>,
+}
+
+impl Watch {
+    /// Looks up the source's ends, and fails if they have changed.
+    async fn observe(
+        &mut self,
+        context: &Context<'_>,
+        subjects: &[Subject],
+    ) -> Result<(), Failure> {
+        let sources = Vec::from_iter(subjects.iter().map(|it| it.pair.source.clone()));
+        let ends = all_offsets(context, &sources, Bound::HighWatermark).await?;
+        let earlier = std::mem::replace(&mut self.ends, ends);
+        if earlier != self.ends {
+            self.since = context.now();
+        }
+        let moved = earlier
+            .iter()
+            .zip(&self.ends)
+            .position(|(old, new)| old != new);
+        moved.map_or(Ok(()), |it| Err(still_written(&sources[it])))
+    }
+}
+
+fn subjects_of(situation: &Situation, copies: &[&KnownCopy<'_>]) -> Result<Vec<Subject>, Failure> {
+    let mut subjects = Vec::new();
+    for copy in copies {
+        let name = &copy.name;
+        if copy.configs.state == MirrorState::None {
+            return Err(Failure::failed(format!(
+                "{name} was made writable without a promotion"
+            )));
+        }
+        situation.check_continues(copy)?;
+        for index in 0..situation.partition_count(name)? {
+            subjects.push(situation.subject(copy, index)?);
+        }
+    }
+    Ok(subjects)
+}
+
+/// Checks the records that only the source still has, and returns whether there are any. The source
+/// deletes whole segments, so it keeps expired records longer than the target.
+pub async fn check_log_start(
+    context: Context<'_>,
+    source: &Route,
+    survey: &Survey,
+    configs: &Described,
+) -> Result<bool, Failure> {
+    let (first, end) = (survey.source.start, survey.target.start);
+    if first >= end {
+        return Ok(false);
+    }
+    let last = Reader::new(context, source.clone(), end - 1..end)
+        .next()
+        .await?;
+    let Some(batch) = (match last {
+        Some(batch) => Some(batch),
+        None => {
+            Reader::new(context, source.clone(), first..end)
+                .next()
+                .await?
+        }
+    }) else {
+        return Ok(false);
+    };
+    let age_ms = context
+        .net
+        .wall_ms()
+        .saturating_sub(batch.header.max_timestamp);
+    let is_expired = configs
+        .retention("retention.ms")
+        .is_some_and(|it| age_ms >= it);
+    if is_expired || configs.retention("retention.bytes").is_some() {
+        return Ok(true);
+    }
+    Err(Failure::failed(format!(
+        "the target has deleted offsets {first} to {} of {}:{}, which the source still retains; \
+         delete them there too, or copy the topic again with `thalweg mirror restart`",
+        end - 1,
+        source.topic,
+        source.index
+    )))
+}
+
+/// Checks that the copies have everything, and returns their final checkpoints.
+pub async fn check_complete(
+    context: Context<'_>,
+    situation: &Situation,
+    copies: &[&KnownCopy<'_>],
+    watch: &mut Watch,
+) -> Result<Vec<Change>, Failure> {
+    let subjects = subjects_of(situation, copies)?;
+    watch.observe(&context, &subjects).await?;
+    let mut changes = Vec::new();
+    let validated = validate(context, &subjects).await;
+    check_no_transaction(&context, &subjects, &watch.ends).await?;
+    for ((subject, validated), &end) in subjects.iter().zip(validated).zip(&watch.ends) {
+        let target = &subject.pair.target;
+        let (mut checkpoint, survey) = match validated? {
+            Validated::Valid(checkpoint, survey) => (checkpoint, survey),
+            Validated::Diverged(reason) => return Err(stopped(&target.topic, &reason)),
+        };
+        check_caught_up(subject, checkpoint.offset, end)?;
+        let configs = situation.source.configs_of(&target.topic)?;
+        if check_log_start(context, &subject.pair.source, &survey, configs).await? {
+            watch
+                .expired
+                .entry(target.topic.clone())
+                .or_default()
+                .insert(target.index);
+        }
+        let key = (target.topic_id, target.index, end);
+        if checkpoint.has_gap && !watch.verified.contains(&key) {
+            check_keys(context, subject, end).await?;
+            watch.verified.insert(key);
+        }
+        checkpoint.has_gap = false;
+        changes.push(Change::set(
+            Key::Checkpoint(target.topic_id, target.index),
+            &checkpoint,
+        ));
+    }
+    let targets = Vec::from_iter(subjects.iter().map(|it| it.pair.target.clone()));
+    let stable = all_offsets(&context, &targets, Bound::LastStable).await?;
+    first_open(&targets, &stable, &watch.ends).map_or(Ok(changes), Err)
+}
+
+pub fn still_written(route: &Route) -> Failure {
+    let name = &route.topic;
+    Failure::try_again(format!(
+        "{route} is still written to; stop or move its producers.\n\
+         On Kafka, this ACL stops them (if only allow.everyone.if.no.acl.found lets clients \
+         use the topic, first allow All on it to User:*):\n  \
+         kafka-acls.sh --bootstrap-server {address} --add --deny-principal 'User:*' \
+         --operation Write --topic {name}\n\
+         On Thalweg:\n  \
+         thalweg config set --bootstrap-server {address} --topic {name} mirror.state=read-only",
+        address = route.peer.address
+    ))
+}
+
+fn check_caught_up(subject: &Subject, copied: i64, end: i64) -> Result<(), Failure> {
+    let target = &subject.pair.target;
+    match copied.cmp(&end) {
+        std::cmp::Ordering::Equal => Ok(()),
+        std::cmp::Ordering::Greater => Err(still_written(&subject.pair.source)),
+        std::cmp::Ordering::Less => Err(Failure::try_again(format!(
+            "{target} ends at offset {copied}, and the source at {end}; `thalweg mirror run` must \
+             copy the rest"
+        ))),
+    }
+}
+
+async fn check_no_transaction(
+    context: &Context<'_>,
+    subjects: &[Subject],
+    ends: &[i64],
+) -> Result<(), Failure> {
+    let sources = Vec::from_iter(subjects.iter().map(|it| it.pair.source.clone()));
+    let stable = all_offsets(context, &sources, Bound::LastStable).await?;
+    first_open(&sources, &stable, ends).map_or(Ok(()), Err)
+}
+
+/// Returns the first partition whose last stable offset is below its end.
+pub fn first_open(routes: &[Route], stable: &[i64], ends: &[i64]) -> Option<Failure> {
+    let mut all = routes.iter().zip(stable).zip(ends);
+    let ((route, offset), _) = all.find(|((_, stable), end)| stable < end)?;
+    Some(Failure::try_again(format!(
+        "{route} has an open transaction, from offset {offset} on; let its producer end it, or \
+         wait for its timeout"
+    )))
+}
+
+async fn check_keys(context: Context<'_>, subject: &Subject, end: i64) -> Result<(), Failure> {
+    let target = &subject.pair.target;
+    context.info(format!(
+        "comparing the keys of {}:{}",
+        target.topic, target.index
+    ));
+    let scope = Scope {
+        end,
+        is_compacted: true,
+        is_growing: true,
+        rate: None,
+    };
+    let outcome = compare_all(context, &subject.pair, scope).await?;
+    match outcome.difference {
+        Some(difference) => Err(Failure::failed(format!(
+            "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
+             copied; copy the topic again with `thalweg mirror restart`",
+            target.topic, target.index
+        ))),
+        None if outcome.is_incomplete => Err(Failure::failed(format!(
+            "{target} has too many keys to verify"
+        ))),
+        None => Ok(()),
+    }
+}
