@@ -5,12 +5,12 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::Timing;
-use crate::client::Client;
+use crate::client::{Client, Route};
 use crate::compare::Pair;
 use crate::configs::Described;
 use crate::network::{Network, Side};
 use crate::options::is_internal;
-use crate::state::{Binding, Parts, Promotion, State};
+use crate::state::{Binding, Parts, Promotion, State, TopicState};
 use crate::tasks::Context;
 use crate::topics::{View, check_owner, created_again, is_replaced};
 use crate::validate::Subject;
@@ -140,6 +140,18 @@ impl Situation {
         self.source.topology.topic(&copy.name)?;
         self.divergence(copy)
             .map_or(Ok(()), |reason| Err(stopped(&copy.name, &reason)))
+    }
+
+    /// Returns the failure for a copy that is behind, or why it will not catch up.
+    pub fn behind(&self, target: &Route, message: &str) -> Failure {
+        let reported = self.state.progress.get(&target.topic_id);
+        let reported = reported.filter(|it| it.state == TopicState::Stopped);
+        match reported.and_then(|it| it.reason.as_ref()) {
+            Some(reason) => stopped(&target.topic, reason),
+            None => Failure::try_again(format!(
+                "{message}; `thalweg mirror run` must copy the rest"
+            )),
+        }
     }
 
     pub fn pair(&self, name: &str, index: i32) -> Result<Pair, Failure> {

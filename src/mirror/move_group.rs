@@ -252,11 +252,10 @@ async fn check_topic(
         let starts = match validated.next().transpose()? {
             Some(Validated::Diverged(reason)) => return Err(stopped(&copy.name, &reason)),
             Some(Validated::Valid(checkpoint, _)) if checkpoint.offset < offset => {
-                return Err(Failure::try_again(format!(
-                    "it is at offset {offset} of {place}, which is copied up to {}; \
-                     `thalweg mirror run` must copy the rest",
-                    checkpoint.offset
-                )));
+                let end = checkpoint.offset;
+                let message =
+                    format!("it is at offset {offset} of {place}, which is copied up to {end}");
+                return Err(situation.behind(&pair.target, &message));
             }
             Some(Validated::Valid(_, survey)) => [survey.source.start, survey.target.start],
             None => {

@@ -130,7 +130,7 @@ pub async fn check_complete(
             Validated::Valid(checkpoint, survey) => (checkpoint, survey),
             Validated::Diverged(reason) => return Err(stopped(&target.topic, &reason)),
         };
-        check_caught_up(subject, checkpoint.offset, end)?;
+        check_caught_up(situation, subject, checkpoint.offset, end)?;
         let configs = situation.source.configs_of(&target.topic)?;
         if check_log_start(context, &subject.pair.source, &survey, configs).await? {
             watch
@@ -169,15 +169,20 @@ pub fn still_written(route: &Route) -> Failure {
     ))
 }
 
-fn check_caught_up(subject: &Subject, copied: i64, end: i64) -> Result<(), Failure> {
+fn check_caught_up(
+    situation: &Situation,
+    subject: &Subject,
+    copied: i64,
+    end: i64,
+) -> Result<(), Failure> {
     let target = &subject.pair.target;
     match copied.cmp(&end) {
         std::cmp::Ordering::Equal => Ok(()),
         std::cmp::Ordering::Greater => Err(still_written(&subject.pair.source)),
-        std::cmp::Ordering::Less => Err(Failure::try_again(format!(
-            "{target} ends at offset {copied}, and the source at {end}; `thalweg mirror run` must \
-             copy the rest"
-        ))),
+        std::cmp::Ordering::Less => {
+            let message = format!("{target} ends at offset {copied}, and the source at {end}");
+            Err(situation.behind(target, &message))
+        }
     }
 }
 

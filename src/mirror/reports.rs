@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use crate::copies::stopped;
 use crate::tasks::Context;
 use crate::topics::{JUST_CREATED, Round};
 use crate::{Notice, Snapshot, TopicState};
@@ -118,6 +119,14 @@ impl<'a> Reports<'a> {
         }
     }
 
+    /// Returns whether the message with which a topic was stopped is recent.
+    fn has_shown_stop(&self, topic: &str) -> bool {
+        let prefix = stopped(topic, "").message;
+        let shown = self.shown.range(prefix.clone()..).next();
+        let shown = shown.filter(|(message, _)| message.starts_with(&prefix));
+        shown.is_some_and(|(_, time)| self.context.now().since(*time) < REPEAT_AFTER)
+    }
+
     /// Completes a snapshot, and sends it to the driver.
     pub fn progress(&mut self, mut snapshot: Snapshot) -> Snapshot {
         let now = self.context.now();
@@ -131,6 +140,7 @@ impl<'a> Reports<'a> {
                         self.error(format!("{name}: {reason}"));
                     }
                 }
+                (TopicState::Stopped, _) if self.has_shown_stop(name) => {}
                 (TopicState::Stopped, Some(reason)) => {
                     self.repeating_error(format!("{name} is not copied: {reason}"))
                 }

@@ -114,7 +114,15 @@ fn move_groups(
 
 fn promote(topics: &[String], clusters: &Clusters, force: bool) -> Result<u8, Failure> {
     let timing = clusters.timing();
-    let net = clusters.connect(if force { &[Side::Target] } else { BOTH })?;
+    let mut net = clusters.connect(&[Side::Target])?;
+    if !force {
+        net = clusters.connect(BOTH).map_err(|mut failure| {
+            if failure.is_retriable() {
+                failure.message += ". If the source is lost, --force promotes without it";
+            }
+            failure
+        })?;
+    }
     let promoted = if force {
         net.block_on(mirror::promote_forced(&net, &timing, topics))
     } else {

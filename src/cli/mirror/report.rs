@@ -37,7 +37,7 @@ pub fn check(report: &CheckReport, output: Output) -> Result<u8, Failure> {
         warnings,
     } = report;
     let mut lines = vec![format!(
-        "To copy: {topics} topics, {partitions} partitions, {offsets} offsets, {groups} groups."
+        "Topics: {topics}. Partitions: {partitions}. Offsets: {offsets}. Groups: {groups}."
     )];
     lines.extend(labelled("problem: ", problems).chain(labelled("warning: ", warnings)));
     lines.push(match problems.len() {
