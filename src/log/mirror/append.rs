@@ -116,15 +116,6 @@ impl Partitions {
         if !journal.fits(bytes) {
             return Err(MirrorError::TooLarge { first, bytes }.into());
         }
-        if append.has_transactions {
-            let aborted = self.aborted_count.update(partition);
-            if self.aborted_count.is_too_many(aborted, self.slot_of.len()) {
-                return Err(LogError::TooManyAbortedTransactions);
-            }
-            if partition.open_transactions().len() >= PRODUCERS_PER_PARTITION_MAX {
-                return Err(MirrorError::TooManyTransactions.into());
-            }
-        }
         let deleted = partition.log_start.0 + 1..=request.log_start;
         let is_ended = |open: &Open| open.is_copied() && deleted.contains(&open.until.0);
         let is_deferred = partition.open_transactions().iter().any(is_ended);
@@ -135,6 +126,16 @@ impl Partitions {
             partition.trim(start);
             self.waiters.wake_all(partition.stream);
             self.watches.changed(partition.stream);
+        }
+        // This follows the deletion, which may have freed the memory.
+        if append.has_transactions && !is_deferred {
+            let aborted = self.aborted_count.update(partition);
+            if self.aborted_count.is_too_many(aborted, self.slot_of.len()) {
+                return Err(LogError::TooManyAbortedTransactions);
+            }
+            if partition.open_transactions().len() >= PRODUCERS_PER_PARTITION_MAX {
+                return Err(MirrorError::TooManyTransactions.into());
+            }
         }
         Ok(MirrorProgress {
             epoch: partition.epoch,

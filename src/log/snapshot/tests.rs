@@ -100,6 +100,7 @@ impl World {
             Ok(Verdict::Append(stamped)) => stamped,
             Ok(Verdict::Duplicate(_)) => return,
             Ok(Verdict::Unfinished) => panic!("one turn is enough for these"),
+            Ok(Verdict::Skip) => panic!("nothing is mirrored"),
             Err(
                 LogError::OutOfOrderSequence { .. }
                 | LogError::InvalidProducerEpoch { .. }

@@ -144,7 +144,12 @@ impl Shard {
                 None => return,
             }
         }
-        if !self.metadata.access().quotas.is_empty() {
+        // Like replication, the mirror is exempt: it copies the source's default quotas.
+        let is_exempt = || {
+            let is_mirror = produce::mirror::is_mirror_append;
+            matches!(&request, Request::Produce(it) if is_mirror(it)) && refused.is_empty()
+        };
+        if !self.metadata.access().quotas.is_empty() && !is_exempt() {
             self.charge_request(context, client_id.as_deref().unwrap_or_default());
         }
         self.dispatch(context, request, client_id, refused);

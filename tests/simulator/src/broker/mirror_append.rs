@@ -13,6 +13,7 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 const MESSAGE_TOO_LARGE: i16 = 10;
 const INVALID_REQUIRED_ACKS: i16 = 21;
 const INVALID_REQUEST: i16 = 42;
+const POLICY_VIOLATION: i16 = 44;
 const INVALID_RECORD: i16 = 87;
 const TRILLION: i64 = 1_000_000_000_000;
 
@@ -280,6 +281,19 @@ fn a_log_start_inside_an_open_transaction_keeps_it_open() {
     assert_eq!(broker.mirrored_offsets(), [1, 1, 3]);
     broker.copy(3, &[marker(3, 0, false)]);
     assert_eq!(broker.read_committed(1), ["2:c"]);
+}
+
+#[test]
+fn the_limit_of_aborted_transactions_refuses_appends_until_their_log_start_frees_some() {
+    let mut broker = start(&[]);
+    let shard = broker.world.machine_mut(ShardId::ZERO).expect("it is up");
+    (shard.parts_mut().replicas.partitions).limit_aborted_transactions(1);
+    broker.copy(0, &[transactional(0, 0, "a"), marker(1, 0, false)]);
+    let next = [transactional(2, 0, "b")];
+
+    let results = [-1, 2].map(|start| broker.mirror(MirrorAppend::new(2, start), &next));
+
+    assert_eq!(results, [(POLICY_VIOLATION, -1), (0, 3)]);
 }
 
 #[test]

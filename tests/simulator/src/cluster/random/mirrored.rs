@@ -3,6 +3,7 @@
 
 use super::super::clients::{ClientChannel, RequestState};
 use super::super::logins::SUPER_USER;
+use super::features::Feature;
 use super::mirrored_source::{PRODUCER, Source};
 use super::outline::DiskLoss;
 use super::scenario::{MIRRORED_TOPIC as TOPIC, pick};
@@ -166,6 +167,8 @@ impl Mirrored {
         match code {
             0 => self.on_acknowledged(sim, end),
             OFFSET_OUT_OF_RANGE => sim.tally.hit(RESUMED),
+            // The partition is at its limit of aborted transactions.
+            POLICY_VIOLATION if sim.scenario.has(Feature::LittleMemory) => return None,
             _ => {
                 sim.expect_retriable("a mirror append", code, TOPIC);
                 return None;
