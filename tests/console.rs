@@ -9,6 +9,8 @@ mod guards;
 mod login;
 #[path = "console/manage.rs"]
 mod manage;
+#[path = "console/mirror.rs"]
+mod mirror;
 #[path = "console/openapi.rs"]
 mod openapi;
 #[path = "console/routes.rs"]

@@ -42,6 +42,7 @@ const ROUTES: &[Route] = &[
     route(Get, "group").needs("Describe on the group"),
     route(Delete, "group").needs("Delete on the group"),
     route(Post, "group/reset").needs("Read on the group and its topics"),
+    route(Get, "mirror").needs("Read on _thalweg_mirror, and DescribeConfigs on the copies"),
     route(Get, "users").needs("Describe on the cluster"),
     route(Post, "users").needs("Alter on the cluster"),
     route(Delete, "users").needs("Alter on the cluster"),

@@ -29,7 +29,7 @@ module.exports = {
       assert.doesNotMatch(await tab.text(), SECRETS);
     }
     tab.expectedFailure = /status of 403/;
-    for (const page of ["topics/ledger", "topics/ledger/messages", "groups/stopped"]) {
+    for (const page of ["topics/ledger", "topics/ledger/messages", "groups/stopped", "mirror"]) {
       await tab.go(page);
       await tab.shows("No permission");
       assert.equal(await tab.page.locator("table, .stat, .chart").count(), 0);

@@ -59,6 +59,26 @@ class Cluster {
     await this.command("cluster status --wait 80s");
   }
 
+  /** Starts a single broker without security, and returns its address. */
+  async startSource() {
+    const address = `${HOST}:${(await freePorts(1))[0]}`;
+    const words = ["serve", "--dev", "--cores", "8", "--shards", "1", "--console", "off"];
+    this.spawn("source", [...words, "--listen", address, "--data-dir", `${this.folder}/source`]);
+    return address;
+  }
+
+  /** Starts to copy the topics of `source` to this cluster, and returns the mirror's process. */
+  startMirror(source) {
+    const target = ["--to", this.brokers[0], "--to-config", `${this.secrets}/admin.properties`];
+    return this.spawn("mirror", ["mirror", "run", "--from", source, ...target]);
+  }
+
+  spawn(name, words) {
+    const log = openSync(`${this.folder}/${name}.log`, "a");
+    this.processes.set(name, spawn(this.thalweg, words, { stdio: ["ignore", log, log] }));
+    return this.processes.get(name);
+  }
+
   url(node) {
     return `http://${this.consoles[node - 1]}`;
   }

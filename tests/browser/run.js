@@ -21,6 +21,7 @@ const TESTS = {
   ...require("./records.js"),
   ...require("./access.js"),
   ...require("./statuses.js").late,
+  ...require("./mirror.js"),
   ...require("./usability.js"),
 };
 

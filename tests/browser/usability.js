@@ -19,6 +19,7 @@ const PAGES = [
   [`groups/${encodeURIComponent(MARKUP)}`, ".plot"],
   ["clients", "td"],
   ["latency", ".plot"],
+  ["mirror", "td"],
   ["security", "td"],
 ];
 
@@ -46,6 +47,7 @@ module.exports = {
       g: "Groups",
       i: "Clients",
       l: "Latency",
+      m: "Mirror",
       s: "Security",
       o: "Overview",
     };

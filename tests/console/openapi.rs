@@ -110,6 +110,14 @@ fn allowed_names(error: &Value) -> BTreeSet<String> {
     names.split(", ").map(str::to_owned).collect()
 }
 
+/// Lists what the description lacks of the response to `GET path`.
+pub fn mismatches_of_get(browser: &Browser, path: &str) -> Vec<String> {
+    let api = Description(browser.get("openapi.json").ok());
+    let success = &api.0["paths"][path]["get"]["responses"]["200"];
+    let schema = &success["content"]["application/json"]["schema"];
+    api.mismatches(schema, &browser.get(&path[1..]).ok(), path)
+}
+
 /// Creates what the examples name, unless it exists.
 fn create_examples(admin: &Browser) {
     admin.post("topics", &json!({"name": "orders"}));

@@ -70,6 +70,11 @@ impl<T: Clone> Cache<T> {
     }
 }
 
+/// Returns the count of items with which a result is kept for `lifetime` beyond the minimum.
+pub(super) fn items_kept_for(lifetime: Duration) -> usize {
+    lifetime.div_duration_f64(LIFETIME_PER_ITEM) as usize
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

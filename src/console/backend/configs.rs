@@ -14,6 +14,7 @@ use thalweg_client::admin::durability::Durability;
 use thalweg_client::values::byte_count::without_unit;
 use thalweg_client::values::duration::parse_duration;
 use thalweg_wire::messages::describe_configs_response::DescribeConfigsResourceResult as Config;
+use thalweg_wire::mirror::MIRROR_STATE;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 /// The keys with which a lower value deletes records sooner. A negative value means no limit.
@@ -103,6 +104,13 @@ pub(super) fn alter(name: &str, body: &Body, admin: &Admin) -> Result<Value, Api
         return Err(ApiError::bad_request(
             "give the field configs or durability",
         ));
+    }
+    // Setting it would skip the checks of a promotion, and stop the copy for good.
+    if set.iter().any(|(key, _)| key == MIRROR_STATE) {
+        return Err(ApiError::bad_request(format!(
+            "the console does not change {MIRROR_STATE}; 'thalweg mirror promote' makes a copy \
+             writable"
+        )));
     }
     let (topic, changes) = (ConfigResource::Topic(name), Changes { set, unset });
     // Validation comes first, so that the user is asked to confirm only a valid change.

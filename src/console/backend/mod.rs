@@ -11,6 +11,7 @@ mod access;
 mod body;
 mod configs;
 mod groups;
+mod mirror;
 mod records;
 mod topics;
 
@@ -25,6 +26,7 @@ use crate::{Backend, Grant, TlsSource, catalog, login_required};
 use body::{Body, checked_name};
 use cache::Cache;
 use errors::api_error;
+use mirror::Mirror;
 use records::DecompressionLimit;
 use thalweg_access::Secret;
 use thalweg_access::acl::AuthorizerConfig;
@@ -78,6 +80,7 @@ pub struct KafkaBackend {
     visibilities: Cache<Arc<Visibility>>,
     clusters: Cache<Value>,
     topics: Cache<Value>,
+    mirror: Mirror,
 }
 
 impl KafkaBackend {
@@ -90,6 +93,7 @@ impl KafkaBackend {
             visibilities: Cache::new(Duration::from_secs(1)),
             clusters: Cache::new(Duration::from_secs(1)),
             topics: Cache::new(Duration::ZERO),
+            mirror: Mirror::new(),
         }
     }
 
@@ -184,6 +188,7 @@ impl KafkaBackend {
                 groups::delete(checked_name(&group()?)?, &body()?, admin)
             }
             (Method::Post, ["group", "reset"]) => groups::reset(None, &body()?, admin),
+            (Method::Get, ["mirror"]) => self.mirror.respond(request, user, admin),
             (Method::Get, ["users"]) => access::users(admin),
             (Method::Post, ["users"]) => access::add_user(&body()?, admin),
             (Method::Delete, ["users"]) => access::remove_user(&body()?, admin),
@@ -254,6 +259,7 @@ impl Backend for KafkaBackend {
             self.visibilities.clear();
             self.clusters.clear();
             self.topics.clear();
+            self.mirror.clear();
         }
         Ok(ApiResponse::Json(answer))
     }
@@ -263,6 +269,7 @@ impl Backend for KafkaBackend {
         self.visibilities.remove_expired();
         self.clusters.remove_expired();
         self.topics.remove_expired();
+        self.mirror.release_idle();
     }
 }
 

@@ -12,6 +12,7 @@ use super::api_error;
 use super::body::{Body, exact, invalid};
 use super::configs::{self, Requested};
 use super::errors::has_error;
+use super::mirror::{self, check_not_mirrored};
 use thalweg_base::failure::Failure;
 use thalweg_client::admin::TopicCounts;
 use thalweg_client::admin::configs::ConfigResource;
@@ -51,6 +52,7 @@ pub(super) fn describe(name: &str, admin: &Admin) -> Result<(Value, usize), Fail
         "id": topic.topic_id.to_string(),
         "is_internal": topic.is_internal,
         "durability": durability.map(Durability::name),
+        "mirror_state": configs.as_deref().ok().map(mirror::state_of),
         "at_ms": at_ms,
         "partitions": rows.collect::<Value>(),
         "configs": config_rows.collect::<Value>(),
@@ -84,6 +86,7 @@ pub(super) fn add_partitions(name: &str, body: &Body, admin: &Admin) -> Result<V
     body.allow_only(&["partitions"])?;
     let missing = || invalid("partitions", "the new number of partitions");
     let count: i32 = body.count("partitions")?.ok_or_else(missing)?;
+    check_not_mirrored(name, "adding partitions", admin)?;
     admin.create_partitions(name, count).map_err(api_error)?;
     Ok(json!({ "name": name }))
 }
@@ -91,6 +94,7 @@ pub(super) fn add_partitions(name: &str, body: &Body, admin: &Admin) -> Result<V
 pub(super) fn empty(name: &str, body: &Body, admin: &Admin) -> Result<Value, ApiError> {
     body.allow_only(&["confirm"])?;
     body.check_confirmed(name, "this deletes all records of the topic")?;
+    check_not_mirrored(name, "emptying it", admin)?;
     let starts = admin.empty_topic(name).map_err(|mut failure| {
         if has_error(&failure.message, ErrorCode::PolicyViolation) {
             failure.message += ": a topic can be emptied only if its cleanup.policy has delete";

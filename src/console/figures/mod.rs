@@ -12,7 +12,7 @@ mod lists;
 mod meter;
 mod model;
 mod node;
-mod page;
+pub(crate) mod page;
 mod routes;
 mod rows;
 mod summary;

@@ -11,7 +11,7 @@ const ROWS_MAX: usize = 1_000;
 
 /// A row's value in the column by which a list is sorted.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-pub(super) enum Cell<'a> {
+pub(crate) enum Cell<'a> {
     Text(&'a str),
     /// An unknown number is sorted before all others.
     Number(Option<f64>),
@@ -24,7 +24,7 @@ impl Cell<'_> {
 }
 
 /// Returns whether one of `texts` contains the request's `filter`, in any case of ASCII letters.
-pub(super) fn matches(request: &ApiRequest, texts: &[&str]) -> bool {
+pub(crate) fn matches(request: &ApiRequest, texts: &[&str]) -> bool {
     let Some(filter) = request.query.get("filter").filter(|it| !it.is_empty()) else {
         return true;
     };
@@ -36,7 +36,7 @@ pub(super) fn matches(request: &ApiRequest, texts: &[&str]) -> bool {
 
 /// Returns a page of `rows`, which keep their order where the sort column is equal. `cell` returns
 /// `None` for a column that the list does not have.
-pub(super) fn page<'a, T>(
+pub(crate) fn page<'a, T>(
     request: &ApiRequest,
     rows: &'a [T],
     cell: impl Fn(&'a T, &str) -> Option<Cell<'a>>,

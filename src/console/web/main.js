@@ -11,6 +11,7 @@ import { groupsPage } from "./pages/groups.js";
 import { latencyPage } from "./pages/latency.js";
 import { loginPage } from "./pages/login.js";
 import { messagesPage } from "./pages/messages.js";
+import { mirrorPage } from "./pages/mirror.js";
 import { overviewPage } from "./pages/overview.js";
 import { securityPage } from "./pages/security.js";
 import { topicPage } from "./pages/topic.js";
@@ -42,6 +43,7 @@ const SECTIONS = [
     key: "l",
     icon: "M3 10a7 7 0 1 0 14 0a7 7 0 1 0-14 0M10 6v4l3 2",
   },
+  { section: "mirror", label: "Mirror", key: "m", icon: "M7 7h10v10H7zM13 7V3H3v10h4" },
   {
     section: "security",
     label: "Security",
@@ -83,6 +85,7 @@ function pageOfRoute() {
     ["groups/NAME/", groupPage],
     ["clients", clientsPage],
     ["latency", latencyPage],
+    ["mirror", mirrorPage],
     ["security", securityPage],
   ]);
   return pages.get(name ? `${section}/NAME/${tab}` : section) ?? missingPage;

@@ -19,7 +19,7 @@ const ASSETS: &[(&str, &[u8])] = embedded! {
     "pages/search.js" "pages/payload.js"
     "pages/groups.js" "pages/group.js" "pages/reset.js"
     "pages/moves.js" "pages/clients.js" "pages/latency.js" "pages/security.js"
-    "pages/configs.js" "pages/manage.js"
+    "pages/configs.js" "pages/manage.js" "pages/mirror.js"
 };
 
 /// Returns the content type and the bytes of the asset at a URL path.

@@ -8,6 +8,7 @@ const INTERVALS_MS = new Map([
   ["cluster", 2000],
   ["topic", 2000],
   ["group", 2000],
+  ["mirror", 2000],
   ["configs", 5000],
   ["users", 5000],
   ["acls", 5000],
@@ -15,7 +16,7 @@ const INTERVALS_MS = new Map([
 ]);
 const TICK_MS = 100;
 /** A request that takes longer marks the figures as old, although it may still succeed. */
-const LATE_MS = 8000;
+export const LATE_MS = 8000;
 
 /**
  * @typedef {Resource<unknown> & {

@@ -207,6 +207,33 @@ interface Topic {
   configs: Config[];
   is_internal: boolean;
   durability: "flushed" | "relaxed" | null;
+  mirror_state: "none" | "mirroring" | "read-only" | null;
+}
+
+type CopyState =
+  | "copying"
+  | "waiting"
+  | "stopped"
+  | "source-deleted"
+  | "not-running"
+  | "read-only"
+  | "promoted";
+
+interface MirrorRow {
+  name: string;
+  state: CopyState;
+  lag_offsets: Decimal | null;
+  age_seconds: Figure;
+  reason: string | null;
+  is_backup: boolean;
+  unverified_partitions: number;
+}
+
+interface Mirror extends List<MirrorRow> {
+  states: Record<CopyState, number>;
+  lag_offsets: Decimal | null;
+  copied_groups: { total: number; names: string[] };
+  moved_groups: { total: number; names: string[] };
 }
 
 interface Config {
@@ -309,6 +336,7 @@ interface Routes {
   topic: Topic;
   configs: { node: number; configs: Config[] };
   group: Group;
+  mirror: Mirror;
   users: { rows: { name: string; mechanisms: string[] }[] };
   acls: { is_enabled: boolean; rows: Acl[] };
 }

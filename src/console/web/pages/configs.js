@@ -24,9 +24,12 @@ import {
   toggle,
 } from "../widgets.js";
 import { confirmField, confirmed } from "./manage.js";
+import { mirrorNotice } from "./mirror.js";
 
 const UNLIMITED = "9223372036854775807";
 const CONFIRMATION_REQUIRED = 409;
+/** The config that only commands change. */
+const MIRROR_STATE = "mirror.state";
 
 export const DURABILITIES = [
   ["flushed", "Flushed"],
@@ -91,6 +94,7 @@ export function topicConfigs(topic) {
     label: "Change",
     kind: "number",
     cell: ({ name: key }) =>
+      key !== MIRROR_STATE &&
       changeButton("Edit", () => openEdit(topic, key), { ...small, "aria-label": `Edit ${key}` }),
   };
   const rows = topic.configs.filter(isShown);
@@ -128,7 +132,8 @@ function openDurability(topic) {
  * @param {Topic} topic @param {string} key
  */
 function openEdit(topic, key) {
-  const keys = topic.configs.map((it) => [it.name, it.name]);
+  const editable = topic.configs.filter((it) => it.name !== MIRROR_STATE);
+  const keys = editable.map((it) => [it.name, it.name]);
   /** @param {import("../dialog.js").Fields} fields */
   const changeOf = (fields) => ({ [fields("key")]: fields("unset") ? null : fields("value") });
   let [isUnset, typed] = [false, ""];
@@ -148,6 +153,7 @@ function openEdit(topic, key) {
       const props = { key, value: config?.value, disabled: isUnset, autofocus: true };
       const unset = input("unset", { key, type: "checkbox" });
       return [
+        mirrorNotice(topic),
         field("Config", select("key", keys, { value: key })),
         field("Value", input("value", props), "Times and sizes take units, like 7d or 10GiB."),
         config?.source === "topic" && h("label.check", {}, unset, "Use the broker's value"),

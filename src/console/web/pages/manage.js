@@ -6,12 +6,19 @@ import { h } from "../dom.js";
 import { plural, printable } from "../format.js";
 import { href } from "../route.js";
 import { changeButton, field, input, name, notice } from "../widgets.js";
+import { STATE_TOPIC, isMirrored } from "./mirror.js";
 
-/** The brokers depend on their internal topics, so these get no buttons. @param {Topic} topic */
+/**
+ * The brokers and the mirror depend on their own topics, so these get no buttons. A copy must keep
+ * the partitions and the records of its source.
+ * @param {Topic} topic
+ */
 export const topicActions = (topic) =>
-  !topic.is_internal && [
-    changeButton("Add partitions", () => openAddPartitions(topic)),
-    changeButton("Empty topic", () => openEmpty(topic.name)),
+  !(topic.is_internal || topic.name === STATE_TOPIC) && [
+    !isMirrored(topic) && [
+      changeButton("Add partitions", () => openAddPartitions(topic)),
+      changeButton("Empty topic", () => openEmpty(topic.name)),
+    ],
     changeButton("Delete topic", () => openDelete(topic.name)),
   ];
 

@@ -23,6 +23,7 @@ import { CLIENT_COLUMNS, clientKey } from "./clients.js";
 import { durabilityBadge, topicConfigs } from "./configs.js";
 import { GROUP_COLUMNS } from "./groups.js";
 import { topicActions } from "./manage.js";
+import { mirrorNotice } from "./mirror.js";
 
 /** @typedef {Partition & {rate: Figure, share: number}} PartitionRow */
 
@@ -66,6 +67,7 @@ export function topicPage(topic) {
     const summary = [`${plural(rows.length, "partition")} · ${copies} `, durabilityBadge(data)];
     return [
       topicHeader(topic, summary, rangePicker(), topicActions(data)),
+      mirrorNotice(data),
       stats(data, row),
       row &&
         h(
