@@ -62,6 +62,8 @@ struct Worker {
     connector: Connector,
     address: String,
     started: Instant,
+    /// The timeout that the next user expects, if the connection goes to a pool.
+    idle_timeout: Duration,
     connection: Option<(Client, Arc<TcpStream>)>,
 }
 
@@ -123,7 +125,8 @@ impl MirrorDriver {
     fn spawn_worker(&self, peer: &Peer) -> Result<Sender<Job>, CallError> {
         let missing = || CallError::Security("it was not given".to_owned());
         let mut connector = self.clusters.get(&peer.side).ok_or_else(missing)?.0.clone();
-        connector.config.timeout = HANDSHAKE_TIMEOUT;
+        let idle_timeout = connector.config.timeout;
+        connector.config.timeout = idle_timeout.min(HANDSHAKE_TIMEOUT);
         if peer.channel != Channel::Admin {
             (connector.config.software, connector.pool) = (MIRROR_SOFTWARE, None);
         }
@@ -131,6 +134,7 @@ impl MirrorDriver {
             connector,
             address: peer.address.clone(),
             started: self.started,
+            idle_timeout,
             connection: None,
         };
         let ((jobs, queue), completions) = (channel::<Job>(), self.completions.0.clone());
@@ -263,10 +267,7 @@ impl Worker {
             Err(_) => Err(CallError::Unsupported),
         };
         lock(&progress).socket = None;
-        // The connection may go to a pool, whose next user expects the configured timeout.
-        let _ = client
-            .connection_mut()
-            .set_timeout(crate::connector::REQUEST_TIMEOUT);
+        let _ = client.connection_mut().set_timeout(self.idle_timeout);
         self.connection = Some((client, socket));
         result
     }
