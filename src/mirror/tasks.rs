@@ -275,12 +275,35 @@ pub fn check_code(
     let name = known.map_or(format!("error {code}"), |it| it.name().to_owned());
     let detail = message.filter(|it| !it.is_empty());
     let detail = detail.map(|it| format!(" ({it})")).unwrap_or_default();
-    let message = format!("{what} failed with {name}{detail}");
+    let needs = known.and_then(needed_permissions);
+    let needs = needs.map(|it| format!("; the mirror's user needs {it}"));
+    let message = format!(
+        "{what} failed with {name}{detail}{}",
+        needs.unwrap_or_default()
+    );
     let is_transient = |it: ErrorCode| it.is_retriable() || it == ErrorCode::BrokerNotAvailable;
     Err(match known.is_some_and(is_transient) {
         true => Failure::try_again(message),
         false => Failure::failed(message),
     })
+}
+
+/// Returns the permissions that the mirror needs on the kind of resource that an error denies.
+fn needed_permissions(code: ErrorCode) -> Option<&'static str> {
+    match code {
+        ErrorCode::TopicAuthorizationFailed => Some(
+            "Read and DescribeConfigs on the topics, and on the target also Create, Alter, \
+             AlterConfigs and Delete, including _thalweg_mirror",
+        ),
+        ErrorCode::GroupAuthorizationFailed => {
+            Some("Describe on the source's groups, and Read on the target's")
+        }
+        ErrorCode::ClusterAuthorizationFailed => Some(
+            "Describe and DescribeConfigs on the cluster, and on the target also ClusterAction, \
+             Alter and AlterConfigs",
+        ),
+        _ => None,
+    }
 }
 
 /// Joins the first few of `names`, and counts the others.
