@@ -10,15 +10,20 @@ pub struct Block {
     pub text: String,
 }
 
+/// The page whose commands need Kafka and several clusters. tests/nodes/mirror_manual.py runs them,
+/// so here only their arguments are checked.
+const MIRROR_PAGE: &str = "src/docs/move-from-kafka.md";
+
 /// The pages of the manual, in reading order. A broker started on one page is still running on the
 /// next.
-const PAGES: [&str; 22] = [
+const PAGES: [&str; 23] = [
     "README.md",
     "src/docs/install.md",
     "src/docs/upgrading.md",
     "src/docs/compatibility.md",
     "src/docs/guarantees.md",
     "src/docs/cluster.md",
+    MIRROR_PAGE,
     "src/docs/recovery.md",
     "src/docs/set-aside.md",
     "src/docs/security.md",
@@ -40,7 +45,11 @@ const PAGES: [&str; 22] = [
 pub fn readme() -> String {
     let read = |page: &&str| {
         let path = format!("{}/{page}", env!("CARGO_MANIFEST_DIR"));
-        fs::read_to_string(path).expect("a page of the manual")
+        let text = fs::read_to_string(path).expect("a page of the manual");
+        match *page {
+            MIRROR_PAGE => text.replace("```sh\n", "```shell\n"),
+            _ => text,
+        }
     };
     PAGES.iter().map(read).collect::<Vec<_>>().join("\n")
 }
