@@ -7,8 +7,10 @@ They are numbered from FIRST on, and every third is aborted. Transaction N write
 befalls its client or a broker comes in its middle. A line for each whose end is known: its number,
 1 if it was committed or 0 if it was aborted, and the time in microseconds. Of others the client has
 not heard, or it was killed before it could tell. The transactional id is the topic's name.
+PACE_MS in the environment replaces the 10 ms.
 """
 
+import os
 import select
 import sys
 import time
@@ -16,7 +18,7 @@ import time
 from confluent_kafka import KafkaException, Producer
 
 RECORDS = 3
-PACE_S = 0.01
+PACE_S = int(os.environ.get("PACE_MS", "10")) / 1e3
 
 bootstrap, topic = sys.argv[1:3]
 partitions, first = map(int, sys.argv[3:])

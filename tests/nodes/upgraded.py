@@ -3,12 +3,14 @@
     upgraded.py THALWEG EARLIER FOLDER NODES
 
 NODES is 1 or 3. librdkafka writes and reads transactions throughout. In the end the cluster has the
-nodes 2 to 4, and every committed record is there once.
+nodes 2 to 4, and every committed record is there once. After the upgrade it is also the target of a
+mirror, which it must refuse while a node of the earlier release is left.
 """
 
 import signal
 import sys
 
+from mirror_target import assert_refused, move_to
 from resizing import ResizedCluster, Topic
 
 WRITER = [sys.executable, "tests/clients/transaction_writer.py"]
@@ -21,6 +23,7 @@ def upgrade(cluster, thalweg, topic):
     if cluster.nodes == [1]:
         cluster.open_peer_port(1)
     for node in cluster.nodes:
+        assert_refused(thalweg, cluster.folder, cluster.members())
         cluster.restart(node, signal.SIGTERM)
         cluster.await_check()
         topic.await_progress()
@@ -41,6 +44,7 @@ def main(thalweg, earlier, folder, count):
             topic.await_progress()
 
             upgrade(cluster, thalweg, topic)
+            move_to(thalweg, folder, cluster.members())
             grow(cluster, topic)
             with cluster.removal(1):
                 pass

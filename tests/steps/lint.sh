@@ -2,7 +2,7 @@
 # Formatters and linters, and the library's compatibility with the last release.
 
 step format       quick  30 idle - 'cargo fmt would change nothing'
-step python_lint  ci     10 idle python 'ruff accepts the newer Python files'
+step python_lint  ci     30 idle python 'ruff and mypy accept the newer Python files'
 step shell_lint   ci     20 idle shellcheck 'shellcheck accepts the newer shell scripts'
 step go_lint      ci     30 idle go 'go vet accepts the newer Go programs'
 step js_lint      ci     20 idle eslint 'eslint accepts the newer JavaScript files'
@@ -19,6 +19,9 @@ step_format() {
     cargo fmt --all --check && cargo fmt --manifest-path tests/rdkafka/Cargo.toml --check
 }
 
+# The modules that these import have no annotations.
+TYPED_PYTHON=(tests/nodes/{beside_mirror,kafka_nodes}.py tests/nodes/mirror_*.py)
+
 step_python_lint() {
     "$CACHE/venv/bin/ruff" check --no-cache --line-length 100 tests/api tests/deploy \
         tests/nodes/{alert_rules,kept_cluster,loadgen,loopback,prometheus,relay,relayed,storm}.py \
@@ -26,7 +29,11 @@ step_python_lint() {
         tests/nodes/{frozen,last_copy,members,moves,racks,scattered}.py tests/nodes/secured*.py \
         tests/nodes/{dashboard,stalled_core}.py tests/clients/security.py \
         tests/clients/{apicurio,decoding,random_schemas}.py \
-        tests/nodes/{memory_cap,memory_state,raw_client,small_volume}.py
+        tests/nodes/{memory_cap,memory_state,raw_client,small_volume}.py \
+        tests/clients/stamped_writer.py "${TYPED_PYTHON[@]}" &&
+        "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null tests/clients/stamped_writer.py &&
+        "$CACHE/venv/bin/mypy" --strict --cache-dir /dev/null --allow-untyped-calls \
+            --implicit-reexport --follow-imports silent "${TYPED_PYTHON[@]}"
 }
 
 step_shell_lint() {

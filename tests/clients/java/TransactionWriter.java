@@ -15,7 +15,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
  */
 public class TransactionWriter {
     static final int RECORDS = 3;
-    static final long PACE_MS = 10;
+    static final long PACE_MS = Long.parseLong(System.getenv().getOrDefault("PACE_MS", "10"));
 
     static String bootstrap;
     static String topic;
