@@ -15,6 +15,8 @@ from mirror_commands import Mirror
 from mirror_sides import Side, assert_same_batches, eventually
 
 TOPIC, GROUP = "mirrored", "readers of mirrored"
+#: The refusals of an old node, and of a new one among old ones.
+NEEDS_UPGRADE = "nodes all have|upgrade all its nodes"
 
 
 def fill(source: Side) -> list[int]:
@@ -44,8 +46,8 @@ def new_source(thalweg: str, folder: str, servers: str) -> Iterator[tuple[Side, 
 def assert_refused(thalweg: str, folder: str, servers: str) -> None:
     """Checks that a cluster with a node of an earlier release gets no copy."""
     with new_source(thalweg, folder, servers) as (_, mirror):
-        mirror.fails("upgrade", "check")
-        mirror.fails("upgrade", "run", "--until-caught-up")
+        mirror.fails(NEEDS_UPGRADE, "check")
+        mirror.fails(NEEDS_UPGRADE, "run", "--until-caught-up")
     assert TOPIC not in Side(servers).topics()
 
 
