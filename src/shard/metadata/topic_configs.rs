@@ -107,6 +107,32 @@ impl TopicConfigs {
         config
     }
 
+    /// Returns the value of a topic's cleanup key that is in force while the brokers' defaults
+    /// differ. A tool that copies this broker's own default could delete what the cluster keeps.
+    pub fn agreed_value(&self, topic: &Topic, key: &str) -> Option<String> {
+        if self.differing_brokers.is_empty() || topic.overrides.contains_key(key) {
+            return None;
+        }
+        let config = self.of(topic);
+        Some(match key {
+            "retention.ms" => config.retention_ms.unwrap_or(-1).to_string(),
+            "retention.bytes" => {
+                (config.retention_bytes).map_or("-1".to_owned(), |it| it.to_string())
+            }
+            "delete.retention.ms" => config.delete_retention_ms.to_string(),
+            "min.compaction.lag.ms" => config.min_compaction_lag_ms.to_string(),
+            "max.compaction.lag.ms" => config.max_compaction_lag_ms.to_string(),
+            "cleanup.policy" => {
+                let policies = [
+                    ("compact", config.cleanup.compact),
+                    ("delete", config.cleanup.delete),
+                ];
+                Vec::from_iter(policies.iter().filter(|it| it.1).map(|it| it.0)).join(",")
+            }
+            _ => return None,
+        })
+    }
+
     fn with_overrides_of(&self, topic: &Topic) -> Arc<TopicConfig> {
         if !self.has_defaults {
             return topic.config.clone();

@@ -103,7 +103,14 @@ fn describe_resource(
             let checked = check_topic_name(name);
             checked.map_err(|why| ApiError::from(&Refusal::from(why)))?;
             let topic = view.metadata.topic_named(name)?;
-            let configs = describe_topic(&topic.overrides, broker, wanted);
+            let configs = describe_topic(&topic.overrides, broker, wanted).map(|mut config| {
+                let agreed = view
+                    .metadata
+                    .topic_configs
+                    .agreed_value(topic, &config.name);
+                config.value = agreed.or(config.value);
+                config
+            });
             Ok(configs.map(show).collect())
         }
         Some(ResourceKind::Broker) if name.is_empty() => {
