@@ -12,11 +12,14 @@ use crate::network::{Network, Side};
 use crate::promote::{
     Decided, Promoted, backup_note, close, complete, report_left_out, switch_copies,
 };
-use crate::state::{self, Change, Key, Parts, Promotion, State};
+use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, some_of};
 use crate::topics::View;
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
+
+/// The id of the source of a copy that was promoted before a mirror had bound it.
+const UNKNOWN_CLUSTER: &str = "(unknown)";
 
 /// Promotes topics without their source, or all copies if none is named. The result says what may
 /// be missing.
@@ -45,8 +48,9 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
         name != state::STATE_TOPIC && (topics.is_empty() || topics.iter().any(|it| it == name))
     };
     let view = View::read(target, is_selected).await?;
-    let state = State::read(target, Parts::All).await?;
+    let mut state = State::read(target, Parts::All).await?;
     let (mut decided, pending) = select(&view, &state, topics)?;
+    note_unbound(target, &view, &mut state, &pending).await?;
     switch_copies(target, &view, &state, &pending, MirrorState::ReadOnly).await?;
     let (mut changes, mut aborted) = (Vec::new(), BTreeMap::new());
     for name in pending {
@@ -83,6 +87,27 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
         }
     }
     Ok(promoted)
+}
+
+/// Binds the copies that no mirror has bound yet to an unknown source. Once they are `read-only`,
+/// nothing else would show a repeated command that they are copies.
+async fn note_unbound(
+    target: &mut Client<'_>,
+    view: &View,
+    state: &mut State,
+    names: &[Arc<str>],
+) -> Result<(), Failure> {
+    let unknown = Binding {
+        cluster_id: UNKNOWN_CLUSTER.to_owned(),
+        topic_id: Uuid::nil(),
+        keep: false,
+    };
+    let ids = names.iter().map(|name| view.topology.topics[name].id);
+    let unbound = ids.filter(|id| !state.bindings.contains_key(id));
+    let changes = unbound
+        .map(|id| Change::set(Key::Binding(id), &unknown))
+        .collect();
+    state.write(target, changes).await
 }
 
 /// Returns the topics whose promotions are stored, and the names of the other copies.

@@ -31,6 +31,8 @@ use transfer::{Fetcher, Frame, Queued};
 const VALIDATED_AT_ONCE: usize = 500;
 /// The pause before a partition that keeps failing is tried again, in units of `Timing::retry`.
 const BACKOFF_MAX: u64 = 8;
+const MORE_PARTITIONS: &str = "the target has more partitions than the source, whose topic may \
+    have been created again; `thalweg mirror restart` copies it again";
 
 /// Identifies a partition. A topic that is dropped and copied again gets a new number, so that the
 /// results of its earlier requests are ignored.
@@ -117,6 +119,8 @@ struct Partition {
     problem: Option<(String, Ticks)>,
     /// Since when the source's leader epoch has been below the copied one.
     outdated_since: Option<Ticks>,
+    /// Since when the source's topic has lacked this partition.
+    extra_since: Option<Ticks>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,9 +230,20 @@ impl Copier {
                 on_source.is_some_and(|it| it.leaders.len() > topic.copy.checkpoints.len());
             topic.obstacle = is_short.then(|| "the target lacks partitions".to_owned());
         }
+        let mut oversized = Vec::new();
         for (key, partition) in &mut self.partitions {
             let topic = &self.topics[&key.topic];
             let pair = pair_of(&topic.copy, key.index, source, target);
+            // A broker's metadata may lack a new partition for a while.
+            let is_extra = pair.as_ref().is_err_and(|it| it.message == MORE_PARTITIONS);
+            partition.extra_since = is_extra.then(|| partition.extra_since.unwrap_or(now));
+            let is_lasting = |since| now.since(since) > self.timing.stale;
+            oversized.extend(
+                partition
+                    .extra_since
+                    .is_some_and(is_lasting)
+                    .then_some(key.topic),
+            );
             let source_of = |pair: &Pair| pair.source.clone();
             if partition.pair.as_ref().map(source_of) != pair.as_ref().ok().map(source_of)
                 && partition.phase == Phase::Valid
@@ -253,6 +268,9 @@ impl Copier {
                     partition.note_problem(failure.message, now);
                 }
             }
+        }
+        for topic in oversized {
+            self.stop(topic, MORE_PARTITIONS.to_owned(), false);
         }
     }
 
@@ -488,9 +506,7 @@ fn pair_of(copy: &Copy, index: i32, source: &Topology, target: &Topology) -> Res
         return Err(Failure::failed("the source's topic has another id"));
     }
     if index >= topic.partition_count() {
-        return Err(Failure::failed(
-            "the target has more partitions than the source",
-        ));
+        return Err(Failure::failed(MORE_PARTITIONS));
     }
     let mut pair = Pair {
         source: source.route(name, index)?,
