@@ -13,6 +13,7 @@ size() { # by default, with --long
 
 : "${SIM_SEEDS:=$(size 20 2000)}"
 : "${CLUSTER_SEEDS:=$(size 20 3000)}"
+: "${MIGRATION_SEEDS:=$(size 20 2000)}"
 : "${SCALE_NODES:=$(size 12,50 12,50,150)}"
 : "${SCALE_BALANCED_NODES:=$(size 0 12)}" # a node joins the clusters up to this size
 : "${STORM_SECONDS:=$(size 20 300)}"

@@ -8,6 +8,7 @@ step shard_tests   default  180 idle   - 'the scripted tests of one simulated br
 step cluster_tests ci       420 idle   - 'the scripted tests of simulated clusters'
 step simulator     ci       180 idle   - 'seeds of simulated brokers, clusters and journal crashes'
 step clusters      default  180 idle   - 'simulated clusters of 1 to 7 nodes, each drawn from its seed'
+step migrations    ci       120 idle   - 'two simulated clusters and the mirror, scripted and from seeds'
 step scale         rotating 180 idle   - 'the costs of a simulated cluster grow no faster than its size'
 step hours         rotating 120 idle   - 'memory and disk use stay bounded in a long simulated run'
 step mutated       rotating  60 shared - 'a live broker answers mutated frames as predicted'
@@ -33,9 +34,10 @@ cargo_test() { # the targets
     return "$status"
 }
 
-# The random runs are in the steps `simulator` and `clusters`.
+# The random runs are in the steps `simulator`, `clusters` and `migrations`.
 step_shard_tests() {
-    THALWEG_FUZZ_SEED=$SEED tested simulator --skip cluster:: --skip broker::random
+    THALWEG_FUZZ_SEED=$SEED tested simulator --skip cluster:: --skip broker::random \
+        --skip mirror::scripted --skip mirror::random_
 }
 
 step_cluster_tests() {
@@ -77,6 +79,12 @@ step_clusters() {
     wait "$other" || status=1
     cat "$SCRATCH/clusters.log"
     return "$status"
+}
+
+step_migrations() {
+    tested simulator mirror::scripted mirror::random_runs_notice &&
+        THALWEG_SIM_FIRST=$SEED THALWEG_SIM_SEEDS=$MIGRATION_SEEDS \
+            tested simulator --nocapture random_migrations
 }
 
 step_scale() {

@@ -1,0 +1,297 @@
+//! The offsets that follow the source, and when `move-group` refuses.
+
+use super::super::consumers::{Member, committed_offsets};
+use super::*;
+use crate::broker::share_lag::offsets_request;
+use crate::broker::{name, text};
+use thalweg_base::failure::{FAILED, TRY_AGAIN};
+use thalweg_mirror::MoveOptions;
+use thalweg_wire::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use thalweg_wire::messages::{AlterShareGroupOffsetsRequest, GroupId};
+
+const GROUP: &str = "g";
+
+impl Script {
+    pub(super) async fn offset(&self, site: Site) -> i64 {
+        let found = committed_offsets(&mut self.client(site), GROUP).await;
+        found.expect("it is read")[0]
+    }
+
+    async fn check_not_moved(&self, code: u8, text: &str) {
+        check_fails(self.operator.move_group(GROUP, false).await, code, text);
+    }
+
+    async fn set_start_offset(&self, offset: i64) {
+        let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset);
+        let topic = AlterShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(name(ORDERS))
+            .with_partitions(vec![partition]);
+        let request = AlterShareGroupOffsetsRequest::default()
+            .with_group_id(GroupId(text(GROUP)))
+            .with_topics(vec![topic]);
+        let mut client = self.client(OLD);
+        let response = client.call_coordinator((0, GROUP), (&request, 0), |it| it.error_code);
+        assert_eq!(response.await.map(|it| it.error_code), Some(0));
+    }
+
+    async fn start_offset_on_target(&self) -> Option<i64> {
+        let (mut client, request) = (self.client(NEW), offsets_request());
+        let response =
+            client.call_coordinator((0, GROUP), (&request, 0), |it| it.groups[0].error_code);
+        let response = response.await?;
+        Some(
+            response.groups[0]
+                .topics
+                .first()?
+                .partitions
+                .first()?
+                .start_offset,
+        )
+    }
+}
+
+#[test]
+fn offsets_follow_the_source_until_the_group_has_moved() {
+    script(async |it| {
+        it.write(OLD, ORDERS, 5).await;
+        let _mirror = it.operator.supervise(false);
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+        it.until(async || it.has_copy(ORDERS) && it.offset(NEW).await == 2)
+            .await;
+
+        it.commit(OLD, GROUP, (ORDERS, 3)).await;
+        it.operator
+            .move_group(GROUP, false)
+            .await
+            .expect("it moves");
+        assert_eq!(it.offset(NEW).await, 3);
+        it.commit(OLD, GROUP, (ORDERS, 5)).await;
+        it.copy().await;
+
+        assert_eq!(it.offset(NEW).await, 3);
+    });
+}
+
+#[test]
+fn a_copied_offset_is_not_beyond_the_copy() {
+    script(async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 7)).await;
+
+        it.copy_orders().await;
+
+        assert_eq!(it.offset(NEW).await, 3);
+        it.check_not_moved(
+            TRY_AGAIN,
+            "at offset 7 of orders:0, which is copied up to 3",
+        )
+        .await;
+    });
+}
+
+#[test]
+fn the_start_offsets_of_a_share_group_follow_and_move() {
+    script(async |it| {
+        it.set_start_offset(1).await;
+        it.copy_orders().await;
+        assert_eq!(it.start_offset_on_target().await, Some(1));
+
+        it.set_start_offset(2).await;
+        it.operator
+            .move_group(GROUP, false)
+            .await
+            .expect("it moves");
+
+        assert_eq!(it.start_offset_on_target().await, Some(2));
+    });
+}
+
+#[test]
+fn a_group_that_does_not_exist_or_has_not_moved_is_refused() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.check_not_moved(FAILED, "the source has no such group")
+            .await;
+
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        it.copy().await;
+
+        check_fails(
+            it.operator.move_group(GROUP, true).await,
+            FAILED,
+            "it has not moved",
+        );
+    });
+}
+
+#[test]
+fn a_group_with_members_on_either_side_does_not_move() {
+    script(async |it| {
+        it.copy_orders().await;
+        let member = Member::join_only(&it.shared, GROUP, OLD).await;
+        it.check_not_moved(TRY_AGAIN, "it has members on the source")
+            .await;
+
+        it.shared.finish([member]).await;
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        let _member = Member::join_only(&it.shared, GROUP, NEW).await;
+
+        it.check_not_moved(TRY_AGAIN, "it has members on the target")
+            .await;
+    });
+}
+
+#[test]
+fn a_group_that_still_commits_does_not_move() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.commit(OLD, GROUP, (ORDERS, 0)).await;
+        let script = it.clone();
+        let _consumer = it.shared.spawn(async move |_, _| {
+            for offset in 1.. {
+                script.commit(OLD, GROUP, (ORDERS, offset)).await;
+            }
+        });
+
+        it.check_not_moved(TRY_AGAIN, "still commits offsets").await;
+    });
+}
+
+#[test]
+fn offsets_in_topics_without_a_copy_are_left_out_only_on_request() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.admin(OLD).create("other", 1, &[]).await;
+        it.commit(OLD, GROUP, ("other", 0)).await;
+        let only_mirrored = MoveOptions {
+            groups: names(&[GROUP]),
+            only_mirrored: true,
+            ..MoveOptions::default()
+        };
+        let result = it.operator.move_with(only_mirrored.clone()).await;
+        check_fails(result, FAILED, "it has no offsets in mirrored topics");
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+
+        it.check_not_moved(FAILED, "would lose its position there: other")
+            .await;
+        it.operator
+            .move_with(only_mirrored)
+            .await
+            .expect("it moves");
+
+        assert_eq!(it.offset(NEW).await, 2);
+    });
+}
+
+#[test]
+fn a_group_does_not_move_to_records_that_the_target_has_deleted() {
+    script(async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        it.promote_orders().await;
+
+        it.admin(NEW).delete_records(ORDERS, 0, 0).await;
+
+        (it.check_not_moved(FAILED, "it would skip offsets 1 to 2 of orders:0")).await;
+    });
+}
+
+#[test]
+fn a_group_that_is_further_on_the_target_keeps_its_offsets() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.commit(NEW, GROUP, (ORDERS, 3)).await;
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+
+        it.copy().await;
+
+        check_has(
+            &it.messages(),
+            "is used on the target, and no longer copied",
+        );
+        it.check_not_moved(FAILED, "is further there: at offset 3")
+            .await;
+        assert_eq!(it.offset(NEW).await, 3);
+    });
+}
+
+#[test]
+fn a_group_does_not_move_with_offsets_beyond_a_promotion() {
+    script(async |it| {
+        it.promote_orders().await;
+        for site in [OLD, NEW] {
+            it.write(site, ORDERS, 2).await;
+            it.commit(site, GROUP, (ORDERS, 5)).await;
+        }
+
+        (it.check_not_moved(FAILED, "from 3 on the promoted topic has other records")).await;
+        let back = it.operator.move_group(GROUP, true).await;
+        check_fails(back, TRY_AGAIN, "which the source has up to 3");
+    });
+}
+
+#[test]
+fn a_group_does_not_move_in_a_topic_that_has_diverged() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.create_orders_again().await;
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+
+        it.check_not_moved(FAILED, "the copy of orders is stopped")
+            .await;
+        check_fails(it.try_copy(&it.operator).await, FAILED, "not copied");
+        assert_eq!(it.offset(NEW).await, -1);
+    });
+}
+
+#[test]
+fn restart_refuses_a_copy_that_a_group_is_reading() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.commit(NEW, GROUP, (ORDERS, 1)).await;
+        let _member = Member::join_only(&it.shared, GROUP, NEW).await;
+
+        it.create_orders_again().await;
+
+        check_fails(
+            it.operator.restart(ORDERS, true).await,
+            FAILED,
+            "reads orders on the target",
+        );
+    });
+}
+
+#[test]
+fn a_group_that_has_gone_on_at_the_source_moves_again() {
+    script(async |it| {
+        it.copy_orders().await;
+        for offset in [1, 3] {
+            it.commit(OLD, GROUP, (ORDERS, offset)).await;
+
+            it.operator
+                .move_group(GROUP, false)
+                .await
+                .expect("it moves");
+
+            assert_eq!(it.offset(NEW).await, offset);
+        }
+    });
+}
+
+#[test]
+fn a_moved_group_gets_offsets_in_a_copy_that_was_made_again() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        it.operator
+            .move_group(GROUP, false)
+            .await
+            .expect("it moves");
+
+        it.admin(NEW).delete(ORDERS).await;
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+        it.copy().await;
+
+        assert_eq!(it.offset(NEW).await, 2);
+    });
+}

@@ -1,0 +1,261 @@
+//! Configs, ACLs and quotas, and what `check` says about permissions.
+
+use std::collections::BTreeSet;
+
+use super::super::client::Message;
+use super::*;
+use crate::broker::configs::{BROKER, SET, edit_of};
+use crate::broker::security::{allow, create_acl, delete_acl, quota_of};
+use thalweg_access::acl::{Acl, Action, Operation, Permission, ResourceType};
+use thalweg_mirror::STATE_TOPIC;
+use thalweg_wire::messages::{DescribeAclsRequest, DescribeClientQuotasRequest};
+
+const RATE: &str = "producer_byte_rate";
+
+fn script_with_logins(test: impl AsyncFnOnce(&Script)) {
+    let prepare = |it: &mut World| {
+        it.sims
+            .iter_mut()
+            .for_each(|it| it.cluster.require_logins())
+    };
+    script_on(single_nodes(), prepare, test);
+}
+
+fn may(user: &str, operation: Operation) -> Acl {
+    let action = Action {
+        operation,
+        resource: ResourceType::Topic,
+        name: ORDERS,
+    };
+    allow(user, action)
+}
+
+impl Script {
+    async fn send<R: Message>(&self, site: Site, request: &R, version: i16) -> R::Response {
+        let response = self.client(site).call(None, request, version).await;
+        response.expect("there are no faults")
+    }
+
+    fn config(&self, key: &str) -> Option<String> {
+        (self.shared).with(|world| world.topic(NEW, ORDERS)?.overrides.get(key).cloned())
+    }
+
+    /// Returns the principals that have ACLs on the target.
+    async fn principals(&self) -> Vec<String> {
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(1)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(1)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(1)
+            .with_permission_type(1);
+        let resources = self.send(NEW, &request, 3).await.resources;
+        let acls = resources.iter().flat_map(|it| &it.acls);
+        Vec::from_iter(BTreeSet::from_iter(acls.map(|it| it.principal.to_string())))
+    }
+
+    async fn set_quota(&self, site: Site, user: &str, value: Option<f64>) {
+        let response = self.send(site, &quota_of(user, &[RATE], value), 1).await;
+        assert_eq!(response.entries[0].error_code, 0);
+    }
+
+    /// Returns each user with a quota on the target, and its value.
+    async fn quotas(&self) -> Vec<String> {
+        let response = self
+            .send(NEW, &DescribeClientQuotasRequest::default(), 1)
+            .await;
+        let quotas = response.entries.iter().flatten().map(|it| {
+            let user = it.entity[0].entity_name.as_deref().unwrap_or_default();
+            format!("{user} {}", it.values[0].value)
+        });
+        Vec::from_iter(BTreeSet::from_iter(quotas))
+    }
+}
+
+#[test]
+fn a_default_of_the_source_holds_on_the_target_and_flush_settings_are_only_reported() {
+    script(async |it| {
+        let month = "2592000000";
+        let default = edit_of(BROKER, "", &[("log.retention.ms", SET, Some(month))]);
+        assert_eq!(it.send(OLD, &default, 1).await.responses[0].error_code, 0);
+        it.admin(OLD)
+            .set_config(ORDERS, ("flush.messages", "1000"))
+            .await;
+
+        it.copy_orders().await;
+
+        assert_eq!(it.config("retention.ms").as_deref(), Some(month));
+        assert_eq!(it.config("flush.messages"), None);
+        check_has(
+            &it.messages(),
+            "these configs are not copied: flush.messages",
+        );
+    });
+}
+
+#[test]
+fn a_short_default_retention_of_one_broker_that_is_not_in_force_is_not_copied() {
+    let prepare = |world: &mut World| {
+        let configs = &mut world.sims[OLD].cluster.node_configs;
+        *configs = vec![
+            (0, "log.retention.ms", "1"),
+            (0, "log.retention.bytes", "1"),
+        ];
+    };
+    script_on(
+        [Outline::of(&[1; 3]), Outline::of(&[1])],
+        prepare,
+        async |it| {
+            it.copy_orders().await;
+
+            assert_eq!(it.config("retention.ms").as_deref(), Some("604800000"));
+            assert_eq!(it.config("retention.bytes").as_deref(), Some("-1"));
+        },
+    );
+}
+
+#[test]
+fn a_changed_config_is_a_difference_until_it_has_followed() {
+    script(async |it| {
+        it.copy_orders().await;
+
+        it.admin(OLD)
+            .set_config(ORDERS, ("max.message.bytes", "5000"))
+            .await;
+
+        let found = it.operator.verify(&[]).await.expect("it is read");
+        check_has(
+            &found.topics[0].1.differences,
+            "max.message.bytes is 5000 on the source",
+        );
+        it.copy().await;
+        assert_eq!(it.config("max.message.bytes").as_deref(), Some("5000"));
+    });
+}
+
+#[test]
+fn acls_follow_and_only_those_that_the_mirror_has_created_are_removed() {
+    script_with_logins(async |it| {
+        let [copied, of_both, local] = ["ann", "bob", "guest"].map(|it| may(it, Operation::Read));
+        for (site, acl) in [
+            (OLD, &copied),
+            (OLD, &of_both),
+            (NEW, &of_both),
+            (NEW, &local),
+        ] {
+            it.send(site, &create_acl(acl), 3).await;
+        }
+        it.copy_orders().await;
+        assert_eq!(
+            it.principals().await,
+            ["User:ann", "User:bob", "User:guest"]
+        );
+
+        it.send(OLD, &delete_acl(&copied), 3).await;
+        it.send(OLD, &delete_acl(&of_both), 3).await;
+        it.copy().await;
+
+        assert_eq!(it.principals().await, ["User:bob", "User:guest"]);
+    });
+}
+
+#[test]
+fn the_acl_that_stops_the_producers_of_the_source_is_not_copied() {
+    script_with_logins(async |it| {
+        let mut fence = may("*", Operation::Write);
+        fence.permission = Permission::Deny;
+        it.send(OLD, &create_acl(&fence), 3).await;
+
+        it.copy_orders().await;
+
+        assert_eq!(it.principals().await, [""; 0]);
+        check_has(&it.messages(), "it serves to stop the source's producers");
+    });
+}
+
+#[test]
+fn verify_finds_acls_and_quotas_that_were_skipped() {
+    script_with_logins(async |it| {
+        it.send(OLD, &create_acl(&may("ann", Operation::Read)), 3)
+            .await;
+        it.set_quota(OLD, "ann", Some(1e6)).await;
+        let skipping = it
+            .operator
+            .with(|it| (it.skips_acls, it.skips_quotas) = (true, true));
+
+        assert_eq!(it.try_copy(&skipping).await, Ok(()));
+
+        let differences = it
+            .operator
+            .verify(&[])
+            .await
+            .expect("it is read")
+            .access
+            .differences;
+        check_has(&differences, "the target lacks the ACL");
+        check_has(&differences, "the target lacks the quota");
+    });
+}
+
+#[test]
+fn quotas_follow_and_those_of_the_target_are_kept() {
+    script(async |it| {
+        for user in ["ann", "bob", "guest"] {
+            it.set_quota(OLD, user, Some(1e6)).await;
+        }
+        it.set_quota(NEW, "guest", Some(3e6)).await;
+        it.copy_orders().await;
+        check_has(
+            &it.messages(),
+            "has another value on the target, which is kept",
+        );
+
+        it.set_quota(OLD, "ann", Some(2e6)).await;
+        it.set_quota(OLD, "bob", None).await;
+        it.set_quota(OLD, "guest", None).await;
+        it.copy().await;
+
+        assert_eq!(it.quotas().await, ["ann 2000000", "guest 3000000"]);
+    });
+}
+
+#[test]
+fn check_lists_missing_permissions_and_changes_nothing() {
+    script_with_logins(async |it| {
+        it.send(OLD, &create_acl(&may("bob", Operation::DescribeConfigs)), 3)
+            .await;
+        it.send(OLD, &create_acl(&may("bob", Operation::Describe)), 3)
+            .await;
+        let mut state = may("bob", Operation::Describe);
+        state.name = STATE_TOPIC.into();
+        it.send(NEW, &create_acl(&state), 3).await;
+        let version = || it.shared.with(|world| world.sims[NEW].metadata.version());
+        let (before, mut limited) = (version(), it.operator.clone());
+        limited.user = "bob";
+
+        let problems = limited.check().await.expect("it is read").problems;
+        let none = it.operator.check().await.expect("it is read").problems;
+
+        check_has(
+            &problems,
+            "reading offset 0 of orders:0 on the source failed",
+        );
+        check_has(&problems, "on the cluster of the target, to append records");
+        assert_eq!((none, version()), (Vec::new(), before));
+    });
+}
+
+#[test]
+fn check_reports_acls_for_a_target_without_an_authorizer() {
+    let prepare = |world: &mut World| world.sims[OLD].cluster.require_logins();
+    script_on(single_nodes(), prepare, async |it| {
+        it.send(OLD, &create_acl(&may("ann", Operation::Read)), 3)
+            .await;
+
+        let report = it.operator.check().await.expect("it is read");
+
+        check_has(&report.problems, "the target has no authorizer");
+        check_has(&report.warnings, "super.users");
+    });
+}
