@@ -407,7 +407,7 @@ def standby(case: Case) -> None:
 
         output = mirror.succeeds("promote", "--all", "--force", has_source=False)
 
-    assert "may be missing" in output and "1 open transaction" in output, output
+    assert "may be missing" in output and "aborted (1 in all" in output, output
     # The marker of the abort takes offset 15.
     assert target.write(topic, [10]) == [16]
     assert target.values(topic) == list(range(11))

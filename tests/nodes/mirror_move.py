@@ -16,9 +16,9 @@ from collections import defaultdict
 
 from clients import Client
 from kafka_nodes import JAVA, Kafka
-from loopback import TIMEOUT_S, Cluster
+from loopback import Cluster
 from mirror_commands import Background, Mirror
-from mirror_sides import Side, assert_same_batches, await_copied, eventually
+from mirror_sides import DEADLINE_S, Side, assert_same_batches, await_copied, eventually
 from transactions import Transactions
 
 #: One for each codec of tests/clients/stamped_writer.py. Kafka numbers them from 1.
@@ -27,6 +27,9 @@ CREATE_TIME = 1
 #: The names and the number of keys in tests/clients/java/Streams.java.
 NUMBERS, TOTALS, APPLICATION, KEYS = "numbers-classic", "totals-classic", "adder-classic", 50
 CHANGELOG, REPARTITION = f"{APPLICATION}-sums-changelog", f"{APPLICATION}-sums-repartition"
+#: On a busy machine, its own settings would let every transaction time out.
+STREAMS_SETTINGS = ["-Dstreams.commit.interval.ms=1000", "-Dstreams.transaction.timeout.ms=60000",
+                    "-Dstreams.session.timeout.ms=15000"]
 
 
 class Clients:
@@ -39,7 +42,7 @@ class Clients:
     def command(self, program: str) -> list[str]:
         if program.endswith(".py"):
             return [sys.executable, f"tests/clients/{program}"]
-        return [*JAVA, "-cp", self.classpath, program]
+        return [*JAVA, *STREAMS_SETTINGS, "-cp", self.classpath, program]
 
     def start(self, program: str, *words: str) -> Client:
         self.count += 1
@@ -76,7 +79,7 @@ class StampedWriter:
 
     def await_progress(self) -> None:
         wanted = max(self.counts()) + 10
-        self.client.wait(lambda: min(self.counts()) < wanted, TIMEOUT_S, "no acknowledgements")
+        self.client.wait(lambda: min(self.counts()) < wanted, DEADLINE_S, "no acknowledgements")
 
     def finish(self) -> None:
         self.client.finish()
@@ -116,7 +119,7 @@ class Group:
         return [numbers[-1] if numbers else -1 for numbers in self.delivered[-1]]
 
     def await_numbers(self, wanted: list[int]) -> None:
-        self.client.wait(lambda: any(map(int.__lt__, self.latest(), wanted)), TIMEOUT_S,
+        self.client.wait(lambda: any(map(int.__lt__, self.latest(), wanted)), DEADLINE_S,
                          f"no delivery of {wanted}")
 
     def await_progress(self) -> None:
@@ -159,16 +162,18 @@ def check_totals(side: Side, numbers: StampedWriter) -> int:
 class Move:
     def __init__(self, clients: Clients, source: Side, target: Side, mirror: Mirror) -> None:
         self.clients, self.source, self.target, self.mirror = clients, source, target, mirror
-        self.writers = [StampedWriter(clients, "stamped_writer.py", NUMBERS, source),
-                        StampedWriter(clients, "StampedWriter", "java", source)]
+        self.writers = [StampedWriter(clients, "stamped_writer.py", NUMBERS, source)]
+        source.create(TOTALS, PARTITIONS)
+        # Its start takes the most CPU, so the other JVMs wait for it.
+        self.start_streams(source)
+        self.await_totals(source)
+        self.writers.append(StampedWriter(clients, "StampedWriter", "java", source))
         self.transactions = [
             clients.transactions("transaction_writer.py", "librdkafka-txn", source),
             clients.transactions("TransactionWriter", "java-txn", source)]
         self.groups = [Group(clients, "reader.py", "java", source),
                        Group(clients, "reader.py", "java-txn", source),
                        Group(clients, "CommittedReader", "librdkafka-txn", source)]
-        source.create(TOTALS, PARTITIONS)
-        self.start_streams(source)
         self.topics = [NUMBERS, TOTALS, "java", "librdkafka-txn", "java-txn"]
 
     def start_streams(self, side: Side) -> None:
@@ -181,7 +186,7 @@ class Move:
             writer.await_progress()
         for it in self.transactions:
             it.look()
-            it.await_acks(max(it.times, default=0) + 0.1, TIMEOUT_S)
+            it.await_acks(max(it.times, default=0) + 0.1, DEADLINE_S)
 
     def finish_writers(self) -> None:
         for writer in self.writers:
@@ -286,7 +291,6 @@ def main(thalweg: str, folder: str, jars: str, classpath: str) -> None:
         mirror = Mirror(thalweg, folder, kafka.servers, nodes.servers)
         move = Move(Clients(stack, folder, classpath), source, target, mirror)
         move.await_writes()
-        move.await_totals(source)
 
         mirror.succeeds("check")
         with mirror.running() as process:

@@ -28,12 +28,14 @@ from loopback import POLL_S, TIMEOUT_S
 from raw_client import Connection, array, frame, number_at, string
 
 ANSWER_S = 5
+#: On a busy machine, a JVM can take minutes until it works.
+DEADLINE_S = 240
 T = TypeVar("T")
 
 
 def eventually(what: str, condition: Callable[[], T | None]) -> T:
     """Returns the first true result. A broker's error counts as "not yet"."""
-    deadline = time.monotonic() + TIMEOUT_S
+    deadline = time.monotonic() + DEADLINE_S
     while True:
         try:
             last: object = (result := condition())

@@ -54,7 +54,7 @@ install_jars() { # the name of a pom in tests/clients/java, and the folder for i
 
 try_mirror() { # the script, the broker, and the arguments after the folder
     local logs
-    timeout -k 9 900 "$CACHE/venv/bin/python" -B "tests/nodes/$1.py" "$2" "$SCRATCH" "${@:3}" &&
+    timeout -k 9 1500 "$CACHE/venv/bin/python" -B "tests/nodes/$1.py" "$2" "$SCRATCH" "${@:3}" &&
         return
     mapfile -t logs < <(find "$SCRATCH" -maxdepth 2 -name '*.log' -size +0 -mmin -5)
     log_ends "${logs[@]}"

@@ -52,6 +52,8 @@ public class Streams {
     static final String SOURCE = "numbers-";
     static final String TARGET = "totals-";
     static final String APPLICATION = "adder-";
+    /** The prefix of system properties that replace settings of the application. */
+    static final String OVERRIDE = "streams.";
     static final int PARTITIONS = 3;
     static final int KEYS = 50;
     static final int PROGRESS = 3_000; // so many totals more before the next blow
@@ -110,6 +112,10 @@ public class Streams {
         // Of members of the streams protocol the broker decides.
         settings.putAll(protocol.equals("classic") ? Map.of("session.timeout.ms", 6_000)
             : Map.of("group.protocol", protocol));
+        System.getProperties().stringPropertyNames().stream()
+            .filter(name -> name.startsWith(OVERRIDE))
+            .forEach(name -> settings.put(name.substring(OVERRIDE.length()),
+                System.getProperty(name)));
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
         streams.setGlobalStateRestoreListener(new Restored());
         // Kafka's newer consumer can stop with "Cannot set a new position without a valid current
