@@ -116,13 +116,21 @@ impl Situation {
         let no_copy = || Failure::failed(format!("the target's topic {name} is no copy"));
         let binding = self.state.bindings.get(&id).ok_or_else(no_copy)?;
         check_owner(binding, &self.source.topology, name)?;
+        let (configs, promotion) = (
+            self.target.configs_of(name)?,
+            self.state.promotions.get(&id),
+        );
+        // A planned promotion has proved the copy. A mirror that had yet to notice it may have
+        // taken the target's new records for a divergence.
+        let is_proven =
+            configs.state != MirrorState::Mirroring && promotion.is_some_and(|it| !it.is_forced);
         Ok(KnownCopy {
             name: name.into(),
             id,
             binding,
-            configs: self.target.configs_of(name)?,
-            promotion: self.state.promotions.get(&id),
-            stop: self.state.stops.get(&id),
+            configs,
+            promotion,
+            stop: self.state.stops.get(&id).filter(|_| !is_proven),
         })
     }
 

@@ -190,6 +190,13 @@ impl<'a> GroupSync<'a> {
         ids: impl Iterator<Item = Uuid>,
     ) -> Result<bool, Failure> {
         let (name, has_returned) = (&group.name, group.had_members);
+        if is_used_on_target(group, present, self.state.copied_groups.get(name)) {
+            // Another mirror may have committed these offsets. It has noted that beforehand.
+            (self
+                .state
+                .update(&mut self.target, Parts::WithoutCheckpoints))
+            .await?;
+        }
         let copied = self.state.copied_groups.get(name);
         if is_used_on_target(group, present, copied) {
             let moved = self.state.move_group(name, ids, false);

@@ -34,7 +34,7 @@ use thalweg_base::plant::plant;
 use thalweg_runtime::sim::Tally;
 
 /// A run of fewer seeds need not reach any event.
-const COVERING_SEEDS_MIN: u64 = 300;
+const COVERING_SEEDS_MIN: u64 = 2_000;
 /// The number of seeds within which a planted bug must be noticed.
 const PLANTED_SEEDS_MAX: usize = 100;
 
@@ -141,7 +141,7 @@ fn check_noticed(bug: &'static str, check: &str, is_selected: fn(&Plan) -> bool)
 
 #[test]
 fn random_runs_notice_copied_producer_state() {
-    check_noticed("copied producer state", checks::LOST, |it| {
+    check_noticed("copied producer state", producers::FINAL_ERROR, |it| {
         it.ending == Ending::Cutover
     });
 }

@@ -1,6 +1,7 @@
 //! The offsets that follow the source, and when `move-group` refuses.
 
 use super::super::consumers::{Member, committed_offsets};
+use super::super::operator::TIMING;
 use super::*;
 use crate::broker::share_lag::offsets_request;
 use crate::broker::{name, text};
@@ -293,5 +294,27 @@ fn a_moved_group_gets_offsets_in_a_copy_that_was_made_again() {
         it.copy().await;
 
         assert_eq!(it.offset(NEW).await, 2);
+    });
+}
+
+#[test]
+fn a_mirror_does_not_take_the_commits_of_another_for_those_of_consumers() {
+    script(async |it| {
+        it.copy_orders().await;
+        for number in 0..20 {
+            it.commit(OLD, &format!("g{number}"), (ORDERS, 1)).await;
+        }
+
+        // The second reads the state while the first is in the middle of its round.
+        let _first = it.operator.supervise(false);
+        it.shared.sleep(Span::millis(150)).await;
+        let _second = it.operator.supervise(false);
+        it.shared.sleep(Span(3 * TIMING.groups.0)).await;
+
+        let status = it.operator.status(false).await.expect("it is read");
+        assert_eq!(
+            (status.copied_groups.len(), status.moved_groups),
+            (20, Vec::new())
+        );
     });
 }

@@ -186,3 +186,21 @@ fn the_way_back_to_a_read_only_source_fails_in_time() {
         check_has(&it.messages(), "NOT_ENOUGH_REPLICAS");
     });
 }
+
+#[test]
+fn a_mirror_that_has_not_noticed_a_promotion_does_not_prevent_the_failback() {
+    script(async |it| {
+        it.copy_orders().await;
+        let unaware = it.operator.with(|it| it.timing.topics = Span::seconds(60));
+        let _mirror = unaware.supervise(false);
+        it.promote(ORDERS).await.expect("it is complete");
+        it.write(NEW, ORDERS, 2).await;
+
+        // The mirror validates the copy with the source's next leader.
+        it.shared.with(|world| world.sims[OLD].cluster.kill(0));
+        it.shared.heal().await;
+        it.shared.sleep(unaware.options.timing.stale).await;
+
+        it.operator.reverse(&[]).await.expect("it was planned");
+    });
+}
