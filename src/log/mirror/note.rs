@@ -75,7 +75,10 @@ impl CopiedNote {
     #[inline]
     pub fn decode(note: &Note) -> Option<Self> {
         let note = u128::from_le_bytes(*note);
-        ((note >> 112) as i16 == SIGNATURE).then(|| Self {
+        if (note >> 112) as i16 != SIGNATURE {
+            return None;
+        }
+        Some(Self {
             producer: note as i64,
             role: match (note >> 64) as u16 {
                 0 => CopiedRole::Plain,
