@@ -29,8 +29,10 @@ pub enum Channel {
     /// Requests for the leaders of the copied partitions. Like `Records`, it has the software name
     /// `MIRROR_SOFTWARE`, so that a Thalweg cluster shows one broker per shard.
     Routing,
-    /// The fetches or appends of the copy.
+    /// The fetches of the copy, and the appends to half of a leader's partitions.
     Records,
+    /// The appends to the other half, which are sent while the leader writes the first.
+    MoreRecords,
 }
 
 /// Identifies a connection. Its calls are performed one after the other.

@@ -7,7 +7,9 @@ use crate::checkpoint::Checkpoint;
 use crate::chunk::{Vanished, find_vanished};
 use crate::client::{Client, Route, Topology};
 use crate::compare::{Outcome, compare_all};
-use crate::copier::{AppendPlan, Copier, FetchPlan, GapCheck, PartitionKey, Save, Snapshot};
+use crate::copier::{
+    AppendPlan, Appender, Copier, FetchPlan, GapCheck, PartitionKey, Save, Snapshot,
+};
 use crate::groups::GroupSync;
 use crate::network::{Channel, Network, Side};
 use crate::partitions::{self, Appended, Fetched, Results, for_each};
@@ -25,7 +27,7 @@ const VALIDATIONS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
-    Append(i32),
+    Append(Appender),
     Fetch(i32),
     Validate(i32, i32),
     Doubt,
@@ -38,7 +40,7 @@ enum Task {
 
 /// The result of a task, with the state that the task had taken.
 enum Event<'a> {
-    Appended(i32, Results<Appended>),
+    Appended(Appender, Results<Appended>),
     Fetched(i32, Result<Results<Fetched>, Failure>),
     Validated(Vec<PartitionKey>, Vec<Subject>, Results<Validated>),
     DoubtResolved(PartitionKey, Checkpoint, Result<Vanished, Failure>),
@@ -64,7 +66,7 @@ struct Run<'a> {
     tasks: Tasks<'a, Task, Event<'a>>,
     /// The requests of the copy that are in flight, and when they were sent.
     fetches: BTreeMap<i32, (Rc<FetchPlan>, Ticks)>,
-    appends: BTreeMap<i32, (Rc<AppendPlan>, Ticks)>,
+    appends: BTreeMap<Appender, (Rc<AppendPlan>, Ticks)>,
     validations: usize,
     routing: Repeating<Box<[Client<'a>; 2]>>,
     topics: Repeating<Box<TopicSync<'a>>>,
@@ -180,15 +182,15 @@ impl<'a> Run<'a> {
 
     fn start_transfers(&mut self, now: Ticks, wake: &mut Ticks) {
         let context = self.context;
-        for (broker, plan) in self
+        for (appender, plan) in self
             .copier
             .plan_appends(|it| !self.appends.contains_key(&it))
         {
             let plan = Rc::new(plan);
-            self.appends.insert(broker, (Rc::clone(&plan), now));
-            self.tasks.spawn(Task::Append(broker), async move {
-                let results = partitions::append(&context, Channel::Records, &plan.items).await;
-                Event::Appended(broker, for_each(plan.items.len(), results))
+            self.appends.insert(appender, (Rc::clone(&plan), now));
+            self.tasks.spawn(Task::Append(appender), async move {
+                let results = partitions::append(&context, appender.1, &plan.items).await;
+                Event::Appended(appender, for_each(plan.items.len(), results))
             });
         }
         for plan in self.copier.plan_fetches(now, wake) {
@@ -293,10 +295,10 @@ impl<'a> Run<'a> {
                 events.push((Task::Fetch(broker), Event::Fetched(broker, Err(failure()))));
             }
         }
-        for (&broker, (plan, sent_at)) in &self.appends {
+        for (&appender, (plan, sent_at)) in &self.appends {
             if is_outdated(&plan.keys, &plan.items[0].0, *sent_at) {
                 let results = for_each(plan.keys.len(), Err(failure()));
-                events.push((Task::Append(broker), Event::Appended(broker, results)));
+                events.push((Task::Append(appender), Event::Appended(appender, results)));
             }
         }
         for (task, event) in events {
@@ -308,8 +310,8 @@ impl<'a> Run<'a> {
     fn on_event(&mut self, event: Event<'a>) {
         let (now, timing, copier) = (self.context.now(), self.context.timing, &mut self.copier);
         match event {
-            Event::Appended(broker, results) => {
-                let (plan, _) = self.appends.remove(&broker).expect("it was in flight");
+            Event::Appended(appender, results) => {
+                let (plan, _) = self.appends.remove(&appender).expect("it was in flight");
                 copier.on_appended(&plan.keys, results, now);
             }
             Event::Fetched(broker, fetched) => {

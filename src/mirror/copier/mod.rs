@@ -2,7 +2,7 @@
 //!
 //! A partition is validated, its checkpoint is stored, and then it is copied until a request fails
 //! or a leader changes. It has at most one fetch and one append in flight, and one chunk between
-//! them. Each broker has at most one request of the copy in flight.
+//! them. A source's leader has one fetch in flight, and a target's two appends.
 //!
 //! `transfer` plans fetches and appends, and `progress` what is stored and reported.
 
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use crate::checkpoint::Checkpoint;
 use crate::client::{Route, Topology};
 use crate::compare::{Outcome, Pair, Scope};
+use crate::network::Channel;
 use crate::partitions::Results;
 use crate::state::Progress;
 use crate::topics::{Copy, Round, is_replaced};
@@ -42,6 +43,9 @@ pub struct PartitionKey {
     index: i32,
 }
 
+/// A leader of the target, and one of the two connections to it.
+pub type Appender = (i32, Channel);
+
 pub struct Copier {
     timing: Timing,
     rate: Option<u64>,
@@ -57,8 +61,8 @@ pub struct Copier {
     /// Whether a request has failed since the metadata was last requested.
     pub needs_routing: bool,
     fetchers: BTreeMap<i32, Fetcher>,
-    /// The partitions that have a chunk to append, by the target's leader, oldest first.
-    appendable: BTreeMap<i32, Vec<PartitionKey>>,
+    /// The partitions that have a chunk to append, by their connection, oldest first.
+    appendable: BTreeMap<Appender, Vec<PartitionKey>>,
     /// The responses that chunks still refer to.
     frames: Vec<Frame>,
     /// The time before which `--rate` permits no fetch.
@@ -90,6 +94,8 @@ struct Stop {
 struct Partition {
     /// The leaders, if both sides have one.
     pair: Option<Pair>,
+    /// Whether its appends use the second connection to the target's leader.
+    uses_second_channel: bool,
     phase: Phase,
     /// How far the target has acknowledged the copy.
     checkpoint: Option<Checkpoint>,
@@ -230,7 +236,7 @@ impl Copier {
                 on_source.is_some_and(|it| it.leaders.len() > topic.copy.checkpoints.len());
             topic.obstacle = is_short.then(|| "the target lacks partitions".to_owned());
         }
-        let mut oversized = Vec::new();
+        let (mut oversized, mut alternating) = (Vec::new(), BTreeMap::new());
         for (key, partition) in &mut self.partitions {
             let topic = &self.topics[&key.topic];
             let pair = pair_of(&topic.copy, key.index, source, target);
@@ -238,12 +244,9 @@ impl Copier {
             let is_extra = pair.as_ref().is_err_and(|it| it.message == MORE_PARTITIONS);
             partition.extra_since = is_extra.then(|| partition.extra_since.unwrap_or(now));
             let is_lasting = |since| now.since(since) > self.timing.stale;
-            oversized.extend(
-                partition
-                    .extra_since
-                    .is_some_and(is_lasting)
-                    .then_some(key.topic),
-            );
+            if partition.extra_since.is_some_and(is_lasting) {
+                oversized.push(key.topic);
+            }
             let source_of = |pair: &Pair| pair.source.clone();
             if partition.pair.as_ref().map(source_of) != pair.as_ref().ok().map(source_of)
                 && partition.phase == Phase::Valid
@@ -254,13 +257,13 @@ impl Copier {
                 Ok(pair) => {
                     let fetcher = self.fetchers.entry(pair.source.peer.broker).or_default();
                     fetcher.partitions.push(*key);
+                    let is_second = alternating.entry(pair.target.peer.broker).or_insert(true);
+                    *is_second = !*is_second;
+                    (partition.pair, partition.uses_second_channel) = (Some(pair), *is_second);
                     if partition.queued.is_some() {
-                        self.appendable
-                            .entry(pair.target.peer.broker)
-                            .or_default()
-                            .push(*key);
+                        let waiting = self.appendable.entry(partition.appender());
+                        waiting.or_default().push(*key);
                     }
-                    partition.pair = Some(pair);
                 }
                 Err(failure) => {
                     self.needs_routing |= failure.is_retriable() && topic.stop.is_none();
@@ -523,6 +526,14 @@ impl Partition {
             saved: stored.clone(),
             checkpoint: stored,
             ..Self::default()
+        }
+    }
+
+    fn appender(&self) -> Appender {
+        let leader = self.pair.as_ref().map_or(-1, |it| it.target.peer.broker);
+        match self.uses_second_channel {
+            true => (leader, Channel::MoreRecords),
+            false => (leader, Channel::Records),
         }
     }
 

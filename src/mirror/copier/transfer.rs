@@ -4,7 +4,7 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 
-use super::{Copier, Partition, PartitionKey, Phase};
+use super::{Appender, Copier, Partition, PartitionKey, Phase};
 use crate::batches::time_for;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{self, Chunk, Input, Vanished};
@@ -333,12 +333,9 @@ impl Copier {
             checkpoint.has_gap = true;
             partition.gaps += 1;
         }
-        let leader = partition
-            .pair
-            .as_ref()
-            .map_or(-1, |it| it.target.peer.broker);
+        let appender = partition.appender();
         partition.queued = Some(queued);
-        self.appendable.entry(leader).or_default().push(key);
+        self.appendable.entry(appender).or_default().push(key);
     }
 
     /// Returns a partition whose chunk waits because a transaction may have ended in its gap.
@@ -396,11 +393,14 @@ impl Copier {
         self.enqueue(key, queued);
     }
 
-    /// Returns the appends to send to the leaders for which `is_idle` holds.
-    pub fn plan_appends(&mut self, is_idle: impl Fn(i32) -> bool) -> Vec<(i32, AppendPlan)> {
+    /// Returns the appends to send on the connections for which `is_idle` holds.
+    pub fn plan_appends(
+        &mut self,
+        is_idle: impl Fn(Appender) -> bool,
+    ) -> Vec<(Appender, AppendPlan)> {
         let mut plans = Vec::new();
-        for (&broker, keys) in &mut self.appendable {
-            let (mut chosen, mut bytes, may_send) = (Vec::new(), 0, is_idle(broker));
+        for (&appender, keys) in &mut self.appendable {
+            let (mut chosen, mut bytes, may_send) = (Vec::new(), 0, is_idle(appender));
             keys.retain(|key| {
                 let Some(partition) = self.partitions.get_mut(key) else {
                     return false;
@@ -424,7 +424,7 @@ impl Copier {
             });
             chosen.sort_by_key(|(key, _)| *key);
             let (keys, items): (Vec<_>, _) = chosen.into_iter().unzip();
-            plans.extend((!keys.is_empty()).then_some((broker, AppendPlan { keys, items })));
+            plans.extend((!keys.is_empty()).then_some((appender, AppendPlan { keys, items })));
         }
         plans
     }

@@ -363,7 +363,7 @@ impl Process {
         let socket = (node_of(host), socket);
         let software = match peer.channel {
             Channel::Admin => OWN_SOFTWARE,
-            Channel::Routing | Channel::Records => MIRROR_SOFTWARE,
+            Channel::Routing | Channel::Records | Channel::MoreRecords => MIRROR_SOFTWARE,
         };
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(software))
