@@ -63,7 +63,10 @@ const MODULES: &[(&str, &str)] = &[
     ("client", "base wire access tls mirror"),
     ("load", "base wire client"),
     ("schema", "base"),
-    ("console", "base wire access tls runtime mirror client schema"),
+    (
+        "console",
+        "base wire access tls runtime mirror client schema",
+    ),
     (
         "server",
         "base wire access tls runtime glommio journal log cluster admin shard client schema \

@@ -105,7 +105,8 @@ pub enum Command {
     /// Operate a cluster: status, verify, balance, remove-node, elect, recover, set-aside.
     #[command(subcommand, after_help = "Example:\n  thalweg cluster status")]
     Cluster(Cluster),
-    /// Copy a Kafka or Thalweg cluster with the same offsets: to move in, as a standby or backup.
+    /// Copy a Kafka cluster with its offsets: check, run, status, verify, move-group, promote,
+    /// restart, reverse.
     #[command(
         subcommand,
         after_help = "Example:\n  thalweg mirror run --from kafka:9092 --to localhost:9092"

@@ -55,8 +55,13 @@ fn every_flag_for_a_size_or_rate_takes_units() {
             } else {
                 "MiB"
             };
+            let required = if is_mirror(&path) {
+                " --from a:1 --to b:1"
+            } else {
+                ""
+            };
             let parse = |value: &str| {
-                let line = format!("{path} --{flag} {value}");
+                let line = format!("{path} --{flag} {value}{required}");
                 let args = Vec::from_iter(line.split(' ').map(Into::into));
                 format!("{:?}", command_line::parse(&args).expect(&line).command)
             };
@@ -66,6 +71,11 @@ fn every_flag_for_a_size_or_rate_takes_units() {
         }
     }
     assert!(checked >= 2);
+}
+
+/// Returns whether a command names its two clusters with `--from` and `--to`, without defaults.
+fn is_mirror(path: &str) -> bool {
+    path.starts_with("thalweg mirror ")
 }
 
 /// Returns the commands that have no subcommands, with their full names.
@@ -95,6 +105,7 @@ fn every_client_command_defaults_to_localhost_9092() {
         let mut flags = command.get_arguments();
         match flags.find(|flag| flag.get_long() == Some("bootstrap-server")) {
             Some(flag) => assert_eq!(flag.get_default_values(), ["localhost:9092"], "{path}"),
+            None if is_mirror(&path) => {}
             None => without.push(path),
         }
     }
