@@ -65,7 +65,7 @@ fn a_log_start_beyond_the_copy_waits_for_its_batch_unless_the_source_is_empty() 
 #[test]
 fn an_invalid_batch_ends_the_chunk_and_is_an_error_only_at_its_beginning() {
     let (first, second) = (batch(0, None, &["a=1"]), batch(1, None, &["b=2"]));
-    for (position, reason) in [(16, "message format"), (70, "checksum")] {
+    for (position, reason) in [(16, "message format"), (65, "checksum")] {
         let mut damaged = second.bytes.to_vec();
         damaged[position] ^= 3;
         let both = [&first.bytes[..], &damaged].concat();
