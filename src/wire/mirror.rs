@@ -35,6 +35,7 @@ const CLOSES: u8 = 1;
 
 /// Who may append to a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum MirrorState {
     /// Producers.
     #[default]

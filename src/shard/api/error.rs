@@ -205,6 +205,7 @@ fn why_mirrored(state: MirrorState) -> &'static str {
             "a copied transaction with this producer id is still open: set mirror.state=read-only \
              and run 'thalweg mirror promote --force'; nothing was written"
         }
+        _ => "the topic's mirror.state permits no producers; nothing was written",
     }
 }
 
