@@ -9,10 +9,11 @@ use crate::batches::Reader;
 use crate::client::{Client, Route};
 use crate::configs::{Described, NewTopic, create_topics};
 use crate::copies::{Clusters, Situation};
-use crate::groups::Listing;
+use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
-use crate::state::{STATE_TOPIC, state_topic};
+use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC};
+use crate::state::{Parts, STATE_TOPIC, State, state_topic};
 use crate::tasks::{Context, about, check_code, is_unsupported, some_of, text};
 use crate::topics::{check_state, exists_already, uncopied_configs};
 use thalweg_access::acl::Operation;
@@ -20,9 +21,7 @@ use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::BATCH_BYTES_MAX;
 use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
-use thalweg_wire::messages::{
-    DescribeConfigsRequest, DescribeUserScramCredentialsRequest, MetadataRequest,
-};
+use thalweg_wire::messages::{DescribeConfigsRequest, DescribeUserScramCredentialsRequest};
 use thalweg_wire::mirror::MirrorState;
 
 const BROKER_RESOURCE: i8 = 4;
@@ -49,8 +48,13 @@ pub struct CheckReport {
 pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckReport, Failure> {
     let mut clusters = Clusters::new(net, &options.timing);
     let context = clusters.context;
-    let situation = context.retry(async || clusters.read(&[]).await).await?;
-    let mut report = CheckReport::default();
+    let read = async || clusters.read_without_state(&[]).await;
+    let (mut situation, mut report) = (context.retry(read).await?, CheckReport::default());
+    let read = async || State::read(&mut clusters.target, Parts::All).await;
+    match context.retry(read).await {
+        Ok(state) => situation.state = state,
+        Err(failure) => report.problems.push(failure.message),
+    }
     let names = situation.source.topology.topics.keys();
     let names = Vec::from_iter(names.filter(|it| options.topics.contains(it)).cloned());
     let mut new = Vec::from_iter(
@@ -78,13 +82,16 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
     report
         .problems
         .extend(failures.filter_map(Result::err).map(|it| it.message));
+    let (target, names) = (
+        &mut clusters.target,
+        Vec::from_iter(names.iter().map(|it| &**it)),
+    );
+    report.note_all(permissions::on_topics(target, &names, &ON_COPIES).await);
+    report.note_all(permissions::on_topics(target, &[STATE_TOPIC], &ON_STATE_TOPIC).await);
     if !options.skips_groups {
-        let listing = Listing::read(&context, &situation.source.topology).await;
-        report.groups = listing.groups.len();
-        report.problems.extend(listing.failure.map(|it| it.message));
-        let needs = [(Operation::Describe, "to list all groups")];
-        let checked = report.check_operations(&mut clusters.source, &needs).await;
-        report.note(checked);
+        report
+            .check_groups(&mut clusters, &situation, options)
+            .await;
     }
     let checked = report.check_access(&mut clusters, options).await;
     report.note(checked);
@@ -100,6 +107,11 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
 impl CheckReport {
     fn note(&mut self, result: Result<(), Failure>) {
         self.problems.extend(result.err().map(|it| it.message));
+    }
+
+    fn note_all(&mut self, problems: Result<Vec<String>, Failure>) {
+        self.problems
+            .extend(problems.unwrap_or_else(|it| vec![it.message]));
     }
 
     /// Checks a topic of the source, and returns the copy that would be created.
@@ -198,30 +210,30 @@ impl CheckReport {
         Ok(())
     }
 
-    /// Checks that the user has operations on the cluster, and returns them with their purpose.
-    async fn check_operations(
+    /// Checks that the offsets of all groups can be read, and committed on the target.
+    async fn check_groups(
         &mut self,
-        client: &mut Client<'_>,
-        needs: &[(Operation, &str)],
-    ) -> Result<(), Failure> {
-        let request = MetadataRequest::default()
-            .with_topics(Some(Vec::new()))
-            .with_allow_auto_topic_creation(false)
-            .with_include_cluster_authorized_operations(true);
-        let granted = client
-            .call(8..=10, request)
-            .await?
-            .cluster_authorized_operations;
-        let missing = needs
-            .iter()
-            .filter(|(operation, _)| granted & (1 << operation.code()) == 0);
-        self.problems.extend(missing.map(|(operation, purpose)| {
-            format!(
-                "the mirror's user needs {operation} on the cluster of {}, {purpose}",
-                client.side
-            )
-        }));
-        Ok(())
+        clusters: &mut Clusters<'_>,
+        situation: &Situation,
+        options: &RunOptions,
+    ) {
+        let listing = Listing::read(&clusters.context, &situation.source.topology).await;
+        self.groups = listing.groups.len();
+        let mut copied = Vec::new();
+        for groups in listing.by_request() {
+            let results = fetch_offsets(&clusters.context, &groups, false).await;
+            for (group, result) in groups.into_iter().zip(results) {
+                let mut partitions = result.iter().flat_map(|it| it.keys());
+                if partitions.any(|(topic, _)| options.topics.contains(topic)) {
+                    copied.push(group.name.as_str());
+                }
+                self.note(result.map(drop));
+            }
+        }
+        self.note_all(permissions::on_groups(&mut clusters.target, &copied).await);
+        let needs = [(Operation::Describe, "to list all groups")];
+        self.note_all(permissions::on_cluster(&mut clusters.source, &needs).await);
+        self.problems.extend(listing.failure.map(|it| it.message));
     }
 
     async fn check_access(
@@ -266,7 +278,8 @@ impl CheckReport {
             }
             needs.extend((kind == Kind::Acls).then_some((Operation::Alter, "to create ACLs")));
         }
-        self.check_operations(&mut clusters.target, &needs).await
+        self.note_all(permissions::on_cluster(&mut clusters.target, &needs).await);
+        Ok(())
     }
 
     /// Lists the users that need a password on the target, because no API returns SCRAM keys.

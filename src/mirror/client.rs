@@ -123,10 +123,7 @@ impl<'a> Client<'a> {
 
     /// Describes the brokers and these topics, without creating any.
     pub async fn topology_of(&mut self, topics: &[&str]) -> Result<Topology, Failure> {
-        let named =
-            |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
-        self.describe(Some(topics.iter().map(named).collect()))
-            .await
+        self.describe(Some(named_topics(topics))).await
     }
 
     /// Returns those of `topics` that do not exist. A list of all topics also lacks those that the
@@ -284,6 +281,12 @@ impl std::fmt::Display for Route {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{} on {}", self.topic, self.index, self.peer.side)
     }
+}
+
+pub fn named_topics(names: &[&str]) -> Vec<MetadataRequestTopic> {
+    let named =
+        |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
+    names.iter().map(named).collect()
 }
 
 /// Formats `HOST:PORT`, with brackets around an IPv6 address.

@@ -55,15 +55,21 @@ impl<'a> Clusters<'a> {
 
     /// Reads the state and the topics, with the configs of `names`, or of all if there are none.
     pub async fn read(&mut self, names: &[String]) -> Result<Situation, Failure> {
+        let mut situation = self.read_without_state(names).await?;
+        situation.state = State::read(&mut self.target, Parts::All).await?;
+        Ok(situation)
+    }
+
+    /// Like `read`, but leaves the state empty.
+    pub async fn read_without_state(&mut self, names: &[String]) -> Result<Situation, Failure> {
         let is_selected = |it: &str| names.is_empty() || names.iter().any(|name| name == it);
         let source = View::read(&mut self.source, is_selected).await?;
         let target = View::read(&mut self.target, is_selected).await?;
         source.topology.check_differs_from(&target.topology)?;
-        let state = State::read(&mut self.target, Parts::All).await?;
         Ok(Situation {
             source,
             target,
-            state,
+            state: State::default(),
         })
     }
 

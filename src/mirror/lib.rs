@@ -44,6 +44,7 @@ mod back;
 mod check;
 mod copies;
 mod move_group;
+mod permissions;
 mod promote;
 mod readiness;
 mod restart;

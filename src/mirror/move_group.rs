@@ -7,7 +7,7 @@ use crate::Timing;
 use crate::client::Client;
 use crate::copies::{Clusters, KnownCopy, Situation, stopped};
 use crate::groups::{
-    Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, is_used_on_target,
+    Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, is_used_on_target, list_groups,
 };
 use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
@@ -405,7 +405,7 @@ async fn read_destination(
     stopped: &Group,
 ) -> Result<(Group, Offsets), Failure> {
     let coordinator = coordinator_of(to, &stopped.name).await?;
-    let groups = Group::all_of(&to.context, coordinator.clone()).await?;
+    let groups = list_groups(&to.context, coordinator.clone()).await?;
     let Some(group) = groups.into_iter().find(|it| it.name == stopped.name) else {
         return Ok((stopped.unused_at(coordinator), Offsets::new()));
     };

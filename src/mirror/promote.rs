@@ -325,11 +325,9 @@ async fn add_notes(
     let written = later_writes(context, views, &situation.state, &names).await;
     let listing = Listing::read(&context, &situation.source.topology).await;
     let mut groups = Vec::new();
-    for group in listing.groups.values() {
-        groups.push((
-            &group.name,
-            fetch_offsets(&context, &[group], false).await.remove(0),
-        ));
+    for requested in listing.by_request() {
+        let offsets = fetch_offsets(&context, &requested, false).await;
+        groups.extend(requested.iter().map(|it| &it.name).zip(offsets));
     }
     for topic in promoted {
         for (_, failure) in written.iter().filter(|it| it.0 == topic.name) {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::requests::{Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets};
+use super::requests::{
+    Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups,
+};
 use crate::client::Client;
 use crate::network::{Peer, Side, time_left};
 use crate::state::{Change, CopiedGroup, Key, Parts, State};
@@ -13,8 +15,6 @@ use crate::tasks::Context;
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Ticks};
 
-/// The most groups whose offsets are read in one request.
-const GROUPS_PER_REQUEST: usize = 50;
 /// After this many rounds an unchanged group is compared with the target again, where its offsets
 /// may have expired.
 const RECHECK_ROUNDS: u64 = 60;
@@ -99,18 +99,13 @@ impl<'a> GroupSync<'a> {
             .retain(|name, _| listing.groups.contains_key(name) && !is_recheck);
         self.coordinators
             .retain(|name, _| listing.groups.contains_key(name));
-        let mut groups = Vec::from_iter(listing.groups.values());
-        groups.sort_by_key(|it| (it.coordinator.broker, it.is_share_group));
         let (mut listed, mut failures) = (Listed::new(), Vec::new());
-        let alike = groups.chunk_by(|left, right| {
-            (&left.coordinator, left.is_share_group) == (&right.coordinator, right.is_share_group)
-        });
-        for groups in alike.flat_map(|it| it.chunks(GROUPS_PER_REQUEST)) {
+        for groups in listing.by_request() {
             // `move_group` relies on this deadline: no older offsets follow those that it commits.
             let deadline = context.now() + context.timing.groups;
             for (group, offsets) in groups
                 .iter()
-                .zip(fetch_offsets(&context, groups, false).await)
+                .zip(fetch_offsets(&context, &groups, false).await)
             {
                 let result = match offsets {
                     Ok(offsets) => {
@@ -226,7 +221,7 @@ impl<'a> GroupSync<'a> {
         };
         self.coordinators.insert(name.to_owned(), peer.clone());
         if !listed.contains_key(&peer) {
-            let groups = Group::all_of(&self.target.context, peer.clone()).await;
+            let groups = list_groups(&self.target.context, peer.clone()).await;
             let by_name =
                 |all: Vec<Group>| all.into_iter().map(|it| (it.name.clone(), it)).collect();
             listed.insert(peer.clone(), groups.map(by_name));

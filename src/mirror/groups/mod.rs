@@ -5,4 +5,4 @@ mod follow;
 mod requests;
 
 pub use follow::{GroupSync, Limit, Limits, is_used_on_target};
-pub use requests::{Group, Listing, Offsets, commit, coordinator_of, fetch_offsets};
+pub use requests::{Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups};

@@ -23,6 +23,8 @@ use thalweg_wire::messages::{
 use thalweg_wire::shares::{DescribeShareGroupOffsetsRequest, GroupToDescribe};
 use thalweg_wire::{ErrorCode, StrBytes};
 
+/// The most groups whose offsets are read in one request.
+const GROUPS_PER_REQUEST: usize = 50;
 /// The first version of ListGroups that has the groups' states (KIP-518).
 const STATES_SINCE: i16 = 4;
 /// The first version of OffsetFetch that can wait for transactions (KIP-447).
@@ -61,7 +63,7 @@ impl Listing {
     pub async fn read(context: &Context<'_>, topology: &Topology) -> Self {
         let peers = topology.brokers.keys().filter_map(|it| topology.peer(*it));
         let mut listing = Self::default();
-        for result in join_all(context, peers.map(|peer| list(context, peer))).await {
+        for result in join_all(context, peers.map(|peer| list_groups(context, peer))).await {
             match result {
                 Ok(groups) => listing
                     .groups
@@ -70,6 +72,16 @@ impl Listing {
             }
         }
         listing
+    }
+
+    /// Splits the groups into lists that `fetch_offsets` accepts.
+    pub fn by_request(&self) -> Vec<Vec<&Group>> {
+        let key = |it: &&Group| (it.coordinator.broker, it.is_share_group);
+        let mut groups = Vec::from_iter(self.groups.values());
+        groups.sort_by_key(key);
+        let alike = groups.chunk_by(|left, right| key(left) == key(right));
+        let requests = alike.flat_map(|it| it.chunks(GROUPS_PER_REQUEST));
+        requests.map(<[_]>::to_vec).collect()
     }
 
     /// Returns a group, or `None` if it is known not to exist.
@@ -82,11 +94,6 @@ impl Listing {
 }
 
 impl Group {
-    /// Lists the groups of one coordinator.
-    pub async fn all_of(context: &Context<'_>, coordinator: Peer) -> Result<Vec<Self>, Failure> {
-        list(context, coordinator).await
-    }
-
     fn id(&self) -> GroupId {
         GroupId(text(&self.name))
     }
@@ -101,7 +108,8 @@ impl Group {
     }
 }
 
-async fn list(context: &Context<'_>, peer: Peer) -> Result<Vec<Group>, Failure> {
+/// Lists the groups of one coordinator.
+pub async fn list_groups(context: &Context<'_>, peer: Peer) -> Result<Vec<Group>, Failure> {
     let reply = context
         .call_by(&peer, 0..=5, |_| ListGroupsRequest::default())
         .await?;

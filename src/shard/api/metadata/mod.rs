@@ -207,7 +207,15 @@ impl Shard {
             match &found {
                 _ if is_denied => Entry::Unknown(failed(&denial)),
                 Ok(found) => Entry::Topic(Arc::clone(found)),
-                Err(error) => Entry::Unknown(failed(error)),
+                Err(error) => {
+                    let mut entry = failed(error);
+                    // As in Kafka, a name has its operations before its topic is created.
+                    if options.topic_operations && topic.topic_id.is_nil() && topic.name.is_some() {
+                        entry.topic_authorized_operations =
+                            visible.operations(ResourceType::Topic, name);
+                    }
+                    Entry::Unknown(entry)
+                }
             }
         });
         let found: Vec<Entry> = found.collect();

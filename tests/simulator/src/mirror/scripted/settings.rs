@@ -7,7 +7,6 @@ use super::*;
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::security::{allow, create_acl, delete_acl, quota_of};
 use thalweg_access::acl::{Acl, Action, Operation, Permission, ResourceType};
-use thalweg_mirror::STATE_TOPIC;
 use thalweg_wire::messages::{DescribeAclsRequest, DescribeClientQuotasRequest};
 
 const RATE: &str = "producer_byte_rate";
@@ -227,9 +226,11 @@ fn check_lists_missing_permissions_and_changes_nothing() {
             .await;
         it.send(OLD, &create_acl(&may("bob", Operation::Describe)), 3)
             .await;
-        let mut state = may("bob", Operation::Describe);
-        state.name = STATE_TOPIC.into();
-        it.send(NEW, &create_acl(&state), 3).await;
+        it.commit(OLD, "g", (ORDERS, 0)).await;
+        let of_group = allow("bob", Operation::Describe.on_group("g"));
+        it.send(OLD, &create_acl(&of_group), 3).await;
+        it.send(NEW, &create_acl(&may("bob", Operation::Alter)), 3)
+            .await;
         let version = || it.shared.with(|world| world.sims[NEW].metadata.version());
         let (before, mut limited) = (version(), it.operator.clone());
         limited.user = "bob";
@@ -241,7 +242,16 @@ fn check_lists_missing_permissions_and_changes_nothing() {
             &problems,
             "reading offset 0 of orders:0 on the source failed",
         );
-        check_has(&problems, "on the cluster of the target, to append records");
+        for missing in [
+            "ClusterAction on the cluster",
+            "Read on the topics _thalweg_mirror",
+            "Read on the topics orders",
+            "AlterConfigs on the topics orders",
+        ] {
+            check_has(&problems, &format!("needs {missing} of the target"));
+        }
+        check_has(&problems, "needs Read on the groups");
+        assert!(!problems.concat().contains("needs Alter on the topics"));
         assert_eq!((none, version()), (Vec::new(), before));
     });
 }
