@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::batches::Reader;
-use crate::client::Route;
+use crate::client::{Route, Topology};
 use crate::partitions::{Bound, list_offsets, offset_of};
-use crate::state::State;
+use crate::state::{Change, Key, State};
 use crate::tasks::{Context, about};
 use crate::topics::{View, is_replaced};
 use thalweg_base::failure::Failure;
@@ -71,6 +71,29 @@ pub async fn later_writes(
         failures.push((route.topic, failure));
     }
     failures
+}
+
+/// Returns the changes that store the result of `later_writes`, for the console and for a `status`
+/// without the source. A topic that could not be examined keeps its report.
+pub fn changed_reports(
+    state: &State,
+    target: &Topology,
+    topics: &[Arc<str>],
+    failures: &[(Arc<str>, Failure)],
+) -> Vec<Change> {
+    let changes = topics.iter().filter_map(|name| {
+        let id = target.topics.get(name)?.id;
+        let of_topic = failures.iter().filter(|it| it.0 == *name).map(|it| &it.1);
+        match (
+            of_topic.min_by_key(|it| it.is_retriable()),
+            state.later_writes.get(&id),
+        ) {
+            (None, stored) => stored.map(|_| Change::remove(Key::LaterWrites(id))),
+            (Some(it), stored) if it.is_retriable() || stored == Some(&it.message) => None,
+            (Some(it), _) => Some(Change::set(Key::LaterWrites(id), &it.message)),
+        }
+    });
+    changes.collect()
 }
 
 /// Returns whether a range has, or had, anything but the markers of empty transactions.

@@ -119,7 +119,8 @@ fn bind(situation: &Situation, copy: &KnownCopy<'_>, pairs: &[(Pair, i64)]) -> V
         keep: false,
     };
     let mut changes = vec![Change::set(Key::Binding(id), &binding)];
-    changes.extend([Key::Stop(id), Key::Promotion(id), Key::Progress(id)].map(Change::remove));
+    let outdated = [Key::Stop, Key::Promotion, Key::LaterWrites, Key::Progress];
+    changes.extend(outdated.map(|key| Change::remove(key(id))));
     for (pair, end) in pairs {
         let (index, checkpoint) = (
             pair.source.index,

@@ -41,6 +41,7 @@ pub enum Key {
     Binding(Uuid),
     Stop(Uuid),
     Promotion(Uuid),
+    LaterWrites(Uuid),
     Progress(Uuid),
     /// The progress of a selected topic that has no copy.
     Obstacle(String),
@@ -141,6 +142,8 @@ pub struct State {
     /// Why a copy is stopped for good.
     pub stops: BTreeMap<Uuid, String>,
     pub promotions: BTreeMap<Uuid, Promotion>,
+    /// The report on records that the source of a promoted topic has received since.
+    pub later_writes: BTreeMap<Uuid, String>,
     pub progress: BTreeMap<Uuid, Progress>,
     pub obstacles: BTreeMap<String, Progress>,
     pub checkpoints: BTreeMap<(Uuid, i32), Checkpoint>,
@@ -257,6 +260,7 @@ impl State {
             Key::Binding(id) => put(&mut self.bindings, id, value),
             Key::Stop(id) => put(&mut self.stops, id, value),
             Key::Promotion(id) => put(&mut self.promotions, id, value),
+            Key::LaterWrites(id) => put(&mut self.later_writes, id, value),
             Key::Progress(id) => put(&mut self.progress, id, value),
             Key::Obstacle(name) => put(&mut self.obstacles, name, value),
             Key::Checkpoint(id, index) => put(&mut self.checkpoints, (id, index), value),

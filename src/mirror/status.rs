@@ -179,7 +179,10 @@ impl TopicStatus {
                     self.set(TopicState::Stopped, reason);
                 }
             }
-            Ok(_) => (self.state, self.lag, self.reason) = (TopicState::Promoted, None, None),
+            Ok(_) => {
+                (self.state, self.lag) = (TopicState::Promoted, None);
+                self.reason = state.later_writes.get(&id).cloned();
+            }
         }
     }
 
@@ -190,8 +193,14 @@ impl TopicStatus {
 
 /// Sets the lag of the topics whose partitions are all known to continue the source.
 async fn measure(context: Context<'_>, situation: &Situation, topics: &mut [TopicStatus]) {
-    let promoted = topics.iter().filter(|it| it.state == TopicState::Promoted);
-    let promoted = Vec::from_iter(promoted.map(|it| it.name.clone()));
+    let mut promoted = Vec::new();
+    for topic in topics
+        .iter_mut()
+        .filter(|it| it.state == TopicState::Promoted)
+    {
+        topic.reason = None;
+        promoted.push(topic.name.clone());
+    }
     let views = [&situation.source, &situation.target];
     for (name, failure) in later_writes(context, views, &situation.state, &promoted).await {
         let topic = topics.iter_mut().find(|it| it.name == name);

@@ -10,7 +10,7 @@ use crate::access;
 use crate::checkpoint::Checkpoint;
 use crate::client::{Client, Topology};
 use crate::configs::{self, Configs, Described, NewTopic, backup_configs};
-use crate::later_writes::later_writes;
+use crate::later_writes::{changed_reports, later_writes};
 use crate::network::Side;
 use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, millis, some_of};
@@ -238,10 +238,11 @@ impl<'a> TopicSync<'a> {
             &round.promoted,
         )
         .await;
+        let changes = changed_reports(&self.state, &target.topology, &round.promoted, &written);
         round
             .errors
             .extend(written.into_iter().map(|(_, failure)| failure.message));
-        Ok(())
+        self.state.write(&mut self.target, changes).await
     }
 
     /// Removes the stored obstacles that are overcome, or that no mirror has reported for a while.

@@ -168,13 +168,10 @@ fn promote_names_the_groups_left_behind_and_the_mirror_reports_later_writes() {
             &found.topics[0].1.differences,
             "only the source has the records",
         );
-        assert!(
-            !it.operator
-                .status(true)
-                .await
-                .expect("it is read")
-                .is_caught_up()
-        );
+        for has_source in [true, false] {
+            let status = it.operator.status(has_source).await.expect("it is read");
+            assert!(!status.is_caught_up(), "{status:?}");
+        }
         assert!(it.promote(ORDERS).await.expect("it is promoted")[0].has_later_writes);
     });
 }
