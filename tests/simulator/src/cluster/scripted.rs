@@ -78,13 +78,17 @@ impl Cluster {
 
     /// Copies the node's disk as a power cut would leave it now, for a later rollback.
     pub fn snapshot_disk(&mut self, node: usize) -> SimDisk {
-        let mut disk = self
-            .net
-            .world(node)
-            .disk(ShardId::ZERO)
-            .copy_with_crash_seed(3);
-        disk.cut_power();
-        disk
+        self.snapshot_disks(node).swap_remove(0)
+    }
+
+    /// Returns what all disks of a node would have after a power cut.
+    pub fn snapshot_disks(&mut self, node: usize) -> Vec<SimDisk> {
+        let disks = self.net.world(node).disks().map(|disk| {
+            let mut copy = disk.copy_with_crash_seed(3);
+            copy.cut_power();
+            copy
+        });
+        disks.collect()
     }
 
     /// Deletes a topic while node 2 is down, then restarts that node.

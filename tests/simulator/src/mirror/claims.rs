@@ -16,6 +16,7 @@ const WRONG_EQUAL: &str = "verify calls different sides equal";
 const NO_CAUSE: &str = "a topic is stopped without a cause";
 pub const STOPPED_CREATED_AGAIN: &str = "stopped: the topic was created again";
 pub const STOPPED_TRUNCATED: &str = "stopped: the source was truncated";
+pub const STOPPED_RESTORED: &str = "stopped: the source was restored";
 pub const STOPPED_TOMBSTONE: &str = "stopped: a tombstone was missed";
 pub const STOPPED_BACKUP: &str = "stopped: the source deleted what a backup lacked";
 const STOPPED_MARKER: &str = "stopped: a marker may have been missed";
@@ -114,6 +115,8 @@ impl World {
                 STOPPED_TOMBSTONE,
                 self.has_missed_tombstone(name, logs),
             ),
+            ("truncated", STOPPED_RESTORED, self.ledger.is_restored),
+            ("restored", STOPPED_RESTORED, self.ledger.is_restored),
             ("the marker of", STOPPED_MARKER, name == KEYS && is_open),
             (
                 "has deleted offsets",

@@ -33,7 +33,7 @@ pub type RecordId = usize;
 /// An index into `Ledger::topics`. A topic that is created again gets another.
 pub type TopicId = usize;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Topic {
     pub name: String,
     /// The id on the old cluster.
@@ -48,7 +48,7 @@ pub struct Topic {
     states: [Option<(MirrorState, Ticks)>; 2],
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Partition {
     /// All records that were sent, in order.
     pub sent: Vec<RecordId>,
@@ -102,6 +102,8 @@ pub struct Ledger {
     pub positions: BTreeMap<(Site, Uuid, i32), i64>,
     /// The cluster that was promoted without its source, and so lacks the last records.
     pub forced: Option<Site>,
+    /// Whether the old cluster was restored from a snapshot.
+    pub is_restored: bool,
 }
 
 /// The bounds of a group's committed offset in one partition.
@@ -175,7 +177,11 @@ impl World {
             let id = self.topic(site, &name).expect("it is listed").id;
             let (state, now) = (self.state(site, &name), self.now());
             let topics = &mut self.ledger.topics;
-            if site == OLD && topics.iter().all(|it| it.id != id) {
+            let is_new = site == OLD && topics.iter().all(|it| it.id != id);
+            if is_new && state == Some(MirrorState::Mirroring) {
+                // `restart` has deleted the copy during a failback. The next has the same records.
+                self.ledger.named(&name).id = id;
+            } else if is_new {
                 topics.push(Topic {
                     name: name.clone(),
                     id,

@@ -8,10 +8,11 @@
 //!
 //! `world` has the clusters, with the faults of `cluster::random`, and polls the tasks. `network`
 //! is the mirror's driver, and `operator` runs its commands. The applications are in `producers`,
-//! `consumers` and `admin`, and `ledger` has what they sent. A seed draws a `plan`, which `run` and
-//! `cutover` follow. `checks` compares the logs, and `claims` what the commands say about them.
-//! `scripted` has one scenario per test.
+//! `consumers`, `admin` and `access`, and `ledger` has what they sent. A seed draws a `plan`, which
+//! `run`, `cutover` and `restore` follow. `checks` compares the logs, and `claims` what the
+//! commands say about them. `scripted` has one scenario per test.
 
+mod access;
 mod admin;
 mod checks;
 mod claims;
@@ -23,6 +24,7 @@ mod network;
 mod operator;
 mod plan;
 mod producers;
+mod restore;
 mod run;
 mod scripted;
 mod world;
@@ -40,6 +42,7 @@ const PLANTED_SEEDS_MAX: usize = 100;
 
 /// The faults and events that any long range of seeds must reach.
 const EVENTS: &[&str] = &[
+    access::ACCESS_COPIED,
     admin::CONFIG_CHANGED,
     admin::PARTITIONS_ADDED,
     admin::RECORDS_DELETED,
@@ -50,6 +53,7 @@ const EVENTS: &[&str] = &[
     claims::RESTARTED,
     claims::STOPPED_BACKUP,
     claims::STOPPED_CREATED_AGAIN,
+    claims::STOPPED_RESTORED,
     claims::STOPPED_TOMBSTONE,
     claims::STOPPED_TRUNCATED,
     cutover::COPIED_BACK,

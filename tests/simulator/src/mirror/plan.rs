@@ -25,6 +25,8 @@ pub enum Ending {
     CaughtUp,
     /// The copy is a backup, and catches up.
     Backup,
+    /// The source is restored from a snapshot.
+    Restore,
     /// The source is lost, and the target is promoted by force.
     Standby,
     /// The applications move to the target.
@@ -48,15 +50,18 @@ pub struct Plan {
     /// Whether the source has only the API versions of Kafka 2.4, and so no topic ids.
     pub is_old_kafka: bool,
     pub has_two_mirrors: bool,
+    /// Whether both clusters require logins, and the source's ACLs and quotas change.
+    pub has_logins: bool,
 }
 
 impl Plan {
     pub fn draw(seed: u64) -> Self {
-        use Ending::{Backup, CaughtUp, Cutover, Failback, Standby, WayBack};
+        use Ending::{Backup, CaughtUp, Cutover, Failback, Restore, Standby, WayBack};
         let random = &mut stream(seed, "plan");
         // The longer endings are drawn less often.
         let endings = [
-            (CaughtUp, 3),
+            (CaughtUp, 1),
+            (Restore, 2),
             (Backup, 2),
             (Standby, 5),
             (Cutover, 4),
@@ -65,9 +70,15 @@ impl Plan {
         ];
         let endings = endings.map(|(ending, weight)| vec![ending; weight]);
         let ending = pick(random, &endings.concat());
-        let outlines = ["old", "new"].map(|site| draw_outline(seed, site));
+        let mut outlines = ["old", "new"].map(|site| draw_outline(seed, site));
+        if ending == Restore {
+            // A snapshot fits only the disks and the assignment that it was taken from.
+            let changing = [Feature::Moves, Feature::AddedShards];
+            outlines[0].features.retain(|it| !changing.contains(it));
+            outlines[0].disk_loss = DiskLoss::None;
+        }
         let may_lose = outlines[0].shards.len() > 1 && outlines[0].disk_loss == DiskLoss::None;
-        Self {
+        let mut plan = Self {
             seed,
             ending,
             duration: Span::millis(2_000 + random.below(3_500)),
@@ -75,8 +86,12 @@ impl Plan {
             has_unclean_elections: !random.one_in(3) && may_lose,
             is_old_kafka: random.one_in(5) && ending != Failback,
             has_two_mirrors: random.one_in(3),
+            has_logins: random.one_in(4),
             outlines,
-        }
+        };
+        // Kafka 2.4 has no API for quotas.
+        plan.has_logins &= !plan.is_old_kafka;
+        plan
     }
 
     pub fn scenarios(&self) -> [Scenario; 2] {
@@ -89,8 +104,8 @@ pub fn scenarios(seed: u64, outlines: [Outline; 2]) -> [Scenario; 2] {
     let mut random = stream(seed, "clusters");
     outlines.map(|outline| {
         let mut scenario = Scenario::of(random.next_u64() >> 8, outline);
-        // The mirror copies only while both clusters work.
-        scenario.fault_steps *= 2;
+        // The mirror copies only while both clusters work, so half of them have fewer faults.
+        scenario.fault_steps *= 1 + stream(scenario.seed, "fault rate").below(2);
         scenario
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::access;
 use super::admin::Admin;
 use super::checks::LOST;
 use super::client::Client;
@@ -57,6 +58,9 @@ impl Run {
     async fn run(&mut self) -> Option<()> {
         let (shared, plan) = (self.shared.clone(), self.plan.clone());
         shared.with(|world| world.transit.old_kafka = plan.is_old_kafka.then_some(OLD));
+        if plan.has_logins {
+            shared.with(World::require_logins);
+        }
         shared.form().await?;
         let mut admin = Admin::new(&shared, OLD);
         admin.create_first_topics(plan.has_unclean_elections).await;
@@ -64,7 +68,10 @@ impl Run {
         self.start_members(OLD);
         self.consumers.push(consume_all(&shared, NEW));
         // Without topic ids, only a different log shows that a topic was created again.
-        let admin = Admin::start(&shared, !plan.is_old_kafka);
+        let mut admins = vec![Admin::start(&shared, !plan.is_old_kafka)];
+        if plan.has_logins {
+            admins.push(access::start_changes(&shared).await);
+        }
         self.begin_copy().await?;
         let operator = self.operator.clone();
         let commands = shared.spawn(async move |_, stop| operate(&operator, &stop).await);
@@ -72,7 +79,7 @@ impl Run {
             (plan.has_unclean_elections).then(|| Admin::start_unclean_elections(&shared));
         shared.sleep(plan.duration).await;
         if plan.ending == Ending::Standby {
-            drop((admin, commands, elections));
+            drop((admins, commands, elections));
             return self.lose_source().await;
         }
         // What happens while no mirror runs is found by `status` and `verify` alone.
@@ -83,7 +90,7 @@ impl Run {
         }
         drop((commands, elections));
         shared.with(World::end_faults);
-        shared.finish([admin]).await?;
+        shared.finish(admins).await?;
         self.stop_applications().await?;
         shared.heal().await?;
         self.until_stable(OLD).await?;
@@ -94,6 +101,7 @@ impl Run {
         self.settle().await?;
         match plan.ending {
             Ending::CaughtUp | Ending::Backup => Some(()),
+            Ending::Restore => self.restore_source().await,
             _ => self.migrate().await,
         }
     }
@@ -176,7 +184,7 @@ impl Run {
     }
 
     /// Waits until every copy equals its source, and checks both sides.
-    async fn settle(&self) -> Option<()> {
+    pub async fn settle(&self) -> Option<()> {
         let (shared, mut last) = (&self.shared, String::new());
         let waiting = async {
             loop {
@@ -246,6 +254,9 @@ impl Run {
             if found != Some(expected) {
                 return Err(format!("{group} is at {found:?}, not at {expected:?}"));
             }
+        }
+        if self.plan.has_logins {
+            access::compare(shared).await?;
         }
         Ok(equal)
     }

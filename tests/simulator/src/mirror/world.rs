@@ -188,6 +188,13 @@ impl World {
         owner.partitions.facts(&owner.journal, place.stream)
     }
 
+    /// Makes both clusters require logins and enforce ACLs. They must not have started.
+    pub fn require_logins(&mut self) {
+        self.sims
+            .iter_mut()
+            .for_each(|it| it.cluster.require_logins());
+    }
+
     pub fn begin_faults(&mut self) {
         (self.has_faults, self.is_healing) = (true, false);
         self.event("faults begin", "");

@@ -102,12 +102,7 @@ impl Faults {
         if sim.suspects.contains(&node) {
             return;
         }
-        let disks = sim.cluster.net.world(node).disks().map(|disk| {
-            let mut copy = disk.copy_with_crash_seed(3);
-            copy.cut_power();
-            copy
-        });
-        self.backups[node] = Some((disks.collect(), sim.cluster.wiped[node]));
+        self.backups[node] = Some((sim.cluster.snapshot_disks(node), sim.cluster.wiped[node]));
         self.voters_in_backups
             .insert(node, sim.cluster.voters(node).len());
     }

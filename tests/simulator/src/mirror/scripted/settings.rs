@@ -1,32 +1,14 @@
 //! Configs, ACLs and quotas, and what `check` says about permissions.
 
-use std::collections::BTreeSet;
-
+use super::super::access::{RATE, may, principals, quotas};
 use super::super::client::Message;
 use super::*;
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::security::{allow, create_acl, delete_acl, quota_of};
-use thalweg_access::acl::{Acl, Action, Operation, Permission, ResourceType};
-use thalweg_wire::messages::{DescribeAclsRequest, DescribeClientQuotasRequest};
-
-const RATE: &str = "producer_byte_rate";
+use thalweg_access::acl::{Operation, Permission};
 
 fn script_with_logins(test: impl AsyncFnOnce(&Script)) {
-    let prepare = |it: &mut World| {
-        it.sims
-            .iter_mut()
-            .for_each(|it| it.cluster.require_logins())
-    };
-    script_on(single_nodes(), prepare, test);
-}
-
-fn may(user: &str, operation: Operation) -> Acl {
-    let action = Action {
-        operation,
-        resource: ResourceType::Topic,
-        name: ORDERS,
-    };
-    allow(user, action)
+    script_on(single_nodes(), World::require_logins, test);
 }
 
 impl Script {
@@ -39,19 +21,9 @@ impl Script {
         (self.shared).with(|world| world.topic(NEW, ORDERS)?.overrides.get(key).cloned())
     }
 
-    /// Returns the principals that have ACLs on the target.
     async fn principals(&self) -> Vec<String> {
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(1)
-            .with_resource_name_filter(None)
-            .with_pattern_type_filter(1)
-            .with_principal_filter(None)
-            .with_host_filter(None)
-            .with_operation(1)
-            .with_permission_type(1);
-        let resources = self.send(NEW, &request, 3).await.resources;
-        let acls = resources.iter().flat_map(|it| &it.acls);
-        Vec::from_iter(BTreeSet::from_iter(acls.map(|it| it.principal.to_string())))
+        let found = principals(&mut self.client(NEW)).await;
+        Vec::from_iter(found.expect("there are no faults"))
     }
 
     async fn set_quota(&self, site: Site, user: &str, value: Option<f64>) {
@@ -59,16 +31,9 @@ impl Script {
         assert_eq!(response.entries[0].error_code, 0);
     }
 
-    /// Returns each user with a quota on the target, and its value.
     async fn quotas(&self) -> Vec<String> {
-        let response = self
-            .send(NEW, &DescribeClientQuotasRequest::default(), 1)
-            .await;
-        let quotas = response.entries.iter().flatten().map(|it| {
-            let user = it.entity[0].entity_name.as_deref().unwrap_or_default();
-            format!("{user} {}", it.values[0].value)
-        });
-        Vec::from_iter(BTreeSet::from_iter(quotas))
+        let found = quotas(&mut self.client(NEW)).await;
+        Vec::from_iter(found.expect("there are no faults"))
     }
 }
 
