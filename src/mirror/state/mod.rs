@@ -4,34 +4,23 @@
 //! appends. So no producer can write to it, and a delayed write cannot overtake a later one.
 //! Checkpoints have a partition of their own, so that a reader of the status need not read them.
 
+mod storage;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::access::Grant;
-use crate::batches::Reader;
 use crate::checkpoint::Checkpoint;
-use crate::client::{Client, Route};
-use crate::configs::{Configs, NewTopic, create_topics};
-use crate::partitions::{Appended, Bound, append_to_leaders, offset_of};
-use crate::tasks::{Context, about};
-use thalweg_base::failure::Failure;
-use thalweg_base::{Span, Ticks};
-use thalweg_wire::batch::{BatchBuilder, NewRecord};
-use thalweg_wire::mirror::MirrorAppend;
+use thalweg_base::Ticks;
+
+pub use storage::{create, state_topic, write};
 
 /// The topic of the target that holds the mirror's state.
 pub const STATE_TOPIC: &str = "_thalweg_mirror";
 const CHECKPOINT_PARTITION: i32 = 1;
-/// The size at which a batch of state records is closed.
-const BATCH_BYTES: usize = 512 << 10;
-/// How often a write follows the appends of other writers before it fails.
-const WRITE_ATTEMPTS: usize = 20;
-/// The pause after which a reader starts over, because it may have missed a tombstone.
-const RELOAD_AFTER: Span = Span::seconds(3600);
 
 /// The key of a record. A topic id is that of the target, so a topic that is created again there
 /// inherits nothing.
@@ -194,56 +183,6 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 }
 
 impl State {
-    /// Reads the whole state of a cluster. It is empty if no mirror has ever run.
-    pub async fn read(client: &mut Client<'_>, parts: Parts) -> Result<Self, Failure> {
-        let mut state = Self::default();
-        state.update(client, parts).await?;
-        Ok(state)
-    }
-
-    /// Reads the changes since the last call.
-    pub async fn update(&mut self, client: &mut Client<'_>, parts: Parts) -> Result<(), Failure> {
-        let (context, topology) = (client.context, client.topology_of(&[STATE_TOPIC]).await?);
-        if !topology.topics.contains_key(STATE_TOPIC) {
-            *self = Self::default();
-            return Ok(());
-        }
-        let id = topology.topic(STATE_TOPIC)?.id;
-        if self.topic_id != id || context.now().since(self.loaded_at) > RELOAD_AFTER {
-            *self = Self::default();
-        }
-        (self.topic_id, self.loaded_at) = (id, context.now());
-        for index in 0..=i32::from(parts == Parts::All) {
-            let read = self.read_partition(context, topology.route(STATE_TOPIC, index)?);
-            read.await.inspect_err(|_| client.switch_broker())?;
-        }
-        Ok(())
-    }
-
-    async fn read_partition(&mut self, context: Context<'_>, route: Route) -> Result<(), Failure> {
-        let index = route.index as usize;
-        let mut end = offset_of(&context, &route, Bound::HighWatermark).await?;
-        loop {
-            let mut reader = Reader::new(context, route.clone(), self.offsets[index]..end);
-            while let Some(batch) = reader.next().await? {
-                for record in batch.records().ok_or_else(|| unreadable(batch.start()))? {
-                    // A key of a later release is skipped.
-                    let key = record.key.and_then(|it| serde_json::from_slice(&it).ok());
-                    let applied = key.map_or(Ok(()), |it| self.apply(it, record.value.as_deref()));
-                    applied.map_err(|_| unreadable(record.offset))?;
-                }
-                self.offsets[index] = batch.end();
-            }
-            // Compaction may have removed a value in favour of one that was written meanwhile.
-            let has_skipped = reader.has_skipped;
-            self.offsets[index] = self.offsets[index].max(end);
-            if !has_skipped {
-                return Ok(());
-            }
-            end = offset_of(&context, &route, Bound::HighWatermark).await?;
-        }
-    }
-
     fn apply(&mut self, key: Key, value: Option<&[u8]>) -> serde_json::Result<()> {
         fn put<K: Ord, V: DeserializeOwned>(
             map: &mut BTreeMap<K, V>,
@@ -290,112 +229,9 @@ impl State {
         is_exact: bool,
     ) -> Change {
         let mut moved = self.moved_groups.get(group).cloned().unwrap_or_default();
-        moved.topics.extend(ids.map(|id| (id, is_exact)));
+        ids.for_each(|id| *moved.topics.entry(id).or_default() |= is_exact);
         Change::set(Key::MovedGroup(group.to_owned()), &moved)
     }
-
-    /// Stores changes, and applies them here.
-    pub async fn write(
-        &mut self,
-        client: &mut Client<'_>,
-        changes: Vec<Change>,
-    ) -> Result<(), Failure> {
-        write(client, &changes).await?;
-        for Change { key, value } in changes {
-            let applied = self.apply(key, value.as_deref());
-            applied.expect("a value has the type of its key");
-        }
-        Ok(())
-    }
-}
-
-fn unreadable(offset: i64) -> Failure {
-    Failure::failed(format!(
-        "offset {offset} of {STATE_TOPIC} is not readable; use the release of Thalweg that wrote it"
-    ))
-}
-
-/// Returns the state topic, as it is created.
-pub fn state_topic() -> NewTopic {
-    let configs = [
-        ("cleanup.policy", "compact"),
-        ("flush.messages", "1"),
-        ("message.timestamp.type", "CreateTime"),
-        ("min.compaction.lag.ms", "0"),
-        ("delete.retention.ms", "86400000"),
-        // Every start reads the topic, so its recent records must be compacted soon.
-        ("segment.ms", "60000"),
-        ("segment.bytes", "16777216"),
-    ];
-    NewTopic {
-        name: STATE_TOPIC.into(),
-        partitions: CHECKPOINT_PARTITION + 1,
-        configs: Configs::from_iter(configs.map(|(key, value)| (key.into(), value.into()))),
-    }
-}
-
-/// Creates the state topic unless it exists.
-pub async fn create(client: &mut Client<'_>) -> Result<(), Failure> {
-    let topology = client.topology_of(&[STATE_TOPIC]).await?;
-    if topology.topics.contains_key(STATE_TOPIC) {
-        return topology.topic(STATE_TOPIC).map(drop);
-    }
-    create_topics(client, &[state_topic()], false)
-        .await?
-        .remove(0)
-}
-
-/// Stores changes, in their order within each partition.
-pub async fn write(client: &mut Client<'_>, changes: &[Change]) -> Result<(), Failure> {
-    if changes.is_empty() {
-        return Ok(());
-    }
-    let topology = client.topology_of(&[STATE_TOPIC]).await?;
-    for index in [CHECKPOINT_PARTITION, 0] {
-        let mut rest = changes
-            .iter()
-            .filter(|it| it.partition() == index)
-            .peekable();
-        let mut end = 0;
-        while rest.peek().is_some() {
-            let mut batch = BatchBuilder::new();
-            while let Some(change) = rest.next_if(|_| batch.size() < BATCH_BYTES) {
-                batch.push(NewRecord {
-                    timestamp: client.context.net.wall_ms(),
-                    key: Some(&json(&change.key)),
-                    value: change.value.as_deref(),
-                    headers: &[],
-                });
-            }
-            let (context, route) = (client.context, topology.route(STATE_TOPIC, index));
-            let appended = async { append_at_end(&context, &route?, end, &batch.build()).await };
-            let appended = appended.await.inspect_err(|_| client.switch_broker());
-            end = appended.map_err(|it| about("storing the mirror's state", it))?;
-        }
-    }
-    Ok(())
-}
-
-/// Appends a batch wherever the log ends, and returns the new end. `end` is the first guess.
-async fn append_at_end(
-    context: &Context<'_>,
-    route: &Route,
-    mut end: i64,
-    batch: &Bytes,
-) -> Result<i64, Failure> {
-    if end == 0 {
-        end = offset_of(context, route, Bound::HighWatermark).await?;
-    }
-    for _ in 0..WRITE_ATTEMPTS {
-        let bytes = [&end.to_be_bytes()[..], &batch[8..]].concat().into();
-        let append = [(route.clone(), (MirrorAppend::new(end, -1), bytes))];
-        match append_to_leaders(context, &append).await.remove(0)? {
-            Appended::To(end) => return Ok(end),
-            Appended::Mismatch(actual) => end = actual,
-            Appended::Refused(why) => return Err(Failure::failed(why)),
-        }
-    }
-    Err(Failure::try_again("other writers were faster"))
 }
 
 impl TopicState {
