@@ -356,6 +356,12 @@ pub async fn append_to_leaders(
     to_leaders(context, items, send).await
 }
 
+/// Fails unless the leader has this very topic in the state `mirroring`. It appends nothing.
+pub async fn check_mirroring(context: &Context<'_>, target: &Route) -> Result<(), Failure> {
+    let empty = [(target.clone(), (MirrorAppend::new(0, -1), Bytes::new()))];
+    append_to_leaders(context, &empty).await.remove(0).map(drop)
+}
+
 /// Produces one batch to each partition with `acks=all`, and returns the offsets that they get.
 /// There is none if the leader no longer knows the batch's producer.
 pub async fn produce(context: &Context<'_>, items: &[(Route, Bytes)]) -> Results<Option<i64>> {

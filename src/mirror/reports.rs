@@ -29,6 +29,9 @@ pub struct Reports<'a> {
     progressed: (Ticks, u64),
     /// The topics whose deletion on the source has been reported.
     deleted: BTreeSet<Arc<str>>,
+    /// The topics with a retriable obstacle, and whether only the last round has seen it. That is
+    /// no error, because every promotion passes through `read-only`.
+    waiting: BTreeMap<Arc<str>, bool>,
     errors: u64,
     groups_copied_ms: Option<i64>,
     /// The time, the bytes copied and the lag of recent snapshots.
@@ -44,6 +47,7 @@ impl<'a> Reports<'a> {
             failing_since: BTreeMap::new(),
             progressed: (context.now(), 0),
             deleted: BTreeSet::new(),
+            waiting: BTreeMap::new(),
             errors: 0,
             groups_copied_ms: None,
             samples: VecDeque::new(),
@@ -98,11 +102,14 @@ impl<'a> Reports<'a> {
         )))
     }
 
-    pub fn on_round(&mut self, round: Round) {
-        for message in round.errors {
+    pub fn on_round(&mut self, round: &mut Round) {
+        for message in round.errors.drain(..) {
             self.repeating_error(message);
         }
-        let earlier = std::mem::replace(&mut self.remarks, BTreeSet::from_iter(round.remarks));
+        let waiting = round.obstacles.iter().filter(|it| it.1.is_retriable());
+        let waiting = waiting.map(|(name, _)| (name.clone(), !self.waiting.contains_key(name)));
+        self.waiting = waiting.collect();
+        let earlier = std::mem::replace(&mut self.remarks, round.remarks.drain(..).collect());
         for remark in self.remarks.difference(&earlier) {
             self.context.info(remark);
         }
@@ -135,6 +142,7 @@ impl<'a> Reports<'a> {
             let name = &topic.name;
             match (topic.state, reason) {
                 (_, None) => {}
+                _ if self.waiting.get(name) == Some(&true) => {}
                 (TopicState::SourceDeleted, Some(reason)) => {
                     if self.deleted.insert(name.clone()) {
                         self.error(format!("{name}: {reason}"));

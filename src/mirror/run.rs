@@ -17,7 +17,7 @@ use crate::reports::Reports;
 use crate::state::{self, TopicState};
 use crate::tasks::{Context, Tasks, some_of};
 use crate::topics::{Round, TopicSync};
-use crate::validate::{Subject, Validated, validate};
+use crate::validate::{Subject, Validated, validate_running};
 use crate::{Notice, RunOptions};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
@@ -221,7 +221,7 @@ impl<'a> Run<'a> {
         for ((source, target), (keys, subjects)) in self.copier.plan_validations(now, may_start) {
             self.validations += 1;
             tasks.spawn(Task::Validate(source, target), async move {
-                let results = validate(context, &subjects).await;
+                let results = validate_running(context, &subjects).await;
                 Event::Validated(keys, subjects, results)
             });
         }
@@ -230,7 +230,9 @@ impl<'a> Run<'a> {
         {
             tasks.spawn(Task::GapCheck, async move {
                 let outcome = compare_all(context, &check.pair, check.scope).await;
-                Event::GapChecked(check, outcome)
+                // The new records of a promoted topic would show up as a difference.
+                let is_copy = partitions::check_mirroring(&context, &check.pair.target).await;
+                Event::GapChecked(check, is_copy.and(outcome))
             });
         }
     }
@@ -362,8 +364,8 @@ impl<'a> Run<'a> {
             .failure("looking up topics", result.as_ref().err());
         let has_created = result.as_ref().is_ok_and(|it| it.has_created);
         if let Ok(mut round) = result {
+            self.reports.on_round(&mut round);
             self.copier.on_topics(&mut round, now);
-            self.reports.on_round(round);
         }
         let pause = if has_created {
             Span(timing.retry.0 / 5)

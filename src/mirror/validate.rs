@@ -8,11 +8,14 @@ use std::collections::BTreeMap;
 
 use crate::batches::Batch;
 use crate::checkpoint::{Checkpoint, Fingerprint};
+use crate::client::Client;
 use crate::compare::{Comparison, Pair, Readers};
-use crate::network::Channel;
+use crate::network::{Channel, Side};
 use crate::partitions::{
-    Bound, EpochEnd, FetchLimits, Fetched, Results, epoch_ends, fetch, for_each, list_offsets,
+    Bound, EpochEnd, FetchLimits, Fetched, Results, check_mirroring, epoch_ends, fetch, for_each,
+    list_offsets,
 };
+use crate::state::{Parts, State};
 use crate::tasks::Context;
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
@@ -157,6 +160,9 @@ pub async fn survey(context: &Context<'_>, subjects: &[Subject]) -> Results<Surv
 }
 
 /// Sets `has_last_batch`, with few requests also for many partitions.
+///
+/// A partition without a known last batch is fetched too. Of the requests of a survey, only Fetch
+/// names its topic by id, so this fails if the others have described a topic that was created again.
 async fn probe_last_batches(
     context: &Context<'_>,
     subjects: &[Subject],
@@ -165,32 +171,34 @@ async fn probe_last_batches(
     // A request has one limit for its partitions, so those of a similar size are fetched together.
     let mut alike = BTreeMap::<_, Vec<_>>::new();
     for (position, (subject, survey)) in subjects.iter().zip(&*surveys).enumerate() {
-        let end = survey.as_ref().map_or(-1, |it| it.target.end);
+        let Ok(survey) = survey else { continue };
+        let end = survey.target.end;
         let checkpoint = subject.checkpoint.as_ref().filter(|it| it.offset == end);
-        if let Some(last) = checkpoint.and_then(|it| it.last_batch) {
-            let key = (&subject.pair.source.peer, last.bytes.next_power_of_two());
-            alike.entry(key).or_default().push((position, end, last));
-        }
+        let last = checkpoint.and_then(|it| it.last_batch);
+        let (offset, bytes) = last.map_or((survey.source.end, 1), |it| (end - 1, it.bytes));
+        let key = (&subject.pair.source.peer, bytes.next_power_of_two());
+        alike.entry(key).or_default().push((position, offset, last));
     }
     for ((_, partition_bytes), probes) in alike {
         for probes in probes.chunks((PROBE_BYTES / partition_bytes).max(1)) {
             let items = probes
                 .iter()
-                .map(|(position, end, _)| (subjects[*position].pair.source.clone(), end - 1));
+                .map(|(position, offset, _)| (subjects[*position].pair.source.clone(), *offset));
             let limits = FetchLimits {
                 bytes: partition_bytes * probes.len(),
                 partition_bytes,
                 wait: Span(0),
             };
             let fetched = fetch(context, Channel::Admin, &Vec::from_iter(items), limits).await;
-            for (&(position, end, last), result) in
+            for (&(position, offset, last), result) in
                 probes.iter().zip(for_each(probes.len(), fetched))
             {
                 match (result, &mut surveys[position]) {
                     (Ok(Fetched::Records { mut bytes, .. }), Ok(survey)) => {
                         let batch = Batch::take(&mut bytes).and_then(Result::ok);
-                        survey.has_last_batch =
-                            batch.is_some_and(|it| it.end() == end && Fingerprint::of(&it) == last);
+                        survey.has_last_batch = batch.is_some_and(|it| {
+                            it.end() == offset + 1 && Some(Fingerprint::of(&it)) == last
+                        });
                     }
                     (Err(failure), survey) => *survey = Err(failure),
                     _ => {}
@@ -215,6 +223,42 @@ pub async fn validate(context: Context<'_>, subjects: &[Subject]) -> Results<Val
         });
     }
     results
+}
+
+/// Validates for `run`, whose checkpoints and view of the topics another process may have outdated.
+pub async fn validate_running(context: Context<'_>, subjects: &[Subject]) -> Results<Validated> {
+    let (mut results, mut state) = (validate(context, subjects).await, State::default());
+    for (subject, result) in subjects.iter().zip(&mut results) {
+        if let Ok(diverged @ Validated::Diverged(_)) = result {
+            *result = confirm(context, subject, diverged.clone(), &mut state).await;
+        }
+    }
+    results
+}
+
+/// Returns `diverged` unless a promotion, or the appends of a second mirror, explain it.
+async fn confirm(
+    context: Context<'_>,
+    subject: &Subject,
+    diverged: Validated,
+    state: &mut State,
+) -> Result<Validated, Failure> {
+    let (target, mut result) = (&subject.pair.target, diverged);
+    state
+        .update(&mut Client::new(context, Side::Target), Parts::All)
+        .await?;
+    let stored = Subject {
+        checkpoint: state
+            .checkpoints
+            .get(&(target.topic_id, target.index))
+            .cloned(),
+        ..subject.clone()
+    };
+    let epoch = |it: &Subject| it.checkpoint.as_ref().map(|it| it.leader_epoch);
+    if epoch(&stored) > epoch(subject) {
+        result = validate(context, &[stored]).await.remove(0)?;
+    }
+    check_mirroring(&context, target).await.map(|()| result)
 }
 
 /// Describes a source that has lost the records from `offset` on.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::checks::difference;
 use super::client::{Client, Log};
-use super::ledger::{KEYS, TopicId, Transaction};
+use super::ledger::{KEYS, ORDERS, TopicId, Transaction};
 use super::operator::{Operator, names};
 use super::world::{OLD, Site, World};
 use thalweg_base::Span;
@@ -62,6 +62,14 @@ impl World {
             };
             (found < *end).then(|| format!("{name}-{index} ends at {found}, not at {end}"))
         })
+    }
+
+    /// Checks a message of any process. `status` never shows a stop that follows a promotion.
+    pub fn check_message(&mut self, message: &str) {
+        let is_stop = message.contains(&format!("the copy of {ORDERS} is stopped"));
+        if is_stop && message.contains("truncated") && self.ledger.named(ORDERS).is_promoted() {
+            self.violate(NO_CAUSE, message);
+        }
     }
 
     /// Returns whether a key is live in a copy although a later tombstone is on neither side.

@@ -113,6 +113,13 @@ pub struct Commits {
     pub sent: i64,
 }
 
+impl Topic {
+    /// Returns whether the topic has had a planned promotion.
+    pub fn is_promoted(&self) -> bool {
+        self.complete_before[NEW].is_some()
+    }
+}
+
 impl Record {
     pub fn key(&self) -> Bytes {
         format!("key {}", self.key).into()

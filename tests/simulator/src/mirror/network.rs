@@ -477,6 +477,7 @@ impl Network for Process {
                     "mirror: message",
                     format_args!("{}: {message}", self.number),
                 );
+                world.check_message(&message);
                 world.transit.messages.push(message);
             }
         });

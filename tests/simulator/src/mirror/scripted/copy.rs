@@ -482,3 +482,22 @@ fn a_copy_that_is_stopped_before_it_has_caught_up_is_no_success() {
         );
     });
 }
+
+#[test]
+fn a_suspended_mirror_accepts_what_another_has_copied_from_a_later_leader() {
+    script(async |it| {
+        it.create_compacted().await;
+        it.write(OLD, KEYS, 1).await;
+        let mut first = std::pin::pin!(it.operator.run(false, Stop::default()));
+        it.shared.within(Span::seconds(3), first.as_mut()).await;
+        it.shared.with(|world| world.sims[OLD].cluster.kill(0));
+        it.shared.heal().await;
+        it.write_keys(OLD, KEYS, &[(99, Some(0))]).await;
+        it.copy().await;
+        it.compact_away(1).await;
+
+        it.shared.within(Span::seconds(10), first).await;
+
+        assert_eq!(it.operator.difference(KEYS).await, None);
+    });
+}

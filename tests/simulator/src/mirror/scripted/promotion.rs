@@ -286,3 +286,19 @@ fn a_planned_promotion_can_be_repeated_after_a_kill_at_any_request() {
 fn a_forced_promotion_can_be_repeated_after_a_kill_at_any_request() {
     check_kills(true);
 }
+
+#[test]
+fn a_mirror_that_resumes_after_a_promotion_does_not_take_the_new_records_for_a_divergence() {
+    script(async |it| {
+        it.copy_orders().await;
+        let unaware = it.operator.with(|it| it.timing.topics = Span::seconds(60));
+        let _mirror = unaware.supervise(false);
+        it.promote(ORDERS).await.expect("it is complete");
+        it.write(NEW, ORDERS, 2).await;
+
+        it.write(OLD, ORDERS, 1).await;
+
+        it.until_reported("which the promoted topic lacks").await;
+        assert!(!it.messages().concat().contains("is stopped"));
+    });
+}
