@@ -153,17 +153,16 @@ impl CheckReport {
 
     fn check_configs(&mut self, name: &str, configs: &Described) {
         self.warnings.extend(uncopied_configs(name, configs));
-        let number = |key: &str| {
-            configs
-                .values
-                .get(key)
-                .and_then(|it| it.parse::<i64>().ok())
-        };
-        if number("max.message.bytes").is_some_and(|it| it > BATCH_BYTES_MAX.0 as i64) {
+        if configs
+            .number("max.message.bytes")
+            .is_some_and(|it| it > BATCH_BYTES_MAX.0 as i64)
+        {
             let warning = "max.message.bytes is above 64 MiB; a larger batch would stop the copy";
             self.warnings.push(format!("{name}: {warning}"));
         }
-        let short = number("delete.retention.ms").filter(|it| *it < SHORT_DELETE_RETENTION_MS);
+        let short = configs
+            .number("delete.retention.ms")
+            .filter(|it| *it < SHORT_DELETE_RETENTION_MS);
         if let Some(millis) = short.filter(|_| configs.is_compacted()) {
             self.warnings.push(format!(
                 "{name}: delete.retention.ms is {millis}; a copy that is further behind can miss \

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::batches::Batch;
 
+/// How long before `caught_up_ms` a marker may have been written. A deposed leader reports an old
+/// high watermark, and Kafka before 3.1 counts a marker's age from before its replication.
+const MARKER_MARGIN_MS: i64 = 60_000;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The copy equals the source below this offset.
@@ -26,6 +30,10 @@ pub struct Checkpoint {
     pub has_begun: bool,
     /// The source's high watermark when it was last seen.
     pub source_end: i64,
+    /// A time at which the source had nothing beyond `offset`. So the markers of the open
+    /// transactions are younger than that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caught_up_ms: Option<i64>,
 }
 
 /// Identifies a batch of the source. A source that was restored from a snapshot can reach the same
@@ -58,6 +66,7 @@ impl Checkpoint {
             has_gap: false,
             has_begun: false,
             source_end: offset,
+            caught_up_ms: None,
         }
     }
 
@@ -75,6 +84,13 @@ impl Checkpoint {
         } else {
             self.open.entry(producer).or_insert(batch.start());
         }
+    }
+
+    /// Returns whether a source that keeps markers for this long still has all uncopied ones.
+    pub fn has_missed_no_marker(&self, delete_retention_ms: i64, now_ms: i64) -> bool {
+        let age_max_ms = delete_retention_ms.saturating_sub(MARKER_MARGIN_MS);
+        self.caught_up_ms
+            .is_some_and(|it| (0..age_max_ms).contains(&(now_ms - it)))
     }
 
     /// Moves to a log start offset that lies beyond the copy, which empties the target's log.

@@ -4,7 +4,9 @@
 //! records of that transaction. The copied records would then stay undecided, and the producer's
 //! next commit would expose them even if they were aborted. So a gap in the offsets is only crossed
 //! once each open transaction is known to have records on the source still, or has been aborted in
-//! the gap. That abort hides only records which the source no longer has either.
+//! the gap. That abort hides only records which the source no longer has either. It is not needed
+//! if the copy was up to date less than `delete.retention.ms` ago, which is relied on if the gap
+//! has too few offsets, and for a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -124,10 +124,14 @@ impl Described {
         policies.is_some_and(|it| it.contains(policy))
     }
 
+    pub fn number(&self, key: &str) -> Option<i64> {
+        self.values.get(key)?.parse().ok()
+    }
+
     /// Returns a retention key's value, if the topic deletes records by it.
     pub fn retention(&self, key: &str) -> Option<i64> {
-        let value = self.values.get(key)?.parse().ok();
-        value.filter(|it| *it >= 0 && self.has_policy("delete"))
+        self.number(key)
+            .filter(|it| *it >= 0 && self.has_policy("delete"))
     }
 
     /// Returns the configs with which a copy of this topic is created.

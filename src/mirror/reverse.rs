@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Timing;
 use crate::checkpoint::Checkpoint;
 use crate::compare::{Comparison, Pair, Readers};
-use crate::configs::set_state;
+use crate::configs::{Described, set_state};
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::Listing;
 use crate::network::Network;
@@ -82,7 +82,7 @@ async fn attempt(clusters: &mut Clusters<'_>, topics: &[String]) -> Result<Vec<A
         for ((pair, end), (_, current)) in pairs.iter().zip(closed) {
             check_end(pair, current, *end).map_err(|it| about(&copy.name, it))?;
         }
-        changes.extend(bind(&situation, copy, pairs));
+        changes.extend(bind(&situation, &of_source, copy, pairs));
     }
     if !pending.is_empty() {
         changes.extend(follow_groups(&context, &situation).await?);
@@ -111,12 +111,23 @@ async fn follow_groups(
 }
 
 /// Returns the state with which the source's topic becomes a copy of the promoted one.
-fn bind(situation: &Situation, copy: &KnownCopy<'_>, pairs: &[(Pair, i64)]) -> Vec<Change> {
+fn bind(
+    situation: &Situation,
+    of_source: &State,
+    copy: &KnownCopy<'_>,
+    pairs: &[(Pair, i64)],
+) -> Vec<Change> {
     let id = situation.source.topology.topics[&copy.name].id;
+    // The backup that a topic was restored from stays a backup.
+    let keep = of_source.bindings.get(&id).is_some_and(|it| it.keep)
+        && situation
+            .source
+            .configs_of(&copy.name)
+            .is_ok_and(Described::is_backup);
     let binding = Binding {
         cluster_id: situation.target.topology.cluster_id.clone(),
         topic_id: copy.id,
-        keep: false,
+        keep,
     };
     let mut changes = vec![Change::set(Key::Binding(id), &binding)];
     let outdated = [Key::Stop, Key::Promotion, Key::LaterWrites, Key::Progress];

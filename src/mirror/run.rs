@@ -193,7 +193,7 @@ impl<'a> Run<'a> {
                 Event::Appended(appender, for_each(plan.items.len(), results))
             });
         }
-        for plan in self.copier.plan_fetches(now, wake) {
+        for plan in self.copier.plan_fetches((now, context.net.wall_ms()), wake) {
             let (broker, plan) = (plan.broker, Rc::new(plan));
             self.fetches.insert(broker, (Rc::clone(&plan), now));
             self.tasks.spawn(Task::Fetch(broker), async move {

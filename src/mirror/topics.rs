@@ -31,6 +31,8 @@ pub struct Copy {
     pub target_id: Uuid,
     pub binding: Binding,
     pub is_compacted: bool,
+    /// For how long the source's compaction keeps markers, or 0 if that is not known.
+    pub delete_retention_ms: i64,
     /// Whether the source has deleted its topic.
     pub is_deleted: bool,
     /// The stored checkpoint of each partition that the target has.
@@ -292,11 +294,11 @@ impl<'a> TopicSync<'a> {
             return Ok(());
         }
         stored.map_or(Ok(()), |it| check_owner(it, &source.topology, name))?;
-        let configs = target.configs_of(name)?;
+        let (configs, of_source) = (target.configs_of(name)?, source.configs_of(name).ok());
         let source_id = on_source.map_or(Uuid::nil(), |it| it.id);
         let is_replaced = stored.is_some_and(|it| is_replaced(it, source_id));
         if configs.state != MirrorState::Mirroring {
-            stored.ok_or_else(|| exists_already(name, source.configs_of(name).ok()))?;
+            stored.ok_or_else(|| exists_already(name, of_source))?;
             round.promoted.push(name.clone());
             return check_state(configs.state, self.state.promotions.get(&topic.id));
         }
@@ -319,6 +321,9 @@ impl<'a> TopicSync<'a> {
             binding,
             is_compacted: configs.is_compacted()
                 || source.configs_of(name).is_ok_and(Described::is_compacted),
+            delete_retention_ms: of_source
+                .and_then(|it| it.number("delete.retention.ms"))
+                .unwrap_or(0),
             is_deleted: false,
             checkpoints: (0..topic.partition_count()).map(checkpoint).collect(),
             stop,

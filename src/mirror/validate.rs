@@ -112,7 +112,10 @@ impl Subject {
         if checkpoint.offset > end {
             (checkpoint.offset, checkpoint.last_batch) = (end, None);
             checkpoint.open.retain(|_, first| *first < end);
+            checkpoint.caught_up_ms = None;
         }
+        // After `reverse`, the target has records that no mirror has copied.
+        checkpoint.has_begun |= survey.target.start < end;
         (checkpoint.leader_epoch, checkpoint.source_end) = (leader_epoch, survey.source.end);
         checkpoint
     }

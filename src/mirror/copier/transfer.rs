@@ -63,6 +63,8 @@ pub struct FetchPlan {
     pub items: Vec<(Route, i64)>,
     pub limits: FetchLimits,
     is_poll: bool,
+    /// The wall clock when it was planned.
+    sent_ms: i64,
 }
 
 #[derive(Debug)]
@@ -93,7 +95,11 @@ impl Partition {
 
 impl Copier {
     /// Returns the fetches to send now, and lowers `wake` to the time of the next one.
-    pub fn plan_fetches(&mut self, now: Ticks, wake: &mut Ticks) -> Vec<FetchPlan> {
+    pub fn plan_fetches(
+        &mut self,
+        (now, now_ms): (Ticks, i64),
+        wake: &mut Ticks,
+    ) -> Vec<FetchPlan> {
         self.frames.retain(|it| it.users.strong_count() > 0);
         if now < self.rate_allows_at {
             *wake = (*wake).min(self.rate_allows_at);
@@ -117,7 +123,7 @@ impl Copier {
         for (_, broker) in active {
             if self.fetchers[&broker].reserved == 0 && used + bytes <= BUFFER_BYTES_MAX {
                 self.invalidate_after_pause(broker, now);
-                let plan = self.plan_fetch(broker, bytes, now, wake);
+                let plan = self.plan_fetch(broker, bytes, (now, now_ms), wake);
                 used += plan.as_ref().map_or(0, |_| bytes);
                 plans.extend(plan);
             }
@@ -146,7 +152,7 @@ impl Copier {
         &mut self,
         broker: i32,
         bytes: usize,
-        now: Ticks,
+        (now, sent_ms): (Ticks, i64),
         wake: &mut Ticks,
     ) -> Option<FetchPlan> {
         let fetcher = self.fetchers.get_mut(&broker)?;
@@ -193,6 +199,7 @@ impl Copier {
             keys,
             limits,
             is_poll,
+            sent_ms,
         })
     }
 
@@ -226,7 +233,12 @@ impl Copier {
                     high_watermark,
                     log_start,
                 }) => {
-                    self.on_records(key, (bytes, &frame), log_start..high_watermark, sent_at);
+                    self.on_records(
+                        key,
+                        (bytes, &frame),
+                        log_start..high_watermark,
+                        (sent_at, plan.sent_ms),
+                    );
                 }
                 Ok(Fetched::Omitted) => {}
                 Ok(Fetched::OutOfRange) => {
@@ -261,7 +273,7 @@ impl Copier {
         key: PartitionKey,
         (bytes, frame): (Bytes, &Rc<()>),
         log: std::ops::Range<i64>,
-        sent_at: Ticks,
+        (sent_at, sent_ms): (Ticks, i64),
     ) {
         let keep = self.topics[&key.topic].copy.binding.keep;
         let partition = self
@@ -277,11 +289,8 @@ impl Copier {
         if is_skipping && log.start < partition.fetch_offset
             || keep && tail.has_begun && log.start > tail.offset
         {
-            return self.fail(
-                key,
-                "the source's log start offset has changed".to_owned(),
-                sent_at,
-            );
+            let message = "the source's log start offset has changed".to_owned();
+            return self.fail(key, message, sent_at);
         }
         if log.end >= tail.offset {
             (checkpoint.source_end, partition.seen_at) = (log.end, Some(sent_at));
@@ -297,7 +306,10 @@ impl Copier {
             log_start: if copies_start { log.start } else { -1 },
         };
         match chunk::cut(input) {
-            Ok(Some(chunk)) => {
+            Ok(Some(mut chunk)) => {
+                if chunk.after.offset == log.end {
+                    chunk.after.caught_up_ms = Some(sent_ms);
+                }
                 partition.served = self.fetches;
                 let _frame = Rc::clone(frame);
                 self.enqueue(key, Queued { chunk, _frame });
@@ -305,11 +317,8 @@ impl Copier {
             Ok(None) if partition.in_flight.is_none() => partition.note_success(),
             // The records before an invalid batch are copied first.
             Err(invalid) if partition.in_flight.is_none() => {
-                self.stop(
-                    key.topic,
-                    format!("in partition {}, {invalid}", key.index),
-                    false,
-                );
+                let reason = format!("in partition {}, {invalid}", key.index);
+                self.stop(key.topic, reason, false);
             }
             Ok(None) | Err(_) => {}
         }
@@ -357,10 +366,6 @@ impl Copier {
         result: Result<Vanished, Failure>,
         (now, now_ms): (Ticks, i64),
     ) {
-        let keep = self
-            .topics
-            .get(&key.topic)
-            .is_some_and(|it| it.copy.binding.keep);
         let Some(partition) = self.live(key) else {
             return;
         };
@@ -376,18 +381,25 @@ impl Copier {
             Ok(vanished) => vanished,
             Err(failure) => return self.fail(key, failure.message, now),
         };
-        if !vanished.producers.is_empty() {
-            // A backup may have committed records that the source has deleted by retention.
-            let aborts = chunk::aborts(&queued.chunk, examined, &vanished.producers, now_ms);
-            let Some(aborts) = aborts.filter(|_| !(keep && vanished.is_trimmed)) else {
-                let reason = format!(
-                    "in partition {}, the source has compacted the offsets from {} on before they \
-                     were copied, and may have removed the marker of an open transaction",
-                    key.index, examined.offset
-                );
-                return self.stop(key.topic, reason, true);
-            };
-            queued.chunk = aborts;
+        let copy = &self.topics[&key.topic].copy;
+        let has_markers = examined.has_missed_no_marker(copy.delete_retention_ms, now_ms);
+        // An abort in a backup may hide committed records that only the backup still has.
+        let may_abort = !(copy.binding.keep && (has_markers || vanished.is_trimmed));
+        let aborts = chunk::aborts(&queued.chunk, examined, &vanished.producers, now_ms);
+        let reason = format!(
+            "in partition {}, the source has compacted the offsets from {} on before they were \
+             copied, and may have removed the marker of an open transaction",
+            key.index, examined.offset
+        );
+        match aborts.filter(|_| may_abort) {
+            _ if vanished.producers.is_empty() => {}
+            Some(aborts) => {
+                let loss = format!("{}: {reason}; the backup has it as aborted", copy.name);
+                self.messages.extend(copy.binding.keep.then_some(loss));
+                queued.chunk = aborts;
+            }
+            None if has_markers => {}
+            None => return self.stop(key.topic, reason, true),
         }
         queued.chunk.doubtful = None;
         self.enqueue(key, queued);

@@ -1,8 +1,10 @@
 //! Scripted scenarios of the mirror, one per test, and their shared helpers.
 //!
-//! `copy` covers `run`, `status` and `verify`, `settings` configs, ACLs and quotas, `groups`
-//! `move-group`, `promotion` both kinds of `promote`, and `way_back` `reverse` and `run --back`.
+//! `copy` covers `run`, `status` and `verify`, `cleanup` compaction and retention, `settings`
+//! configs, ACLs and quotas, `groups` `move-group`, `promotion` both kinds of `promote`, and
+//! `way_back` `reverse` and `run --back`.
 
+mod cleanup;
 mod copy;
 mod groups;
 mod promotion;
