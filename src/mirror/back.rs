@@ -212,11 +212,10 @@ impl<'a> Back<'a> {
                 .ways
                 .get(&key)
                 .map_or(promotion.end_of(key.1), |it| it.offset);
-            let is_compacted = situation.is_compacted(copy);
-            check_unchanged(context, &pair, known..old_end, new_end, is_compacted).await?;
+            check_unchanged(context, &pair, known..old_end, new_end).await?;
             if !self.checked.contains(&key) {
                 let checkpoint = situation.state.checkpoints.get(&key);
-                check_prefix(context, &pair, known, checkpoint, is_compacted).await?;
+                check_prefix(context, &pair, known, checkpoint).await?;
                 self.checked.insert(key);
             }
             if new_end > known {
@@ -343,7 +342,6 @@ async fn check_unchanged(
     pair: &Pair,
     unknown: std::ops::Range<i64>,
     target_end: i64,
-    is_compacted: bool,
 ) -> Result<(), Failure> {
     let (route, known, end) = (&pair.source, unknown.start, unknown.end);
     if end < known {
@@ -351,7 +349,7 @@ async fn check_unchanged(
             "{route} was truncated from offset {known} to {end}"
         )));
     }
-    let mut comparison = Comparison::new(is_compacted, None);
+    let mut comparison = Comparison::for_truncation();
     if end <= target_end {
         comparison
             .read(&mut Readers::new(context, pair, unknown, None))

@@ -42,6 +42,8 @@ pub struct Outcome {
     pub equal: u64,
     /// The records that one side has removed by compaction.
     pub compacted: u64,
+    /// The offset of the first of those that the source still has.
+    pub compacted_on_target: Option<i64>,
     /// The records of the target that lie below the source's log start.
     pub deleted_on_source: u64,
     /// The records of the source that lie below the target's log start.
@@ -60,6 +62,8 @@ pub struct Comparison {
     is_compacted: bool,
     /// The extra values of the source and of the target, if keys are checked.
     extra: Option<[ExtraValues; 2]>,
+    /// The end of the last batch of either side.
+    end: i64,
     pub outcome: Outcome,
 }
 
@@ -108,11 +112,24 @@ impl Comparison {
         Self {
             is_compacted,
             extra: keys.map(|share| SIDES.map(|_| ExtraValues::new(share))),
+            end: 0,
             outcome: Outcome::default(),
         }
     }
 
+    /// Creates a comparison that finds a truncation. It tolerates gaps under any `cleanup.policy`,
+    /// which may have changed. A truncated log has other batches at the same offsets instead.
+    pub fn for_truncation() -> Self {
+        Self::new(true, None)
+    }
+
     pub fn on_step(&mut self, step: &Step) {
+        if let Some(batch) = step.batches.iter().flatten().next() {
+            // Compaction never moves the bounds of a batch.
+            if batch.start() < std::mem::replace(&mut self.end, batch.end()) {
+                return self.differ(Difference::Records(batch.start()));
+            }
+        }
         let needs_keys = self.extra.iter().flatten().any(|it| !it.is_empty());
         if let [Some(source), Some(target)] = &step.batches {
             let kind = |it: &Batch| (it.header.is_transactional(), it.header.is_control());
@@ -169,7 +186,10 @@ impl Comparison {
                 } else if self.is_compacted {
                     is_extra = true;
                     self.outcome.compacted += 1;
-                    self.outcome.ends_unmatched |= SIDES[side] == Side::Target;
+                    match SIDES[side] {
+                        Side::Source => _ = self.outcome.compacted_on_target.get_or_insert(offset),
+                        Side::Target => self.outcome.ends_unmatched = true,
+                    }
                 } else {
                     return self.differ(Difference::OnlyOn(SIDES[side], offset));
                 }

@@ -175,16 +175,24 @@ impl Situation {
         })
     }
 
+    /// Returns whether either side may have compacted the topic since the copy began.
     pub fn is_compacted(&self, copy: &KnownCopy<'_>) -> bool {
         let source = self.source.configs_of(&copy.name);
-        copy.configs.is_compacted() || source.is_ok_and(Described::is_compacted)
+        copy.binding.was_compacted
+            || copy.configs.is_compacted()
+            || source.is_ok_and(Described::is_compacted)
+    }
+
+    /// Returns whether the target may have compacted records that the source now keeps.
+    pub fn has_ended_compaction(&self, copy: &KnownCopy<'_>) -> bool {
+        let source = self.source.configs_of(&copy.name);
+        self.is_compacted(copy) && source.is_ok_and(|it| !it.is_compacted())
     }
 
     pub fn subject(&self, copy: &KnownCopy<'_>, index: i32) -> Result<Subject, Failure> {
         Ok(Subject {
             pair: self.pair(&copy.name, index)?,
             checkpoint: self.state.checkpoints.get(&(copy.id, index)).cloned(),
-            is_compacted: self.is_compacted(copy),
         })
     }
 

@@ -12,6 +12,7 @@ use crate::tasks::{Context, check_code, copy_of, join_all, millis, text};
 use thalweg_base::Span;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
+use thalweg_wire::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use thalweg_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use thalweg_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_wire::messages::offset_for_leader_epoch_request::{
@@ -19,8 +20,8 @@ use thalweg_wire::messages::offset_for_leader_epoch_request::{
 };
 use thalweg_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use thalweg_wire::messages::{
-    FetchRequest, FetchResponse, ListOffsetsRequest, OffsetForLeaderEpochRequest, ProduceRequest,
-    TopicName,
+    DescribeLogDirsRequest, FetchRequest, FetchResponse, ListOffsetsRequest,
+    OffsetForLeaderEpochRequest, ProduceRequest, TopicName,
 };
 use thalweg_wire::mirror::{MIRROR_ACKS, MIRROR_APPEND, MirrorAppend};
 
@@ -178,6 +179,25 @@ pub async fn all_offsets(
 pub async fn offset_of(context: &Context<'_>, route: &Route, bound: Bound) -> Result<i64, Failure> {
     let routes = std::slice::from_ref(route);
     list_offsets(context, routes, bound).await.remove(0)
+}
+
+/// Returns the size of a partition on its leader.
+pub async fn partition_size(context: &Context<'_>, route: &Route) -> Result<i64, Failure> {
+    let topic = DescribableLogDirTopic::default()
+        .with_topic(name_of(route))
+        .with_partitions(vec![route.index]);
+    let request = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
+    let response = context.call(&route.peer, 3..=4, request).await?;
+    check_code(
+        response.error_code,
+        None,
+        format_args!("reading the size of {route}"),
+    )?;
+    let topics = response.results.iter().flat_map(|it| &it.topics);
+    let sizes = topics
+        .flat_map(|it| &it.partitions)
+        .map(|it| it.partition_size);
+    sizes.max().ok_or_else(|| omitted(route))
 }
 
 /// Returns where the given leader epoch ends in each partition.

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::batches::Reader;
+use crate::checkpoint::Checkpoint;
 use crate::client::Route;
-use crate::compare::{Scope, compare_all};
+use crate::compare::{Pair, Scope, compare_all};
 use crate::configs::Described;
 use crate::copies::{KnownCopy, Situation, stopped};
-use crate::partitions::{Bound, all_offsets};
+use crate::partitions::{Bound, all_offsets, partition_size};
 use crate::state::{Change, Key};
 use crate::tasks::Context;
 use crate::validate::{Subject, Survey, Validated, validate};
@@ -31,6 +32,24 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// Fails unless a partition with this result may be promoted.
+    fn accept(&mut self, target: &Route, cleanup: Cleanup) -> Result<(), Failure> {
+        match cleanup {
+            Cleanup::Equal => Ok(()),
+            Cleanup::Expired => {
+                let partitions = self.expired.entry(target.topic.clone()).or_default();
+                partitions.insert(target.index);
+                Ok(())
+            }
+            Cleanup::Unknown => Err(Failure::failed(format!(
+                "{target} has too many keys to verify"
+            ))),
+            Cleanup::Different(reason) => Err(Failure::failed(format!(
+                "{reason}; copy the topic again with `thalweg mirror restart`"
+            ))),
+        }
+    }
+
     /// Looks up the source's ends, and fails if they have changed.
     async fn observe(
         &mut self,
@@ -68,17 +87,27 @@ fn subjects_of(situation: &Situation, copies: &[&KnownCopy<'_>]) -> Result<Vec<S
     Ok(subjects)
 }
 
-/// Checks the records that only the source still has, and returns whether there are any. The source
-/// deletes whole segments, so it keeps expired records longer than the target.
+/// What the comparison of a partition's cleanup on both sides has found.
+pub enum Cleanup {
+    Equal,
+    /// Only the source has expired records, because it deletes whole segments.
+    Expired,
+    /// There were too many keys to compare.
+    Unknown,
+    /// The copy differs for this reason, and only a new copy can correct that.
+    Different(String),
+}
+
+/// Examines the records below the target's log start that the source still has.
 pub async fn check_log_start(
     context: Context<'_>,
-    source: &Route,
+    Pair { source, target }: &Pair,
     survey: &Survey,
     configs: &Described,
-) -> Result<bool, Failure> {
+) -> Result<Cleanup, Failure> {
     let (first, end) = (survey.source.start, survey.target.start);
     if first >= end {
-        return Ok(false);
+        return Ok(Cleanup::Equal);
     }
     let last = Reader::new(context, source.clone(), end - 1..end)
         .next()
@@ -91,7 +120,7 @@ pub async fn check_log_start(
                 .await?
         }
     }) else {
-        return Ok(false);
+        return Ok(Cleanup::Equal);
     };
     let age_ms = context
         .net
@@ -100,12 +129,17 @@ pub async fn check_log_start(
     let is_expired = configs
         .retention("retention.ms")
         .is_some_and(|it| age_ms >= it);
-    if is_expired || configs.retention("retention.bytes").is_some() {
-        return Ok(true);
+    if is_expired {
+        return Ok(Cleanup::Expired);
     }
-    Err(Failure::failed(format!(
-        "the target has deleted offsets {first} to {} of {}:{}, which the source still retains; \
-         delete them there too, or copy the topic again with `thalweg mirror restart`",
+    // The size is not exact, because compaction may have reduced it since the deletion.
+    if let Some(limit) = configs.retention("retention.bytes")
+        && partition_size(&context, target).await? >= limit / 2
+    {
+        return Ok(Cleanup::Expired);
+    }
+    Ok(Cleanup::Different(format!(
+        "the target has deleted offsets {first} to {} of {}:{}, which the source still retains",
         end - 1,
         source.topic,
         source.index
@@ -124,7 +158,7 @@ pub async fn check_complete(
     let mut changes = Vec::new();
     let validated = validate(context, &subjects).await;
     check_no_transaction(&context, &subjects, &watch.ends).await?;
-    for ((subject, validated), &end) in subjects.iter().zip(validated).zip(&watch.ends) {
+    for ((subject, validated), end) in subjects.iter().zip(validated).zip(watch.ends.clone()) {
         let target = &subject.pair.target;
         let (mut checkpoint, survey) = match validated? {
             Validated::Valid(checkpoint, survey) => (checkpoint, survey),
@@ -132,16 +166,16 @@ pub async fn check_complete(
         };
         check_caught_up(situation, subject, checkpoint.offset, end)?;
         let configs = situation.source.configs_of(&target.topic)?;
-        if check_log_start(context, &subject.pair.source, &survey, configs).await? {
-            watch
-                .expired
-                .entry(target.topic.clone())
-                .or_default()
-                .insert(target.index);
-        }
+        watch.accept(
+            target,
+            check_log_start(context, &subject.pair, &survey, configs).await?,
+        )?;
         let key = (target.topic_id, target.index, end);
-        if checkpoint.has_gap && !watch.verified.contains(&key) {
-            check_keys(context, subject, end).await?;
+        if !watch.verified.contains(&key) {
+            watch.accept(
+                target,
+                check_compaction(context, situation, subject, &checkpoint).await?,
+            )?;
             watch.verified.insert(key);
         }
         checkpoint.has_gap = false;
@@ -206,8 +240,18 @@ pub fn first_open(routes: &[Route], stable: &[i64], ends: &[i64]) -> Option<Fail
     )))
 }
 
-async fn check_keys(context: Context<'_>, subject: &Subject, end: i64) -> Result<(), Failure> {
-    let target = &subject.pair.target;
+/// Compares a partition that may have missed a tombstone, or compacted what the source now keeps.
+pub async fn check_compaction(
+    context: Context<'_>,
+    situation: &Situation,
+    subject: &Subject,
+    checkpoint: &Checkpoint,
+) -> Result<Cleanup, Failure> {
+    let (target, end) = (&subject.pair.target, checkpoint.offset);
+    let needs_all = situation.has_ended_compaction(&situation.copy(&target.topic)?);
+    if !checkpoint.has_gap && !needs_all {
+        return Ok(Cleanup::Equal);
+    }
     context.info(format!(
         "comparing the keys of {}:{}",
         target.topic, target.index
@@ -219,15 +263,22 @@ async fn check_keys(context: Context<'_>, subject: &Subject, end: i64) -> Result
         rate: None,
     };
     let outcome = compare_all(context, &subject.pair, scope).await?;
-    match outcome.difference {
-        Some(difference) => Err(Failure::failed(format!(
-            "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
-             copied; copy the topic again with `thalweg mirror restart`",
-            target.topic, target.index
-        ))),
-        None if outcome.is_incomplete => Err(Failure::failed(format!(
-            "{target} has too many keys to verify"
-        ))),
-        None => Ok(()),
-    }
+    Ok(
+        match (
+            outcome.compacted_on_target.filter(|_| needs_all),
+            outcome.difference,
+        ) {
+            (Some(offset), _) => Cleanup::Different(format!(
+                "{target} lacks offset {offset}, which it has compacted before the source's \
+             cleanup.policy changed"
+            )),
+            (None, Some(difference)) => Cleanup::Different(format!(
+                "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
+             copied",
+                target.topic, target.index
+            )),
+            (None, None) if outcome.is_incomplete => Cleanup::Unknown,
+            (None, None) => Cleanup::Equal,
+        },
+    )
 }

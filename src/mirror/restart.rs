@@ -6,7 +6,7 @@ use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
-use crate::readiness::check_log_start;
+use crate::readiness::{Cleanup, check_compaction, check_log_start};
 use crate::state::{self, Change, Key, TopicState};
 use crate::tasks::{check_code, some_of};
 use crate::topics::View;
@@ -149,14 +149,19 @@ async fn check_stopped(
     }
     let (context, configs) = (clusters.context, situation.source.configs_of(name)?);
     for (subject, validated) in subjects.iter().zip(validate(context, &subjects).await) {
-        let survey = match validated? {
+        let (checkpoint, survey) = match validated? {
             Validated::Diverged(reason) => return Ok(reason),
-            Validated::Valid(_, survey) => survey,
+            Validated::Valid(checkpoint, survey) => (checkpoint, survey),
         };
-        match check_log_start(context, &subject.pair.source, &survey, configs).await {
-            Err(failure) if failure.is_retriable() => return Err(failure),
-            Err(_) => return Ok("it has deleted records that the source retains".to_owned()),
-            Ok(_) => {}
+        if let Cleanup::Different(reason) =
+            check_log_start(context, &subject.pair, &survey, configs).await?
+        {
+            return Ok(reason);
+        }
+        if let Cleanup::Different(reason) =
+            check_compaction(context, situation, subject, &checkpoint).await?
+        {
+            return Ok(reason);
         }
     }
     refuse("its copy is not stopped. To copy it again all the same, use `thalweg topic delete`")

@@ -128,6 +128,7 @@ fn bind(
         cluster_id: situation.target.topology.cluster_id.clone(),
         topic_id: copy.id,
         keep,
+        was_compacted: situation.is_compacted(copy),
     };
     let mut changes = vec![Change::set(Key::Binding(id), &binding)];
     let outdated = [Key::Stop, Key::Promotion, Key::LaterWrites, Key::Progress];
@@ -167,14 +168,7 @@ async fn check(
         let end = promotion.end_of(route.index);
         check_end(&pair, current, end)?;
         let checkpoint = situation.state.checkpoints.get(&(copy.id, route.index));
-        check_prefix(
-            context,
-            &pair,
-            end,
-            checkpoint,
-            situation.is_compacted(copy),
-        )
-        .await?;
+        check_prefix(context, &pair, end, checkpoint).await?;
         pairs.push((pair, end));
     }
     first_open(&routes, &stable, &ends).map_or(Ok(pairs), Err)
@@ -197,9 +191,8 @@ pub async fn check_prefix(
     pair: &Pair,
     end: i64,
     checkpoint: Option<&Checkpoint>,
-    is_compacted: bool,
 ) -> Result<(), Failure> {
-    let mut comparison = Comparison::new(is_compacted, None);
+    let mut comparison = Comparison::for_truncation();
     comparison
         .read(&mut Readers::new(
             context,

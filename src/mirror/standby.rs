@@ -101,6 +101,7 @@ async fn note_unbound(
         cluster_id: UNKNOWN_CLUSTER.to_owned(),
         topic_id: Uuid::nil(),
         keep: false,
+        was_compacted: false,
     };
     let ids = names.iter().map(|name| view.topology.topics[name].id);
     let unbound = ids.filter(|id| !state.bindings.contains_key(id));

@@ -30,7 +30,6 @@ pub struct Copy {
     pub name: Arc<str>,
     pub target_id: Uuid,
     pub binding: Binding,
-    pub is_compacted: bool,
     /// For how long the source's compaction keeps markers, or 0 if that is not known.
     pub delete_retention_ms: i64,
     /// Whether the source has deleted its topic.
@@ -303,24 +302,21 @@ impl<'a> TopicSync<'a> {
             return check_state(configs.state, self.state.promotions.get(&topic.id));
         }
         // A backup whose binding was lost with the state topic still has its configs.
-        let is_backup = stored.is_none()
-            && on_source.is_some()
-            && configs.is_backup()
-            && !source.configs_of(name)?.is_backup();
-        let keep = self.options.keep || is_backup;
-        let binding = plan_binding(name, topic.id, stored, &source.topology, keep, plan);
-        let mut stop = self.state.stops.get(&topic.id).cloned();
-        if is_replaced && stop.is_none() {
-            self.suspects.insert(topic.id);
-            stop = suspects.contains(&topic.id).then(created_again);
-        }
+        let is_backup =
+            stored.is_none() && configs.is_backup() && !source.configs_of(name)?.is_backup();
+        let seen = Binding {
+            cluster_id: source.topology.cluster_id.clone(),
+            topic_id: source_id,
+            keep: self.options.keep || is_backup,
+            was_compacted: configs.is_compacted() || of_source.is_some_and(Described::is_compacted),
+        };
+        let binding = plan_binding(name, topic.id, stored, seen, plan);
+        let stop = self.stop_of(topic.id, is_replaced, suspects);
         let checkpoint = |index| self.state.checkpoints.get(&(topic.id, index)).cloned();
         let copy = Copy {
             name: name.clone(),
             target_id: topic.id,
             binding,
-            is_compacted: configs.is_compacted()
-                || source.configs_of(name).is_ok_and(Described::is_compacted),
             delete_retention_ms: of_source
                 .and_then(|it| it.number("delete.retention.ms"))
                 .unwrap_or(0),
@@ -334,6 +330,21 @@ impl<'a> TopicSync<'a> {
         }
         round.copies.push(copy);
         Ok(())
+    }
+
+    /// Returns why a copy is stopped for good. `suspects` are those of the last round.
+    fn stop_of(
+        &mut self,
+        id: Uuid,
+        is_replaced: bool,
+        suspects: &BTreeSet<Uuid>,
+    ) -> Option<String> {
+        let stored = self.state.stops.get(&id).cloned();
+        if !is_replaced || stored.is_some() {
+            return stored;
+        }
+        self.suspects.insert(id);
+        suspects.contains(&id).then(created_again)
     }
 
     async fn perform(&mut self, plan: Plan, round: &mut Round) -> Result<(), Failure> {
@@ -399,19 +410,18 @@ fn plan_binding(
     name: &Arc<str>,
     id: Uuid,
     stored: Option<&Binding>,
-    source: &Topology,
-    keep: bool,
+    seen: Binding,
     plan: &mut Plan,
 ) -> Binding {
     let was_kept = stored.is_some_and(|it| it.keep);
     let bound_id = stored.map(|it| it.topic_id).filter(|it| !it.is_nil());
-    let source_id = source.topics.get(name).map(|it| it.id);
     let binding = Binding {
-        cluster_id: source.cluster_id.clone(),
-        topic_id: bound_id.or(source_id).unwrap_or_default(),
-        keep: keep || was_kept,
+        topic_id: bound_id.unwrap_or(seen.topic_id),
+        keep: seen.keep || was_kept,
+        was_compacted: seen.was_compacted || stored.is_some_and(|it| it.was_compacted),
+        ..seen
     };
-    if keep && !was_kept {
+    if binding.keep && !was_kept {
         plan.backups
             .push((name.clone(), backup_configs().collect()));
     }

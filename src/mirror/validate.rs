@@ -28,7 +28,6 @@ const PROBE_BYTES: usize = 4 << 20;
 pub struct Subject {
     pub pair: Pair,
     pub checkpoint: Option<Checkpoint>,
-    pub is_compacted: bool,
 }
 
 /// The log start offset and the high watermark on one side.
@@ -308,7 +307,7 @@ async fn compare_tail(
         return explain_short_source(context, subject, &survey).await;
     }
     let mut checkpoint = subject.base(&survey);
-    let mut comparison = Comparison::new(subject.is_compacted || checkpoint.has_gap, None);
+    let mut comparison = Comparison::for_truncation();
     let mut readers = Readers::new(context, pair, from..end, None);
     let mut has_other_epoch = false;
     while let Some(step) = readers.next().await? {

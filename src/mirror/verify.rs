@@ -207,6 +207,12 @@ impl Verifier<'_> {
             rate: self.options.rate,
         };
         let mut outcome = compare_all(context, &pair, scope).await?;
+        if !is_promoted && situation.has_ended_compaction(copy) {
+            let lacking = outcome
+                .compacted_on_target
+                .map(|it| Difference::OnlyOn(Side::Source, it));
+            outcome.difference = outcome.difference.or(lacking);
+        }
         // Records that were written to a promoted topic may have superseded the source's values.
         let is_superseded = |it: &mut Difference| matches!(it, Difference::OnlyOn(Side::Source, _));
         if scope.is_compacted && is_promoted && outcome.difference.take_if(is_superseded).is_some()

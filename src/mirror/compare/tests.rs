@@ -113,3 +113,12 @@ fn an_abort_or_a_later_record_within_a_transaction_explains_its_values() {
         [vec![], vec![0, 1]]
     );
 }
+
+#[test]
+fn batches_with_other_bounds_differ_in_a_compacted_topic_too() {
+    let source = [batch(0, None, &["a=1", "a=2", "a=3"])];
+
+    let (outcome, _) = check(true, [&source, &[batch(1, None, &["a=4"])]], [0, 0]);
+
+    assert_eq!(outcome.difference, Some(Difference::Records(1)));
+}

@@ -353,7 +353,6 @@ impl Copier {
                 subjects.push(Subject {
                     pair: pair.clone(),
                     checkpoint: partition.checkpoint.clone(),
-                    is_compacted: topic.copy.is_compacted,
                 });
                 partition.phase = Phase::Validating;
             }

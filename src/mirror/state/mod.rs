@@ -49,6 +49,9 @@ pub struct Binding {
     pub topic_id: Uuid,
     /// Whether the copy is a backup. It stays one if a later run omits `--keep`.
     pub keep: bool,
+    /// Whether `cleanup.policy` of either side has included `compact` at any time.
+    #[serde(default)]
+    pub was_compacted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

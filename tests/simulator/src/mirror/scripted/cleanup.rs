@@ -2,6 +2,7 @@
 
 use super::super::world::FAILBACK;
 use super::*;
+use thalweg_base::failure::FAILED;
 
 impl Script {
     /// Copies a record of each of `count` open transactions. While no mirror runs, they commit, and
@@ -65,5 +66,72 @@ fn a_backup_that_continues_after_reverse_keeps_its_earlier_records() {
         assert_eq!(it.try_copy(&backup).await, Ok(()));
 
         assert_eq!(it.log(OLD, ORDERS).await.committed.len(), 5);
+    });
+}
+
+#[test]
+fn a_size_limit_explains_deleted_records_only_if_the_copy_has_reached_it() {
+    script(async |it| {
+        it.copy_orders().await;
+        it.admin(NEW).delete_records(ORDERS, 0, 2).await;
+        let promote_with = async |limit| {
+            it.admin(OLD)
+                .set_config(ORDERS, ("retention.bytes", limit))
+                .await;
+            it.promote(ORDERS).await
+        };
+
+        check_fails(
+            promote_with("1000000").await,
+            FAILED,
+            "which the source still retains",
+        );
+        let promoted = promote_with("250").await.expect("the limit is reached");
+        check_has(&promoted[0].notes, "expired records");
+    });
+}
+
+#[test]
+fn a_copy_that_has_compacted_what_the_source_now_keeps_is_not_promoted() {
+    script(async |it| {
+        it.admin(OLD)
+            .create(KEYS, 1, &[("cleanup.policy", "compact")])
+            .await;
+        it.write_keys(OLD, KEYS, &[(0, Some(0)); 3]).await;
+        it.copy().await;
+        it.admin(NEW)
+            .set_config(KEYS, ("max.compaction.lag.ms", "100"))
+            .await;
+        it.until(async || it.log(NEW, KEYS).await.committed.len() < 3)
+            .await;
+
+        it.admin(OLD)
+            .set_config(KEYS, ("cleanup.policy", "delete"))
+            .await;
+        it.copy().await;
+
+        let verified = it.operator.verify(&names(&[KEYS])).await;
+        assert!(verified.expect("it is read").has_differences());
+        check_fails(it.promote(KEYS).await, FAILED, "lacks offset 0");
+        it.check_restart_follows_the_advice().await;
+    });
+}
+
+#[test]
+fn a_compaction_that_was_turned_on_and_off_during_a_pause_is_no_truncation() {
+    script(async |it| {
+        let mut admin = it.admin(OLD);
+        admin
+            .create(KEYS, 1, &[("max.compaction.lag.ms", "100")])
+            .await;
+        it.write_keys(OLD, KEYS, &[(99, Some(0))]).await;
+        it.copy().await;
+        admin.set_config(KEYS, ("cleanup.policy", "compact")).await;
+        it.compact_away(0).await;
+        admin.set_config(KEYS, ("cleanup.policy", "delete")).await;
+
+        it.copy().await;
+
+        assert_eq!(it.operator.difference(KEYS).await, None);
     });
 }

@@ -106,18 +106,8 @@ fn promote_compares_the_keys_that_no_mirror_has_compared() {
 }
 
 impl Script {
-    async fn check_restart_follows_the_advice(&self) {
-        if self.operator.restart(KEYS, true).await.is_err() {
-            check_fails(
-                self.try_copy(&self.operator).await,
-                FAILED,
-                "not copied: keys",
-            );
-            self.operator
-                .restart(KEYS, true)
-                .await
-                .expect("it is stopped");
-        }
+    pub(super) async fn check_restart_follows_the_advice(&self) {
+        self.operator.restart(KEYS, true).await.expect("it may go");
         self.copy().await;
         self.promote(KEYS).await.expect("it is complete");
         assert_eq!(self.operator.difference(KEYS).await, None);
