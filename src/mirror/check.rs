@@ -6,25 +6,23 @@ use std::sync::Arc;
 use crate::RunOptions;
 use crate::access::{self, Grant, Kind};
 use crate::batches::Reader;
-use crate::client::{Client, Route};
-use crate::configs::{Described, NewTopic, create_topics};
+use crate::client::{Client, Route, Topology};
+use crate::configs::{Described, NewTopic, create_topics, of_broker};
 use crate::copies::{Clusters, Situation};
 use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC};
 use crate::state::{Parts, STATE_TOPIC, State, state_topic};
-use crate::tasks::{Context, about, check_code, is_unsupported, some_of, text};
+use crate::tasks::{Context, about, check_code, is_unsupported, some_of};
 use crate::topics::{check_state, exists_already, uncopied_configs};
 use thalweg_access::acl::Operation;
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::BATCH_BYTES_MAX;
-use thalweg_wire::messages::describe_configs_request::DescribeConfigsResource;
-use thalweg_wire::messages::{DescribeConfigsRequest, DescribeUserScramCredentialsRequest};
+use thalweg_wire::messages::DescribeUserScramCredentialsRequest;
 use thalweg_wire::mirror::MirrorState;
 
-const BROKER_RESOURCE: i8 = 4;
 /// The `delete.retention.ms` below which a short pause of the mirror can miss a tombstone.
 const SHORT_DELETE_RETENTION_MS: i64 = 3_600_000;
 
@@ -93,7 +91,9 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
             .check_groups(&mut clusters, &situation, options)
             .await;
     }
-    let checked = report.check_access(&mut clusters, options).await;
+    let checked = report
+        .check_access(&mut clusters, &situation, options)
+        .await;
     report.note(checked);
     let checked = report.check_users(&mut clusters).await;
     report.warnings.extend(
@@ -238,6 +238,7 @@ impl CheckReport {
     async fn check_access(
         &mut self,
         clusters: &mut Clusters<'_>,
+        situation: &Situation,
         options: &RunOptions,
     ) -> Result<(), Failure> {
         let mut needs = vec![(Operation::ClusterAction, "to append records")];
@@ -260,7 +261,8 @@ impl CheckReport {
             self.warnings.extend(access::remove_fences(&mut grants));
             grants.retain(|it: &Grant, _| it.is_copied(|name| options.topics.contains(name)));
             if kind == Kind::Acls {
-                self.warnings.push(super_users(&mut clusters.source).await);
+                self.warnings
+                    .push(super_users(&clusters.source, &situation.source.topology).await);
             }
             if grants.is_empty() {
                 continue;
@@ -317,24 +319,16 @@ async fn scram_users(client: &mut Client<'_>) -> Result<BTreeSet<String>, Failur
 }
 
 /// Returns the warning about the authorizer's settings, with their values if the source shows them.
-async fn super_users(source: &mut Client<'_>) -> String {
+async fn super_users(source: &Client<'_>, topology: &Topology) -> String {
     let keys = ["super.users", "allow.everyone.if.no.acl.found"];
-    let values = async {
-        let topology = source.topology_of(&[]).await.ok()?;
-        let peer = topology.peer(*topology.brokers.keys().next()?)?;
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(BROKER_RESOURCE)
-            .with_resource_name(text(&peer.broker.to_string()))
-            .with_configuration_keys(Some(keys.map(text).to_vec()));
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let response = source.context.call(&peer, 1..=4, request).await.ok()?;
-        let configs = response.results.iter().flat_map(|it| &it.configs);
-        let values = configs.filter_map(|it| Some(format!(" {}={}", it.name, it.value.as_ref()?)));
-        Some(values.collect::<String>()).filter(|it| !it.is_empty())
+    let values = of_broker(source, topology, &keys).await;
+    let shown = match values.is_empty() {
+        true => " see the source's server.properties".to_owned(),
+        false => values
+            .iter()
+            .map(|(key, value)| format!(" {key}={value}"))
+            .collect(),
     };
-    let shown = values
-        .await
-        .unwrap_or_else(|| " see the source's server.properties".to_owned());
     format!(
         "{} are not copied; set them on the target:{shown}",
         keys.join(" and ")

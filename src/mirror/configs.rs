@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::client::Client;
+use crate::client::{Client, Topology};
+use crate::network::Peer;
 use crate::partitions::Results;
-use crate::tasks::{check_code, text};
+use crate::tasks::{Context, check_code, text};
+use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_wire::ErrorCode;
 use thalweg_wire::messages::create_partitions_request::CreatePartitionsTopic;
@@ -21,6 +23,7 @@ use thalweg_wire::messages::{
 use thalweg_wire::mirror::{MIRROR_STATE, MirrorState};
 
 const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 /// The `config_source` of a value that is set on the topic itself.
 const TOPIC_CONFIG: i8 = 1;
 /// The most topics in one request.
@@ -220,6 +223,66 @@ pub async fn describe(
     Ok(all)
 }
 
+/// Returns the values of some keys of one resource, which is given by its type and name.
+pub async fn describe_keys(
+    context: &Context<'_>,
+    peer: &Peer,
+    (kind, name): (i8, &str),
+    keys: &[&str],
+) -> Result<Configs, Failure> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
+        .with_configuration_keys(Some(keys.iter().copied().map(text).collect()));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let mut configs = Configs::new();
+    for result in context.call(peer, 1..=4, request).await?.results {
+        let what = format_args!(
+            "describing the configs of {} on {}",
+            Quoted(name),
+            peer.side
+        );
+        check_code(result.error_code, result.error_message.as_deref(), what)?;
+        for entry in result.configs {
+            configs.extend(
+                entry
+                    .value
+                    .map(|it| (entry.name.to_string(), it.to_string())),
+            );
+        }
+    }
+    Ok(configs)
+}
+
+/// Returns the values of some keys of the client's broker, or none if they cannot be read.
+pub async fn of_broker(client: &Client<'_>, topology: &Topology, keys: &[&str]) -> Configs {
+    let current = client.peer().ok().map(|it| it.address);
+    let broker = topology
+        .brokers
+        .iter()
+        .min_by_key(|it| Some(it.1) != current.as_ref());
+    let Some(peer) = broker.and_then(|it| topology.peer(*it.0)) else {
+        return Configs::new();
+    };
+    let context = client.context.with_timeout(client.context.timing.metadata);
+    let id = peer.broker.to_string();
+    let described = describe_keys(&context, &peer, (BROKER_RESOURCE, &id), keys).await;
+    described.unwrap_or_default()
+}
+
+/// Returns the part of an IncrementalAlterConfigs request that sets configs of one resource.
+pub fn alteration(kind: i8, name: &str, configs: &Configs) -> AlterConfigsResource {
+    let set = |(key, value): (&String, &String)| {
+        AlterableConfig::default()
+            .with_name(text(key))
+            .with_value(Some(text(value)))
+    };
+    AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
+        .with_configs(configs.iter().map(set).collect())
+}
+
 /// Sets configs of topics, and leaves their other keys alone.
 pub async fn alter(
     client: &mut Client<'_>,
@@ -227,17 +290,9 @@ pub async fn alter(
 ) -> Result<Results<()>, Failure> {
     let mut all = Vec::new();
     for changes in changes.chunks(TOPICS_PER_REQUEST) {
-        let set = |(key, value): (&String, &String)| {
-            AlterableConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
-        };
-        let resources = changes.iter().map(|(name, configs)| {
-            AlterConfigsResource::default()
-                .with_resource_type(TOPIC_RESOURCE)
-                .with_resource_name(text(name))
-                .with_configs(configs.iter().map(set).collect())
-        });
+        let resources = changes
+            .iter()
+            .map(|(name, configs)| alteration(TOPIC_RESOURCE, name, configs));
         let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
         let response = client.call(0..=1, request).await?;
         let results = response.responses.iter().map(|it| {

@@ -31,6 +31,7 @@ pub struct Situation {
 }
 
 /// A topic of the target that was copied from the source, and may have been promoted since.
+#[derive(Clone)]
 pub struct KnownCopy<'a> {
     pub name: Arc<str>,
     pub id: Uuid,

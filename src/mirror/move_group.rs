@@ -7,7 +7,8 @@ use crate::Timing;
 use crate::client::Client;
 use crate::copies::{Clusters, KnownCopy, Situation, stopped};
 use crate::groups::{
-    Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, is_used_on_target, list_groups,
+    Group, Listing, Offsets, commit, coordinator_of, copy_share_configs, fetch_offsets, further,
+    is_used_on_target, leaves_no_traces, list_groups,
 };
 use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
@@ -124,8 +125,8 @@ async fn attempt(
             continue;
         }
         let moved = switch(clusters, &situation, stopped, &offsets, options.back).await;
-        moved.map_err(|it| about(&subject, it))?;
-        let offsets = offsets
+        let offsets = moved
+            .map_err(|it| about(&subject, it))?
             .into_iter()
             .map(|((topic, index), it)| (topic, index, it.offset));
         let offsets = offsets.collect();
@@ -238,7 +239,12 @@ async fn check_topic(
     positions: &[(i32, i64)],
     back: bool,
 ) -> Result<(), Failure> {
-    situation.check_continues(copy)?;
+    // A group may leave a stopped copy if validation shows that its offsets still mean the same.
+    let stop = copy.stop.filter(|_| !back);
+    situation.check_continues(&KnownCopy {
+        stop,
+        ..copy.clone()
+    })?;
     let subjects = positions
         .iter()
         .map(|(index, _)| situation.subject(copy, *index));
@@ -316,63 +322,67 @@ fn check_promoted(
     }
 }
 
-/// Commits the offsets on the other side, and notes where the group is.
+/// Commits the offsets on the other side, and notes where the group is. Returns its offsets there.
 async fn switch(
     clusters: &mut Clusters<'_>,
     situation: &Situation,
     stopped: &Group,
     offsets: &Offsets,
     back: bool,
-) -> Result<(), Failure> {
+) -> Result<Offsets, Failure> {
     let (context, name) = (clusters.context, &stopped.name);
-    let to = if back {
-        &mut clusters.source
-    } else {
-        &mut clusters.target
+    let to = match back {
+        true => &mut clusters.source,
+        false => &mut clusters.target,
     };
     let (group, mut present) = read_destination(to, stopped).await?;
-    check_no_members(&group)?;
     if !back {
         check_no_leftovers(situation, name, &present, offsets)?;
     }
     present.retain(|key, _| offsets.contains_key(key));
     let mark = situation.state.copied_groups.get(name);
+    let (mut offsets, topics) = (offsets.clone(), &situation.target.topology.topics);
     let changes = if back {
         let is_marked = situation.state.moved_groups.contains_key(name);
         if !is_marked
-            && !mark.is_some_and(|it| it.has_returned)
-            && !is_used_on_target(stopped, offsets, mark)
+            && !leaves_no_traces(stopped, mark)
+            && !is_used_on_target(stopped, &offsets, mark)
         {
-            return Err(Failure::failed(
-                "it has not moved, so the source has its offsets",
-            ));
+            let message = "it has not moved, so the source has its offsets";
+            return Err(Failure::failed(message));
         }
+        // The consumers may have continued on the source before this command.
+        offsets.retain(|key, it| {
+            present
+                .get(key)
+                .is_none_or(|there| there.offset < it.offset)
+        });
+        let returned = CopiedGroup { has_returned: true };
         vec![
-            Change::set(
-                Key::CopiedGroup(name.clone()),
-                &CopiedGroup { has_returned: true },
-            ),
+            Change::set(Key::CopiedGroup(name.clone()), &returned),
             Change::remove(Key::MovedGroup(name.clone())),
         ]
     } else {
-        let ahead = present
-            .iter()
-            .find(|(key, it)| it.offset > offsets[*key].offset);
-        let is_used = is_used_on_target(&group, &present, mark);
-        if let Some(((topic, index), it)) = ahead.filter(|_| is_used) {
+        let may_be_used =
+            is_used_on_target(&group, &present, mark) || leaves_no_traces(&group, mark);
+        if let Some(((topic, index), offset)) = further(&present, &offsets).find(|_| may_be_used) {
             return Err(Failure::failed(format!(
-                "it has been used on the target, and is further there: at offset {} of \
+                "it has been used on the target, and is further there: at offset {offset} of \
                  {topic}:{index}. To continue at the source's offsets, first delete it on the \
-                 target with `thalweg group delete`",
-                it.offset
+                 target with `thalweg group delete`"
             )));
         }
-        let topics = &situation.target.topology.topics;
         let ids = offsets.keys().map(|(topic, _)| topics[topic].id);
         vec![situation.state.move_group(name, ids, true)]
     };
-    commit(&context, &group, offsets).await?;
-    state::write(&mut clusters.target, &changes).await
+    if !offsets.is_empty() {
+        check_no_members(&group)?;
+        copy_share_configs(&context, stopped, &group).await?;
+        commit(&context, &group, &offsets).await?;
+    }
+    state::write(&mut clusters.target, &changes).await?;
+    present.extend(offsets);
+    Ok(present)
 }
 
 /// Fails if the target has a copied offset that the source has deleted since.

@@ -13,7 +13,7 @@ use crate::Timing;
 use crate::client::{Client, Route};
 use crate::configs::{self, set_state};
 use crate::copies::{Clusters, KnownCopy, Situation};
-use crate::groups::{Listing, fetch_offsets};
+use crate::groups::offsets_by_group;
 use crate::later_writes::later_writes;
 use crate::network::{Network, time_left};
 use crate::partitions::{Appended, Bound, all_offsets, append_to_leaders};
@@ -323,13 +323,7 @@ async fn add_notes(
     }
     let views = [&situation.source, &situation.target];
     let written = later_writes(context, views, &situation.state, &names).await;
-    let listing = Listing::read(&context, &situation.source.topology).await;
-    let mut groups = Vec::new();
-    for requested in listing.by_request() {
-        let offsets = fetch_offsets(&context, &requested, false).await;
-        groups.extend(requested.iter().map(|it| &it.name).zip(offsets));
-    }
-    for topic in promoted {
+    for topic in &mut *promoted {
         for (_, failure) in written.iter().filter(|it| it.0 == topic.name) {
             topic.has_later_writes |= !failure.is_retriable();
             topic.notes.push(failure.message.clone());
@@ -341,24 +335,41 @@ async fn add_notes(
                 .notes
                 .push("it has been set to read-only since".to_owned());
         }
-        let partitions = (topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX);
-        let unmoved = groups.iter().filter(|(name, offsets)| {
-            let reads = offsets
-                .as_ref()
-                .is_ok_and(|it| it.range(partitions.clone()).next().is_some());
-            reads && situation.state.has_moved(name, copy.id).is_none()
+    }
+    add_group_notes(context, &situation, promoted).await
+}
+
+/// Names the groups that have not moved, or have read on at the source since they moved.
+async fn add_group_notes(
+    context: Context<'_>,
+    situation: &Situation,
+    promoted: &mut [Promoted],
+) -> Result<(), Failure> {
+    let on_target = offsets_by_group(&context, &situation.target.topology).await?;
+    let on_source = offsets_by_group(&context, &situation.source.topology).await?;
+    for topic in promoted {
+        let id = situation.copy(&topic.name)?.id;
+        let unmoved = on_source.iter().filter(|(name, offsets)| {
+            let present = on_target
+                .get(*name)
+                .filter(|_| situation.state.has_moved(name, id).is_some());
+            let mut of_topic =
+                offsets.range((topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX));
+            of_topic.any(|(key, it)| {
+                present
+                    .and_then(|all| all.get(key))
+                    .is_none_or(|there| there.offset < it.offset)
+            })
         });
-        let unmoved = Vec::from_iter(unmoved.map(|(name, _)| Quoted(name)));
+        let unmoved = some_of(unmoved.map(|(name, _)| Quoted(name)));
         topic.notes.extend((!unmoved.is_empty()).then(|| {
             format!(
                 "these groups have not moved, and see no new records until \
-             `thalweg mirror move-group`: {}",
-                some_of(unmoved)
+                 `thalweg mirror move-group`: {unmoved}"
             )
         }));
     }
-    let failure = groups.into_iter().find_map(|(_, offsets)| offsets.err());
-    failure.or(listing.failure).map_or(Ok(()), Err)
+    Ok(())
 }
 
 pub fn report_left_out(context: &Context<'_>, reason: &str, topics: Vec<Arc<str>>) {

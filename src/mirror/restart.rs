@@ -18,6 +18,8 @@ use thalweg_wire::messages::DeleteTopicsRequest;
 use thalweg_wire::messages::delete_topics_request::DeleteTopicState;
 use thalweg_wire::mirror::MirrorState;
 
+const SAVE_OFFSETS: &str = "unless `thalweg mirror move-group --back` has returned them first";
+
 /// Deletes stopped copies, and returns what was deleted. Without `is_confirmed` it deletes nothing,
 /// and returns what would be.
 ///
@@ -108,10 +110,9 @@ async fn plan(
                 "the group {name} reads {topics} on the target; stop it"
             )));
         }
-        lines.extend(
-            read.iter()
-                .map(|topic| format!("{topic}: the offsets of the moved group {name}")),
-        );
+        lines.extend(read.iter().map(|topic| {
+            format!("{topic}: the offsets of the moved group {name}, {SAVE_OFFSETS}")
+        }));
     }
     listing.failure.map_or(Ok((deletions, lines)), Err)
 }

@@ -15,6 +15,7 @@ use crate::promote::{
 use crate::state::{self, Binding, Change, Key, Parts, Promotion, State};
 use crate::tasks::{Context, some_of};
 use crate::topics::View;
+use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
 
@@ -84,6 +85,7 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
         if promotion.is_forced {
             let aborted = aborted.get(&id).copied();
             topic.notes = possible_losses(&state, id, &topic.ends, aborted, now_ms);
+            topic.notes.extend(outdated_groups(&state, id));
         }
     }
     Ok(promoted)
@@ -151,6 +153,17 @@ fn select(
         true => Err(Failure::failed("the target has no copies")),
         false => Ok((decided, pending)),
     }
+}
+
+/// Names the groups whose offsets have stopped following the source without `move_group`.
+fn outdated_groups(state: &State, id: Uuid) -> Option<String> {
+    let groups = state
+        .moved_groups
+        .keys()
+        .filter(|it| state.has_moved(it, id) == Some(false));
+    let names = some_of(groups.map(|it| Quoted(it)));
+    let note = "the offsets of these groups were not copied after they were used on the target";
+    (!names.is_empty()).then(|| format!("{note}: {names}"))
 }
 
 /// Describes what a topic that was promoted without its source may lack.

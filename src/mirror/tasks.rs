@@ -295,9 +295,10 @@ fn needed_permissions(code: ErrorCode) -> Option<&'static str> {
             "Read and DescribeConfigs on the topics, and on the target also Create, Alter, \
              AlterConfigs and Delete, including _thalweg_mirror",
         ),
-        ErrorCode::GroupAuthorizationFailed => {
-            Some("Describe on the source's groups, and Read on the target's")
-        }
+        ErrorCode::GroupAuthorizationFailed => Some(
+            "Describe on the source's groups and Read on the target's, and for share groups \
+             DescribeConfigs on the source and AlterConfigs on the target",
+        ),
         ErrorCode::ClusterAuthorizationFailed => Some(
             "Describe and DescribeConfigs on the cluster, and on the target also ClusterAction, \
              Alter and AlterConfigs",

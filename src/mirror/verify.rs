@@ -8,6 +8,7 @@ use crate::client::Route;
 use crate::compare::{Difference, Outcome, Pair, Scope, compare_all};
 use crate::configs::Described;
 use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::groups::compare_groups;
 use crate::later_writes::has_records;
 use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
@@ -25,6 +26,7 @@ pub struct VerifyOptions {
     pub topics: Vec<String>,
     /// The most bytes to read per second from each side.
     pub rate: Option<u64>,
+    pub skips_groups: bool,
     pub skips_acls: bool,
     pub skips_quotas: bool,
     pub timing: Timing,
@@ -33,6 +35,8 @@ pub struct VerifyOptions {
 #[derive(Clone, Debug, Default)]
 pub struct Verification {
     pub topics: Vec<(Arc<str>, Verdict)>,
+    /// The offsets of the groups that have not moved.
+    pub groups: Verdict,
     /// The ACLs and quotas.
     pub access: Verdict,
     /// The source's topics that have no copy, if no topics were named.
@@ -41,7 +45,7 @@ pub struct Verification {
 
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// The records, or the ACLs and quotas, that were read on both sides and are equal.
+    /// The records, offsets, or ACLs and quotas that were read on both sides and are equal.
     pub equal: u64,
     pub differences: Vec<String>,
     /// What could not be compared.
@@ -50,9 +54,18 @@ pub struct Verdict {
     pub notes: Vec<String>,
 }
 
+impl Verdict {
+    pub fn is_equal(&self) -> bool {
+        self.differences.is_empty() && self.unverified.is_empty()
+    }
+}
+
 impl Verification {
     fn verdicts(&self) -> impl Iterator<Item = &Verdict> {
-        self.topics.iter().map(|(_, it)| it).chain([&self.access])
+        self.topics
+            .iter()
+            .map(|(_, it)| it)
+            .chain([&self.groups, &self.access])
     }
 
     pub fn has_differences(&self) -> bool {
@@ -61,7 +74,7 @@ impl Verification {
 
     /// Returns whether everything was compared, and is equal.
     pub fn is_equal(&self) -> bool {
-        !self.has_differences() && self.verdicts().all(|it| it.unverified.is_empty())
+        self.verdicts().all(Verdict::is_equal)
     }
 }
 
@@ -94,6 +107,15 @@ pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verifi
             verdict.unverified.push(failure.message);
         }
         verification.topics.push((name.clone(), verdict));
+    }
+    if !options.skips_groups {
+        match context
+            .retry(async || compare_groups(context, &situation, &names).await)
+            .await
+        {
+            Ok(verdict) => verification.groups = verdict,
+            Err(failure) => verification.groups.unverified.push(failure.message),
+        }
     }
     let kinds = [
         (Kind::Acls, options.skips_acls),

@@ -365,6 +365,8 @@ def shares(case: Case) -> None:
         case.mirror.succeeds("move-group", case.group)
         case.mirror.succeeds("promote", case.topic)
 
+    copied = case.target.configs(case.group, ResourceType.GROUP)
+    assert copied["share.auto.offset.reset"] == "earliest", copied
     # Kafka stores the start offset from before the latest acknowledgement.
     offsets = share_offsets(case.target, case, 149)
     assert offsets in (list(range(50, 150)), list(range(100, 150))), offsets

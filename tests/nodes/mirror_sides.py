@@ -119,8 +119,8 @@ class Side:
     def ends(self, topic: str) -> list[int]:
         return self.offsets(topic, OffsetSpec.latest())
 
-    def configs(self, topic: str) -> dict[str, str]:
-        [found] = self.admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)]).values()
+    def configs(self, name: str, kind: ResourceType = ResourceType.TOPIC) -> dict[str, str]:
+        [found] = self.admin.describe_configs([ConfigResource(kind, name)]).values()
         return {key: entry.value for key, entry in found.result(TIMEOUT_S).items()}
 
     def set_config(self, name: str, key: str, value: object,

@@ -48,7 +48,7 @@ pub enum Mirror {
         #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
         output: Output,
     },
-    /// Read both sides, and compare their records, offsets, configs, ACLs and quotas.
+    /// Read both sides, and compare their records, configs, group offsets, ACLs and quotas.
     ///
     /// Exits with 1 if they differ, and with 75 if something could not be compared.
     #[command(

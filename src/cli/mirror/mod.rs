@@ -86,6 +86,7 @@ fn verify(
     let options = VerifyOptions {
         topics: topics.to_vec(),
         rate,
+        skips_groups: skip.contains(&Skip::Groups),
         skips_acls: skip.contains(&Skip::Acls),
         skips_quotas: skip.contains(&Skip::Quotas),
         timing: clusters.timing(),

@@ -127,12 +127,14 @@ pub fn verification(verification: &Verification, output: Output) -> Result<u8, F
         .topics
         .iter()
         .map(|(name, it)| (&**name, "records", it));
-    let access = &verification.access;
-    let is_empty = access.equal == 0 && result_of(access) == "equal" && access.notes.is_empty();
+    let (groups, access) = (&verification.groups, &verification.access);
+    let others = [
+        ("Groups", "offsets", groups),
+        ("ACLs and quotas", "entries", access),
+    ];
+    let is_empty = |it: &Verdict| it.equal == 0 && it.is_equal() && it.notes.is_empty();
     let mut lines = Vec::new();
-    for (name, unit, verdict) in
-        topics.chain((!is_empty).then_some(("ACLs and quotas", "entries", access)))
-    {
+    for (name, unit, verdict) in topics.chain(others.into_iter().filter(|it| !is_empty(it.2))) {
         lines.push(format!(
             "{name}: {} ({} {unit} match)",
             result_of(verdict),
@@ -162,7 +164,7 @@ pub fn verification(verification: &Verification, output: Output) -> Result<u8, F
         .map(|(name, it)| (name.to_string(), json_of(it)));
     let json = json!({
         "result": result, "topics": Value::Object(topics.collect()), "access": json_of(access),
-        "not_mirrored": verification.uncopied,
+        "groups": json_of(groups), "not_mirrored": verification.uncopied,
     });
     print(output, lines, json).map(|()| code)
 }

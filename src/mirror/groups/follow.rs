@@ -8,12 +8,14 @@ use uuid::Uuid;
 use super::requests::{
     Committed, Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups,
 };
+use super::share_configs::copy_share_configs;
 use crate::client::Client;
 use crate::network::{Peer, Side, time_left};
+use crate::partitions::Results;
 use crate::state::{Change, CopiedGroup, Key, Parts, State};
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
-use thalweg_base::{Quoted, Ticks};
+use thalweg_base::{Quoted, Span, Ticks};
 
 /// After this many rounds an unchanged group is compared with the target again, where its offsets
 /// may have expired.
@@ -74,8 +76,25 @@ pub fn is_used_on_target(group: &Group, offsets: &Offsets, copied: Option<&Copie
     group.has_members || (has_traces && !offsets.is_empty())
 }
 
+/// Returns whether consumers can use a group on the target without leaving the traces that
+/// `is_used_on_target` looks for.
+pub fn leaves_no_traces(group: &Group, copied: Option<&CopiedGroup>) -> bool {
+    group.is_share_group || copied.is_some_and(|it| it.has_returned)
+}
+
+/// Returns the partitions in which `offsets` are beyond `others`, with those offsets.
+pub fn further<'a>(
+    offsets: &'a Offsets,
+    others: &'a Offsets,
+) -> impl Iterator<Item = (&'a (Arc<str>, i32), i64)> {
+    let offsets = offsets.iter().map(|(key, it)| (key, it.offset));
+    offsets.filter(|(key, offset)| others.get(key).is_some_and(|it| it.offset < *offset))
+}
+
 impl<'a> GroupSync<'a> {
     pub fn new(context: Context<'a>) -> Self {
+        // A coordinator that does not respond must not hold up the groups of the others for long.
+        let context = context.with_timeout(context.timing.metadata);
         Self {
             source: Client::new(context, Side::Source),
             target: Client::new(context, Side::Target),
@@ -94,34 +113,53 @@ impl<'a> GroupSync<'a> {
             .update(&mut self.target, Parts::WithoutCheckpoints)
             .await?;
         self.rounds += 1;
-        let is_recheck = self.rounds.is_multiple_of(RECHECK_ROUNDS);
         self.copied
-            .retain(|name, _| listing.groups.contains_key(name) && !is_recheck);
+            .retain(|name, _| listing.groups.contains_key(name));
         self.coordinators
             .retain(|name, _| listing.groups.contains_key(name));
         let (mut listed, mut failures) = (Listed::new(), Vec::new());
         for groups in listing.by_request() {
-            // `move_group` relies on this deadline: no older offsets follow those that it commits.
-            let deadline = context.now() + context.timing.groups;
-            for (group, offsets) in groups
-                .iter()
-                .zip(fetch_offsets(&context, &groups, false).await)
-            {
-                let result = match offsets {
-                    Ok(offsets) => {
-                        self.follow(group, (offsets, limits), &mut listed, deadline)
-                            .await
-                    }
-                    Err(failure) => Err(failure),
-                };
-                if let Err(failure) = result {
-                    self.coordinators.remove(&group.name);
-                    failures.push(failure);
-                }
+            let mut rest = &groups[..];
+            while !rest.is_empty() {
+                let results = self.follow_some(rest, limits, &mut listed).await;
+                rest = &rest[results.len()..];
+                failures.extend(results.into_iter().filter_map(Result::err));
             }
         }
         failures.extend(listing.failure);
         Ok(failures)
+    }
+
+    /// Reads the offsets of groups, and copies as many as the age of those offsets permits. Returns
+    /// the results of those, which are at least one.
+    async fn follow_some(
+        &mut self,
+        groups: &[&Group],
+        limits: &Limits,
+        listed: &mut Listed,
+    ) -> Results<()> {
+        let (context, mut results) = (self.source.context, Vec::new());
+        // `move_group` relies on this deadline: no older offsets follow those that it commits.
+        let deadline = context.now() + context.timing.groups;
+        let last_start = context.now() + Span(context.timing.groups.0 / 2);
+        for (group, offsets) in groups
+            .iter()
+            .zip(fetch_offsets(&context, groups, false).await)
+        {
+            let result = match offsets {
+                Ok(_) if !results.is_empty() && context.now() > last_start => break,
+                Ok(offsets) => {
+                    self.follow(group, (offsets, limits), listed, deadline)
+                        .await
+                }
+                Err(failure) => Err(failure),
+            };
+            if result.is_err() {
+                self.coordinators.remove(&group.name);
+            }
+            results.push(result);
+        }
+        results
     }
 
     async fn follow(
@@ -132,48 +170,79 @@ impl<'a> GroupSync<'a> {
         deadline: Ticks,
     ) -> Result<(), Failure> {
         let (context, name) = (self.target.context, &source.name);
-        let mut wanted = capped(offsets.clone(), limits);
-        wanted.retain(|(topic, _), _| self.state.has_moved(name, limits[topic].0).is_none());
-        if self.copied.get(name) == Some(&wanted) {
+        let (wanted, moved): (Offsets, Offsets) = capped(offsets.clone(), limits)
+            .into_iter()
+            .partition(|((topic, _), _)| self.state.has_moved(name, limits[topic].0).is_none());
+        let may_read_on = source.has_members && !moved.is_empty();
+        if wanted.is_empty() && !may_read_on {
+            self.copied.remove(name);
             return Ok(());
         }
-        self.copied.remove(name);
-        if wanted.is_empty() {
+        let found = self.find_on_target(name, listed).await?;
+        let is_unchanged = self.copied.get(name) == Some(&wanted)
+            && found.as_ref().is_ok_and(|it| !it.has_members)
+            && !self.rounds.is_multiple_of(RECHECK_ROUNDS);
+        if is_unchanged && !may_read_on {
             return Ok(());
         }
-        let (group, mut present) = match self.find_on_target(name, listed).await? {
+        let (mut present, group) = match found {
             Ok(group) => (
-                group.clone(),
                 fetch_offsets(&context, &[&group], false).await.remove(0)?,
+                group,
             ),
-            Err(coordinator) => (source.unused_at(coordinator), Offsets::new()),
+            Err(coordinator) => (Offsets::new(), source.unused_at(coordinator)),
         };
+        let reads_on = may_read_on && further(&moved, &present).next().is_some();
         present.retain(|key, _| wanted.contains_key(key));
         let ids = wanted.keys().map(|(topic, _)| limits[topic].0);
-        if !self.claim(&group, &present, ids).await? {
-            return Ok(());
+        if !wanted.is_empty() && self.claim(&group, &present, ids).await? {
+            self.check_no_rewind(&group, &present, &offsets)?;
+            copy_share_configs(&context, source, &group).await?;
+            let mut changed = wanted.clone();
+            // The limits may be older than an offset that `move_group` has committed.
+            changed.retain(|key, capped| {
+                let between = capped.offset + 1..=offsets[key].offset;
+                present
+                    .get(key)
+                    .is_none_or(|it| it != capped && !between.contains(&it.offset))
+            });
+            commit_until(context, &group, &changed, deadline).await?;
+            self.copied.insert(name.clone(), wanted);
         }
-        let mut changed = wanted.clone();
-        // The limits may be older than an offset that `move_group` has committed.
-        changed.retain(|key, capped| {
-            let between = capped.offset + 1..=offsets[key].offset;
-            present
-                .get(key)
-                .is_none_or(|it| it != capped && !between.contains(&it.offset))
-        });
-        if !changed.is_empty() {
-            let time_left = time_left(context.now(), deadline);
-            if time_left.0 == 0 {
-                let late = format!(
-                    "the offsets of the group {} were not copied in time",
-                    Quoted(name)
-                );
-                return Err(Failure::try_again(late));
-            }
-            commit(&context.with_timeout(time_left), &group, &changed).await?;
+        match reads_on {
+            true => Err(Failure::failed(format!(
+                "the group {} reads on at the source, but is no longer copied, because it has \
+                 moved or was used on the target; `thalweg mirror move-group --back` ends that",
+                Quoted(name)
+            ))),
+            false => Ok(()),
         }
-        self.copied.insert(name.clone(), wanted);
-        Ok(())
+    }
+
+    /// Fails if the target has an offset beyond the source's that consumers may have committed.
+    fn check_no_rewind(
+        &self,
+        group: &Group,
+        present: &Offsets,
+        source: &Offsets,
+    ) -> Result<(), Failure> {
+        let copied = self.copied.get(&group.name);
+        let is_copied = |key, offset| {
+            copied
+                .and_then(|it| it.get(key))
+                .is_some_and(|it| it.offset >= offset)
+        };
+        let foreign = further(present, source).find(|(key, offset)| !is_copied(*key, *offset));
+        let mark = self.state.copied_groups.get(&group.name);
+        match foreign.filter(|_| leaves_no_traces(group, mark)) {
+            Some(((topic, index), offset)) => Err(Failure::failed(format!(
+                "the group {} is not copied, because it is further on the target: at offset \
+                 {offset} of {topic}:{index}. If no consumer needs that offset, delete the group \
+                 there",
+                Quoted(&group.name)
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Notes that a group of the target follows the source, and returns true. If consumers use it
@@ -228,6 +297,23 @@ impl<'a> GroupSync<'a> {
         }
         let groups = listed[&peer].as_ref().map_err(crate::tasks::copy_of)?;
         Ok(groups.get(name).cloned().ok_or(peer))
+    }
+}
+
+/// Commits offsets, unless the request would be sent after `deadline`.
+async fn commit_until(
+    context: Context<'_>,
+    group: &Group,
+    offsets: &Offsets,
+    deadline: Ticks,
+) -> Result<(), Failure> {
+    match time_left(context.now(), deadline) {
+        _ if offsets.is_empty() => Ok(()),
+        Span(0) => Err(Failure::try_again(format!(
+            "the offsets of the group {} were not copied in time",
+            Quoted(&group.name)
+        ))),
+        timeout => commit(&context.with_timeout(timeout), group, offsets).await,
     }
 }
 

@@ -58,6 +58,8 @@ pub struct Transit {
     pub old_kafka: Option<Site>,
     /// The leader epoch of each batch that a mirror got from a source, by its base offset.
     pub served: BTreeMap<(String, i32), BTreeMap<i64, i32>>,
+    /// The time that each request takes to a cluster.
+    pub latency: [Span; 2],
     /// The messages of all processes.
     pub messages: Vec<String>,
     /// The last progress that any process has reported.
@@ -348,6 +350,9 @@ impl Process {
         if world.has_faults && world.random.one_in(40) {
             let at = now + Span::millis(world.random.below(1_500));
             world.outcome.tally.hit("mirror: request delayed");
+            world.transit.delayed.push((at, site, socket, Some(frame)));
+        } else if world.transit.latency[site].0 > 0 {
+            let at = now + world.transit.latency[site];
             world.transit.delayed.push((at, site, socket, Some(frame)));
         } else {
             world.sims[site].cluster.send_encoded(socket, frame);

@@ -318,3 +318,100 @@ fn a_mirror_does_not_take_the_commits_of_another_for_those_of_consumers() {
         );
     });
 }
+
+#[test]
+fn one_round_copies_all_groups_to_a_distant_target() {
+    script(async |it| {
+        it.copy_orders().await;
+        for number in 0..50 {
+            it.commit(OLD, &format!("g{number}"), (ORDERS, 1)).await;
+        }
+        it.shared
+            .with(|world| world.transit.latency[NEW] = Span::millis(70));
+
+        it.copy().await;
+
+        let verified = it.operator.verify(&[]).await.expect("it is read");
+        assert_eq!(verified.groups.equal, 50);
+    });
+}
+
+#[test]
+fn verify_compares_the_offsets_of_groups() {
+    script(async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+        it.copy_orders().await;
+        let verify_at = async |offset| {
+            it.commit(OLD, GROUP, (ORDERS, offset)).await;
+            it.operator.verify(&[]).await.expect("it is read").groups
+        };
+
+        check_has(&verify_at(1).await.differences, "would skip records");
+        assert_eq!(verify_at(2).await.equal, 1);
+        check_has(&verify_at(3).await.unverified, "is not copied yet");
+    });
+}
+
+#[test]
+fn a_group_that_is_further_on_the_other_side_is_not_rewound() {
+    script(async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        it.copy_orders().await;
+        it.operator
+            .move_group(GROUP, false)
+            .await
+            .expect("it moves");
+
+        it.commit(OLD, GROUP, (ORDERS, 2)).await;
+        it.operator
+            .move_group(GROUP, true)
+            .await
+            .expect("it returns");
+        it.commit(NEW, GROUP, (ORDERS, 3)).await;
+
+        check_fails(
+            it.try_copy(&it.operator).await,
+            FAILED,
+            "it is further on the target",
+        );
+        it.check_not_moved(FAILED, "is further there").await;
+        assert_eq!((it.offset(OLD).await, it.offset(NEW).await), (2, 3));
+    });
+}
+
+#[test]
+fn a_group_that_was_tried_on_a_standby_is_reported_until_it_follows_again() {
+    script(async |it| {
+        it.commit(OLD, GROUP, (ORDERS, 1)).await;
+        it.write(OLD, ORDERS, 3).await;
+        let _mirror = it.operator.supervise(false);
+        it.until(async || it.has_copy(ORDERS) && it.offset(NEW).await == 1)
+            .await;
+        let trial = Member::join_only(&it.shared, GROUP, NEW).await;
+        it.until_reported("is used on the target").await;
+        it.shared.finish([trial]).await;
+
+        it.commit(OLD, GROUP, (ORDERS, 3)).await;
+        let _member = Member::join_only(&it.shared, GROUP, OLD).await;
+
+        it.until_reported("reads on at the source").await;
+        it.operator
+            .move_group(GROUP, true)
+            .await
+            .expect("it returns");
+        it.until(async || it.offset(NEW).await == 3).await;
+    });
+}
+
+#[test]
+fn a_moved_group_can_leave_a_copy_that_has_missed_a_tombstone() {
+    script(async |it| {
+        it.miss_tombstone().await;
+        check_fails(it.try_copy(&it.operator).await, FAILED, "not copied");
+        it.commit(NEW, GROUP, (KEYS, 2)).await;
+
+        let moved = it.operator.move_group(GROUP, true).await;
+
+        assert_eq!(moved.expect("it returns")[0].offsets, [(KEYS.into(), 0, 2)]);
+    });
+}
