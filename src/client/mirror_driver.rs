@@ -241,11 +241,12 @@ impl Worker {
         if lock(&progress).is_cancelled {
             return Err(late());
         }
-        let reusable = self
-            .connection
-            .take()
-            .filter(|it| it.0.connection().is_open());
-        let (mut client, socket) = reusable.map_or_else(|| self.connect(), Ok)?;
+        let closed = self.connection.take_if(|it| !it.0.connection().is_open());
+        if closed.is_some() && call.peer.channel == Channel::Records {
+            let message = format!("the connection to {} was closed", self.address);
+            return Err(CallError::Connection(message));
+        }
+        let (mut client, socket) = self.connection.take().map_or_else(|| self.connect(), Ok)?;
         let connection = client.connection_mut();
         let time_left = time_left(ticks_since(self.started), call.deadline);
         let version = connection.common_version(call.api_key, call.min_version, call.max_version);
@@ -268,7 +269,8 @@ impl Worker {
         };
         lock(&progress).socket = None;
         let _ = client.connection_mut().set_timeout(self.idle_timeout);
-        self.connection = Some((client, socket));
+        let is_broken = result.is_err() && !client.connection().is_open();
+        self.connection = (!is_broken).then_some((client, socket));
         result
     }
 

@@ -7,7 +7,7 @@ use crate::RunOptions;
 use crate::access::{self, Grant, Kind};
 use crate::batches::Reader;
 use crate::client::{Client, Route, Topology};
-use crate::configs::{Described, NewTopic, create_topics, of_broker};
+use crate::configs::{Described, NewTopic, create_topics, of_broker, request_bytes_max};
 use crate::copies::{Clusters, Situation};
 use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
@@ -55,18 +55,9 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
     }
     let names = situation.source.topology.topics.keys();
     let names = Vec::from_iter(names.filter(|it| options.topics.contains(it)).cloned());
-    let mut new = Vec::from_iter(
-        (!situation.target.topology.topics.contains_key(STATE_TOPIC)).then(state_topic),
-    );
-    for name in &names {
-        match report
-            .check_topic(context, &situation, name, options.keep)
-            .await
-        {
-            Ok(topic) => new.extend(topic),
-            Err(failure) => report.problems.push(failure.message),
-        }
-    }
+    let new = report
+        .check_topics(&clusters, &situation, &names, options.keep)
+        .await;
     report.topics = names.len();
     report.problems.extend(names.is_empty().then(|| {
         "the source has no selected topic that the mirror's user may describe".to_owned()
@@ -114,6 +105,40 @@ impl CheckReport {
             .extend(problems.unwrap_or_else(|it| vec![it.message]));
     }
 
+    /// Checks the source's topics, and returns those that would be created on the target.
+    async fn check_topics(
+        &mut self,
+        clusters: &Clusters<'_>,
+        situation: &Situation,
+        names: &[Arc<str>],
+        keep: bool,
+    ) -> Vec<NewTopic> {
+        let (context, target) = (clusters.context, &situation.target.topology);
+        let bytes_max = request_bytes_max(&clusters.target, target).await;
+        let bytes_max = bytes_max
+            .unwrap_or(usize::MAX)
+            .min(BATCH_BYTES_MAX.as_usize());
+        let mut new = Vec::from_iter((!target.topics.contains_key(STATE_TOPIC)).then(state_topic));
+        let mut succeeded_at = context.now();
+        for (position, name) in names.iter().enumerate() {
+            if let Ok(configs) = situation.source.configs_of(name) {
+                self.check_configs(name, configs, bytes_max);
+            }
+            let problems = self.problems.len();
+            let checked = self.check_topic(context, situation, name, keep).await;
+            self.note(checked.map(|topic| new.extend(topic)));
+            let rest = &names[position + 1..];
+            if self.problems.len() == problems {
+                succeeded_at = context.now();
+            } else if context.now() > succeeded_at + context.timing.command && !rest.is_empty() {
+                self.problems
+                    .push(format!("not checked within --timeout: {}", some_of(rest)));
+                break;
+            }
+        }
+        new
+    }
+
     /// Checks a topic of the source, and returns the copy that would be created.
     async fn check_topic(
         &mut self,
@@ -125,7 +150,6 @@ impl CheckReport {
         let configs = situation.source.configs_of(name)?;
         let routes = situation.source.topology.routes(name)?;
         self.partitions += routes.len();
-        self.check_configs(name, configs);
         let checked = self
             .check_records(
                 context,
@@ -151,14 +175,16 @@ impl CheckReport {
         Ok(None)
     }
 
-    fn check_configs(&mut self, name: &str, configs: &Described) {
+    fn check_configs(&mut self, name: &str, configs: &Described, bytes_max: usize) {
         self.warnings.extend(uncopied_configs(name, configs));
         if configs
             .number("max.message.bytes")
-            .is_some_and(|it| it > BATCH_BYTES_MAX.0 as i64)
+            .is_some_and(|it| it > bytes_max as i64)
         {
-            let warning = "max.message.bytes is above 64 MiB; a larger batch would stop the copy";
-            self.warnings.push(format!("{name}: {warning}"));
+            self.warnings.push(format!(
+                "{name}: max.message.bytes permits a batch above {bytes_max} bytes, which would \
+                 stop the copy"
+            ));
         }
         let short = configs
             .number("delete.retention.ms")

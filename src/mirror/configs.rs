@@ -26,6 +26,8 @@ const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 /// The `config_source` of a value that is set on the topic itself.
 const TOPIC_CONFIG: i8 = 1;
+/// The broker config that limits the size of an append.
+pub const REQUEST_LIMIT: &str = "socket.request.max.bytes";
 /// The most topics in one request.
 const TOPICS_PER_REQUEST: usize = 200;
 
@@ -268,6 +270,12 @@ pub async fn of_broker(client: &Client<'_>, topology: &Topology, keys: &[&str]) 
     let id = peer.broker.to_string();
     let described = describe_keys(&context, &peer, (BROKER_RESOURCE, &id), keys).await;
     described.unwrap_or_default()
+}
+
+/// Returns the size of the largest request that a cluster accepts, if that can be read.
+pub async fn request_bytes_max(client: &Client<'_>, topology: &Topology) -> Option<usize> {
+    let configs = of_broker(client, topology, &[REQUEST_LIMIT]).await;
+    configs.get(REQUEST_LIMIT)?.parse().ok()
 }
 
 /// Returns the part of an IncrementalAlterConfigs request that sets configs of one resource.

@@ -29,7 +29,8 @@ pub enum Channel {
     /// Requests for the leaders of the copied partitions. Like `Records`, it has the software name
     /// `MIRROR_SOFTWARE`, so that a Thalweg cluster shows one broker per shard.
     Routing,
-    /// The fetches of the copy, and the appends to half of a leader's partitions.
+    /// The fetches of the copy, and the appends to half of a leader's partitions. If the broker has
+    /// closed this connection, the next call must fail, so that a restart never goes unnoticed.
     Records,
     /// The appends to the other half, which are sent while the leader writes the first.
     MoreRecords,

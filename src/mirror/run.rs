@@ -97,9 +97,12 @@ pub async fn run(net: &dyn Network, options: &RunOptions) -> Result<(), Failure>
     let mut outcome = None;
     while !net.is_stopping() && outcome.is_none() {
         let wake = run.start_tasks();
-        if let Some(event) = run.tasks.next(&context, wake).await {
-            run.on_event(event);
+        let event = run.tasks.next(&context, wake).await;
+        // The loop runs several times a second, unless the process was suspended.
+        if context.now() > wake + timing.topics {
+            run.copier.invalidate(None, context.now());
         }
+        event.into_iter().for_each(|it| run.on_event(it));
         let snapshot = run.report().filter(|_| options.until_caught_up);
         outcome = snapshot.and_then(|it| run.outcome(&it));
     }

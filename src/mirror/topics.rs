@@ -50,6 +50,8 @@ pub struct Round {
     promoted: Vec<Arc<str>>,
     /// Whether topics or partitions were created, so that the next round should follow at once.
     pub has_created: bool,
+    /// The size of the largest request that the target accepts.
+    pub request_bytes_max: Option<usize>,
     pub errors: Vec<String>,
     /// What the operator should know once.
     pub remarks: Vec<String>,
@@ -203,6 +205,7 @@ impl<'a> TopicSync<'a> {
             }
         }
         self.perform(plan, &mut round).await?;
+        round.request_bytes_max = configs::request_bytes_max(&self.target, &target.topology).await;
         self.look_at_source([&source, &target], &mut round).await?;
         self.forget_obstacles(&round).await?;
         if !self.suspects.is_empty() {

@@ -14,8 +14,8 @@ use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
 use crate::state::{Promotion, WayBack};
 use crate::tasks::Context;
-use thalweg_base::Span;
 use thalweg_base::failure::Failure;
+use thalweg_base::{Span, Ticks};
 
 /// How often a partition is read again after a failure, such as a leader change.
 const ATTEMPTS: u32 = 5;
@@ -98,6 +98,7 @@ pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verifi
         options,
         time_to_wait: options.timing.command,
         routing: None,
+        failing_since: None,
     };
     let mut verification = Verification::default();
     for name in &names {
@@ -149,6 +150,8 @@ struct Verifier<'a> {
     time_to_wait: Span,
     /// The leaders, if they were looked up again after a failure.
     routing: Option<Situation>,
+    /// Since when every attempt has failed.
+    failing_since: Option<Ticks>,
 }
 
 impl Verifier<'_> {
@@ -177,25 +180,48 @@ impl Verifier<'_> {
                 .extend(situation.partition_count(name).err().map(|it| it.message));
         }
         for index in 0..count.min(copied) {
-            let mut attempts = 0;
-            while let Err(failure) = self.partition(situation, copy, index, verdict).await {
-                attempts += 1;
-                if !failure.is_retriable() || attempts == ATTEMPTS {
-                    verdict
-                        .unverified
-                        .push(format!("partition {index}: {}", failure.message));
-                    break;
-                }
-                self.clusters
-                    .context
-                    .sleep(self.options.timing.checkpoint)
-                    .await;
-                self.clusters.note::<()>(Err(failure)).ok();
-                self.routing = self.clusters.read(&self.options.topics).await.ok();
+            if let Err(failure) = self
+                .partition_with_retries(situation, copy, index, verdict)
+                .await
+            {
+                verdict
+                    .unverified
+                    .push(format!("partition {index}: {}", failure.message));
             }
         }
         compare_configs(situation.source.configs_of(name)?, copy, verdict);
         Ok(())
+    }
+
+    async fn partition_with_retries(
+        &mut self,
+        situation: &Situation,
+        copy: &KnownCopy<'_>,
+        index: i32,
+        verdict: &mut Verdict,
+    ) -> Result<(), Failure> {
+        let context = self.clusters.context;
+        let mut result = Err(Failure::try_again(
+            "others have failed for all of --timeout",
+        ));
+        for _ in 0..ATTEMPTS {
+            if self
+                .failing_since
+                .is_some_and(|it| context.now() > it + context.timing.command)
+            {
+                break;
+            }
+            result = self.partition(situation, copy, index, verdict).await;
+            if !result.as_ref().is_err_and(Failure::is_retriable) {
+                self.failing_since = None;
+                break;
+            }
+            self.failing_since.get_or_insert(context.now());
+            context.sleep(context.timing.checkpoint).await;
+            result = self.clusters.note(result);
+            self.routing = self.clusters.read(&self.options.topics).await.ok();
+        }
+        result
     }
 
     /// Compares one partition. It adds nothing to the verdict if it fails.

@@ -119,7 +119,7 @@ fn promote(topics: &[String], clusters: &Clusters, force: bool) -> Result<u8, Fa
     if !force {
         net = clusters.connect(BOTH).map_err(|mut failure| {
             if failure.is_retriable() {
-                failure.message += ". If the source is lost, --force promotes without it";
+                failure.message += "\nIf the source is lost, --force promotes without it";
             }
             failure
         })?;
@@ -188,7 +188,8 @@ impl Clusters {
                 ..failure
             };
             let security = config.as_deref().map(command_config::read).transpose();
-            let connector = Connector::new(security.map_err(reword)?.unwrap_or_default());
+            let mut connector = Connector::new(security.map_err(reword)?.unwrap_or_default());
+            connector.config.timeout = Duration::from_nanos(self.timing().request.0);
             if needed.contains(&side) {
                 connector.connect(servers).map_err(reword)?;
             }

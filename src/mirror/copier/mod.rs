@@ -4,8 +4,10 @@
 //! or a leader changes. It has at most one fetch and one append in flight, and one chunk between
 //! them. A source's leader has one fetch in flight, and a target's two appends.
 //!
-//! `transfer` plans fetches and appends, and `progress` what is stored and reported.
+//! `transfer` plans fetches and appends, `gaps` the checks of compacted offsets, and `progress`
+//! what is stored and reported.
 
+mod gaps;
 mod progress;
 mod transfer;
 
@@ -14,7 +16,7 @@ use std::sync::Arc;
 
 use crate::checkpoint::Checkpoint;
 use crate::client::{Route, Topology};
-use crate::compare::{Outcome, Pair, Scope};
+use crate::compare::Pair;
 use crate::network::Channel;
 use crate::partitions::Results;
 use crate::state::Progress;
@@ -24,6 +26,7 @@ use crate::{RunOptions, Timing};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
 
+pub use gaps::GapCheck;
 pub use progress::{Save, Snapshot, TopicProgress};
 pub use transfer::{AppendPlan, FetchPlan};
 use transfer::{Fetcher, Frame, Queued};
@@ -49,13 +52,13 @@ pub type Appender = (i32, Channel);
 pub struct Copier {
     timing: Timing,
     rate: Option<u64>,
+    /// The size of the largest request that the target accepts, as far as that is known.
+    target_request_bytes_max: usize,
     topics: BTreeMap<u64, Topic>,
     next_topic: u64,
     partitions: BTreeMap<PartitionKey, Partition>,
     /// The selected topics that are not copied, and why.
     obstacles: BTreeMap<Arc<str>, Failure>,
-    /// Whether a round over the topics has completed, so that `topics` is complete.
-    has_topics: bool,
     /// The source's and the target's metadata.
     topologies: Option<[Topology; 2]>,
     /// Whether a request has failed since the metadata was last requested.
@@ -143,24 +146,16 @@ impl Default for Phase {
     }
 }
 
-/// A partition whose keys are to be compared.
-pub struct GapCheck {
-    pub key: PartitionKey,
-    pub pair: Pair,
-    pub scope: Scope,
-    gaps: u64,
-}
-
 impl Copier {
     pub fn new(options: &RunOptions) -> Self {
         Self {
             timing: options.timing,
             rate: options.rate,
+            target_request_bytes_max: usize::MAX,
             topics: BTreeMap::new(),
             next_topic: 0,
             partitions: BTreeMap::new(),
             obstacles: BTreeMap::new(),
-            has_topics: false,
             topologies: None,
             needs_routing: true,
             fetchers: BTreeMap::new(),
@@ -212,7 +207,9 @@ impl Copier {
         self.partitions
             .retain(|key, _| self.topics.contains_key(&key.topic));
         self.obstacles = std::mem::take(&mut round.obstacles);
-        self.has_topics = true;
+        self.target_request_bytes_max = round
+            .request_bytes_max
+            .unwrap_or(self.target_request_bytes_max);
         self.route(now);
     }
 
@@ -431,77 +428,17 @@ impl Copier {
         partition.seen_at = Some(now);
         (partition.checkpoint, partition.tail) = (Some(checkpoint.clone()), Some(checkpoint));
     }
-
-    /// Returns a partition that has caught up, and may have missed a tombstone.
-    pub fn plan_gap_check(&self, now: Ticks) -> Option<GapCheck> {
-        self.partitions.iter().find_map(|(key, partition)| {
-            let checkpoint = partition.checkpoint.as_ref().filter(|it| it.has_gap)?;
-            // The tail must have no gap that the comparison would not reach.
-            let is_due = partition.phase == Phase::Valid
-                && partition.verify_at <= now
-                && partition.tail.as_ref()?.offset >= checkpoint.source_end
-                && !partition.chunks().any(|it| it.after.has_gap);
-            Some(GapCheck {
-                key: *key,
-                pair: partition.pair.clone().filter(|_| is_due)?,
-                scope: Scope {
-                    end: checkpoint.offset,
-                    is_compacted: true,
-                    is_growing: true,
-                    rate: self.rate,
-                },
-                gaps: partition.gaps,
-            })
-        })
-    }
-
-    pub fn on_gap_checked(
-        &mut self,
-        check: &GapCheck,
-        result: Result<Outcome, Failure>,
-        now: Ticks,
-    ) {
-        let (key, timing) = (check.key, self.timing);
-        let Some(partition) = self.live(key) else {
-            return;
-        };
-        // A partition that is compacted right behind its end is not read again and again.
-        partition.verify_at = now + timing.stale;
-        match result {
-            Ok(Outcome {
-                difference: Some(difference),
-                ..
-            }) => {
-                let reason = format!(
-                    "in partition {}, {difference}. The source has probably removed a tombstone \
-                     before it was copied (delete.retention.ms)",
-                    key.index
-                );
-                self.stop(key.topic, reason, true);
-            }
-            Ok(outcome) if outcome.is_incomplete => {
-                partition.verify_at = Ticks::MAX;
-                self.messages
-                    .push(format!("{} has too many keys to verify", check.pair.target));
-            }
-            Ok(_) if partition.gaps == check.gaps && partition.phase != Phase::Validating => {
-                let checkpoints = [&mut partition.checkpoint, &mut partition.tail];
-                checkpoints
-                    .into_iter()
-                    .flatten()
-                    .for_each(|it| it.has_gap = false);
-            }
-            Ok(_) | Err(_) => partition.verify_at = now + timing.topics,
-        }
-    }
 }
 
 /// Returns the leaders of a partition, if both sides have the topics that the copy belongs to.
 fn pair_of(copy: &Copy, index: i32, source: &Topology, target: &Topology) -> Result<Pair, Failure> {
     let name = &copy.name;
     if !source.topics.contains_key(name) {
-        let message = "the source no longer has the topic, or the mirror may not describe it";
-        return Err(Failure::failed(message));
+        let message = "the source's metadata lacks the topic; may the mirror describe it?";
+        return Err(match copy.is_deleted {
+            true => Failure::failed(message),
+            false => Failure::try_again(message),
+        });
     }
     let topic = source.topic(name)?;
     if is_replaced(&copy.binding, topic.id) {

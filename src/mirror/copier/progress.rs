@@ -17,7 +17,7 @@ use thalweg_base::{Span, Ticks};
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     pub topics: Vec<TopicProgress>,
-    /// The sum of the lags of all topics that can be copied, if all are known.
+    /// The sum of the lags of all topics that can be copied, if there are any and all are known.
     pub lag: Option<i64>,
     /// What this process has copied since its start.
     pub bytes_copied: u64,
@@ -91,7 +91,10 @@ impl Copier {
             (None, Some(problem)) => (TopicState::Waiting, Some(problem)),
             (None, None) => (TopicState::Copying, None),
         };
-        let lags = partitions.clone().map(|it| it.lag(now, self.timing.stale));
+        let lags = partitions.clone().map(|it| {
+            let lag = it.lag(now, self.timing.stale);
+            lag.filter(|lag| *lag > 0 || !self.is_overdue(it, now))
+        });
         let contact = partitions.clone().map(|it| it.seen_at).min().flatten();
         let earlier_contact = self
             .reported
@@ -154,8 +157,8 @@ impl Copier {
         Snapshot {
             lag: running
                 .map(|it| it.lag)
-                .sum::<Option<i64>>()
-                .filter(|_| self.has_topics),
+                .reduce(|sum, lag| Some(sum? + lag?))
+                .flatten(),
             topics,
             bytes_copied: self.bytes_copied,
             offsets_copied: self.offsets_copied,

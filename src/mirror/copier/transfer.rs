@@ -7,8 +7,9 @@ use bytes::Bytes;
 use super::{Appender, Copier, Partition, PartitionKey, Phase};
 use crate::batches::time_for;
 use crate::checkpoint::Checkpoint;
-use crate::chunk::{self, Chunk, Input, Vanished};
+use crate::chunk::{self, Chunk, Input};
 use crate::client::Route;
+use crate::configs::REQUEST_LIMIT;
 use crate::partitions::{Appended, FetchLimits, Fetched, Results, for_each};
 use thalweg_base::failure::Failure;
 use thalweg_base::{Span, Ticks};
@@ -18,6 +19,8 @@ use thalweg_wire::mirror::MirrorAppend;
 const BUFFER_BYTES_MAX: usize = 128 << 20;
 /// The most bytes that a fetch requests, and that an append has unless it has one chunk.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// What an append to one partition needs besides its batches.
+const APPEND_OVERHEAD_BYTES: usize = 256;
 /// The least bytes that a fetch requests, for all partitions and for each.
 const FETCH_BYTES_MIN: usize = 16 << 10;
 const PARTITION_BYTES_MIN: usize = 1 << 20;
@@ -37,6 +40,8 @@ pub(super) struct Fetcher {
     pub partitions: Vec<PartitionKey>,
     /// The bytes that the fetch in flight may return, or 0.
     reserved: usize,
+    /// The bytes that the last fetch has returned.
+    returned: usize,
     /// When the next fetch of all partitions is due.
     poll_at: Ticks,
     /// The time before which no fetch is sent.
@@ -71,6 +76,13 @@ pub struct FetchPlan {
 pub struct AppendPlan {
     pub keys: Vec<PartitionKey>,
     pub items: Vec<(Route, (MirrorAppend, Bytes))>,
+}
+
+impl Fetcher {
+    /// Returns how much a fetch of `bytes` may return. A leader sends its first batch whole.
+    fn expected(&self, bytes: usize) -> usize {
+        bytes.max(self.returned).min(BUFFER_BYTES_MAX)
+    }
 }
 
 impl Partition {
@@ -116,36 +128,58 @@ impl Copier {
         let of_rate = self
             .rate
             .map_or(usize::MAX, |it| it as usize / 10 / active.len().max(1));
-        let bytes = share.min(of_rate).clamp(FETCH_BYTES_MIN, REQUEST_BYTES_MAX);
+        let bytes = share
+            .min(of_rate)
+            .clamp(FETCH_BYTES_MIN, self.request_bytes());
         let mut used: usize = self.frames.iter().map(|it| it.bytes).sum();
         used += self.fetchers.values().map(|it| it.reserved).sum::<usize>();
         let mut plans = Vec::new();
         for (_, broker) in active {
-            if self.fetchers[&broker].reserved == 0 && used + bytes <= BUFFER_BYTES_MAX {
-                self.invalidate_after_pause(broker, now);
-                let plan = self.plan_fetch(broker, bytes, (now, now_ms), wake);
-                used += plan.as_ref().map_or(0, |_| bytes);
-                plans.extend(plan);
+            let fetcher = &self.fetchers[&broker];
+            if fetcher.reserved > 0 {
+                continue;
             }
+            // Later leaders wait too, or one with large batches would never get its turn.
+            if used + fetcher.expected(bytes) > BUFFER_BYTES_MAX {
+                break;
+            }
+            plans.extend(self.plan_fetch(broker, bytes, (now, now_ms), wake));
+            used += self.fetchers[&broker].reserved;
         }
         plans
     }
 
-    /// Makes a leader's partitions invalid if the mirror has paused. The source may have been
-    /// restored meanwhile, or a topic without an id created again, and no request would fail.
-    fn invalidate_after_pause(&mut self, broker: i32, now: Ticks) {
-        let pause = self.timing.topics.max(Span(4 * self.timing.fetch_wait.0));
-        let (fetcher, is_old) = (&self.fetchers[&broker], |it: Ticks| now.since(it) > pause);
-        for key in fetcher
-            .partitions
+    /// Makes the partitions of one of the source's leaders invalid, or of all. While the mirror was
+    /// disconnected or suspended, the source may have been restored, or a topic without an id
+    /// created again, and no later request would fail.
+    pub fn invalidate(&mut self, leader: Option<i32>, now: Ticks) {
+        let fetchers = self
+            .fetchers
             .iter()
-            .take_while(|_| fetcher.sent_at.is_some_and(is_old))
-        {
+            .filter(|it| leader.is_none_or(|id| id == *it.0));
+        for key in fetchers.flat_map(|it| &it.1.partitions) {
             let partition = self.partitions.get_mut(key).expect("it was routed");
-            if partition.phase == Phase::Valid && partition.seen_at.is_some_and(is_old) {
+            if partition.phase == Phase::Valid {
                 partition.phase = Phase::Invalid(now);
             }
         }
+    }
+
+    /// Returns whether a partition's leader has not answered a fetch for an unusually long time.
+    pub(super) fn is_overdue(&self, partition: &Partition, now: Ticks) -> bool {
+        let leader = partition
+            .pair
+            .as_ref()
+            .and_then(|it| self.fetchers.get(&it.source.peer.broker));
+        let sent_at = leader
+            .filter(|it| it.reserved > 0)
+            .and_then(|it| it.sent_at);
+        sent_at.is_some_and(|it| now.since(it) > self.timing.metadata)
+    }
+
+    /// Returns the most bytes of a fetch, and of an append unless it has one chunk.
+    fn request_bytes(&self) -> usize {
+        (self.target_request_bytes_max / 2).clamp(FETCH_BYTES_MIN, REQUEST_BYTES_MAX)
     }
 
     fn plan_fetch(
@@ -192,7 +226,7 @@ impl Copier {
             // A fetch that waits for idle partitions must not keep a busy one waiting for long.
             wait: Span(self.timing.fetch_wait.0 / if is_any_busy { 25 } else { 1 }),
         };
-        (fetcher.reserved, fetcher.sent_at) = (bytes, Some(now));
+        (fetcher.reserved, fetcher.sent_at) = (fetcher.expected(bytes), Some(now));
         Some(FetchPlan {
             broker,
             items: items.collect(),
@@ -209,7 +243,7 @@ impl Copier {
         fetched: Result<Results<Fetched>, Failure>,
         now: Ticks,
     ) {
-        let results = for_each(plan.keys.len(), fetched);
+        let (has_failed, results) = (fetched.is_err(), for_each(plan.keys.len(), fetched));
         let size = |it: &Fetched| match it {
             Fetched::Records { bytes, .. } => bytes.len(),
             Fetched::OutOfRange | Fetched::Omitted => 0,
@@ -248,13 +282,16 @@ impl Copier {
                 Err(failure) => self.fail(key, failure.message, now),
             }
         }
+        if has_failed {
+            self.invalidate(Some(plan.broker), now);
+        }
     }
 
     /// Sets when the next fetches may follow one that has returned `bytes`.
     fn pace(&mut self, plan: &FetchPlan, bytes: usize, now: Ticks) {
         let fetcher = self.fetchers.entry(plan.broker).or_default();
         let sent_at = fetcher.sent_at.unwrap_or(now);
-        fetcher.reserved = 0;
+        (fetcher.reserved, fetcher.returned) = (0, bytes);
         if plan.is_poll {
             let pause = POLL_PAUSE.0 + POLL_PAUSE_PER_PARTITION.0 * plan.keys.len() as u64;
             fetcher.poll_at = now + Span(pause);
@@ -324,11 +361,20 @@ impl Copier {
         }
     }
 
-    fn enqueue(&mut self, key: PartitionKey, queued: Queued) {
+    pub(super) fn enqueue(&mut self, key: PartitionKey, queued: Queued) {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        let chunk = &queued.chunk;
+        let (chunk, bytes_max) = (&queued.chunk, self.target_request_bytes_max);
+        // The target would close the connection, and so hold up the other topics too.
+        if chunk.bytes.len() + APPEND_OVERHEAD_BYTES > bytes_max {
+            let reason = format!(
+                "in partition {}, the batch at offset {} exceeds the target's {REQUEST_LIMIT} of \
+                 {bytes_max}",
+                key.index, partition.fetch_offset
+            );
+            return self.stop(key.topic, reason, false);
+        }
         if chunk.doubtful.is_none() {
             partition.fetch_offset = chunk.after.offset;
             partition.log_start = partition.log_start.max(chunk.append.log_start);
@@ -347,70 +393,12 @@ impl Copier {
         self.appendable.entry(appender).or_default().push(key);
     }
 
-    /// Returns a partition whose chunk waits because a transaction may have ended in its gap.
-    pub fn plan_doubt(&self) -> Option<(PartitionKey, Route, Checkpoint)> {
-        self.appendable.values().flatten().find_map(|key| {
-            let partition = self.partitions.get(key)?;
-            partition.queued.as_ref()?.chunk.doubtful.as_ref()?;
-            Some((
-                *key,
-                partition.pair.as_ref()?.source.clone(),
-                partition.tail.clone()?,
-            ))
-        })
-    }
-
-    pub fn on_doubt_resolved(
-        &mut self,
-        (key, examined): (PartitionKey, &Checkpoint),
-        result: Result<Vanished, Failure>,
-        (now, now_ms): (Ticks, i64),
-    ) {
-        let Some(partition) = self.live(key) else {
-            return;
-        };
-        let is_same = partition
-            .tail
-            .as_ref()
-            .is_some_and(|it| it.offset == examined.offset);
-        let Some(mut queued) = partition.queued.take_if(|it| it.chunk.doubtful.is_some()) else {
-            return;
-        };
-        let vanished = match result {
-            _ if !is_same || partition.phase != Phase::Valid => return,
-            Ok(vanished) => vanished,
-            Err(failure) => return self.fail(key, failure.message, now),
-        };
-        let copy = &self.topics[&key.topic].copy;
-        let has_markers = examined.has_missed_no_marker(copy.delete_retention_ms, now_ms);
-        // An abort in a backup may hide committed records that only the backup still has.
-        let may_abort = !(copy.binding.keep && (has_markers || vanished.is_trimmed));
-        let aborts = chunk::aborts(&queued.chunk, examined, &vanished.producers, now_ms);
-        let reason = format!(
-            "in partition {}, the source has compacted the offsets from {} on before they were \
-             copied, and may have removed the marker of an open transaction",
-            key.index, examined.offset
-        );
-        match aborts.filter(|_| may_abort) {
-            _ if vanished.producers.is_empty() => {}
-            Some(aborts) => {
-                let loss = format!("{}: {reason}; the backup has it as aborted", copy.name);
-                self.messages.extend(copy.binding.keep.then_some(loss));
-                queued.chunk = aborts;
-            }
-            None if has_markers => {}
-            None => return self.stop(key.topic, reason, true),
-        }
-        queued.chunk.doubtful = None;
-        self.enqueue(key, queued);
-    }
-
     /// Returns the appends to send on the connections for which `is_idle` holds.
     pub fn plan_appends(
         &mut self,
         is_idle: impl Fn(Appender) -> bool,
     ) -> Vec<(Appender, AppendPlan)> {
-        let mut plans = Vec::new();
+        let (mut plans, bytes_max) = (Vec::new(), self.request_bytes());
         for (&appender, keys) in &mut self.appendable {
             let (mut chosen, mut bytes, may_send) = (Vec::new(), 0, is_idle(appender));
             keys.retain(|key| {
@@ -421,7 +409,7 @@ impl Copier {
                     return false;
                 };
                 let chunk = &queued.chunk;
-                let fits = chosen.is_empty() || bytes + chunk.bytes.len() <= REQUEST_BYTES_MAX;
+                let fits = chosen.is_empty() || bytes + chunk.bytes.len() <= bytes_max;
                 let is_ready = partition.in_flight.is_none() && chunk.doubtful.is_none();
                 if !(may_send && fits && is_ready && partition.is_announced()) {
                     return true;

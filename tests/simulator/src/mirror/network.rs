@@ -60,6 +60,8 @@ pub struct Transit {
     pub served: BTreeMap<(String, i32), BTreeMap<i64, i32>>,
     /// The time that each request takes to a cluster.
     pub latency: [Span; 2],
+    /// The size of all fetch responses of sources.
+    pub fetched_bytes: usize,
     /// The messages of all processes.
     pub messages: Vec<String>,
     /// The last progress that any process has reported.
@@ -160,6 +162,7 @@ impl World {
     }
 
     fn note_served(&mut self, site: Site, reply: &Reply) {
+        self.transit.fetched_bytes += reply.frame.len();
         let decoded = client::decode::<FetchRequest>(reply.version, reply.frame.clone());
         for topic in decoded.expect("the response is valid").1.responses {
             let name = match topic.topic_id == Uuid::default() {

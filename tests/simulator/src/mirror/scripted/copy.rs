@@ -9,11 +9,9 @@ use thalweg_base::ShardId;
 use thalweg_base::failure::{FAILED, TRY_AGAIN, USAGE};
 use thalweg_mirror::{STATE_TOPIC, TopicState};
 
-const OTHER: &str = "other";
-
 impl Script {
     /// Runs the mirror, which must stop `topic` with a message that contains `text`.
-    async fn check_stops(&self, operator: &Operator, topic: &str, text: &str) {
+    pub(super) async fn check_stops(&self, operator: &Operator, topic: &str, text: &str) {
         let result = self.try_copy(operator).await;
 
         check_fails(result, FAILED, &format!("not copied: {topic}"));
@@ -355,24 +353,6 @@ fn verify_does_not_call_records_equal_that_are_not_copied() {
             &found.topics[0].1.unverified,
             "offsets 3 to 4 are not copied yet",
         );
-    });
-}
-
-#[test]
-fn the_copy_keeps_to_its_rate() {
-    script(async |it| {
-        let configs = [("compression.type", "uncompressed")];
-        it.admin(OLD).create(OTHER, 1, &configs).await;
-        it.write_keys(OLD, OTHER, &[(0, Some(10_000)); 50]).await;
-        let (slow, began) = (
-            it.operator.with(|it| it.rate = Some(50_000)),
-            it.shared.now(),
-        );
-
-        assert_eq!(it.try_copy(&slow).await, Ok(()));
-
-        let seconds = it.shared.now().since(began).0 / Span::seconds(1).0;
-        assert!((9..15).contains(&seconds), "{seconds} s");
     });
 }
 

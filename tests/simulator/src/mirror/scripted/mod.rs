@@ -1,12 +1,13 @@
 //! Scripted scenarios of the mirror, one per test, and their shared helpers.
 //!
 //! `copy` covers `run`, `status` and `verify`, `cleanup` compaction and retention, `settings`
-//! configs, ACLs and quotas, `groups` `move-group`, `promotion` both kinds of `promote`, and
-//! `way_back` `reverse` and `run --back`.
+//! configs, ACLs and quotas, `groups` `move-group`, `promotion` both kinds of `promote`, `way_back`
+//! `reverse` and `run --back`, and `limits` rates, sizes and timeouts.
 
 mod cleanup;
 mod copy;
 mod groups;
+mod limits;
 mod promotion;
 mod settings;
 mod way_back;
@@ -27,6 +28,8 @@ use thalweg_base::Span;
 use thalweg_base::failure::Failure;
 use thalweg_mirror::{Promoted, TopicStatus};
 use thalweg_wire::messages::OffsetCommitResponse;
+
+const OTHER: &str = "other";
 
 /// Two healthy clusters, of which the old one has the topic `ORDERS` with two partitions.
 #[derive(Clone)]
