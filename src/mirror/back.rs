@@ -68,6 +68,7 @@ pub async fn run_back(net: &dyn Network, options: &RunOptions) -> Result<(), Fai
             "no selected topic is promoted; the source still has all records of the others";
         return Err(Failure::failed(message));
     }
+    report_new_topics(&context, &situation, options);
     let (mut reports, mut read_at) = (Reports::new(context), context.now());
     while !net.is_stopping() {
         back.round(&situation).await;
@@ -97,6 +98,16 @@ pub async fn run_back(net: &dyn Network, options: &RunOptions) -> Result<(), Fai
         }
     }
     interrupted(options)
+}
+
+fn report_new_topics(context: &Context<'_>, situation: &Situation, options: &RunOptions) {
+    let names = situation.target.topology.topics.keys();
+    let names = some_of(names.filter(|it| options.topics.contains(it) && !situation.has_copy(it)));
+    if !names.is_empty() {
+        context.info(format!(
+            "these topics began on the target, and are not copied back: {names}"
+        ));
+    }
 }
 
 /// Returns the promotion of a topic whose source can take its new records.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::RunOptions;
-use crate::access::{self, Grant, Kind};
+use crate::access::{self, Grant, Grants, Kind};
 use crate::batches::Reader;
 use crate::client::{Client, Route, Topology};
 use crate::configs::{Described, NewTopic, create_topics, of_broker, request_bytes_max};
@@ -13,10 +13,10 @@ use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::permissions::{self, ON_COPIES, ON_STATE_TOPIC};
-use crate::state::{Parts, STATE_TOPIC, State, state_topic};
+use crate::state::{Parts, STATE_TOPIC, State, TopicState, state_topic};
 use crate::tasks::{Context, about, check_code, is_unsupported, some_of};
 use crate::topics::{check_state, exists_already, uncopied_configs};
-use thalweg_access::acl::Operation;
+use thalweg_access::acl::{CLUSTER_NAME, Operation, ResourceType};
 use thalweg_base::Quoted;
 use thalweg_base::failure::Failure;
 use thalweg_base::limits::BATCH_BYTES_MAX;
@@ -59,6 +59,8 @@ pub async fn check(net: &dyn Network, options: &RunOptions) -> Result<CheckRepor
         .check_topics(&clusters, &situation, &names, options.keep)
         .await;
     report.topics = names.len();
+    let sides = [&situation.source.topology, &situation.target.topology];
+    report.note(options.topics.check_names(sides));
     report.problems.extend(names.is_empty().then(|| {
         "the source has no selected topic that the mirror's user may describe".to_owned()
     }));
@@ -169,6 +171,13 @@ impl CheckReport {
             let copy = situation.copy(name)?;
             situation.check_continues(&copy)?;
             check_state(copy.configs.state, copy.promotion).map_err(|it| about(name, it))?;
+            let waiting = situation.reported(copy.id, TopicState::Waiting);
+            let reason = situation
+                .stop_of(copy.id)
+                .or(waiting)
+                .filter(|_| copy.promotion.is_none());
+            self.warnings
+                .extend(reason.map(|it| format!("{name}: the mirror last reported: {it}")));
         } else if situation.target.configs_of(name)?.state != MirrorState::Mirroring {
             return Err(exists_already(name, Some(configs)));
         }
@@ -298,9 +307,11 @@ impl CheckReport {
                     "{}; enable one, or use --skip acls",
                     access::no_authorizer()
                 )),
-                Ok(Some(_)) => self
-                    .problems
-                    .extend(access::set(&mut clusters.target, &grants, true).await?),
+                Ok(Some(present)) => {
+                    self.warnings.extend(first_cluster_acl(&grants, &present));
+                    let refused = access::set(&mut clusters.target, &grants, true).await?;
+                    refused.into_iter().for_each(|it| self.note(Err(it)));
+                }
                 Err(failure) => self.problems.push(failure.message),
             }
             needs.extend((kind == Kind::Acls).then_some((Operation::Alter, "to create ACLs")));
@@ -323,6 +334,17 @@ impl CheckReport {
         )));
         Ok(())
     }
+}
+
+/// Warns of an ACL that would end the effect of `allow.everyone.if.no.acl.found` on the cluster.
+fn first_cluster_acl(copied: &Grants, present: &Grants) -> Option<String> {
+    let has_one = |all: &Grants| {
+        all.keys()
+            .any(|it| it.covers(ResourceType::Cluster, CLUSTER_NAME))
+    };
+    let warning = "the target will get its first ACL on the cluster; unless the mirror's user is a \
+                   super user there, grant it its permissions first";
+    (has_one(copied) && !has_one(present)).then(|| warning.to_owned())
 }
 
 async fn scram_users(client: &mut Client<'_>) -> Result<BTreeSet<String>, Failure> {

@@ -159,14 +159,37 @@ impl Situation {
 
     /// Returns the failure for a copy that is behind, or why it will not catch up.
     pub fn behind(&self, target: &Route, message: &str) -> Failure {
-        let reported = self.state.progress.get(&target.topic_id);
-        let reported = reported.filter(|it| it.state == TopicState::Stopped);
-        match reported.and_then(|it| it.reason.as_ref()) {
-            Some(reason) => stopped(&target.topic, reason),
-            None => Failure::try_again(format!(
-                "{message}; `thalweg mirror run` must copy the rest"
-            )),
+        if let Some(reason) = self.stop_of(target.topic_id) {
+            return stopped(&target.topic, reason);
         }
+        let waiting = self.reported(target.topic_id, TopicState::Waiting);
+        let why = waiting
+            .map(|it| format!(", and is waiting: {it}"))
+            .unwrap_or_default();
+        Failure::try_again(format!(
+            "{message}; `thalweg mirror run` must copy the rest{why}"
+        ))
+    }
+
+    /// Returns why a copy is stopped, for good or in the last run.
+    pub fn stop_of(&self, id: Uuid) -> Option<&String> {
+        self.state
+            .stops
+            .get(&id)
+            .or(self.reported(id, TopicState::Stopped))
+    }
+
+    /// Returns the reason that `run` has last reported for a copy, if it was in this state.
+    pub fn reported(&self, id: Uuid, state: TopicState) -> Option<&String> {
+        let progress = self.state.progress.get(&id);
+        progress.filter(|it| it.state == state)?.reason.as_ref()
+    }
+
+    /// Returns whether the source's topic is itself a copy, such as a backup.
+    pub fn has_copy_as_source(&self, name: &str) -> bool {
+        self.source
+            .configs_of(name)
+            .is_ok_and(|it| it.state == MirrorState::Mirroring)
     }
 
     pub fn pair(&self, name: &str, index: i32) -> Result<Pair, Failure> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::batches::Reader;
 use crate::client::{Route, Topology};
+use crate::compare::{Comparison, Pair, Readers};
 use crate::partitions::{Bound, list_offsets, offset_of};
 use crate::state::{Change, Key, State};
 use crate::tasks::{Context, about};
@@ -31,9 +32,8 @@ pub async fn later_writes(
         let is_reversed = source
             .configs_of(name)
             .is_ok_and(|it| it.state == MirrorState::Mirroring);
-        let is_same = state.bindings.get(&new.id).is_some_and(|it| {
-            it.cluster_id == source.topology.cluster_id && !is_replaced(it, old.id)
-        });
+        let binding = state.bindings.get(&new.id);
+        let is_same = binding.is_some_and(|it| it.cluster_id == source.topology.cluster_id);
         let Some(promotion) = state
             .promotions
             .get(&new.id)
@@ -46,19 +46,21 @@ pub async fn later_writes(
             Err(failure) => failures.push((name.clone(), failure)),
         }
         for route in &routes[ends.len()..] {
-            let way_back = state.ways_back.get(&(new.id, route.index));
-            ends.push((promotion.end_of(route.index), way_back.is_some()));
+            ends.push(match state.ways_back.get(&(new.id, route.index)) {
+                // A producer that has not moved may have created the deleted topic again.
+                _ if binding.is_some_and(|it| is_replaced(it, old.id)) => (0, false),
+                Some(way_back) => (way_back.offset, true),
+                None => (promotion.end_of(route.index), false),
+            });
         }
     }
     let current = list_offsets(&context, &routes, Bound::HighWatermark).await;
-    for ((route, (mut end, has_way_back)), current) in routes.into_iter().zip(ends).zip(current) {
+    for ((route, (end, has_way_back)), current) in routes.into_iter().zip(ends).zip(current) {
         let written = async {
-            if has_way_back {
-                // `run_back` writes the target's records to the source, and checks them by itself.
-                let route = target.topology.route(&route.topic, route.index)?;
-                end = offset_of(&context, &route, Bound::HighWatermark).await?;
+            match has_way_back {
+                true => has_other_records(context, &route, &target.topology, end..current?).await,
+                false => has_records(context, route.clone(), end..current?).await,
             }
-            has_records(context, route.clone(), end..current?).await
         };
         let failure = match written.await {
             Ok(false) => continue,
@@ -94,6 +96,30 @@ pub fn changed_reports(
         }
     });
     changes.collect()
+}
+
+/// Returns whether a range has other records than those that `run_back` has copied from the target.
+async fn has_other_records(
+    context: Context<'_>,
+    source: &Route,
+    target: &Topology,
+    offsets: std::ops::Range<i64>,
+) -> Result<bool, Failure> {
+    if offsets.is_empty() {
+        return Ok(false);
+    }
+    let pair = Pair {
+        source: source.clone(),
+        target: target.route(&source.topic, source.index)?,
+    };
+    if offsets.end > offset_of(&context, &pair.target, Bound::HighWatermark).await? {
+        return Ok(true);
+    }
+    let mut comparison = Comparison::for_truncation();
+    comparison
+        .read(&mut Readers::new(context, &pair, offsets, None))
+        .await?;
+    Ok(comparison.outcome.difference.is_some())
 }
 
 /// Returns whether a range has, or had, anything but the markers of empty transactions.

@@ -3,7 +3,10 @@
 use regex::Regex;
 
 use crate::STATE_TOPIC;
+use crate::client::Topology;
+use crate::tasks::some_of;
 use thalweg_base::Span;
+use thalweg_base::crc::crc32c;
 use thalweg_base::failure::Failure;
 
 /// The topics of Kafka's coordinators, whose contents are copied through their APIs or not at all.
@@ -61,6 +64,8 @@ impl Default for Timing {
 pub struct Selection {
     include: Option<Regex>,
     exclude: Option<Regex>,
+    /// The items of `--topics` that are plain names.
+    names: Vec<String>,
 }
 
 impl Selection {
@@ -80,10 +85,37 @@ impl Selection {
                 Failure::usage(format!("{flag} is not a regular expression: {error}"))
             })
         };
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+        let list = include.filter(|it| !it.contains(['{', '(', '[']));
+        let names = list.unwrap_or_default().split(',').map(str::trim);
+        let names = names.filter(|it| !it.is_empty() && it.chars().all(is_plain));
         Ok(Self {
+            names: names.map(str::to_owned).collect(),
             include: include.map(|it| compile("--topics", it)).transpose()?,
             exclude: exclude.map(|it| compile("--exclude", it)).transpose()?,
         })
+    }
+
+    /// Fails if `--topics` has a name that neither side knows, which is probably mistyped.
+    pub(crate) fn check_names(&self, sides: [&Topology; 2]) -> Result<(), Failure> {
+        let is_unknown = |name: &&String| {
+            sides
+                .iter()
+                .all(|it| !it.topics.contains_key(name.as_str()))
+        };
+        match some_of(self.names.iter().filter(is_unknown)).as_str() {
+            "" => Ok(()),
+            names => Err(Failure::failed(format!(
+                "the source lacks these of --topics: {names}"
+            ))),
+        }
+    }
+
+    /// Returns a text that tells this selection from others.
+    pub(crate) fn identity(&self) -> String {
+        let patterns =
+            [&self.include, &self.exclude].map(|it| it.as_ref().map_or("", Regex::as_str));
+        format!("{:08x}", crc32c(patterns.join("\n").as_bytes()))
     }
 
     pub fn contains(&self, topic: &str) -> bool {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::Timing;
+use crate::access::check_access_copied;
 use crate::client::{Client, Route};
 use crate::configs::{self, set_state};
 use crate::copies::{Clusters, KnownCopy, Situation};
@@ -117,20 +118,16 @@ async fn attempt(
         return Ok(Some(promoted));
     }
     let checked = check_complete(context, &situation, &pending, watch).await;
+    let has_acls = check_access_copied(clusters, &situation, &pending).await;
+    let checked = checked.and_then(|it| has_acls.map(|()| it));
     let read_only = pending
         .iter()
         .filter(|it| it.configs.state == MirrorState::ReadOnly);
     if checked.is_err() {
         // An interrupted promotion must not keep the copy from catching up.
         let names = Vec::from_iter(read_only.map(|it| it.name.clone()));
-        switch_copies(
-            &mut clusters.target,
-            &situation.target,
-            &situation.state,
-            &names,
-            MirrorState::Mirroring,
-        )
-        .await?;
+        let (target, view, state) = (&mut clusters.target, &situation.target, &situation.state);
+        switch_copies(target, view, state, &names, MirrorState::Mirroring).await?;
     }
     let changes = checked?;
     if context.now() < watch.since + context.timing.quiet {
@@ -274,12 +271,18 @@ pub async fn complete(
     close(&target.context, &routes).await?;
     set_state(target, &names, MirrorState::None).await?;
     state::write(target, &changes).await?;
-    let promoted = topics.into_iter().map(|(name, _, promotion)| Promoted {
-        name,
-        ends: promotion.ends,
-        was_promoted: promotion.is_complete,
-        has_later_writes: false,
-        notes: Vec::new(),
+    let promoted = topics.into_iter().map(|(name, _, promotion)| {
+        let is_read_only = view
+            .configs_of(&name)
+            .is_ok_and(|it| it.state == MirrorState::ReadOnly);
+        let note = "it has been set to read-only since; mirror.state=none makes it writable";
+        Promoted {
+            name,
+            ends: promotion.ends,
+            was_promoted: promotion.is_complete,
+            has_later_writes: false,
+            notes: Vec::from_iter((promotion.is_complete && is_read_only).then(|| note.to_owned())),
+        }
     });
     Ok(promoted.collect())
 }
@@ -330,11 +333,13 @@ async fn add_notes(
         }
         let copy = situation.copy(&topic.name)?;
         topic.notes.extend(copy.binding.keep.then(backup_note));
-        if topic.was_promoted && copy.configs.state == MirrorState::ReadOnly {
-            topic
-                .notes
-                .push("it has been set to read-only since".to_owned());
-        }
+        topic
+            .notes
+            .extend(situation.has_copy_as_source(&topic.name).then(|| {
+                "its source is itself a copy, and may lack records of the original. If that is a \
+             backup, set cleanup.policy and retention again"
+                    .to_owned()
+            }));
     }
     add_group_notes(context, &situation, promoted).await
 }

@@ -236,7 +236,7 @@ pub fn first_open(routes: &[Route], stable: &[i64], ends: &[i64]) -> Option<Fail
     let ((route, offset), _) = all.find(|((_, stable), end)| stable < end)?;
     Some(Failure::try_again(format!(
         "{route} has an open transaction, from offset {offset} on; let its producer end it, or \
-         wait for its timeout"
+         wait for its timeout. In a backup it never ends, and `promote --force` aborts it"
     )))
 }
 

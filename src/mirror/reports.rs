@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::copies::stopped;
-use crate::tasks::Context;
+use crate::state::RunErrors;
+use crate::tasks::{Context, millis};
 use crate::topics::{JUST_CREATED, Round};
 use crate::{Notice, Snapshot, TopicState};
 use thalweg_base::failure::Failure;
@@ -14,8 +15,16 @@ use thalweg_base::{Span, Ticks};
 const REPEAT_AFTER: Span = Span::seconds(60);
 /// The most different errors that are shown within that time.
 const ERRORS_MAX: usize = 200;
+/// The most errors of one activity, and the most waiting topics, that are shown at once.
+const ALIKE_MAX: usize = 10;
 /// The time over which the rate and the time left are measured.
 const RATE_WINDOW: Span = Span::seconds(10);
+
+pub const TOPICS: &str = "looking up topics";
+const SETTINGS: &str = "following the source";
+const GROUPS: &str = "copying groups";
+/// The activities whose errors are stored for `status`, because no topic's state shows them.
+const STORED: [&str; 3] = [TOPICS, SETTINGS, GROUPS];
 
 pub struct Reports<'a> {
     context: Context<'a>,
@@ -25,6 +34,10 @@ pub struct Reports<'a> {
     remarks: BTreeSet<String>,
     /// Since when each activity has been failing.
     failing_since: BTreeMap<&'static str, Ticks>,
+    /// The errors that were shown for the last attempt of each of `STORED`.
+    current: BTreeMap<&'static str, Vec<String>>,
+    /// The errors that this process has last stored.
+    pub stored: Option<RunErrors>,
     /// When an offset was last copied, and how many had been by then.
     progressed: (Ticks, u64),
     /// The topics whose deletion on the source has been reported.
@@ -45,6 +58,8 @@ impl<'a> Reports<'a> {
             shown: BTreeMap::new(),
             remarks: BTreeSet::new(),
             failing_since: BTreeMap::new(),
+            current: BTreeMap::new(),
+            stored: None,
             progressed: (context.now(), 0),
             deleted: BTreeSet::new(),
             waiting: BTreeMap::new(),
@@ -54,9 +69,10 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Shows an error that occurs only once.
-    fn error(&mut self, message: String) {
+    /// Shows an error that occurs only once, however many others there are.
+    pub fn error(&mut self, message: String) {
         self.errors += 1;
+        self.shown.insert(message.clone(), self.context.now());
         self.context.net.notify(Notice::Error(message));
     }
 
@@ -71,22 +87,48 @@ impl<'a> Reports<'a> {
             .get(&message)
             .is_some_and(|it| now.since(*it) < REPEAT_AFTER);
         if !is_recent && self.shown.len() < ERRORS_MAX {
-            self.shown.insert(message.clone(), now);
             self.error(message);
         }
     }
 
-    /// Shows a failure. A retriable one, such as a leader change causes, is shown if it recurs.
     pub fn failure(&mut self, activity: &'static str, failure: Option<&Failure>) {
-        let Some(failure) = failure else {
-            self.failing_since.remove(activity);
-            return;
-        };
+        self.failures(activity, failure.map_or(&[], std::slice::from_ref));
+    }
+
+    /// Shows the failures of an attempt. Retriable ones, as of a leader change, must recur first.
+    fn failures(&mut self, activity: &'static str, failures: &[Failure]) {
         let now = self.context.now();
         let since = *self.failing_since.entry(activity).or_insert(now);
-        if !failure.is_retriable() || now.since(since) >= self.context.timing.checkpoint {
-            self.repeating_error(format!("{activity}: {}", failure.message));
+        if failures.is_empty() {
+            self.failing_since.remove(activity);
         }
+        let has_recurred = now.since(since) >= self.context.timing.checkpoint;
+        let shown = failures
+            .iter()
+            .filter(|it| has_recurred || !it.is_retriable());
+        let shown = first_few(
+            shown
+                .map(|it| format!("{activity}: {}", it.message))
+                .collect(),
+        );
+        shown.iter().for_each(|it| self.repeating_error(it.clone()));
+        if STORED.contains(&activity) {
+            self.current.insert(activity, shown);
+        }
+    }
+
+    /// Returns the current errors if they have changed, or if `status` would soon ignore them.
+    pub fn errors_to_store(&self) -> Option<RunErrors> {
+        let errors = RunErrors {
+            messages: self.current.values().flatten().cloned().collect(),
+            time_ms: self.context.net.wall_ms(),
+        };
+        let is_stored = self.stored.as_ref().is_some_and(|it| {
+            let is_recent =
+                errors.time_ms.abs_diff(it.time_ms) < millis(self.context.timing.stale) / 3;
+            it.messages == errors.messages && (is_recent || it.messages.is_empty())
+        });
+        (!is_stored).then_some(errors)
     }
 
     /// Describes an activity that has been failing for `Timing::command`, while nothing was copied.
@@ -103,9 +145,7 @@ impl<'a> Reports<'a> {
     }
 
     pub fn on_round(&mut self, round: &mut Round) {
-        for message in round.errors.drain(..) {
-            self.repeating_error(message);
-        }
+        self.failures(SETTINGS, &round.errors);
         let waiting = round.obstacles.iter().filter(|it| it.1.is_retriable());
         let waiting = waiting.map(|(name, _)| (name.clone(), !self.waiting.contains_key(name)));
         self.waiting = waiting.collect();
@@ -118,12 +158,9 @@ impl<'a> Reports<'a> {
     pub fn on_groups(&mut self, result: Result<Vec<Failure>, Failure>) {
         let failures = result.unwrap_or_else(|failure| vec![failure]);
         if failures.is_empty() {
-            self.failure("copying groups", None);
             self.groups_copied_ms = Some(self.context.net.wall_ms());
         }
-        for failure in &failures {
-            self.failure("copying groups", Some(failure));
-        }
+        self.failures(GROUPS, &failures);
     }
 
     /// Returns whether the message with which a topic was stopped is recent.
@@ -137,6 +174,7 @@ impl<'a> Reports<'a> {
     /// Completes a snapshot, and sends it to the driver.
     pub fn progress(&mut self, mut snapshot: Snapshot) -> Snapshot {
         let now = self.context.now();
+        let mut waiting = Vec::new();
         for topic in &snapshot.topics {
             let reason = topic.reason.as_deref().filter(|it| *it != JUST_CREATED);
             let name = &topic.name;
@@ -152,9 +190,12 @@ impl<'a> Reports<'a> {
                 (TopicState::Stopped, Some(reason)) => {
                     self.repeating_error(format!("{name} is not copied: {reason}"))
                 }
-                (_, Some(reason)) => self.repeating_error(format!("{name} is waiting: {reason}")),
+                (_, Some(reason)) => waiting.push(format!("{name} is waiting: {reason}")),
             }
         }
+        first_few(waiting)
+            .into_iter()
+            .for_each(|it| self.repeating_error(it));
         if snapshot.offsets_copied != self.progressed.1 {
             self.progressed = (now, snapshot.offsets_copied);
         }
@@ -185,6 +226,15 @@ impl<'a> Reports<'a> {
         self.context.net.notify(Notice::Progress(snapshot.clone()));
         snapshot
     }
+}
+
+/// Shortens a list of similar errors, so that an outage cannot use up `ERRORS_MAX`.
+fn first_few(mut messages: Vec<String>) -> Vec<String> {
+    if messages.len() > ALIKE_MAX {
+        messages.truncate(ALIKE_MAX);
+        messages.push("further errors of this kind are not shown".to_owned());
+    }
+    messages
 }
 
 /// Extrapolates a lag that has gone from `earlier` to `lag` in the time `elapsed`.

@@ -7,7 +7,7 @@ use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
 use crate::readiness::{Cleanup, check_compaction, check_log_start};
-use crate::state::{self, Change, Key, TopicState};
+use crate::state::{self, Change, Key};
 use crate::tasks::{check_code, some_of};
 use crate::topics::View;
 use crate::validate::{Validated, validate};
@@ -141,10 +141,7 @@ async fn check_stopped(
     // The source must be able to serve every partition.
     let routes = situation.source.topology.routes(name)?;
     all_offsets(&clusters.context, &routes, Bound::HighWatermark).await?;
-    let progress = situation.state.progress.get(&copy.id);
-    let reported = progress
-        .filter(|it| it.state == TopicState::Stopped)
-        .and_then(|it| it.reason.clone());
+    let reported = situation.stop_of(copy.id).cloned();
     if let Some(reason) = situation.divergence(copy).or(reported) {
         return Ok(reason);
     }

@@ -13,8 +13,8 @@ use crate::copier::{
 use crate::groups::GroupSync;
 use crate::network::{Channel, Network, Side};
 use crate::partitions::{self, Appended, Fetched, Results, for_each};
-use crate::reports::Reports;
-use crate::state::{self, TopicState};
+use crate::reports::{Reports, TOPICS};
+use crate::state::{self, Change, Key, TopicState};
 use crate::tasks::{Context, Tasks, some_of};
 use crate::topics::{Round, TopicSync};
 use crate::validate::{Subject, Validated, validate_running};
@@ -76,6 +76,8 @@ struct Run<'a> {
     scan_at: Ticks,
     report_at: Ticks,
     reports: Reports<'a>,
+    /// The key of this mirror's errors, once it has a copy and so a state topic.
+    errors_key: Option<Key>,
 }
 
 /// Copies the selected topics until the driver is stopping.
@@ -166,6 +168,7 @@ impl<'a> Run<'a> {
             scan_at: Ticks(0),
             report_at: Ticks(0),
             reports: Reports::new(context),
+            errors_key: None,
         }
     }
 
@@ -275,14 +278,22 @@ impl<'a> Run<'a> {
             self.saving
                 .take(now, is_urgent.then_some(Span(retry.0 / 10)), wake)
         {
-            let save = self
-                .copier
-                .plan_save(now, self.context.net.wall_ms(), false);
+            let save = self.plan_save(false);
             self.tasks.spawn(Task::Save, async move {
                 let result = state::write(&mut client, &save.changes).await;
                 Event::Saved(client, save, result)
             });
         }
+    }
+
+    fn plan_save(&mut self, is_last: bool) -> Save {
+        let (now, now_ms) = (self.context.now(), self.context.net.wall_ms());
+        let mut save = self.copier.plan_save(now, now_ms, is_last);
+        if let Some((key, errors)) = self.errors_key.clone().zip(self.reports.errors_to_store()) {
+            save.changes.push(Change::set(key, &errors));
+            save.errors = Some(errors);
+        }
+        save
     }
 
     /// Gives up slow requests to brokers that no longer lead all of their partitions.
@@ -336,13 +347,13 @@ impl<'a> Run<'a> {
                 copier.on_gap_checked(&check, result, now);
                 self.scan_at = now;
             }
-            Event::Saved(client, save, result) => {
+            Event::Saved(client, mut save, result) => {
                 self.reports
                     .failure("storing checkpoints", result.as_ref().err());
-                result
-                    .into_iter()
-                    .zip([save])
-                    .for_each(|((), save)| copier.on_saved(save));
+                if result.is_ok() {
+                    self.reports.stored = save.errors.take().or(self.reports.stored.take());
+                    copier.on_saved(save);
+                }
                 self.saving.put(client, now, timing.checkpoint);
             }
             Event::Routed(clients, result) => {
@@ -363,10 +374,13 @@ impl<'a> Run<'a> {
 
     fn on_topics(&mut self, topics: Box<TopicSync<'a>>, result: Result<Round, Failure>) {
         let (now, timing) = (self.context.now(), self.context.timing);
-        self.reports
-            .failure("looking up topics", result.as_ref().err());
+        self.reports.failure(TOPICS, result.as_ref().err());
         let has_created = result.as_ref().is_ok_and(|it| it.has_created);
         if let Ok(mut round) = result {
+            if self.errors_key.is_none() && !round.copies.is_empty() {
+                let selection = self.options.topics.identity();
+                self.errors_key = Some(Key::Errors(format!("{} {selection}", round.cluster_id)));
+            }
             self.reports.on_round(&mut round);
             self.copier.on_topics(&mut round, now);
         }
@@ -380,6 +394,9 @@ impl<'a> Run<'a> {
 
     /// Passes on new messages, and returns the progress if it was due.
     fn report(&mut self) -> Option<Snapshot> {
+        for message in self.copier.stop_messages.drain(..) {
+            self.reports.error(message);
+        }
         for message in self.copier.messages.drain(..) {
             self.reports.repeating_error(message);
         }
@@ -413,30 +430,43 @@ impl<'a> Run<'a> {
     /// Stores the last checkpoints. `outcome` is that of `until_caught_up`.
     async fn finish(mut self, outcome: Option<Result<(), Failure>>) -> Result<(), Failure> {
         let context = self.context;
-        drop(self.tasks);
-        let mut copied_groups = Ok(());
-        if outcome.is_some() && self.copier.has_caught_up() && !self.options.skips_groups {
-            let (mut groups, limits) = (GroupSync::new(context), self.copier.limits());
-            let round = async || {
-                groups
-                    .round(&limits)
-                    .await?
-                    .into_iter()
-                    .next()
-                    .map_or(Ok(()), Err)
-            };
-            copied_groups = context.retry(round).await;
-        }
-        let save = self
-            .copier
-            .plan_save(context.now(), context.net.wall_ms(), true);
+        self.tasks = Tasks::new();
+        let save = self.plan_save(true);
         let mut client = Client::new(context.with_timeout(context.timing.metadata), Side::Target);
         if let Err(failure) = state::write(&mut client, &save.changes).await {
             let message = format!("{}; the next run continues all the same", failure.message);
             context.net.notify(Notice::Error(message));
         }
-        outcome
-            .unwrap_or_else(|| interrupted(self.options))
-            .and(copied_groups)
+        match outcome {
+            Some(result) if self.copier.has_caught_up() => result.and(self.last_rounds().await),
+            Some(result) => result,
+            None => interrupted(self.options),
+        }
+    }
+
+    /// Copies groups, configs, ACLs and quotas once more, and fails unless all of that succeeds.
+    async fn last_rounds(&self) -> Result<(), Failure> {
+        let (context, limits) = (self.context, self.copier.limits());
+        // A retriable failure comes first, so that a final one does not leave the rest undone.
+        let first = |all: Vec<Failure>| {
+            all.into_iter()
+                .min_by_key(|it| !it.is_retriable())
+                .map_or(Ok(()), Err)
+        };
+        let mut groups = GroupSync::new(context);
+        let copied = match self.options.skips_groups {
+            true => Ok(()),
+            false => {
+                context
+                    .retry(async || first(groups.round(&limits).await?))
+                    .await
+            }
+        };
+        let mut topics = TopicSync::new(context, self.options);
+        copied.and(
+            context
+                .retry(async || first(topics.round().await?.errors))
+                .await,
+        )
     }
 }

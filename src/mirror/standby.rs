@@ -51,6 +51,9 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
     let view = View::read(target, is_selected).await?;
     let mut state = State::read(target, Parts::All).await?;
     let (mut decided, pending) = select(&view, &state, topics)?;
+    if topics.is_empty() {
+        check_one_source(&view, &state, &pending)?;
+    }
     note_unbound(target, &view, &mut state, &pending).await?;
     switch_copies(target, &view, &state, &pending, MirrorState::ReadOnly).await?;
     let (mut changes, mut aborted) = (Vec::new(), BTreeMap::new());
@@ -84,11 +87,34 @@ async fn force(target: &mut Client<'_>, topics: &[String]) -> Result<Vec<Promote
     for (topic, (_, id, promotion)) in promoted.iter_mut().zip(decided) {
         if promotion.is_forced {
             let aborted = aborted.get(&id).copied();
-            topic.notes = possible_losses(&state, id, &topic.ends, aborted, now_ms);
+            topic
+                .notes
+                .extend(possible_losses(&state, id, &topic.ends, aborted, now_ms));
             topic.notes.extend(outdated_groups(&state, id));
         }
     }
     Ok(promoted)
+}
+
+/// Fails for copies of several clusters, because it is not known which of those is lost.
+fn check_one_source(view: &View, state: &State, names: &[Arc<str>]) -> Result<(), Failure> {
+    let mut by_source = BTreeMap::<&str, Vec<&str>>::new();
+    for name in names {
+        let binding = state.bindings.get(&view.topology.topics[name].id);
+        if let Some(binding) = binding.filter(|it| it.cluster_id != UNKNOWN_CLUSTER) {
+            by_source.entry(&binding.cluster_id).or_default().push(name);
+        }
+    }
+    if by_source.len() <= 1 {
+        return Ok(());
+    }
+    let lines = by_source
+        .iter()
+        .map(|(id, names)| format!("\n  cluster {id}: {}", names.join(" ")));
+    Err(Failure::failed(format!(
+        "the copies have several sources; instead of --all, name the topics of the lost one:{}",
+        String::from_iter(lines)
+    )))
 }
 
 /// Binds the copies that no mirror has bound yet to an unknown source. Once they are `read-only`,

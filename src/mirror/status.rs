@@ -29,6 +29,8 @@ pub struct Status {
     /// The groups whose offsets follow the source, and those that have moved.
     pub copied_groups: Vec<String>,
     pub moved_groups: Vec<String>,
+    /// What has recently kept `run` from copying groups, configs, ACLs or quotas.
+    pub errors: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -54,7 +56,7 @@ impl Status {
             TopicState::Stopped => false,
             _ => it.lag == Some(0),
         };
-        !self.topics.is_empty() && self.topics.iter().all(is_caught_up)
+        !self.topics.is_empty() && self.errors.is_empty() && self.topics.iter().all(is_caught_up)
     }
 }
 
@@ -138,8 +140,13 @@ async fn reported(target: &mut Client<'_>) -> Result<Status, Failure> {
         .filter(|it| it.1.topics.keys().any(|id| ids.contains(id)));
     let moved = BTreeSet::from_iter(moved.map(|(name, _)| name));
     let copied = state.copied_groups.keys().filter(|it| !moved.contains(it));
+    let errors = state
+        .errors
+        .values()
+        .filter(|it| now_ms.abs_diff(it.time_ms) <= stale_ms);
     Ok(Status {
         topics,
+        errors: errors.flat_map(|it| it.messages.clone()).collect(),
         copied_groups: copied.cloned().collect(),
         moved_groups: moved.iter().copied().cloned().collect(),
         ..Status::default()

@@ -52,7 +52,9 @@ pub struct Round {
     pub has_created: bool,
     /// The size of the largest request that the target accepts.
     pub request_bytes_max: Option<usize>,
-    pub errors: Vec<String>,
+    /// The id of the source's cluster.
+    pub cluster_id: String,
+    pub errors: Vec<Failure>,
     /// What the operator should know once.
     pub remarks: Vec<String>,
 }
@@ -182,13 +184,25 @@ impl<'a> TopicSync<'a> {
         let source = View::read(&mut self.source, is_selected).await?;
         let target = View::read(&mut self.target, is_selected).await?;
         source.topology.check_differs_from(&target.topology)?;
-        if !target.topology.topics.contains_key(state::STATE_TOPIC) {
-            check_direction(&source, &target)?;
-            state::create(&mut self.target).await?;
-        }
         // The state is read last. `reverse` writes it before it sets `mirroring`.
         self.state.update(&mut self.target, Parts::All).await?;
         let (mut round, mut plan) = (Round::default(), Plan::default());
+        round.cluster_id.clone_from(&source.topology.cluster_id);
+        if self
+            .state
+            .bindings
+            .values()
+            .all(|it| it.cluster_id != round.cluster_id)
+        {
+            check_direction(&source, &target)?;
+        }
+        if !target.topology.topics.contains_key(state::STATE_TOPIC) && !source.configs.is_empty() {
+            state::create(&mut self.target).await?;
+        }
+        let views = [&source.topology, &target.topology];
+        round
+            .errors
+            .extend(self.options.topics.check_names(views).err());
         let suspects = std::mem::take(&mut self.suspects);
         let names = source
             .topology
@@ -214,7 +228,6 @@ impl<'a> TopicSync<'a> {
         // Once all topics are promoted, the source may be dismantled, and its ACLs with it.
         if !round.copies.is_empty() {
             let clients = [&mut self.source, &mut self.target];
-            let views = [&source.topology, &target.topology];
             access::follow(clients, views, &mut self.state, self.options, &mut round).await;
         }
         Ok(round)
@@ -245,7 +258,7 @@ impl<'a> TopicSync<'a> {
         let changes = changed_reports(&self.state, &target.topology, &round.promoted, &written);
         round
             .errors
-            .extend(written.into_iter().map(|(_, failure)| failure.message));
+            .extend(written.into_iter().map(|(_, failure)| failure));
         self.state.write(&mut self.target, changes).await
     }
 
@@ -329,7 +342,7 @@ impl<'a> TopicSync<'a> {
         };
         if copy.stop.is_none() && !is_replaced && on_source.is_some() {
             let planned = plan_changes(&copy, source, configs, round, plan);
-            round.errors.extend(planned.err().map(|it| it.message));
+            round.errors.extend(planned.err());
         }
         round.copies.push(copy);
         Ok(())
@@ -368,7 +381,7 @@ impl<'a> TopicSync<'a> {
         round.has_created |= added.iter().any(Result::is_ok);
         let altered = configs::alter(target, &plan.configs).await?;
         let failures = added.into_iter().chain(altered).filter_map(Result::err);
-        round.errors.extend(failures.map(|it| it.message));
+        round.errors.extend(failures);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Timing;
-use crate::access::{self, Kind};
+use crate::access::{Kind, compare_access};
 use crate::client::Route;
 use crate::compare::{Difference, Outcome, Pair, Scope, compare_all};
 use crate::configs::Described;
@@ -123,23 +123,16 @@ pub async fn verify(net: &dyn Network, options: &VerifyOptions) -> Result<Verifi
         (Kind::Quotas, options.skips_quotas),
     ];
     for (kind, _) in kinds.into_iter().filter(|(_, is_skipped)| !is_skipped) {
-        let compared = compare_access(
-            &mut verifier.clusters,
-            kind,
-            &names,
-            &mut verification.access,
-        );
-        let failure = compared.await.err();
-        verification
-            .access
+        let verdict = &mut verification.access;
+        let compared =
+            compare_access(&mut verifier.clusters, &situation, kind, &names, verdict).await;
+        verdict
             .unverified
-            .extend(failure.map(|it| it.message));
+            .extend(compared.err().map(|it| it.message));
     }
-    verification.uncopied = if options.topics.is_empty() {
-        situation.uncopied()
-    } else {
-        Vec::new()
-    };
+    if options.topics.is_empty() {
+        verification.uncopied = situation.uncopied();
+    }
     Ok(verification)
 }
 
@@ -245,7 +238,10 @@ impl Verifier<'_> {
                 let way_back = situation.state.ways_back.get(&(copy.id, index));
                 promoted_end(context, &pair, promotion, way_back, &mut found).await?
             }
-            None => self.copied_end(&pair, copy, &mut found).await?,
+            None => {
+                self.copied_end(&pair, situation.stop_of(copy.id), &mut found)
+                    .await?
+            }
         };
         let is_promoted = copy.current_promotion().is_some();
         let scope = Scope {
@@ -288,20 +284,21 @@ impl Verifier<'_> {
     async fn copied_end(
         &mut self,
         pair: &Pair,
-        copy: &KnownCopy<'_>,
+        stop: Option<&String>,
         found: &mut Verdict,
     ) -> Result<i64, Failure> {
         let context = self.clusters.context;
         let mut copied = offset_of(&context, &pair.target, Bound::HighWatermark).await?;
         let end = offset_of(&context, &pair.source, Bound::HighWatermark).await?;
-        if copied < end && copy.stop.is_none() {
+        if copied < end && stop.is_none() {
             copied = self.wait_for(context, &pair.target, end).await?.min(end);
         }
         if copied > end {
             let difference = format!("the source ends at offset {end}, and the copy at {copied}");
             found.differences.push(difference);
         } else if copied < end {
-            let unverified = format!("offsets {copied} to {} are not copied yet", end - 1);
+            let why = stop.map(|it| format!(", because {it}")).unwrap_or_default();
+            let unverified = format!("offsets {copied} to {} are not copied yet{why}", end - 1);
             found.unverified.push(unverified);
         }
         Ok(copied.min(end))
@@ -400,46 +397,4 @@ fn explain(
         unverified.push("it has too many keys to check that no deleted key is back".to_owned());
     }
     notes
-}
-
-async fn compare_access(
-    clusters: &mut Clusters<'_>,
-    kind: Kind,
-    topics: &[Arc<str>],
-    verdict: &mut Verdict,
-) -> Result<(), Failure> {
-    let context = clusters.context;
-    let source = context
-        .retry(async || access::describe(&mut clusters.source, kind).await)
-        .await?;
-    let mut source = source.unwrap_or_default();
-    verdict.notes.extend(access::remove_fences(&mut source));
-    source.retain(|grant, _| grant.is_copied(|name| topics.iter().any(|it| &**it == name)));
-    if source.is_empty() {
-        return Ok(());
-    }
-    let target = context
-        .retry(async || access::describe(&mut clusters.target, kind).await)
-        .await?;
-    let Some(target) = target else {
-        verdict.differences.push(access::no_authorizer());
-        return Ok(());
-    };
-    for (grant, value) in &source {
-        match target.get(grant) {
-            Some(present) if present == value => verdict.equal += 1,
-            Some(present) => verdict
-                .differences
-                .push(format!("{grant} is {present}, not {value}")),
-            None => verdict
-                .differences
-                .push(format!("the target lacks {grant}")),
-        }
-    }
-    let others = target.keys().filter(|it| !source.contains_key(it));
-    let others = others.filter(|it| it.is_copied(|name| topics.iter().any(|it| &**it == name)));
-    verdict
-        .notes
-        .extend(others.map(|grant| format!("only the target has {grant}")));
-    Ok(())
 }

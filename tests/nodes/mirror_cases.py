@@ -391,6 +391,23 @@ def truncated(case: Case) -> None:
     case.restart_copy()
 
 
+def sources(case: Case) -> None:
+    """a forced promotion of all topics is refused if they are copies of several clusters"""
+    case.fill()
+    case.mirror.copy()
+    folder = f"{case.node.folder}/second"
+    os.mkdir(folder)
+    with SingleNode(case.node.thalweg, folder) as second:
+        second.await_ready()
+        Side(second.servers).create(case.other)
+        Mirror(second.thalweg, folder, second.servers, case.node.servers).copy("--keep")
+
+    case.mirror.fails("several sources", "promote", "--all", "--force")
+    case.mirror.succeeds("promote", case.other, "--force")
+
+    assert case.state() == "mirroring"
+
+
 def standby(case: Case) -> None:
     """a standby is promoted without its source, and aborts the transaction that was open"""
     source, target, mirror, topic = case.source, case.target, case.mirror, case.topic
@@ -418,7 +435,7 @@ def standby(case: Case) -> None:
 
 #: The last one leaves Kafka dead.
 CASES = [cutover, growth, configs, gaps, tombstone, recreated, oversized, rate, metrics, backup,
-         back, shares, truncated, standby]
+         back, shares, truncated, sources, standby]
 OLD_CASES = [cutover, growth, configs, gaps, recreated, old_format, back, truncated, standby]
 
 

@@ -41,7 +41,7 @@ pub enum Mirror {
     Status {
         #[command(flatten)]
         clusters: Clusters,
-        /// Exit with 1 unless every copy is promoted or has a known lag of 0.
+        /// Exit with 1 unless every copy is promoted or has a known lag of 0, without errors.
         #[arg(long)]
         check: bool,
         /// Output format.
@@ -179,7 +179,7 @@ pub struct Run {
     /// Maximum bytes to copy per second, such as 50MiB [default: no limit].
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     pub rate: Option<u64>,
-    /// End once the target has what the source had at the start; with 1 if a topic is stopped.
+    /// End once the target has what the source had at the start; with 1 if a part is not copied.
     #[arg(long)]
     pub until_caught_up: bool,
     /// Produce the new records of promoted topics to the source, as a way back.

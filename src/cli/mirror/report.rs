@@ -76,6 +76,7 @@ pub fn status(status: &Status, output: Output) -> Result<(), Failure> {
         ],
     };
     lines.extend(not_mirrored(&status.uncopied));
+    lines.extend(labelled("error: ", &status.errors));
     lines.extend(
         status
             .source_error
@@ -96,7 +97,7 @@ pub fn status(status: &Status, output: Output) -> Result<(), Failure> {
         "topics": Vec::from_iter(topics), "caught_up": status.is_caught_up(),
         "measured": status.is_measured, "source_error": status.source_error,
         "not_mirrored": status.uncopied, "copied_groups": status.copied_groups,
-        "moved_groups": status.moved_groups,
+        "moved_groups": status.moved_groups, "errors": status.errors,
     });
     print(output, lines, json)
 }

@@ -232,6 +232,7 @@ interface MirrorRow {
 interface Mirror extends List<MirrorRow> {
   states: Record<CopyState, number>;
   lag_offsets: Decimal | null;
+  errors: string[];
   copied_groups: { total: number; names: string[] };
   moved_groups: { total: number; names: string[] };
 }

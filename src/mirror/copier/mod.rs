@@ -76,7 +76,8 @@ pub struct Copier {
     offsets_copied: u64,
     /// What has been stored about each topic.
     reported: BTreeMap<Arc<str>, Progress>,
-    /// Messages about stopped topics that have not been shown yet.
+    /// Messages about stopped topics, and other errors, that have not been shown yet.
+    pub stop_messages: Vec<String>,
     pub messages: Vec<String>,
 }
 
@@ -166,6 +167,7 @@ impl Copier {
             bytes_copied: 0,
             offsets_copied: 0,
             reported: BTreeMap::new(),
+            stop_messages: Vec::new(),
             messages: Vec::new(),
         }
     }
@@ -287,7 +289,7 @@ impl Copier {
             (true, false) => format!("`thalweg mirror restart {name}` deletes it and copies again"),
             (false, _) => "The next `thalweg mirror run` tries again".to_owned(),
         };
-        self.messages
+        self.stop_messages
             .push(format!("the copy of {name} is stopped: {reason}. {remedy}"));
         entry.stop = Some(Stop {
             reason,

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Copier, Partition, PartitionKey, Phase, Topic};
 use crate::checkpoint::Checkpoint;
 use crate::groups::{Limit, Limits};
-use crate::state::{Change, Key, Progress, TopicState};
+use crate::state::{Change, Key, Progress, RunErrors, TopicState};
 use crate::tasks::millis;
 use crate::topics::SOURCE_DELETED;
 use thalweg_base::failure::Failure;
@@ -28,7 +28,7 @@ pub struct Snapshot {
     pub time_left: Option<Span>,
     /// When the offsets of all groups were last copied without an error.
     pub groups_copied_ms: Option<i64>,
-    /// The errors that have occurred, including those that are not shown because they repeat.
+    /// The errors that were shown.
     pub errors: u64,
 }
 
@@ -47,6 +47,8 @@ pub struct TopicProgress {
 #[derive(Debug, Default)]
 pub struct Save {
     pub changes: Vec<Change>,
+    /// The errors of the run, if they are among the changes.
+    pub errors: Option<RunErrors>,
     checkpoints: Vec<(PartitionKey, Checkpoint)>,
     stops: Vec<u64>,
     progress: Vec<(Arc<str>, Progress)>,

@@ -6,7 +6,7 @@
 
 mod storage;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,8 @@ pub enum Key {
     MovedGroup(String),
     /// An ACL or quota that the mirror has created, and the id of the cluster that it is from.
     Grant(String, Grant),
+    /// The errors of one mirror, which is identified by its source and its selection of topics.
+    Errors(String),
 }
 
 /// Which topic a copy belongs to.
@@ -97,6 +99,13 @@ pub struct Progress {
     pub time_ms: i64,
 }
 
+/// What keeps `run` from copying groups, configs, ACLs or quotas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunErrors {
+    pub messages: Vec<String>,
+    pub time_ms: i64,
+}
+
 /// How far `run_back` has copied a partition, and the producer with which it does so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WayBack {
@@ -142,7 +151,9 @@ pub struct State {
     pub ways_back: BTreeMap<(Uuid, i32), WayBack>,
     pub copied_groups: BTreeMap<String, CopiedGroup>,
     pub moved_groups: BTreeMap<String, MovedGroup>,
-    pub grants: BTreeSet<(String, Grant)>,
+    /// When each grant was last set.
+    pub grants: BTreeMap<(String, Grant), i64>,
+    pub errors: BTreeMap<String, RunErrors>,
     topic_id: Uuid,
     /// The next offset to read in each partition.
     offsets: [i64; 2],
@@ -210,12 +221,11 @@ impl State {
             Key::CopiedGroup(name) => put(&mut self.copied_groups, name, value),
             Key::MovedGroup(name) => put(&mut self.moved_groups, name, value),
             Key::Grant(cluster, grant) => {
-                match value {
-                    Some(_) => self.grants.insert((cluster, grant)),
-                    None => self.grants.remove(&(cluster, grant)),
-                };
-                Ok(())
+                // An older record has `true` instead of a time.
+                let value = value.map(|it| if it == b"true" { b"0" } else { it });
+                put(&mut self.grants, (cluster, grant), value)
             }
+            Key::Errors(mirror) => put(&mut self.errors, mirror, value),
         }
     }
 

@@ -101,6 +101,7 @@ pub fn report(request: &ApiRequest, status: &Status, now_ms: i64) -> Result<Valu
     report["lag_offsets"] = exact(lag.flatten());
     report["copied_groups"] = groups(request, &status.copied_groups);
     report["moved_groups"] = groups(request, &status.moved_groups);
+    report["errors"] = json!(status.errors);
     Ok(report)
 }
 

@@ -100,8 +100,11 @@ function report(mirror, state) {
 }
 
 /** @param {Mirror} mirror */
-function problems({ states: { stopped, "not-running": unreported } }) {
+function problems({ states: { stopped, "not-running": unreported }, errors }) {
   return [
+    errors.map((it) =>
+      notice("bad", h("b", {}, "The mirror reports an error. "), h("bdi", {}, printable(it))),
+    ),
     stopped > 0 &&
       notice(
         "bad",

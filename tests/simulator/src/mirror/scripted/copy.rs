@@ -433,9 +433,15 @@ fn a_backup_stays_one_if_the_state_of_the_mirror_is_deleted() {
 #[test]
 fn exchanged_sides_are_refused_before_the_original_is_changed() {
     script(async |it| {
+        let exchanged = Operator::new(&it.shared, FAILBACK);
+        check_fails(
+            it.try_copy(&exchanged).await,
+            FAILED,
+            "no topic is selected",
+        );
         it.copy_orders().await;
 
-        let result = it.try_copy(&Operator::new(&it.shared, FAILBACK)).await;
+        let result = it.try_copy(&exchanged).await;
 
         check_fails(result, USAGE, "are --from and --to exchanged?");
         assert!(

@@ -94,3 +94,21 @@ fn verify_does_not_wait_for_each_partition_of_a_source_that_has_frozen() {
         assert!(!found.expect("it ends").expect("it has begun").is_equal());
     });
 }
+
+#[test]
+fn an_outage_names_only_some_of_many_waiting_topics() {
+    script(async |it| {
+        for number in 0..30 {
+            it.admin(OLD).create(&format!("t{number}"), 1, &[]).await;
+        }
+        let _mirror = it.operator.supervise(false);
+        it.until(async || it.shared.with(|world| world.transit.progress.lag) == Some(0))
+            .await;
+
+        it.shared.with(|world| world.destroy(OLD));
+
+        it.until_reported("further errors of this kind are not shown")
+            .await;
+        assert_eq!(it.messages().concat().matches("is waiting").count(), 10);
+    });
+}

@@ -292,3 +292,15 @@ fn a_mirror_that_resumes_after_a_promotion_does_not_take_the_new_records_for_a_d
         assert!(!it.messages().concat().contains("is stopped"));
     });
 }
+
+#[test]
+fn writes_to_a_source_topic_that_was_created_again_after_the_promotion_are_reported() {
+    script(async |it| {
+        it.promote_orders().await;
+
+        it.create_orders_again().await;
+
+        let reason = it.status_of(ORDERS, true).await.reason;
+        check_has(reason.as_slice(), "has records from offset 0 on");
+    });
+}

@@ -6,6 +6,7 @@ use super::*;
 use crate::broker::configs::{BROKER, SET, edit_of};
 use crate::broker::security::{allow, create_acl, delete_acl, quota_of};
 use thalweg_access::acl::{Operation, Permission};
+use thalweg_base::failure::{FAILED, TRY_AGAIN};
 
 fn script_with_logins(test: impl AsyncFnOnce(&Script)) {
     script_on(single_nodes(), World::require_logins, test);
@@ -232,5 +233,54 @@ fn check_reports_acls_for_a_target_without_an_authorizer() {
 
         check_has(&report.problems, "the target has no authorizer");
         check_has(&report.warnings, "super.users");
+    });
+}
+
+#[test]
+fn an_acl_follows_until_all_that_it_covers_is_promoted() {
+    script_with_logins(async |it| {
+        let acls = [
+            may("ann", Operation::Write),
+            allow("bob", Operation::Write.on_topic("*")),
+        ];
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        for acl in &acls {
+            it.send(OLD, &create_acl(acl), 3).await;
+        }
+        it.promote_orders().await;
+
+        for acl in &acls {
+            it.send(OLD, &delete_acl(acl), 3).await;
+        }
+
+        let verified = it.operator.verify(&[]).await.expect("it is read");
+        check_has(&verified.access.differences, "User:bob");
+        check_fails(
+            it.promote(OTHER).await,
+            TRY_AGAIN,
+            "only one side has the ACL",
+        );
+        it.copy().await;
+        assert_eq!(it.principals().await, ["User:ann"]);
+        check_has(&it.messages(), "all that it covers has moved");
+        it.promote(OTHER).await.expect("it has its ACLs");
+    });
+}
+
+#[test]
+fn an_error_that_belongs_to_no_copy_fails_check_run_and_status_until_it_ends() {
+    script(async |it| {
+        let operator = it.operator.selecting(&names(&[ORDERS, OTHER]));
+        let text = "the source lacks these of --topics: other";
+        let status = async || it.operator.status(true).await.expect("it is read");
+
+        check_has(&operator.check().await.expect("it is read").problems, text);
+        check_fails(it.try_copy(&operator).await, FAILED, text);
+        check_has(&status().await.errors, text);
+        assert!(!status().await.is_caught_up());
+
+        let _mirror = operator.supervise(false);
+        it.admin(OLD).create(OTHER, 1, &[]).await;
+        it.until(async || status().await.is_caught_up()).await;
     });
 }

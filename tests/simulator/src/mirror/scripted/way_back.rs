@@ -165,6 +165,7 @@ fn writes_to_the_source_after_the_way_back_are_reported() {
         it.write(NEW, ORDERS, 2).await;
         assert_eq!(it.copy_back().await, Ok(()));
 
+        it.write(NEW, ORDERS, 2).await;
         it.write(OLD, ORDERS, 1).await;
 
         let reason = it.status_of(ORDERS, true).await.reason;

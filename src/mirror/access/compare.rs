@@ -1,0 +1,107 @@
+//! Compares the ACLs and quotas of both sides, for `verify` and `promote`.
+
+use std::sync::Arc;
+
+use super::{Kind, Resources, created_for, describe, no_authorizer, plan, remove_fences};
+use crate::Verdict;
+use crate::copies::{Clusters, KnownCopy, Situation};
+use crate::tasks::some_of;
+use thalweg_access::acl::ResourceType;
+use thalweg_base::failure::Failure;
+
+/// Fails if ACLs are mirrored, and a change to those of these topics has yet to be copied. After
+/// the promotion it would never be.
+pub async fn check_access_copied(
+    clusters: &mut Clusters<'_>,
+    situation: &Situation,
+    copies: &[&KnownCopy<'_>],
+) -> Result<(), Failure> {
+    let created = created_for(
+        &situation.state,
+        &situation.source.topology.cluster_id,
+        Kind::Acls,
+    );
+    if created.is_empty() {
+        return Ok(());
+    }
+    let source = describe(&mut clusters.source, Kind::Acls).await?;
+    let target = describe(&mut clusters.target, Kind::Acls).await?;
+    let Some((mut source, target)) = source.zip(target) else {
+        return Ok(());
+    };
+    remove_fences(&mut source);
+    let plan = plan(&source, &target, &created);
+    let revoked = plan.remove.iter().filter(|it| target.contains_key(it));
+    let changed = plan.set.keys().chain(revoked);
+    let changed = some_of(changed.filter(|it| {
+        copies
+            .iter()
+            .any(|copy| it.covers(ResourceType::Topic, &copy.name))
+    }));
+    match changed.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::try_again(format!(
+            "only one side has {changed}; `thalweg mirror run` must copy that change"
+        ))),
+    }
+}
+
+/// Adds the grants of one kind to the verdict, without the ACLs of other topics than `topics`.
+pub async fn compare_access(
+    clusters: &mut Clusters<'_>,
+    situation: &Situation,
+    kind: Kind,
+    topics: &[Arc<str>],
+    verdict: &mut Verdict,
+) -> Result<(), Failure> {
+    let context = clusters.context;
+    let source = context
+        .retry(async || describe(&mut clusters.source, kind).await)
+        .await?;
+    let mut source = source.unwrap_or_default();
+    verdict.notes.extend(remove_fences(&mut source));
+    let is_named = |name: &str| topics.iter().any(|it| &**it == name);
+    let omitted = source
+        .extract_if(.., |it, _| !it.is_copied(is_named))
+        .count();
+    let note = format!("{omitted} ACLs of other topics were not compared");
+    verdict.notes.extend((omitted > 0).then_some(note));
+    let created = created_for(
+        &situation.state,
+        &situation.source.topology.cluster_id,
+        kind,
+    );
+    if source.is_empty() && created.is_empty() {
+        return Ok(());
+    }
+    let target = context
+        .retry(async || describe(&mut clusters.target, kind).await)
+        .await?;
+    let Some(target) = target else {
+        verdict.differences.push(no_authorizer());
+        return Ok(());
+    };
+    for (grant, value) in &source {
+        match target.get(grant) {
+            Some(present) if present == value => verdict.equal += 1,
+            Some(present) => verdict
+                .differences
+                .push(format!("{grant} is {present}, not {value}")),
+            None => verdict
+                .differences
+                .push(format!("the target lacks {grant}")),
+        }
+    }
+    let resources = Resources::of(&situation.state, &situation.target.topology);
+    for grant in target
+        .keys()
+        .filter(|it| !source.contains_key(it) && it.is_copied(is_named))
+    {
+        let list = match created.contains(grant) && !resources.has_moved(grant) {
+            true => &mut verdict.differences,
+            false => &mut verdict.notes,
+        };
+        list.push(format!("only the target has {grant}"));
+    }
+    Ok(())
+}
