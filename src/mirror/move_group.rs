@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::copies::{Clusters, KnownCopy, Situation, stopped};
 use crate::groups::{
     Group, Listing, Offsets, commit, coordinator_of, copy_share_configs, fetch_offsets, further,
-    is_used_on_target, leaves_no_traces, list_groups,
+    list_groups, may_be_used,
 };
 use crate::network::{Network, Side, time_left};
 use crate::partitions::{Bound, offset_of};
@@ -343,11 +343,9 @@ async fn switch(
     let mark = situation.state.copied_groups.get(name);
     let (mut offsets, topics) = (offsets.clone(), &situation.target.topology.topics);
     let changes = if back {
-        let is_marked = situation.state.moved_groups.contains_key(name);
-        if !is_marked
-            && !leaves_no_traces(stopped, mark)
-            && !is_used_on_target(stopped, &offsets, mark)
-        {
+        let may_have_moved =
+            situation.state.moved_groups.contains_key(name) || may_be_used(stopped, &offsets, mark);
+        if !may_have_moved {
             let message = "it has not moved, so the source has its offsets";
             return Err(Failure::failed(message));
         }
@@ -363,9 +361,8 @@ async fn switch(
             Change::remove(Key::MovedGroup(name.clone())),
         ]
     } else {
-        let may_be_used =
-            is_used_on_target(&group, &present, mark) || leaves_no_traces(&group, mark);
-        if let Some(((topic, index), offset)) = further(&present, &offsets).find(|_| may_be_used) {
+        let is_used = may_be_used(&group, &present, mark);
+        if let Some(((topic, index), offset)) = further(&present, &offsets).find(|_| is_used) {
             return Err(Failure::failed(format!(
                 "it has been used on the target, and is further there: at offset {offset} of \
                  {topic}:{index}. To continue at the source's offsets, first delete it on the \

@@ -164,7 +164,7 @@ pub async fn survey(context: &Context<'_>, subjects: &[Subject]) -> Results<Surv
 /// Sets `has_last_batch`, with few requests also for many partitions.
 ///
 /// A partition without a known last batch is fetched too. Of the requests of a survey, only Fetch
-/// names its topic by id, so this fails if the others have described a topic that was created again.
+/// names its topic by id, so this fails if the others have described a recreated topic.
 async fn probe_last_batches(
     context: &Context<'_>,
     subjects: &[Subject],

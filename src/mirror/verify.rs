@@ -226,11 +226,8 @@ impl Verifier<'_> {
         verdict: &mut Verdict,
     ) -> Result<(), Failure> {
         let context = self.clusters.context;
-        let mut pair = self
-            .routing
-            .as_ref()
-            .unwrap_or(situation)
-            .pair(&copy.name, index)?;
+        let routing = self.routing.as_ref().unwrap_or(situation);
+        let mut pair = routing.pair(&copy.name, index)?;
         (pair.source.topic_id, pair.target.topic_id) = (copy.binding.topic_id, copy.id);
         let mut found = Verdict::default();
         let end = match copy.current_promotion() {

@@ -66,7 +66,7 @@ fn capped(offsets: Offsets, limits: &Limits) -> Offsets {
 
 /// Returns whether consumers have used a group on the target, so that its offsets are theirs.
 /// `offsets` are those that it has there in the copied topics.
-pub fn is_used_on_target(group: &Group, offsets: &Offsets, copied: Option<&CopiedGroup>) -> bool {
+fn is_used_on_target(group: &Group, offsets: &Offsets, copied: Option<&CopiedGroup>) -> bool {
     // A consumer without membership shows itself by the leader epoch of its commits.
     let has_own_commits = offsets.values().any(|it| it.leader_epoch >= 0);
     let has_traces = match copied {
@@ -78,8 +78,13 @@ pub fn is_used_on_target(group: &Group, offsets: &Offsets, copied: Option<&Copie
 
 /// Returns whether consumers can use a group on the target without leaving the traces that
 /// `is_used_on_target` looks for.
-pub fn leaves_no_traces(group: &Group, copied: Option<&CopiedGroup>) -> bool {
+fn leaves_no_traces(group: &Group, copied: Option<&CopiedGroup>) -> bool {
     group.is_share_group || copied.is_some_and(|it| it.has_returned)
+}
+
+/// Returns false only if consumers have certainly not used a group on the target.
+pub fn may_be_used(group: &Group, offsets: &Offsets, copied: Option<&CopiedGroup>) -> bool {
+    is_used_on_target(group, offsets, copied) || leaves_no_traces(group, copied)
 }
 
 /// Returns the partitions in which `offsets` are beyond `others`, with those offsets.

@@ -7,6 +7,6 @@ mod requests;
 mod share_configs;
 
 pub use compare::{compare_groups, offsets_by_group};
-pub use follow::{GroupSync, Limit, Limits, further, is_used_on_target, leaves_no_traces};
+pub use follow::{GroupSync, Limit, Limits, further, may_be_used};
 pub use requests::{Group, Listing, Offsets, commit, coordinator_of, fetch_offsets, list_groups};
 pub use share_configs::copy_share_configs;
