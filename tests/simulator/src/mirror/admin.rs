@@ -172,6 +172,10 @@ impl Admin {
                 let request = ElectLeadersRequest::default().with_topic_partitions(None);
                 self.client.call(None, &request, 2).await;
             }
+            9 if shared.one_in(3) => {
+                let policy = shared.pick(&["delete", "delete", "compact"]);
+                self.set_config(KEYS, ("cleanup.policy", policy)).await;
+            }
             _ => {}
         }
     }

@@ -9,8 +9,8 @@
 //! `world` has the clusters, with the faults of `cluster::random`, and polls the tasks. `network`
 //! is the mirror's driver, and `operator` runs its commands. The applications are in `producers`,
 //! `consumers`, `admin` and `access`, and `ledger` has what they sent. A seed draws a `plan`, which
-//! `run`, `cutover` and `restore` follow. `checks` compares the logs, and `claims` what the
-//! commands say about them. `scripted` has one scenario per test.
+//! `run`, `settle`, `cutover` and `restore` follow. `checks` compares the logs, and `claims` what
+//! the commands say about them. `scripted` has one scenario per test.
 
 mod access;
 mod admin;
@@ -27,6 +27,7 @@ mod producers;
 mod restore;
 mod run;
 mod scripted;
+mod settle;
 mod world;
 
 use crate::cluster::chance::env_number;
@@ -62,10 +63,11 @@ const EVENTS: &[&str] = &[
     cutover::MOVED_EARLY,
     cutover::PROMOTED,
     cutover::SOURCE_READ_ONLY,
-    run::BACKUP_KEEPS,
-    run::CAUGHT_UP,
     run::FORCED,
     run::REFUSED_EARLY,
+    settle::BACKUP_KEEPS,
+    settle::CAUGHT_UP,
+    settle::REFUSED_COMPACTED,
     "check: a lag of 0",
     "check: verified as equal",
     "consumer: position validated",
