@@ -364,7 +364,7 @@ async fn switch(
         let is_used = may_be_used(&group, &present, mark);
         if let Some(((topic, index), offset)) = further(&present, &offsets).find(|_| is_used) {
             return Err(Failure::failed(format!(
-                "it has been used on the target, and is further there: at offset {offset} of \
+                "it may have been used on the target, and is further there: at offset {offset} of \
                  {topic}:{index}. To continue at the source's offsets, first delete it on the \
                  target with `thalweg group delete`"
             )));

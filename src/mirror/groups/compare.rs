@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use super::requests::{Listing, Offsets, fetch_offsets};
 use crate::Verdict;
-use crate::client::Topology;
+use crate::client::{Client, Topology};
 use crate::copies::Situation;
+use crate::network::Side;
+use crate::state::{Parts, State};
 use crate::tasks::Context;
 use thalweg_base::failure::Failure;
 use thalweg_base::{Quoted, Span};
@@ -46,10 +48,13 @@ pub async fn compare_groups(
     for offsets in first.values_mut() {
         offsets.retain(|(topic, _), _| topics.binary_search(topic).is_ok());
     }
+    let (mut state, mut target) = (State::default(), Client::new(context, Side::Target));
     loop {
         let copied = offsets_by_group(&context, &situation.target.topology).await?;
         let last = offsets_by_group(&context, source).await?;
-        let verdict = judge(situation, [&first, &copied, &last])?;
+        // Groups may have moved while the records were compared.
+        state.update(&mut target, Parts::WithoutCheckpoints).await?;
+        let verdict = judge(situation, &state, [&first, &copied, &last])?;
         if verdict.is_equal() || context.now() >= deadline {
             return Ok(verdict);
         }
@@ -58,15 +63,19 @@ pub async fn compare_groups(
 }
 
 /// Compares the target's offsets with those that the source had before and after they were read.
-fn judge(situation: &Situation, [first, copied, last]: [&ByGroup; 3]) -> Result<Verdict, Failure> {
+fn judge(
+    situation: &Situation,
+    state: &State,
+    [first, copied, last]: [&ByGroup; 3],
+) -> Result<Verdict, Failure> {
     let mut verdict = Verdict::default();
     for (group, offsets) in first {
         for (key @ (topic, index), first) in offsets {
             let offset_in = |all: &ByGroup| Some(all.get(group)?.get(key)?.offset);
             let (copied, last) = (offset_in(copied), offset_in(last).unwrap_or(first.offset));
             let copy = situation.copy(topic)?;
-            let is_followed = situation.state.has_moved(group, copy.id).is_none()
-                && copy.current_promotion().is_none();
+            let is_followed =
+                state.has_moved(group, copy.id).is_none() && copy.current_promotion().is_none();
             let (list, finding) = match (copied < Some(first.offset.min(last)), is_followed) {
                 (true, true) => (&mut verdict.unverified, "is not copied yet"),
                 (true, false) => (&mut verdict.notes, "is no longer copied"),

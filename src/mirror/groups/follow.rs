@@ -179,49 +179,49 @@ impl<'a> GroupSync<'a> {
             .into_iter()
             .partition(|((topic, _), _)| self.state.has_moved(name, limits[topic].0).is_none());
         let may_read_on = source.has_members && !moved.is_empty();
-        if wanted.is_empty() && !may_read_on {
+        // A share group needs its configs also before it has a start offset.
+        let is_new_share_group = source.is_share_group && offsets.is_empty();
+        if wanted.is_empty() && !may_read_on && !is_new_share_group {
             self.copied.remove(name);
             return Ok(());
         }
-        let found = self.find_on_target(name, listed).await?;
+        let mut group = self.find_on_target(source, listed).await?;
         let is_unchanged = self.copied.get(name) == Some(&wanted)
-            && found.as_ref().is_ok_and(|it| !it.has_members)
+            && !group.has_members
             && !self.rounds.is_multiple_of(RECHECK_ROUNDS);
         if is_unchanged && !may_read_on {
             return Ok(());
         }
-        let (mut present, group) = match found {
-            Ok(group) => (
-                fetch_offsets(&context, &[&group], false).await.remove(0)?,
-                group,
-            ),
-            Err(coordinator) => (Offsets::new(), source.unused_at(coordinator)),
-        };
+        let mut present = fetch_offsets(&context, &[&group], false).await.remove(0)?;
+        let is_unused = present.is_empty() && !group.has_members;
+        if is_unused && may_read_on {
+            // The operator has deleted the group on the target, so it can follow again.
+            let unmoved = vec![Change::remove(Key::MovedGroup(name.clone()))];
+            return self.state.write(&mut self.target, unmoved).await;
+        }
         let reads_on = may_read_on && further(&moved, &present).next().is_some();
         present.retain(|key, _| wanted.contains_key(key));
         let ids = wanted.keys().map(|(topic, _)| limits[topic].0);
-        if !wanted.is_empty() && self.claim(&group, &present, ids).await? {
+        if further(&present, &offsets).next().is_some() {
+            // The group may have moved, or had a member, since this round began.
+            self.state
+                .update(&mut self.target, Parts::WithoutCheckpoints)
+                .await?;
+            listed.remove(&group.coordinator);
+            group = self.find_on_target(source, listed).await?;
+        }
+        let is_followed = match wanted.is_empty() {
+            true => is_unused,
+            false => self.claim(&group, &present, ids).await?,
+        };
+        if is_followed {
             self.check_no_rewind(&group, &present, &offsets)?;
             copy_share_configs(&context, source, &group).await?;
-            let mut changed = wanted.clone();
-            // The limits may be older than an offset that `move_group` has committed.
-            changed.retain(|key, capped| {
-                let between = capped.offset + 1..=offsets[key].offset;
-                present
-                    .get(key)
-                    .is_none_or(|it| it != capped && !between.contains(&it.offset))
-            });
+            let changed = to_commit(&wanted, &present, &offsets);
             commit_until(context, &group, &changed, deadline).await?;
             self.copied.insert(name.clone(), wanted);
         }
-        match reads_on {
-            true => Err(Failure::failed(format!(
-                "the group {} reads on at the source, but is no longer copied, because it has \
-                 moved or was used on the target; `thalweg mirror move-group --back` ends that",
-                Quoted(name)
-            ))),
-            false => Ok(()),
-        }
+        reads_on.then(|| reading_on(name)).map_or(Ok(()), Err)
     }
 
     /// Fails if the target has an offset beyond the source's that consumers may have committed.
@@ -242,8 +242,9 @@ impl<'a> GroupSync<'a> {
         match foreign.filter(|_| leaves_no_traces(group, mark)) {
             Some(((topic, index), offset)) => Err(Failure::failed(format!(
                 "the group {} is not copied, because it is further on the target: at offset \
-                 {offset} of {topic}:{index}. If no consumer needs that offset, delete the group \
-                 there",
+                 {offset} of {topic}:{index}. If its consumers have committed that, move the \
+                 group from there. If its offsets were reset on the source, delete it on the \
+                 target",
                 Quoted(&group.name)
             ))),
             None => Ok(()),
@@ -256,7 +257,7 @@ impl<'a> GroupSync<'a> {
         &mut self,
         group: &Group,
         present: &Offsets,
-        ids: impl Iterator<Item = Uuid>,
+        ids: impl Iterator<Item = Uuid> + Clone,
     ) -> Result<bool, Failure> {
         let (name, has_returned) = (&group.name, group.had_members);
         if is_used_on_target(group, present, self.state.copied_groups.get(name)) {
@@ -265,6 +266,12 @@ impl<'a> GroupSync<'a> {
                 .state
                 .update(&mut self.target, Parts::WithoutCheckpoints))
             .await?;
+        }
+        if ids
+            .clone()
+            .any(|id| self.state.has_moved(name, id).is_some())
+        {
+            return Ok(false);
         }
         let copied = self.state.copied_groups.get(name);
         if is_used_on_target(group, present, copied) {
@@ -283,12 +290,13 @@ impl<'a> GroupSync<'a> {
         Ok(true)
     }
 
-    /// Returns a group of the target, or else the coordinator that it would have.
+    /// Returns a group of the target, which need not exist yet.
     async fn find_on_target(
         &mut self,
-        name: &str,
+        source: &Group,
         listed: &mut Listed,
-    ) -> Result<Result<Group, Peer>, Failure> {
+    ) -> Result<Group, Failure> {
+        let name = &source.name;
         let peer = match self.coordinators.get(name) {
             Some(peer) => peer.clone(),
             None => coordinator_of(&mut self.target, name).await?,
@@ -301,8 +309,32 @@ impl<'a> GroupSync<'a> {
             listed.insert(peer.clone(), groups.map(by_name));
         }
         let groups = listed[&peer].as_ref().map_err(crate::tasks::copy_of)?;
-        Ok(groups.get(name).cloned().ok_or(peer))
+        Ok(groups
+            .get(name)
+            .cloned()
+            .unwrap_or_else(|| source.unused_at(peer)))
     }
+}
+
+fn reading_on(group: &str) -> Failure {
+    Failure::failed(format!(
+        "the group {} reads on at the source, but is no longer copied, because it has moved or was \
+         used on the target. It follows again if you delete it there",
+        Quoted(group)
+    ))
+}
+
+/// Returns those of the capped offsets that the target lacks.
+fn to_commit(capped: &Offsets, present: &Offsets, source: &Offsets) -> Offsets {
+    let mut changed = capped.clone();
+    // The limits may be older than an offset that `move_group` has committed.
+    changed.retain(|key, capped| {
+        let between = capped.offset + 1..=source[key].offset;
+        present
+            .get(key)
+            .is_none_or(|it| it != capped && !between.contains(&it.offset))
+    });
+    changed
 }
 
 /// Commits offsets, unless the request would be sent after `deadline`.

@@ -10,7 +10,7 @@ use thalweg_mirror::MoveOptions;
 use thalweg_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use thalweg_wire::messages::{AlterShareGroupOffsetsRequest, GroupId};
+use thalweg_wire::messages::{AlterShareGroupOffsetsRequest, DeleteGroupsRequest, GroupId};
 
 const GROUP: &str = "g";
 
@@ -395,10 +395,8 @@ fn a_group_that_was_tried_on_a_standby_is_reported_until_it_follows_again() {
         let _member = Member::join_only(&it.shared, GROUP, OLD).await;
 
         it.until_reported("reads on at the source").await;
-        it.operator
-            .move_group(GROUP, true)
-            .await
-            .expect("it returns");
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(GROUP))]);
+        it.client(NEW).call(None, &request, 2).await;
         it.until(async || it.offset(NEW).await == 3).await;
     });
 }
@@ -413,5 +411,35 @@ fn a_moved_group_can_leave_a_copy_that_has_missed_a_tombstone() {
         let moved = it.operator.move_group(GROUP, true).await;
 
         assert_eq!(moved.expect("it returns")[0].offsets, [(KEYS.into(), 0, 2)]);
+    });
+}
+
+#[test]
+fn a_group_that_moves_during_a_long_round_is_not_rewound() {
+    script(async |it| {
+        for name in (0..100)
+            .map(|number| format!("a{number}"))
+            .chain([GROUP.to_owned()])
+        {
+            it.commit(OLD, &name, (ORDERS, 1)).await;
+        }
+        it.copy_orders().await;
+        it.shared
+            .with(|world| world.transit.latency[NEW] = Span::millis(300));
+        let _mirror = it.operator.supervise(false);
+        let progress = || it.shared.with(|world| world.transit.progress.clone());
+        it.until(async || progress().lag.is_none()).await;
+        it.until(async || progress().lag == Some(0)).await;
+
+        it.operator
+            .move_group(GROUP, false)
+            .await
+            .expect("it moves");
+        it.commit(NEW, GROUP, (ORDERS, 3)).await;
+
+        let before = progress().groups_copied_ms;
+        it.until(async || progress().groups_copied_ms > before)
+            .await;
+        assert_eq!(it.offset(NEW).await, 3);
     });
 }
