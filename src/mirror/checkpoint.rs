@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::batches::Batch;
 
-/// How long before `caught_up_ms` a marker may have been written. A deposed leader reports an old
+/// How long before `CaughtUp` a marker may have been written. A deposed leader reports an old
 /// high watermark, and Kafka before 3.1 counts a marker's age from before its replication.
 const MARKER_MARGIN_MS: i64 = 60_000;
 
@@ -33,7 +33,14 @@ pub struct Checkpoint {
     /// A time at which the source had nothing beyond `offset`. So the markers of the open
     /// transactions are younger than that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub caught_up_ms: Option<i64>,
+    pub caught_up: Option<CaughtUp>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaughtUp {
+    pub time_ms: i64,
+    /// The source's value at that time. Raising it later brings no marker back.
+    pub delete_retention_ms: i64,
 }
 
 /// Identifies a batch of the source. A source that was restored from a snapshot can reach the same
@@ -66,7 +73,7 @@ impl Checkpoint {
             has_gap: false,
             has_begun: false,
             source_end: offset,
-            caught_up_ms: None,
+            caught_up: None,
         }
     }
 
@@ -88,9 +95,10 @@ impl Checkpoint {
 
     /// Returns whether a source that keeps markers for this long still has all uncopied ones.
     pub fn has_missed_no_marker(&self, delete_retention_ms: i64, now_ms: i64) -> bool {
-        let age_max_ms = delete_retention_ms.saturating_sub(MARKER_MARGIN_MS);
-        self.caught_up_ms
-            .is_some_and(|it| (0..age_max_ms).contains(&(now_ms - it)))
+        self.caught_up.is_some_and(|it| {
+            let kept_ms = it.delete_retention_ms.min(delete_retention_ms);
+            (0..kept_ms.saturating_sub(MARKER_MARGIN_MS)).contains(&(now_ms - it.time_ms))
+        })
     }
 
     /// Moves to a log start offset that lies beyond the copy, which empties the target's log.

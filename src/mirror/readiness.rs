@@ -132,9 +132,10 @@ pub async fn check_log_start(
     if is_expired {
         return Ok(Cleanup::Expired);
     }
-    // The size is not exact, because compaction may have reduced it since the deletion.
+    // Retention leaves at least the limit, but compaction may have reduced the size since.
+    let divisor = if configs.is_compacted() { 2 } else { 1 };
     if let Some(limit) = configs.retention("retention.bytes")
-        && partition_size(&context, target).await? >= limit / 2
+        && partition_size(&context, target).await? >= limit / divisor
     {
         return Ok(Cleanup::Expired);
     }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::RunOptions;
 use crate::access;
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{CaughtUp, Checkpoint};
 use crate::client::{Client, Topology};
 use crate::configs::{self, Configs, Described, NewTopic, backup_configs};
 use crate::later_writes::{changed_reports, later_writes};
@@ -85,6 +85,15 @@ pub struct TopicSync<'a> {
     /// The copies whose source had another topic id in the last round. A broker's metadata may be
     /// outdated, so a copy is stopped only if that is seen twice.
     suspects: BTreeSet<Uuid>,
+}
+
+impl Copy {
+    pub fn caught_up_at(&self, time_ms: i64) -> CaughtUp {
+        CaughtUp {
+            time_ms,
+            delete_retention_ms: self.delete_retention_ms,
+        }
+    }
 }
 
 impl View {

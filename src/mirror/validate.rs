@@ -111,7 +111,7 @@ impl Subject {
         if checkpoint.offset > end {
             (checkpoint.offset, checkpoint.last_batch) = (end, None);
             checkpoint.open.retain(|_, first| *first < end);
-            checkpoint.caught_up_ms = None;
+            checkpoint.caught_up = None;
         }
         // After `reverse`, the target has records that no mirror has copied.
         checkpoint.has_begun |= survey.target.start < end;

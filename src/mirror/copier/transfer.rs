@@ -46,6 +46,8 @@ pub(super) struct Fetcher {
     poll_at: Ticks,
     /// The time before which no fetch is sent.
     idle_until: Ticks,
+    /// When the last fetch has returned, if it has named its topics without ids.
+    returned_by_name_at: Option<Ticks>,
     /// When the last fetch was sent.
     sent_at: Option<Ticks>,
 }
@@ -135,13 +137,18 @@ impl Copier {
         used += self.fetchers.values().map(|it| it.reserved).sum::<usize>();
         let mut plans = Vec::new();
         for (_, broker) in active {
-            let fetcher = &self.fetchers[&broker];
+            let fetcher = self.fetchers.get_mut(&broker).expect("it is active");
             if fetcher.reserved > 0 {
                 continue;
             }
             // Later leaders wait too, or one with large batches would never get its turn.
             if used + fetcher.expected(bytes) > BUFFER_BYTES_MAX {
                 break;
+            }
+            // In a long pause, a topic without an id may have been created again and grown.
+            let is_old = |it: &mut Ticks| now.since(*it) > self.timing.topics;
+            if fetcher.returned_by_name_at.take_if(is_old).is_some() {
+                self.invalidate(Some(broker), now);
             }
             plans.extend(self.plan_fetch(broker, bytes, (now, now_ms), wake));
             used += self.fetchers[&broker].reserved;
@@ -292,6 +299,8 @@ impl Copier {
         let fetcher = self.fetchers.entry(plan.broker).or_default();
         let sent_at = fetcher.sent_at.unwrap_or(now);
         (fetcher.reserved, fetcher.returned) = (0, bytes);
+        let lacks_ids = plan.items.iter().any(|it| it.0.topic_id.is_nil());
+        fetcher.returned_by_name_at = lacks_ids.then_some(now);
         if plan.is_poll {
             let pause = POLL_PAUSE.0 + POLL_PAUSE_PER_PARTITION.0 * plan.keys.len() as u64;
             fetcher.poll_at = now + Span(pause);
@@ -312,11 +321,9 @@ impl Copier {
         log: std::ops::Range<i64>,
         (sent_at, sent_ms): (Ticks, i64),
     ) {
-        let keep = self.topics[&key.topic].copy.binding.keep;
-        let partition = self
-            .partitions
-            .get_mut(&key)
-            .expect("the caller has found it");
+        let copy = &self.topics[&key.topic].copy;
+        let keep = copy.binding.keep;
+        let partition = self.partitions.get_mut(&key).expect("it was found");
         let (Some(checkpoint), Some(tail)) = (&mut partition.checkpoint, &mut partition.tail)
         else {
             unreachable!("a valid partition has a checkpoint");
@@ -345,7 +352,7 @@ impl Copier {
         match chunk::cut(input) {
             Ok(Some(mut chunk)) => {
                 if chunk.after.offset == log.end {
-                    chunk.after.caught_up_ms = Some(sent_ms);
+                    chunk.after.caught_up = Some(copy.caught_up_at(sent_ms));
                 }
                 partition.served = self.fetches;
                 let _frame = Rc::clone(frame);

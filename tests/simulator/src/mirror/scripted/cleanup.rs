@@ -82,11 +82,11 @@ fn a_size_limit_explains_deleted_records_only_if_the_copy_has_reached_it() {
         };
 
         check_fails(
-            promote_with("1000000").await,
+            promote_with("300").await,
             FAILED,
             "which the source still retains",
         );
-        let promoted = promote_with("250").await.expect("the limit is reached");
+        let promoted = promote_with("100").await.expect("the limit is reached");
         check_has(&promoted[0].notes, "expired records");
     });
 }
@@ -133,5 +133,27 @@ fn a_compaction_that_was_turned_on_and_off_during_a_pause_is_no_truncation() {
         it.copy().await;
 
         assert_eq!(it.operator.difference(KEYS).await, None);
+    });
+}
+
+#[test]
+fn raising_the_retention_of_markers_does_not_make_a_backup_expose_an_aborted_record() {
+    script(async |it| {
+        it.create_compacted().await;
+        let mut producer = it.begin_transaction(OLD, KEYS).await;
+        let backup = it.operator.with(|it| it.keep = true);
+        assert_eq!(it.try_copy(&backup).await, Ok(()));
+        producer.end(false).await.expect("it aborts");
+        it.write_in_transaction(&mut producer, OLD, (KEYS, 0)).await;
+        producer.end(true).await.expect("it commits");
+        it.compact_away(1).await;
+
+        it.admin(OLD)
+            .set_config(KEYS, ("delete.retention.ms", "86400000"))
+            .await;
+        it.copy().await;
+
+        assert!(!it.log(NEW, KEYS).await.committed.contains_key(&0));
+        check_has(&it.messages(), "the backup has it as aborted");
     });
 }

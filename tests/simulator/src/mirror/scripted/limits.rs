@@ -112,3 +112,21 @@ fn an_outage_names_only_some_of_many_waiting_topics() {
         assert_eq!(it.messages().concat().matches("is waiting").count(), 10);
     });
 }
+
+#[test]
+fn a_topic_without_an_id_that_is_created_again_during_a_pause_of_the_rate_is_stopped() {
+    let prepare = |world: &mut World| world.transit.old_kafka = Some(OLD);
+    script_on(single_nodes(), prepare, async |it| {
+        it.write(OLD, ORDERS, 2).await;
+        let mut slow = it.operator.with(|it| it.rate = Some(5));
+        slow.options.timing.topics = Span::seconds(10);
+        let _mirror = slow.supervise(false);
+        it.shared
+            .until(|world| world.transit.progress.bytes_copied > 0)
+            .await;
+
+        it.create_orders_again().await;
+
+        it.until_reported("truncated or created again").await;
+    });
+}
