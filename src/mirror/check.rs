@@ -293,7 +293,8 @@ impl CheckReport {
             let Some(mut grants) = described else {
                 continue;
             };
-            self.warnings.extend(access::remove_fences(&mut grants));
+            self.warnings
+                .extend(access::remove_fences(&mut grants, &BTreeSet::new()));
             grants.retain(|it: &Grant, _| it.is_copied(|name| options.topics.contains(name)));
             if kind == Kind::Acls {
                 self.warnings

@@ -44,6 +44,7 @@ pub struct Promoted {
 pub type Decided = (Arc<str>, Uuid, Promotion);
 
 /// Promotes topics whose copies are complete, or all copies of this source if none is named.
+/// With `skips_acls`, their ACLs may differ.
 ///
 /// # Errors
 /// Why a record could be lost. What time can change is waited for until `Timing::command`.
@@ -51,13 +52,14 @@ pub async fn promote(
     net: &dyn Network,
     timing: &Timing,
     topics: &[String],
+    skips_acls: bool,
 ) -> Result<Vec<Promoted>, Failure> {
     let mut clusters = Clusters::new(net, timing);
     let (context, mut watch) = (clusters.context, Watch::default());
     let deadline = context.now() + timing.quiet + timing.command;
     let attempts = async || {
         loop {
-            let result = attempt(&mut clusters, topics, &mut watch).await;
+            let result = attempt(&mut clusters, topics, skips_acls, &mut watch).await;
             let quiet_left = time_left(context.now(), watch.since + timing.quiet);
             match clusters.note(result)? {
                 Some(promoted) => return Ok(promoted),
@@ -89,6 +91,7 @@ pub async fn promote(
 async fn attempt(
     clusters: &mut Clusters<'_>,
     topics: &[String],
+    skips_acls: bool,
     watch: &mut Watch,
 ) -> Result<Option<Vec<Promoted>>, Failure> {
     let (context, situation) = (clusters.context, clusters.read(topics).await?);
@@ -117,9 +120,11 @@ async fn attempt(
     if pending.is_empty() {
         return Ok(Some(promoted));
     }
-    let checked = check_complete(context, &situation, &pending, watch).await;
-    let has_acls = check_access_copied(clusters, &situation, &pending).await;
-    let checked = checked.and_then(|it| has_acls.map(|()| it));
+    let mut checked = check_complete(context, &situation, &pending, watch).await;
+    if checked.is_ok() && !skips_acls {
+        let has_acls = check_access_copied(clusters, &situation, &pending).await;
+        checked = has_acls.and(checked);
+    }
     let read_only = pending
         .iter()
         .filter(|it| it.configs.state == MirrorState::ReadOnly);

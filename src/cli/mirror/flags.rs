@@ -103,6 +103,9 @@ pub enum Mirror {
         /// Promote without the source, and lose what has not been copied.
         #[arg(long)]
         force: bool,
+        /// What `run` has skipped, separated by commas. With acls, those may differ.
+        #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',')]
+        skip: Vec<Skip>,
     },
     /// Delete stopped copies, so that `run` copies their topics again.
     ///

@@ -58,7 +58,8 @@ pub fn run(command: &Mirror) -> Result<u8, Failure> {
             topics,
             clusters,
             force,
-        } => promote(&topics.names, clusters, *force),
+            skip,
+        } => promote(&topics.names, clusters, *force, skip),
         Mirror::Restart {
             topics,
             clusters,
@@ -113,7 +114,12 @@ fn move_groups(
     report::moved(&moved, if back { Side::Source } else { Side::Target })
 }
 
-fn promote(topics: &[String], clusters: &Clusters, force: bool) -> Result<u8, Failure> {
+fn promote(
+    topics: &[String],
+    clusters: &Clusters,
+    force: bool,
+    skip: &[Skip],
+) -> Result<u8, Failure> {
     let timing = clusters.timing();
     let mut net = clusters.connect(&[Side::Target])?;
     if !force {
@@ -128,7 +134,12 @@ fn promote(topics: &[String], clusters: &Clusters, force: bool) -> Result<u8, Fa
         net.block_on(mirror::promote_forced(&net, &timing, topics))
     } else {
         super::hint("The source must stay unchanged for 10 s.");
-        net.block_on(mirror::promote(&net, &timing, topics))
+        net.block_on(mirror::promote(
+            &net,
+            &timing,
+            topics,
+            skip.contains(&Skip::Acls),
+        ))
     };
     report::promoted(&promoted?)
 }

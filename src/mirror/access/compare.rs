@@ -29,7 +29,7 @@ pub async fn check_access_copied(
     let Some((mut source, target)) = source.zip(target) else {
         return Ok(());
     };
-    remove_fences(&mut source);
+    remove_fences(&mut source, &created);
     let plan = plan(&source, &target, &created);
     let revoked = plan.remove.iter().filter(|it| target.contains_key(it));
     let changed = plan.set.keys().chain(revoked);
@@ -41,7 +41,8 @@ pub async fn check_access_copied(
     match changed.is_empty() {
         true => Ok(()),
         false => Err(Failure::try_again(format!(
-            "only one side has {changed}; `thalweg mirror run` must copy that change"
+            "only one side has {changed}; `thalweg mirror run` must copy that change, or use \
+             --skip acls"
         ))),
     }
 }
@@ -59,18 +60,18 @@ pub async fn compare_access(
         .retry(async || describe(&mut clusters.source, kind).await)
         .await?;
     let mut source = source.unwrap_or_default();
-    verdict.notes.extend(remove_fences(&mut source));
+    let created = created_for(
+        &situation.state,
+        &situation.source.topology.cluster_id,
+        kind,
+    );
+    verdict.notes.extend(remove_fences(&mut source, &created));
     let is_named = |name: &str| topics.iter().any(|it| &**it == name);
     let omitted = source
         .extract_if(.., |it, _| !it.is_copied(is_named))
         .count();
     let note = format!("{omitted} ACLs of other topics were not compared");
     verdict.notes.extend((omitted > 0).then_some(note));
-    let created = created_for(
-        &situation.state,
-        &situation.source.topology.cluster_id,
-        kind,
-    );
     if source.is_empty() && created.is_empty() {
         return Ok(());
     }

@@ -147,7 +147,9 @@ async fn follow_kind(
     let Some(mut all) = describe(source, kind).await? else {
         return Ok(());
     };
-    round.remarks.extend(remove_fences(&mut all));
+    let cluster = &source_view.cluster_id;
+    let created = created_for(state, cluster, kind);
+    round.remarks.extend(remove_fences(&mut all, &created));
     let mut wanted = all.clone();
     wanted.retain(|it, _| it.is_copied(|topic| options.topics.contains(topic)));
     let Some(present) = describe(target, kind).await? else {
@@ -156,8 +158,6 @@ async fn follow_kind(
             .extend((!wanted.is_empty()).then(no_authorizer));
         return Ok(());
     };
-    let cluster = &source_view.cluster_id;
-    let created = created_for(state, cluster, kind);
     let mut plan = plan(&wanted, &present, &created);
     plan.remove.retain(|it| !all.contains_key(it));
     let resources = Resources::of(state, target_view);
@@ -236,8 +236,9 @@ impl<'a> Resources<'a> {
 
 /// Removes the ACLs with which the operator stops the source's producers during a cutover, and
 /// returns a remark for each. On the target, the denial would lock the producers out. The
-/// permission that keeps such a topic readable would open it to everyone.
-pub fn remove_fences(grants: &mut Grants) -> Vec<String> {
+/// permission that keeps such a topic readable would open it to everyone. But if that was copied
+/// before the denial, and so is in `created`, clients may depend on it.
+pub fn remove_fences(grants: &mut Grants, created: &BTreeSet<Grant>) -> Vec<String> {
     let fenced = |it: &Grant| {
         it.topic_for_everyone(Permission::Deny, Operation::Write)
             .cloned()
@@ -245,7 +246,8 @@ pub fn remove_fences(grants: &mut Grants) -> Vec<String> {
     let topics = BTreeSet::from_iter(grants.keys().filter_map(fenced));
     let removed = grants.extract_if(.., |grant, _| {
         let opened = grant.topic_for_everyone(Permission::Allow, Operation::All);
-        fenced(grant).is_some() || opened.is_some_and(|it| topics.contains(it))
+        fenced(grant).is_some()
+            || opened.is_some_and(|it| topics.contains(it) && !created.contains(grant))
     });
     let remark =
         |(it, _)| format!("{it} is not copied, because it serves to stop the source's producers");
@@ -300,7 +302,7 @@ mod tests {
         let fence = for_everyone("fenced", Permission::Deny, Operation::Write);
         let mut grants = Grants::from([open("public"), open("fenced"), fence]);
 
-        let remarks = remove_fences(&mut grants);
+        let remarks = remove_fences(&mut grants, &BTreeSet::new());
 
         assert_eq!((grants, remarks.len()), (Grants::from([open("public")]), 2));
     }

@@ -184,7 +184,9 @@ impl Operator {
 
     pub async fn promote(&self, topics: &[String]) -> Result<Vec<mirror::Promoted>, Failure> {
         let timing = &self.options.timing;
-        let procedure = async |net: &dyn Network| mirror::promote(net, timing, topics).await;
+        let procedure = async |net: &dyn Network| {
+            mirror::promote(net, timing, topics, self.options.skips_acls).await
+        };
         (self.execute(("operator: promote", self.launch()), procedure)).await
     }
 

@@ -284,3 +284,36 @@ fn an_error_that_belongs_to_no_copy_fails_check_run_and_status_until_it_ends() {
         it.until(async || status().await.is_caught_up()).await;
     });
 }
+
+#[test]
+fn the_acl_that_stops_the_producers_does_not_remove_an_earlier_permission_for_everyone() {
+    script_with_logins(async |it| {
+        it.send(OLD, &create_acl(&may("*", Operation::All)), 3)
+            .await;
+        it.copy_orders().await;
+        let mut fence = may("*", Operation::Write);
+        fence.permission = Permission::Deny;
+
+        it.send(OLD, &create_acl(&fence), 3).await;
+        it.copy().await;
+
+        assert_eq!(it.principals().await, ["User:*"]);
+        it.promote(ORDERS).await.expect("it has its ACLs");
+    });
+}
+
+#[test]
+fn a_topic_whose_acls_differ_is_promoted_only_if_they_are_skipped() {
+    script_with_logins(async |it| {
+        it.send(OLD, &create_acl(&may("ann", Operation::Read)), 3)
+            .await;
+        it.copy_orders().await;
+
+        it.send(OLD, &create_acl(&may("bob", Operation::Read)), 3)
+            .await;
+
+        check_fails(it.promote(ORDERS).await, TRY_AGAIN, "--skip acls");
+        let skipping = it.operator.with(|it| it.skips_acls = true);
+        skipping.promote(&[]).await.expect("it is complete");
+    });
+}
