@@ -139,7 +139,14 @@ impl Client {
     /// Returns the version that `call` would use for a request of type `R`.
     pub fn version_for<R: Request>(&self) -> Result<i16, Failure> {
         let version = self.connection().negotiate::<R>(NEWEST);
-        version.map_err(|error| connection_failure(&self.address, self.connection.as_ref(), error))
+        version.map_err(|error| {
+            connection_failure(
+                &self.address,
+                self.connection.as_ref(),
+                &self.connector,
+                error,
+            )
+        })
     }
 
     /// Sends a request that has no response: Produce with acks=0.
@@ -161,7 +168,14 @@ impl Client {
         action: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         let result = action(self.connection.as_mut().expect("it is not dropped"));
-        result.map_err(|error| connection_failure(&self.address, self.connection.as_ref(), error))
+        result.map_err(|error| {
+            connection_failure(
+                &self.address,
+                self.connection.as_ref(),
+                &self.connector,
+                error,
+            )
+        })
     }
 }
 

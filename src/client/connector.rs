@@ -206,7 +206,7 @@ impl Connector {
                 Err(ClientError::Unreachable(_, error)) => last = error,
                 Err(error) => {
                     let starting = self.greet_if_starting(address, resolved, &error);
-                    return starting.ok_or_else(|| connection_failure(address, None, error));
+                    return starting.ok_or_else(|| connection_failure(address, None, self, error));
                 }
             }
         }

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::io::{Error, ErrorKind};
 use std::time::Duration;
 
-use crate::connector::REQUEST_TIMEOUT;
 use crate::{ClientError, Connection, Connector, Failure};
 use thalweg_wire::ErrorCode;
 use thalweg_wire::awaited::Awaited;
@@ -107,11 +106,12 @@ pub fn shown(name: &str) -> Cow<'_, str> {
 pub(crate) fn connection_failure(
     address: &str,
     connection: Option<&Connection>,
+    connector: &Connector,
     error: ClientError,
 ) -> Failure {
     Failure::failed(match error {
         ClientError::Unreachable(_, error) | ClientError::Io(error) => {
-            let waited = connection.map_or(REQUEST_TIMEOUT, Connection::timeout);
+            let waited = connection.map_or(connector.config.timeout, Connection::timeout);
             return io_failure(address, connection.is_some(), waited, &error);
         }
         ClientError::Version { key, .. } => {

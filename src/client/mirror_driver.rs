@@ -289,6 +289,7 @@ impl Worker {
         call_error(connection_failure(
             &self.address,
             Some(client.connection()),
+            &self.connector,
             error,
         ))
     }
