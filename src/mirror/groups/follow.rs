@@ -114,9 +114,7 @@ impl<'a> GroupSync<'a> {
     pub async fn round(&mut self, limits: &Limits) -> Result<Vec<Failure>, Failure> {
         let context = self.source.context;
         let listing = Listing::read(&context, &self.source.topology().await?).await;
-        self.state
-            .update(&mut self.target, Parts::WithoutCheckpoints)
-            .await?;
+        self.update_state().await?;
         self.rounds += 1;
         self.copied
             .retain(|name, _| listing.groups.contains_key(name));
@@ -133,6 +131,12 @@ impl<'a> GroupSync<'a> {
         }
         failures.extend(listing.failure);
         Ok(failures)
+    }
+
+    async fn update_state(&mut self) -> Result<(), Failure> {
+        self.state
+            .update(&mut self.target, Parts::WithoutCheckpoints)
+            .await
     }
 
     /// Reads the offsets of groups, and copies as many as the age of those offsets permits. Returns
@@ -192,7 +196,10 @@ impl<'a> GroupSync<'a> {
         if is_unchanged && !may_read_on {
             return Ok(());
         }
-        let mut present = fetch_offsets(&context, &[&group], false).await.remove(0)?;
+        let mut present = Offsets::new();
+        if may_read_on || is_listed(listed, &group) {
+            present = fetch_offsets(&context, &[&group], false).await.remove(0)?;
+        }
         let is_unused = present.is_empty() && !group.has_members;
         if is_unused && may_read_on {
             // The operator has deleted the group on the target, so it can follow again.
@@ -204,9 +211,7 @@ impl<'a> GroupSync<'a> {
         let ids = wanted.keys().map(|(topic, _)| limits[topic].0);
         if further(&present, &offsets).next().is_some() {
             // The group may have moved, or had a member, since this round began.
-            self.state
-                .update(&mut self.target, Parts::WithoutCheckpoints)
-                .await?;
+            self.update_state().await?;
             listed.remove(&group.coordinator);
             group = self.find_on_target(source, listed).await?;
         }
@@ -262,10 +267,7 @@ impl<'a> GroupSync<'a> {
         let (name, has_returned) = (&group.name, group.had_members);
         if is_used_on_target(group, present, self.state.copied_groups.get(name)) {
             // Another mirror may have committed these offsets. It has noted that beforehand.
-            (self
-                .state
-                .update(&mut self.target, Parts::WithoutCheckpoints))
-            .await?;
+            self.update_state().await?;
         }
         if ids
             .clone()
@@ -314,6 +316,12 @@ impl<'a> GroupSync<'a> {
             .cloned()
             .unwrap_or_else(|| source.unused_at(peer)))
     }
+}
+
+fn is_listed(listed: &Listed, group: &Group) -> bool {
+    listed[&group.coordinator]
+        .as_ref()
+        .is_ok_and(|it| it.contains_key(&group.name))
 }
 
 fn reading_on(group: &str) -> Failure {

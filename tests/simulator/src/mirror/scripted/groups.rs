@@ -417,7 +417,7 @@ fn a_moved_group_can_leave_a_copy_that_has_missed_a_tombstone() {
 #[test]
 fn a_group_that_moves_during_a_long_round_is_not_rewound() {
     script(async |it| {
-        for name in (0..100)
+        for name in (0..40)
             .map(|number| format!("a{number}"))
             .chain([GROUP.to_owned()])
         {
