@@ -74,34 +74,55 @@ pub struct Step {
 }
 
 /// Reads both sides in the order of offsets.
-pub struct Readers<'a>([Reader<'a>; 2]);
+pub struct Readers<'a> {
+    context: Context<'a>,
+    sides: [Reader<'a>; 2],
+    /// See `Scope::retained_ms`.
+    retained_ms: Option<i64>,
+}
 
 const SIDES: [Side; 2] = [Side::Source, Side::Target];
 
 impl<'a> Readers<'a> {
     pub fn new(context: Context<'a>, pair: &Pair, offsets: Range<i64>, rate: Option<u64>) -> Self {
-        Self([&pair.source, &pair.target].map(|route| {
+        let sides = [&pair.source, &pair.target].map(|route| {
             let mut reader = Reader::new(context, route.clone(), offsets.clone());
             reader.rate = rate;
             reader
-        }))
+        });
+        Self {
+            context,
+            sides,
+            retained_ms: None,
+        }
     }
 
     pub async fn next(&mut self) -> Result<Option<Step>, Failure> {
-        for reader in &mut self.0 {
+        for reader in &mut self.sides {
             reader.fill().await?;
         }
-        let heads = self.0.iter().filter_map(Reader::peek);
+        let heads = self.sides.iter().filter_map(Reader::peek);
         let Some(start) = heads.map(Batch::start).min() else {
             return Ok(None);
         };
-        let batches = self.0.each_mut().map(|reader| {
+        let batches = self.sides.each_mut().map(|reader| {
             let is_next = reader.peek().is_some_and(|it| it.start() == start);
             is_next.then(|| reader.pop()).flatten()
         });
+        let mut log_starts = self.sides.each_ref().map(|reader| reader.log_start);
+        if let (Some(batch), Some(retained_ms)) = (&batches[0], self.retained_ms)
+            && self
+                .context
+                .net
+                .wall_ms()
+                .saturating_sub(batch.header.max_timestamp)
+                < retained_ms
+        {
+            log_starts[1] = log_starts[1].min(log_starts[0]);
+        }
         Ok(Some(Step {
             batches,
-            log_starts: self.0.each_ref().map(|reader| reader.log_start),
+            log_starts,
         }))
     }
 }
@@ -248,6 +269,9 @@ pub struct Scope {
     /// Whether the source's later records are copied too, so that they may explain a value.
     pub is_growing: bool,
     pub rate: Option<u64>,
+    /// The age below which compaction must explain a record that the target lacks, even below its
+    /// log start. Retention moves that past the offsets which compaction has emptied.
+    pub retained_ms: Option<i64>,
 }
 
 /// Compares all records of a partition, in several passes if it has many keys.
@@ -282,12 +306,16 @@ async fn compare_keys(
 ) -> Result<Outcome, Failure> {
     let mut comparison = Comparison::new(scope.is_compacted, scope.is_compacted.then_some(share));
     let mut readers = Readers::new(context, pair, 0..scope.end, scope.rate);
+    readers.retained_ms = scope.retained_ms;
     comparison.read(&mut readers).await?;
     let is_explained = comparison.unexplained(scope.end).iter().all(Vec::is_empty);
     if !is_explained && scope.is_growing {
         // A side may have compacted with records that were written during the comparison.
         let end = offset_of(&context, &pair.source, Bound::HighWatermark).await?;
-        readers.0.iter_mut().for_each(|it| it.end = it.end.max(end));
+        readers
+            .sides
+            .iter_mut()
+            .for_each(|it| it.end = it.end.max(end));
         comparison.read(&mut readers).await?;
     }
     comparison.outcome.is_incomplete = comparison.has_overflowed();
@@ -299,6 +327,7 @@ async fn compare_keys(
         // The other side's log start explains a value too, if it has moved past it meanwhile.
         let start = match offsets.is_empty() {
             true => continue,
+            false if SIDES[side] == Side::Source && scope.retained_ms.is_some() => 0,
             false => offset_of(&context, routes[1 - side], Bound::LogStart).await?,
         };
         let offsets = &offsets[offsets.partition_point(|it| *it < start)..];

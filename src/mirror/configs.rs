@@ -139,6 +139,12 @@ impl Described {
             .filter(|it| *it >= 0 && self.has_policy("delete"))
     }
 
+    /// Returns for how long only compaction removes records, if the topic is compacted.
+    pub fn only_compacted_for_ms(&self) -> Option<i64> {
+        self.is_compacted()
+            .then(|| self.retention("retention.ms").unwrap_or(i64::MAX))
+    }
+
     /// Returns the configs with which a copy of this topic is created.
     pub fn for_new_copy(&self, keep: bool) -> Configs {
         let mut configs = self.values.clone();

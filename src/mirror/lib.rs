@@ -42,6 +42,7 @@ mod topics;
 
 mod back;
 mod check;
+mod cleanup;
 mod copies;
 mod move_group;
 mod permissions;

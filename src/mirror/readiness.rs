@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::batches::Reader;
-use crate::checkpoint::Checkpoint;
+use crate::cleanup::{Cleanup, check_compaction, check_log_start};
 use crate::client::Route;
-use crate::compare::{Pair, Scope, compare_all};
-use crate::configs::Described;
 use crate::copies::{KnownCopy, Situation, stopped};
-use crate::partitions::{Bound, all_offsets, partition_size};
+use crate::partitions::{Bound, all_offsets};
 use crate::state::{Change, Key};
 use crate::tasks::Context;
-use crate::validate::{Subject, Survey, Validated, validate};
+use crate::validate::{Subject, Validated, validate};
 use thalweg_base::Ticks;
 use thalweg_base::failure::Failure;
 use thalweg_wire::mirror::MirrorState;
@@ -85,66 +82,6 @@ fn subjects_of(situation: &Situation, copies: &[&KnownCopy<'_>]) -> Result<Vec<S
         }
     }
     Ok(subjects)
-}
-
-/// What the comparison of a partition's cleanup on both sides has found.
-pub enum Cleanup {
-    Equal,
-    /// Only the source has expired records, because it deletes whole segments.
-    Expired,
-    /// There were too many keys to compare.
-    Unknown,
-    /// The copy differs for this reason, and only a new copy can correct that.
-    Different(String),
-}
-
-/// Examines the records below the target's log start that the source still has.
-pub async fn check_log_start(
-    context: Context<'_>,
-    Pair { source, target }: &Pair,
-    survey: &Survey,
-    configs: &Described,
-) -> Result<Cleanup, Failure> {
-    let (first, end) = (survey.source.start, survey.target.start);
-    if first >= end {
-        return Ok(Cleanup::Equal);
-    }
-    let last = Reader::new(context, source.clone(), end - 1..end)
-        .next()
-        .await?;
-    let Some(batch) = (match last {
-        Some(batch) => Some(batch),
-        None => {
-            Reader::new(context, source.clone(), first..end)
-                .next()
-                .await?
-        }
-    }) else {
-        return Ok(Cleanup::Equal);
-    };
-    let age_ms = context
-        .net
-        .wall_ms()
-        .saturating_sub(batch.header.max_timestamp);
-    let is_expired = configs
-        .retention("retention.ms")
-        .is_some_and(|it| age_ms >= it);
-    if is_expired {
-        return Ok(Cleanup::Expired);
-    }
-    // Retention leaves at least the limit, but compaction may have reduced the size since.
-    let divisor = if configs.is_compacted() { 2 } else { 1 };
-    if let Some(limit) = configs.retention("retention.bytes")
-        && partition_size(&context, target).await? >= limit / divisor
-    {
-        return Ok(Cleanup::Expired);
-    }
-    Ok(Cleanup::Different(format!(
-        "the target has deleted offsets {first} to {} of {}:{}, which the source still retains",
-        end - 1,
-        source.topic,
-        source.index
-    )))
 }
 
 /// Checks that the copies have everything, and returns their final checkpoints.
@@ -239,47 +176,4 @@ pub fn first_open(routes: &[Route], stable: &[i64], ends: &[i64]) -> Option<Fail
         "{route} has an open transaction, from offset {offset} on; let its producer end it, or \
          wait for its timeout. In a backup it never ends, and `promote --force` aborts it"
     )))
-}
-
-/// Compares a partition that may have missed a tombstone, or compacted what the source now keeps.
-pub async fn check_compaction(
-    context: Context<'_>,
-    situation: &Situation,
-    subject: &Subject,
-    checkpoint: &Checkpoint,
-) -> Result<Cleanup, Failure> {
-    let (target, end) = (&subject.pair.target, checkpoint.offset);
-    let needs_all = situation.has_ended_compaction(&situation.copy(&target.topic)?);
-    if !checkpoint.has_gap && !needs_all {
-        return Ok(Cleanup::Equal);
-    }
-    context.info(format!(
-        "comparing the keys of {}:{}",
-        target.topic, target.index
-    ));
-    let scope = Scope {
-        end,
-        is_compacted: true,
-        is_growing: true,
-        rate: None,
-    };
-    let outcome = compare_all(context, &subject.pair, scope).await?;
-    Ok(
-        match (
-            outcome.compacted_on_target.filter(|_| needs_all),
-            outcome.difference,
-        ) {
-            (Some(offset), _) => Cleanup::Different(format!(
-                "{target} lacks offset {offset}, which it has compacted before the source's \
-             cleanup.policy changed"
-            )),
-            (None, Some(difference)) => Cleanup::Different(format!(
-                "in {}:{}, {difference}. The source has probably removed a tombstone before it was \
-             copied",
-                target.topic, target.index
-            )),
-            (None, None) if outcome.is_incomplete => Cleanup::Unknown,
-            (None, None) => Cleanup::Equal,
-        },
-    )
 }

@@ -1,12 +1,12 @@
 //! `mirror restart`: deletes a stopped copy, so that `run` copies the topic again.
 
 use crate::Timing;
+use crate::cleanup::{Cleanup, check_compaction, check_log_start};
 use crate::client::Topic;
 use crate::copies::{Clusters, KnownCopy, Situation};
 use crate::groups::{Listing, fetch_offsets};
 use crate::network::Network;
 use crate::partitions::{Bound, all_offsets};
-use crate::readiness::{Cleanup, check_compaction, check_log_start};
 use crate::state::{self, Change, Key};
 use crate::tasks::{check_code, some_of};
 use crate::topics::View;

@@ -241,12 +241,7 @@ impl Verifier<'_> {
             }
         };
         let is_promoted = copy.current_promotion().is_some();
-        let scope = Scope {
-            end,
-            is_compacted: situation.is_compacted(copy),
-            is_growing: !is_promoted && copy.stop.is_none(),
-            rate: self.options.rate,
-        };
+        let scope = self.scope(situation, copy, end);
         let mut outcome = compare_all(context, &pair, scope).await?;
         if !is_promoted && situation.has_ended_compaction(copy) {
             let lacking = outcome
@@ -275,6 +270,19 @@ impl Verifier<'_> {
         verdict.unverified.extend(about(found.unverified));
         verdict.notes.extend(about(found.notes));
         Ok(())
+    }
+
+    fn scope(&self, situation: &Situation, copy: &KnownCopy<'_>, end: i64) -> Scope {
+        let is_growing = copy.current_promotion().is_none() && copy.stop.is_none();
+        let source = situation.source.configs_of(&copy.name).ok();
+        let source = source.filter(|it| is_growing && it.retention("retention.bytes").is_none());
+        Scope {
+            end,
+            is_compacted: situation.is_compacted(copy),
+            is_growing,
+            rate: self.options.rate,
+            retained_ms: source.and_then(Described::only_compacted_for_ms),
+        }
     }
 
     /// Returns up to where a partition that is being copied can be compared.

@@ -93,6 +93,7 @@ impl Copier {
                     is_compacted: true,
                     is_growing: true,
                     rate: self.rate,
+                    retained_ms: None,
                 },
                 gaps: partition.gaps,
             })

@@ -173,7 +173,7 @@ impl Admin {
                 self.client.call(None, &request, 2).await;
             }
             9 if shared.one_in(3) => {
-                let policy = shared.pick(&["delete", "delete", "compact"]);
+                let policy = shared.pick(&["delete", "delete", "compact,delete"]);
                 self.set_config(KEYS, ("cleanup.policy", policy)).await;
             }
             _ => {}

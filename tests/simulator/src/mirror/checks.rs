@@ -40,16 +40,18 @@ impl World {
         let topic = self.ledger.current(name).expect("it was created");
         let topic_id = self.topic(site, name).expect("it was read").id;
         let found = self.check_batches((site, topic_id, partition), log);
-        let records = &self.ledger.records;
-        let producers = |of: Site| {
-            let all = found.values().map(|id| &records[*id]);
-            all.filter(move |it| it.site == of && it.producer >= 0)
-                .map(|it| it.producer)
-        };
-        let are_equal = producers(site).any(|id| producers(1 - site).any(|other| other == id));
-        (self.outcome.tally).add(EQUAL_PRODUCER_IDS, u64::from(are_equal));
+        self.count_equal_producer_ids(site, &found);
         let deleted = self.ledger.partition(topic, partition).deletion_requested;
-        if log.start > deleted && name != BRIEF {
+        let first_record = found.keys().next().copied().unwrap_or(log.end);
+        let due_from = match name {
+            // Retention moves the log start past offsets that compaction has emptied.
+            KEYS if log.start > deleted => deleted,
+            // A mirror append sets a log start beyond the end after its batches have committed. If
+            // its leader fails in between, the emptied log of a standby begins with a gap.
+            _ if self.ledger.forced == Some(site) => log.start.max(deleted.min(first_record)),
+            _ => log.start,
+        };
+        if log.start > deleted && ![BRIEF, KEYS].contains(&name) {
             let detail = format_args!("{name}-{partition} starts at {} on {site}", log.start);
             self.violate(LOST, detail);
         }
@@ -59,7 +61,7 @@ impl World {
         let cutoff = self.ledger.topics[topic].complete_before[site];
         for id in self.ledger.partition(topic, partition).sent.clone() {
             let record = self.ledger.records[id].clone();
-            let Some((offset, at)) = record.acknowledged.filter(|it| it.0 >= log.start) else {
+            let Some((offset, at)) = record.acknowledged.filter(|it| it.0 >= due_from) else {
                 continue;
             };
             let is_complete = record.site == site || cutoff.is_some_and(|cutoff| at < cutoff);
@@ -83,6 +85,17 @@ impl World {
                 );
             }
         }
+    }
+
+    fn count_equal_producer_ids(&mut self, site: Site, found: &BTreeMap<i64, RecordId>) {
+        let records = &self.ledger.records;
+        let producers = |of: Site| {
+            let all = found.values().map(|id| &records[*id]);
+            all.filter(move |it| it.site == of && it.producer >= 0)
+                .map(|it| it.producer)
+        };
+        let are_equal = producers(site).any(|id| producers(1 - site).any(|other| other == id));
+        (self.outcome.tally).add(EQUAL_PRODUCER_IDS, u64::from(are_equal));
     }
 
     /// Compares each record with what was sent, and returns the ids by offset.

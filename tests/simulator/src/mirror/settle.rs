@@ -132,7 +132,7 @@ impl Run {
         for partition in 0..shared.with(|world| world.partition_count(OLD, KEYS)) {
             let logs = operator.read_both(KEYS, partition).await;
             let [source, target] = logs.ok_or("a topic is missing")?;
-            if !records_from(&source, target.start).is_subset(&records_from(&target, 0)) {
+            if !records_from(&source, source.start).is_subset(&records_from(&target, 0)) {
                 match operator.promote(&names(&[KEYS])).await {
                     Ok(_) => shared.violate(LOST, "a copy that lacks records was promoted"),
                     Err(_) => shared.count(REFUSED_COMPACTED),
@@ -157,7 +157,7 @@ impl Run {
             return Err(format!("{name} has the retention.ms {retention:?}"));
         }
         // The target applies retention by itself.
-        let may_be_higher = name == BRIEF;
+        let may_be_higher = [BRIEF, KEYS].contains(&name);
         for partition in 0..world.partition_count(OLD, name) {
             let starts = [OLD, NEW].map(|it| Some(world.facts(it, name, partition)?.log_start));
             let is_due = starts[OLD] == starts[NEW] || may_be_higher && starts[OLD] < starts[NEW];

@@ -157,3 +157,23 @@ fn raising_the_retention_of_markers_does_not_make_a_backup_expose_an_aborted_rec
         check_has(&it.messages(), "the backup has it as aborted");
     });
 }
+
+#[test]
+fn a_log_start_of_a_compacted_copy_may_pass_only_superseded_records() {
+    for (kept, is_equal) in [(2, true), (1, false)] {
+        script(async |it| {
+            it.admin(OLD)
+                .create(KEYS, 1, &[("cleanup.policy", "compact,delete")])
+                .await;
+            it.write_keys(OLD, KEYS, &[0, 0, 1].map(|key| (key, Some(0))))
+                .await;
+            it.copy().await;
+
+            it.admin(NEW).delete_records(KEYS, 0, kept).await;
+
+            let verified = it.operator.verify(&[]).await.expect("it is read");
+            assert_eq!(verified.is_equal(), is_equal, "{verified:?}");
+            assert_eq!(it.promote(KEYS).await.is_ok(), is_equal);
+        });
+    }
+}
