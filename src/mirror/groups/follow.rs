@@ -269,10 +269,8 @@ impl<'a> GroupSync<'a> {
             // Another mirror may have committed these offsets. It has noted that beforehand.
             self.update_state().await?;
         }
-        if ids
-            .clone()
-            .any(|id| self.state.has_moved(name, id).is_some())
-        {
+        let has_moved = |state: &State| ids.clone().any(|id| state.has_moved(name, id).is_some());
+        if has_moved(&self.state) {
             return Ok(false);
         }
         let copied = self.state.copied_groups.get(name);
@@ -289,7 +287,8 @@ impl<'a> GroupSync<'a> {
             let change = Change::set(Key::CopiedGroup(name.clone()), &copied);
             self.state.write(&mut self.target, vec![change]).await?;
         }
-        Ok(true)
+        // That write has read the state up to its end.
+        Ok(!has_moved(&self.state))
     }
 
     /// Returns a group of the target, which need not exist yet.
