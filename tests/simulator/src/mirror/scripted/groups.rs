@@ -414,8 +414,8 @@ fn a_moved_group_can_leave_a_copy_that_has_missed_a_tombstone() {
     });
 }
 
-#[test]
-fn a_group_that_moves_during_a_long_round_is_not_rewound() {
+/// Moves a group, and commits on the target, before a slow round of `run` gets to that group.
+fn check_not_rewound_by_long_round(was_copied: bool) {
     script(async |it| {
         for name in (0..40)
             .map(|number| format!("a{number}"))
@@ -423,7 +423,9 @@ fn a_group_that_moves_during_a_long_round_is_not_rewound() {
         {
             it.commit(OLD, &name, (ORDERS, 1)).await;
         }
-        it.copy_orders().await;
+        it.write(OLD, ORDERS, 3).await;
+        let first = it.operator.with(|it| it.skips_groups = !was_copied);
+        assert_eq!(it.try_copy(&first).await, Ok(()));
         it.shared
             .with(|world| world.transit.latency[NEW] = Span::millis(300));
         let _mirror = it.operator.supervise(false);
@@ -437,9 +439,20 @@ fn a_group_that_moves_during_a_long_round_is_not_rewound() {
             .expect("it moves");
         it.commit(NEW, GROUP, (ORDERS, 3)).await;
 
+        it.shared.with(|world| world.transit.latency[NEW] = Span(0));
         let before = progress().groups_copied_ms;
         it.until(async || progress().groups_copied_ms > before)
             .await;
         assert_eq!(it.offset(NEW).await, 3);
     });
+}
+
+#[test]
+fn a_group_that_moves_during_a_long_round_is_not_rewound() {
+    check_not_rewound_by_long_round(true);
+}
+
+#[test]
+fn a_group_that_moves_before_its_first_copy_is_not_rewound() {
+    check_not_rewound_by_long_round(false);
 }
